@@ -31,8 +31,10 @@ struct SourceFinder {
   /// Also moves the cursors past what contains no messages.
   func source(for aligned: AlignedCursors, _ cursors: inout Cursors) -> MessageSource {
     if let slot = aligned.first(where: { cursors[$0].values != nil }) { return .values(slot) }
-    if let slot = aligned.first(where: { cursors[$0].heldPage != nil }), !cursors[slot].finishPageIfEmpty() {
-      return .page(slot)
+    if let slot = aligned.first(where: { cursors[$0].heldPage != nil }) {
+      // Among several cursors, even an empty page takes a round of its own. Another of them may hold a page too, whose
+      // messages would come twice if all moved on together now.
+      if aligned.count > 1 || !cursors[slot].finishPageIfEmpty() { return .page(slot) }
     }
     let slot = aligned.first
     switch cursors[slot].phase {

@@ -148,4 +148,16 @@ struct LogReaderTests {
     }
     return nil
   }
+
+  @Test("A last message comes once if another subscription starts at the same offset, and has none")
+  func lastMessagesOfLevelSubscriptions() throws {
+    let filters = [try Filter("a"), try Filter("b")]
+    let world = SplittingWorld(seed: 1, filters: filters)
+    world.connect(filters.map { ReadQuery(filters: [$0], start: .last(1)) })
+    // Only the first subscription has its start when the message is published.
+    for _ in 0..<2 { world.step() }
+    world.publish("b")
+    for _ in 0..<5 { world.step() }
+    #expect(world.delivered == world.messages.map(\.position))
+  }
 }
