@@ -154,10 +154,13 @@ struct ReadSchedule {
 
   /// A client can send an offset that its shard has never reached. That subscription would wait for ever until the
   /// others are level with it. But the feed may just be late, and only the shard knows which is the case.
+  ///
+  /// A cursor with a page has its offset from the shard. If those messages have expired since, a probe would report
+  /// them as a gap, and then the page would deliver them.
   private func needsProbe(_ slot: CursorSlot, _ cursors: Cursors) -> Bool {
     let shard = cursors[slot].shard
     return cursors[slot].offset > feeds[shard].upTo && cursors[slot].phase == .ready && !cursors[slot].isAtEnd
-      && cursors.leastAdvanced(in: shard)?.contains(slot) == false
+      && cursors[slot].heldPage == nil && cursors.leastAdvanced(in: shard)?.contains(slot) == false
   }
 
   private func startIfLive(_ slot: CursorSlot, _ cursors: inout Cursors) {
