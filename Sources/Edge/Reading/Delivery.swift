@@ -17,7 +17,8 @@ struct Delivery {
 
   /// Delivers a record that the cursors want, and moves them to it.
   private func deliver(_ record: RecordView, _ aligned: AlignedCursors) -> Bool {
-    assert(record.offset > reader.cursors.offset(of: aligned), "the client has had this message")
+    // They can already be at the record: a gap ends where `Cursor.due` says, and a message can have that offset.
+    assert(record.offset >= reader.cursors.offset(of: aligned), "the cursors have passed this message")
     assert(aligned.limit(record.offset) == record.offset, "the cursors would overtake another subscription")
     assert(
       reader.cursors.firstUnannounced(among: aligned) == nil, "a message must follow the start of its subscription")
