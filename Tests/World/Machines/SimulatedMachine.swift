@@ -123,7 +123,9 @@ extension SimulatedCluster {
       machine.extraOptions = random.below(2) == 0 ? SimulatedAdministrator.wrongOptions : []
     }
     do throws(UsageError) {
-      try process.serve(plan.options(of: machine) + machine.extraOptions + (isLogging ? ["--log-level", "debug"] : []))
+      // A log line takes simulated time. If the level depended on whether somebody reads the log, a seed that has
+      // failed in a search would take another course when it is examined.
+      try process.serve(plan.options(of: machine) + machine.extraOptions + ["--log-level", "debug"])
     } catch {
       fail("\(machine.name) refuses its options: \(error)")
     }
