@@ -13,7 +13,7 @@ internal import Journal
 package struct StateCopies {
   package static let names = ["state.a", "state.b"]
   /// One version number for everything in the directory. Lower ones belong to versions that were never released.
-  static let format: UInt32 = 12
+  static let format: UInt32 = 13
   static let maximumBytes = 4 << 20
   private static let release = "0.2.0"
   private static var magic: StaticString { "TIDENODE" }

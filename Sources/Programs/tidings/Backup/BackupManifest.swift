@@ -35,7 +35,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 6
+  private static let format = 7
 
   /// The release of the node from which the backup was taken.
   var release: String
