@@ -221,7 +221,8 @@ class Crowd:
         leader.start(wait=False)
 
     def erasing(self):
-        self.publish(self.count // 20, lambda _: {"topic": "bulk", "data": "x" * 10_000})
+        # A deletion that is smaller than the snapshot would wait for an hour.
+        self.publish(self.count // 5, lambda _: {"topic": "bulk", "data": "x" * 10_000})
         subprocess.run([BINARY, "topics", "delete", "bulk", "--yes", "--url", self.quiet.url, "--token", token("app")], check=True, capture_output=True)
         until(lambda: all(total(broker, "tidings_journal_erased_bytes_total") for broker in self.cluster.brokers), PATIENCE, "erased bytes")
 
