@@ -105,9 +105,9 @@ def wildcards(users=4000):
             for _ in range(shards):
                 assert edge.request("POST", "/v1/publish", batch, {"Content-Type": "application/json"})[0] == 200
             count = users * 16 // shards
-            before = sum(node.metric("tidings_allocated_bytes") for node in cluster.nodes)
+            before = sum(node.memory() for node in cluster.nodes)
             clients = [subscribe(edge, f"users/{number}/{rest}") for number in range(count)]
-            memory = sum(node.metric("tidings_allocated_bytes") for node in cluster.nodes) - before
+            memory = sum(node.memory() for node in cluster.nodes) - before
             edge.publish("users/0/inbox", "x" * 20)
             event = exchange(clients[0], b"", b"x\n\n\r\n")
             print(f"users/N/{rest}, {shards} shards {' '.join(together)}: {memory / count:.0f} bytes for a subscription, {len(event)} for an event of 20")

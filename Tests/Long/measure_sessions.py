@@ -9,7 +9,6 @@ the results.
 
 import asyncio
 import json
-import re
 import subprocess
 import pathlib
 import sys
@@ -25,11 +24,6 @@ Node.shards = None
 CONCURRENT = 500
 ALARMS = 20
 COMPARISONS = 6  # measurements with the sessions, alternating with as many without
-
-
-def allocated(node):
-    """Returns the bytes allocated by the node."""
-    return float(re.search(rb"^tidings_allocated_bytes (\S+)", node.get("/metrics")[2], re.MULTILINE)[1])
 
 
 def log(*words):
@@ -136,13 +130,13 @@ def main():
         publish_cost(node)
         # Restart the node before each measurement, so that the result does not depend on how the sessions were created.
         restart(node)
-        before = allocated(node)
+        before = node.memory()
         began, used = time.monotonic(), node.processor_time()
         asyncio.run(create_sessions(mqtt, count))
         took, used = time.monotonic() - began, node.processor_time() - used
         log(f"{count} sessions created in {took:.0f} s, {used / count * 1e6:.0f} µs of CPU time each")
         restart(node)
-        log(f"{(allocated(node) - before) / count:.0f} bytes of memory each")
+        log(f"{(node.memory() - before) / count:.0f} bytes of memory each")
         with Node() as empty:
             pairs = [(publish_cost(empty), publish_cost(node)) for _ in range(COMPARISONS)]
         for name, values in zip(("without sessions", "with the sessions"), zip(*pairs)):

@@ -14,8 +14,6 @@ public protocol Machine: AnyObject, Sendable {
   func processorTime() -> TimeSpan
   /// A number that reveals nothing about the others.
   func randomNumber() -> UInt64
-  /// The number of bytes that the process has allocated and not freed.
-  func allocatedBytes() -> Int
   /// The size of the process in memory, which the kernel compares with its limit. 0 if it is unknown.
   func residentBytes() -> Int
   /// Returns freed memory to the kernel. This can take milliseconds.

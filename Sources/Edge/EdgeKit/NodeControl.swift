@@ -82,7 +82,7 @@ public struct NodeSummary {
   }
 
   public var uptime = TimeSpan.zero
-  public var allocatedBytes = 0
+  public var residentBytes = 0
   /// Of all event loops of this node.
   public var reports: [PluginReport] = []
 

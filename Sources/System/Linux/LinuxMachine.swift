@@ -9,7 +9,6 @@ public final class LinuxMachine: Machine {
   public func systemTime() -> WallTime { SystemClock.wall() }
   public func suspendedTime() -> TimeSpan { SystemClock.suspended() }
   public func processorTime() -> TimeSpan { TimeSpan(nanoseconds: SystemCalls.threadNanoseconds()) }
-  public func allocatedBytes() -> Int { SystemResources.allocatedBytes() }
   public func residentBytes() -> Int { Int(clamping: SystemCalls.residentBytes()) }
   public func releaseFreeMemory() { SystemCalls.releaseFreeMemory() }
   public func descriptorLimit() -> Int { SystemCalls.descriptorLimit() }

@@ -15,7 +15,8 @@ public enum SystemResources {
     return max(1, usable)
   }
 
-  /// The number of bytes that are allocated and not freed.
+  /// The number of bytes that are allocated and not freed. Not for a running node: the allocator visits every free block
+  /// while it holds its lock, which takes tens of milliseconds after 100,000 subscriptions have ended.
   public static func allocatedBytes() -> Int { Int(clamping: SystemCalls.allocatedBytes()) }
 
   /// The memory that this process can use: that of the machine, or less if one of its control groups has a limit. Nil

@@ -183,7 +183,6 @@ extension SimulatedProcess: Machine {
   func suspendedTime() -> TimeSpan { computer.suspendedTime }
   func processorTime() -> TimeSpan { runningThread?.processorTime ?? .zero }
   func randomNumber() -> UInt64 { generator.next() }
-  func allocatedBytes() -> Int { 0 }
   func residentBytes() -> Int { bloatedUntil > cluster.now ? memory / 10 * 9 : 0 }
   func releaseFreeMemory() {}
   func descriptorLimit() -> Int { 1 << 20 }

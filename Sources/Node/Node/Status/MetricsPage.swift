@@ -316,7 +316,6 @@ struct MetricsPage {
         millisecondBounds: report.turnTimes.bounds, counts: report.turnTimes.counts,
         sum: Double(report.loop.busyTime.nanoseconds) / 1e9, ["reactor": String(report.index)])
     }
-    writer.write(.gauge("tidings_allocated_bytes", "Allocated memory."), plan.machine.allocatedBytes())
     writer.write(.gauge("tidings_resident_bytes", "The size of the process in memory."), plan.machine.residentBytes())
   }
 

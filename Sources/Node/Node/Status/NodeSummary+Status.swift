@@ -12,7 +12,7 @@ extension NodeSummary {
     let plan = status.plan
     let health = status.health
     uptime = now - plan.started
-    allocatedBytes = plan.machine.allocatedBytes()
+    residentBytes = plan.machine.residentBytes()
     self.reports = reports.map(\.edge.plugins)
     state = health.state.rawValue
     shards = plan.hasCluster ? plan.shardCount : 0

@@ -26,7 +26,7 @@ extension SysTopicValues {
     list.add("clients/maximum", maximumClients)
     list.add("subscriptions/count", report.subscriptions)
     list.add("retained messages/count", summary.currentValues)
-    list.add("heap/current", summary.allocatedBytes)
+    list.add("heap/current", summary.residentBytes)
     list.add("messages/received", traffic.packetsReceived)
     list.add("messages/sent", traffic.packetsSent)
     list.add("publish/messages/received", traffic.publishesReceived)

@@ -22,7 +22,7 @@ import Testing
     var facts = Self.makeValues()
     var report = MQTTReport(subscriptions: 4)
     facts.summary.currentValues = 5
-    facts.summary.allocatedBytes = 6
+    facts.summary.residentBytes = 6
     report.traffic.packetsReceived = 10
     report.traffic.packetsSent = 11
     report.traffic.publishesReceived = 12
