@@ -59,6 +59,8 @@ final class HoldingTable {
   /// By section, the rows that the current sweep has yet to visit.
   private var unswept: [Int] = []
   private var needsSweep = false
+  /// A former leader pushes nothing. A change for each swept member would pile up, and all be freed in one turn.
+  private var isAbandoned = false
   /// Whether the next sweep, and the current one, replace the partial states that watchers have got.
   private var owesStates = (next: false, now: false)
 
@@ -141,7 +143,7 @@ final class HoldingTable {
   }
 
   private func tellWatchers(of holding: Holding) {
-    if holding.kind.isMember, self[.watch, holding.topic.bytes] != nil { watches.markChanged(holding) }
+    if !isAbandoned, holding.kind.isMember, self[.watch, holding.topic.bytes] != nil { watches.markChanged(holding) }
   }
 
   // MARK: Edges
@@ -172,7 +174,10 @@ final class HoldingTable {
   }
 
   /// Lets `sweep` empty the table. Freeing all rows at once would take as long as removing them.
-  func loseAllEdges() { for edge in sources.keys { handle(.lost(edge)) } }
+  func abandon() {
+    isAbandoned = true
+    for edge in sources.keys { handle(.lost(edge)) }
+  }
 
   /// Visits up to this many rows, and removes their dead reports. Returns whether more remain.
   @discardableResult func sweep(rows: Int, changed: (Holding) -> Void = { _ in }) -> Bool {

@@ -37,8 +37,6 @@ final class PresenceFeature: ShardFeature {
   /// For the events of the `GraceTimer`s.
   private var leading: Context?
 
-  /// It stands for the `RosterTable` too, which has only rows that the quota has admitted.
-
   func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: Context) {
     switch operation {
     case .report(let rows):
@@ -99,7 +97,7 @@ final class PresenceFeature: ShardFeature {
       questions.refuseAll(error, shard)
       rounds.stepDown(error, shard)
       let former = exchange(&table, with: HoldingTable())
-      former.loseAllEdges()
+      former.abandon()
       shard.runJob { former.sweep(rows: $0) }
     case .turnEnded:
       shard.observeTurns(false)
