@@ -17,14 +17,9 @@ from harness.long_turns import LIMIT_MS
 
 # Events that are known to exceed the limit, with the work of their longest turn.
 EXPECTED_FAILURES = {
-    Crowd.a_burst_for_everybody: "an edge delivers replies and messages",
-    Crowd.a_snapshot: "an edge delivers replies and messages",
-    Crowd.the_leader_dies_and_restarts: "a broker maintains its shards",
+    Crowd.a_burst_for_everybody: "an edge sends all that its readers have rendered; only the rendering is timed",
     Crowd.a_split: "an edge moves all its subscriptions to the new shards",
-    Crowd.retention: "an edge reads its links",
-    Crowd.everybody_leaves_at_once: "a broker reports its status",
-    Crowd.a_drain: "an edge handles the messages of other threads",
-    Crowd.the_edge_dies: "a broker reports its status",
+    Crowd.a_drain: "an edge closes all remaining connections before it exits",
 }
 
 

@@ -114,7 +114,10 @@ class Crowd:
         self.cluster.wait_healthy(PATIENCE)
         logs = {node.name: node.whole_log()[length:] for node, length in zip(self.cluster.nodes, before)}
         turns = [(*turn, name) for name, log in logs.items() for turn in long_turns.find(log)]
-        return max(turns, default=None), [name for name, log in logs.items() if "leads-no-more" in log]
+        deposed = [name for name, log in logs.items() for _ in range(log.count("leads-no-more"))]
+        # After a split one broker leads both halves, and is told to hand one over.
+        is_planned = event is Crowd.a_split and len(deposed) == 1 and any("transferLeadership" in log for log in logs.values())
+        return max(turns, default=None), [] if is_planned else deposed
 
     def call(self, method, path, fields=None):
         status, _, body = self.quiet.request(method, path, fields and json.dumps(fields), bearer("app") | JSON, PATIENCE)
