@@ -29,7 +29,14 @@ extension EdgeReactor {
   var allSlots: Range<Int> { 0..<max(connections.slotCount, fanout.audiences.count) }
   var usedSlotCount: Int { max(connections.count, fanout.audienceCount) }
 
+  /// Credentials expire during a pause, but the timer of the maintenance stops. In the rest of its second, their clients
+  /// would catch up on all that was published in the pause.
+  func visitIfOverdue() {
+    if now - visitedAt > .seconds(2) { visitDueSlots() }
+  }
+
   private func visitDueSlots() {
+    visitedAt = now
     var gauges = ClientGauges()
     jobs.forEach(visits.removeDue(at: now)) { [unowned self] slot in
       if slot < connections.slotCount, let connection = connections[slot: slot] {

@@ -60,6 +60,7 @@ public final class EdgeReactor: EdgeState {
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
   var visits = VisitSchedule()
+  var visitedAt = Instant.zero
   /// What the last visits have found.
   var lastGauges = ClientGauges()
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
@@ -103,6 +104,7 @@ public final class EdgeReactor: EdgeState {
     for (encoder, transport) in registry.formats { fanout.addFormat(encoder, of: transport) }
     transports = registry.transports
     closingProtocols = transports.map(ClosingProtocol.init)
+    visitedAt = now
     scheduleMaintenance()
   }
 
@@ -323,6 +325,7 @@ public final class EdgeReactor: EdgeState {
     memory.disconnectOverdrawn()
     pressure.checkIfDue()
     serveWaitingInput()
+    visitIfOverdue()
     runJobs()
     reading.pushes.endTurn()
     let hasInput = turns.waitingCount > 0 || !reading.pushes.isEmpty

@@ -165,6 +165,17 @@ struct TokenRenewalTests {
     #expect(other.hasEnded, "the stream of somebody who has stolen the old token")
   }
 
+  @Test("A token that expires during a pause of the node ends its stream as soon as the node continues")
+  func expiryInPause() throws {
+    let cookie = "Cookie: tidings-token=\(old)"
+    let client = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, cookie))
+    harness.loop.pause(for: .seconds(600))
+    harness.settle()
+    harness.publish("orders/1", "a coffee")
+    #expect(client.hasEnded)
+    #expect(!text(client.received).contains("a coffee"))
+  }
+
   @Test("An idle device is disconnected when the grace for its old secret ends")
   func replacedSecret() throws {
     func store(_ device: Access.Device) {
