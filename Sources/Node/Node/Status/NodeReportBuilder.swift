@@ -67,6 +67,8 @@ struct NodeReportBuilder {
         mostShards: UInt64(plan.mostShards))
     }
     report.json = node(report)
+    // A small disk has smaller segments.
+    let segmentBytes = min(plan.broker.journal.segmentBytes, plan.store?.directory.reserve.segmentBytes ?? .max)
     report.shards = shards.map { status in
       NodeReport.Shard(
         id: status.shard, isLeader: status.isServing,
@@ -76,7 +78,7 @@ struct NodeReportBuilder {
         condition: status.reportedCondition,
         leader: status.isServing ? plan.node : isDiverged(status) ? nil : status.raft.leader,
         voters: status.raft.membership.voters,
-        bytesForSplit: UInt64(min(status.bytes, 2 * plan.broker.journal.segmentBytes) + 2 * status.snapshotBytes))
+        bytesForSplit: UInt64(min(status.bytes, 2 * segmentBytes) + 2 * status.snapshotBytes))
     }
     report.unproven = reports.flatMap(\.unproven)
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
