@@ -9,6 +9,7 @@ from harness.access import create_token
 from harness.cluster import Cluster, is_balanced
 from harness.node import Node, until
 from harness.splitting import set_rules
+from harness.sse import SSEStream
 from harness.stored import JSON, read, run, succeed
 from harness.webhook_load import receiver
 
@@ -179,6 +180,38 @@ def test_a_webhook_is_not_told_of_losses_before_its_start():
             assert node.request(method, "/v1/webhooks/all", body)[0] < 300
             until(lambda: len(accepted) >= count, 20, "the posts")
             assert [event.get("topic") for _, event in accepted] == ["audit/1"] * count
+
+
+def test_a_stream_that_resumes_while_it_catches_up_is_told_of_older_losses():
+    """A limit that guarantees.md names. No message is lost or repeated."""
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
+        expire_between_kept_messages(node)
+        with SSEStream(node.port, "topic=%23&since=earliest") as stream:
+            unbroken = [stream.message() for _ in range(4)]
+        assert [kind for _, kind, _ in unbroken] == [None] * 4
+        with SSEStream(node.port, "topic=%23", {"Last-Event-ID": unbroken[0][0]}) as stream:
+            resumed = [stream.message() for _ in range(4)]
+        assert resumed.pop(2)[1] == "tidings.gap"
+        assert resumed == unbroken[1:]
+
+
+def test_a_slow_poll_gets_its_gap_at_the_first_loss_and_a_consumer_at_the_last():
+    """The latter is a limit that guarantees.md names."""
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
+        def poll(start):
+            return node.json(f"/v1/events?topic=%23&limit=2&{start}")
+
+        consumer = "consumer=slow&ack=auto"
+        page, told = poll(consumer), []
+        for _ in range(3):
+            expire_between_kept_messages(node)
+            page = poll("cursor=" + page["cursor"])
+            told.append("gap" in page)
+            assert "gap" not in poll(consumer)
+        assert any(told)
+        node.publish("audit/1", "end")
+        rest = [poll(consumer) for _ in range(6)]
+        assert (sum(len(page["events"]) for page in rest), sum("gap" in page for page in rest)) == (7, 1)
 
 
 def test_a_chat_outlives_a_flood():
