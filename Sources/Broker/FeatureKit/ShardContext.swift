@@ -97,12 +97,12 @@ public struct ShardContext<Table: FeatureTable> {
   }
 
   /// Reads committed messages. `then` is never called before the feature has returned from the current call.
-  /// For `known`, see `ReadRequest`.
+  /// For `known` and `due`, see `ReadRequest`.
   public func read(
-    _ filters: [Filter], after offset: Offset, known: Offset = .zero, maximumBytes: Int,
+    _ filters: [Filter], after offset: Offset, known: Offset = .zero, due: Offset = .zero, maximumBytes: Int,
     then: @escaping (Result<LogPage, ShardError>) -> Void
   ) {
-    host.read(filters, after: offset, known: known, maximumBytes: maximumBytes, then: then)
+    host.read(filters, after: offset, known: known, due: due, maximumBytes: maximumBytes, then: then)
   }
 
   public typealias Completion = (Result<Table.Outcome, ShardError>) -> Void
@@ -147,11 +147,14 @@ public struct LogPage {
   public let upTo: Offset
   /// Set if matching messages are gone before the first one of the page.
   public let gap: ReadGap?
+  /// See `ReadReply.Page`.
+  public let lossAhead: Offset
 
-  package init(pieces: [Bytes], upTo: Offset, gap: ReadGap?) {
+  package init(pieces: [Bytes], upTo: Offset, gap: ReadGap?, lossAhead: Offset) {
     self.pieces = pieces
     self.upTo = upTo
     self.gap = gap
+    self.lossAhead = lossAhead
   }
 }
 
@@ -183,6 +186,6 @@ package protocol FeatureHost: ShardContents {
   func append(change: Bytes, to topic: Bytes)
   func afterProposals(then: @escaping (ShardError?) -> Void)
   func read(
-    _ filters: [Filter], after offset: Offset, known: Offset, maximumBytes: Int,
+    _ filters: [Filter], after offset: Offset, known: Offset, due: Offset, maximumBytes: Int,
     then: @escaping (Result<LogPage, ShardError>) -> Void)
 }

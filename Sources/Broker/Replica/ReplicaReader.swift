@@ -289,7 +289,9 @@ final class ReplicaReader {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
-        completion(.success(LogPage(pieces: scan.pieces, upTo: scan.position, gap: gap(of: scan))))
+        let page = LogPage(
+          pieces: scan.pieces, upTo: scan.position, gap: gap(of: scan), lossAhead: scan.lossAhead(store.state))
+        completion(.success(page))
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):

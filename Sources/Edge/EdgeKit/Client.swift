@@ -163,6 +163,8 @@ public protocol ClientCommands: ClientState {
   /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
   /// start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
+  /// `Cursor.due` at these positions, for a client with one subscription.
+  var dueGaps: [Position] { get }
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 

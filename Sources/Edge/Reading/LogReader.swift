@@ -58,7 +58,8 @@ open class LogReader {
   /// Whether the response has reached its limit of messages or bytes. The client sets it.
   public final var limitReached = false
   /// Whether another reader has taken over its cursors. A client that is told a start can subscribe again within that
-  /// call. If this reader continued afterwards, both would deliver the same messages.
+  /// call. If this reader continued afterwards, both would deliver the same messages. `stopReading` sets it too, so
+  /// that a client that stops within a call gets nothing more.
   public final var isReplaced = false
   private var pendingReads = PendingReads()
   private var inheritedPages = InheritedPages()

@@ -7,7 +7,8 @@ public enum ConsumerOperation: Sendable {
   case show(name: String)
   /// Creates the consumer if it does not exist, and returns the consumer.
   case open(name: String, filters: [Filter], cursor: Cursor, known: [Position] = [])
-  /// Moves the cursor. It moves back only with `reset`, which also replaces `Consumer.known`.
+  /// Moves the cursor. It moves back only with `reset`, which also replaces `Consumer.known`. The cursor can have
+  /// a `due`.
   case acknowledge(name: String, cursor: Cursor, reset: Bool, known: [Position] = [])
   case delete(name: String)
 }
@@ -25,16 +26,20 @@ public struct Consumer: Sendable, Hashable {
   public var cursor: Cursor
   /// `Cursor.known` of its start. It is kept apart, because the cursors that clients acknowledge do not have it.
   public var known: [Position]
+  /// The last `Cursor.due` that was acknowledged. It has no effect once the cursor has passed it.
+  public var due: [Position]
   public var created: WallTime
   public var updated: WallTime
 
   public init(
-    name: String, filters: [Filter], cursor: Cursor, known: [Position] = [], created: WallTime, updated: WallTime
+    name: String, filters: [Filter], cursor: Cursor, known: [Position] = [], due: [Position] = [], created: WallTime,
+    updated: WallTime
   ) {
     self.name = name
     self.filters = filters
     self.cursor = cursor
     self.known = known
+    self.due = due
     self.created = created
     self.updated = updated
   }
@@ -109,7 +114,7 @@ extension ConsumerOperation: FeatureValue {
         1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), known: c.positions(known)))
     case .acknowledge(let name, let cursor, let reset, let known):
       c.kind(
-        2, .acknowledge(name: c.name(name), cursor: c.value(cursor), reset: c.flag(reset), known: c.positions(known)))
+        2, .acknowledge(name: c.name(name), cursor: c.withDue(cursor), reset: c.flag(reset), known: c.positions(known)))
     case .delete(let name): c.kind(3, .delete(name: c.name(name)))
     }
   }
@@ -122,12 +127,17 @@ extension Consumer: FeatureValue {
   public func coded(by c: Coder) -> Self {
     Self(
       name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), known: c.positions(known),
-      created: c.value(created),
-      updated: c.value(updated))
+      due: c.positions(due), created: c.value(created), updated: c.value(updated))
   }
 }
 
 extension Coder {
   fileprivate func name(_ name: String) -> String { text(name, atMost: Consumer.maximumNameLength) }
   fileprivate func filters(_ filters: [Filter]) -> [Filter] { list(filters, atMost: Consumer.maximumFilters) }
+
+  fileprivate func withDue(_ cursor: Cursor) -> Cursor {
+    var coded = value(cursor)
+    coded.due = positions(cursor.due)
+    return coded
+  }
 }

@@ -28,6 +28,7 @@ public final class ConsumerFeature: ShardFeature {
     case .acknowledge(let name, let cursor, let reset, let known):
       if !reset, var earlier = mergeable[name], earlier.cursor.cluster == cursor.cluster {
         for position in cursor.positions { earlier.cursor.advance(to: position) }
+        if !cursor.due.isEmpty { earlier.cursor.due = cursor.due }
         mergeable[name] = earlier
         let merged = ConsumerOperation.acknowledge(
           name: name, cursor: earlier.cursor, reset: earlier.reset, known: earlier.known)

@@ -39,7 +39,7 @@ public final class ConsumerService {
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
     cursor.cluster == edge.settings.cluster
-      && cursor.positions.allSatisfy { $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard) }
+      && (cursor.positions + cursor.due).allSatisfy { $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard) }
   }
 
   /// Finds the client's own consumer with this name, or creates it from the query.
@@ -97,7 +97,11 @@ public final class ConsumerService {
 
 extension Consumer {
   /// How a client continues as this consumer.
-  public var query: ReadQuery { ReadQuery(filters: filters, start: .cursor(cursor.knowing(known))) }
+  public var query: ReadQuery {
+    var start = cursor.knowing(known)
+    start.due = due
+    return ReadQuery(filters: filters, start: .cursor(start))
+  }
 
   public func storedCursor(acknowledgingAutomatically: Bool) -> StoredCursor {
     StoredCursor(name: name, acknowledgesAutomatically: acknowledgingAutomatically, acknowledged: cursor)

@@ -30,8 +30,13 @@ public struct ConsumerTable: RowTable {
     case .acknowledge(let name, let cursor, let reset, let known):
       rows.update(name) { consumer in
         // Edges accept only cursors of their cluster.
-        if reset { consumer.cursor = cursor } else { consumer.cursor.cluster = cursor.cluster }
-        if reset { consumer.known = known }
+        consumer.cursor.cluster = cursor.cluster
+        if reset {
+          consumer.cursor = Cursor(cluster: cursor.cluster, positions: cursor.positions)
+          consumer.known = known
+        }
+        // A cursor that a client has built from positions says nothing about the losses ahead.
+        if reset || !cursor.due.isEmpty { consumer.due = cursor.due }
         for position in cursor.positions { consumer.cursor.advance(to: position) }
         consumer.updated = time
       }

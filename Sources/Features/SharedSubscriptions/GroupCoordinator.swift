@@ -20,6 +20,8 @@ struct GroupCoordinator {
     var lastPageBytes = 0
     /// Sent with the next push.
     var gap: ReadGap?
+    /// See `Cursor.due`. A new leader takes it from its first page.
+    var due = Offset.zero
     /// Requests whose acknowledgements are not in the log yet.
     var acknowledging: [Requester] = []
     /// Requests that end the group, each with its answer if the group turns out to have members.
@@ -146,6 +148,7 @@ struct GroupCoordinator {
     guard bytes == 0 || memory.hasRoom(for: bytes, of: entries[index].owner) else { return }
     memory.add(bytes, for: entries[index].owner)
     if let gap = page.gap, entries[index].assignments.skipExpired(upTo: gap.to) { entries[index].addGap(gap) }
+    if entries[index].due <= page.upTo { entries[index].due = page.lossAhead }
     entries[index].readAheadUpTo = page.upTo
     entries[index].readAheadRound = entries[index].assignments.round
     for piece in page.pieces {

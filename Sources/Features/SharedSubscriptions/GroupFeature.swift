@@ -232,7 +232,9 @@ public final class GroupFeature: ShardFeature {
     let name = groups[index].group
     let start = groups[index].assignments.position
     let known = shard.table[name]?.known ?? .zero
-    shard.read([name.filter], after: start, known: known, maximumBytes: GroupCoordinator.pageBytes) { [self] result in
+    let due = groups[index].due
+    shard.read([name.filter], after: start, known: known, due: due, maximumBytes: GroupCoordinator.pageBytes) {
+      [self] result in
       // A page that could not be read is read again in the next turn.
       guard let index = groups.finishRead(number, of: name), case .success(let page) = result else { return }
       groups.store(page, index)

@@ -75,7 +75,8 @@ final class Polls {
   ) {
     guard let stored, stored.acknowledgesAutomatically else { return then() }
     let edge = request.edge
-    let cursor = Cursor(cluster: edge.settings.cluster, positions: edge.shardMap.cursorPositions(result.positions))
+    var cursor = Cursor(cluster: edge.settings.cluster, positions: edge.shardMap.cursorPositions(result.positions))
+    cursor.due = result.notes.due
     let waits = result.count > 0 || result.gap != nil
     consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client)
     { answer in
@@ -123,8 +124,9 @@ final class Polls {
       cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
     } else {
       var notes = Cursor(cluster: .blank)
-      // The next poll of a consumer continues from what is stored, not from this cursor.
-      if poll.cursor == nil { (notes.known, notes.due) = result.notes }
+      // A consumer has stored `known` at its start, but learns `due` from the cursors that are acknowledged.
+      if poll.cursor == nil { notes.known = result.notes.known }
+      notes.due = result.notes.due
       notes.seen = poll.seen
       var longer = ByteBuffer()
       longer.append(cursor)

@@ -2,6 +2,7 @@
 
 import json
 import secrets
+import threading
 
 import pytest
 
@@ -195,23 +196,70 @@ def test_a_stream_that_resumes_while_it_catches_up_is_told_of_older_losses():
         assert resumed == unbroken[1:]
 
 
-def test_a_slow_poll_gets_its_gap_at_the_first_loss_and_a_consumer_at_the_last():
-    """The latter is a limit that guarantees.md names."""
+@pytest.mark.parametrize("ack", [None, "auto", "explicit"])
+def test_a_slow_poll_gets_its_gap_at_the_first_loss(ack):
     with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
         def poll(start):
-            return node.json(f"/v1/events?topic=%23&limit=2&{start}")
+            page = node.json("/v1/events?topic=%23&limit=2&" + (f"consumer=slow&ack={ack}" if ack else start))
+            if ack == "explicit":
+                assert node.request("POST", "/v1/consumers/slow/ack", json.dumps({"cursor": page["cursor"]}), JSON)[0] == 200
+            return page
 
-        consumer = "consumer=slow&ack=auto"
-        page, told = poll(consumer), []
+        page, told = poll("since=earliest"), []
         for _ in range(3):
             expire_between_kept_messages(node)
             page = poll("cursor=" + page["cursor"])
             told.append("gap" in page)
-            assert "gap" not in poll(consumer)
         assert any(told)
-        node.publish("audit/1", "end")
-        rest = [poll(consumer) for _ in range(6)]
-        assert (sum(len(page["events"]) for page in rest), sum("gap" in page for page in rest)) == (7, 1)
+
+
+def expire_after_backlog(node, count):
+    """Each of the kept messages fills a page of a group, and a webhook's queue for one request."""
+    for _ in range(count):
+        publish_all(node, ["audit/1"], "x" * 65536)
+    publish_all(node, ["other"])
+    until(lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"], 30, "the other topic to expire")
+
+
+def test_a_slow_group_gets_its_gap_at_the_first_loss():
+    got = []
+
+    def poll():
+        page = json.loads(node.get("/v1/events?topic=%23&limit=1&group=slow&wait=1")[2] or "{}")
+        positions = [event["position"] for event in page.get("events", [])]
+        if positions:
+            assert node.request("POST", "/v1/groups/slow/ack?topic=%23", json.dumps({"positions": positions}), JSON)[0] == 204
+        got.extend(["gap"] * ("gap" in page or "gaps" in page) + ["message"] * len(positions))
+        return got.count("message")
+
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
+        assert poll() == 0
+        expire_after_backlog(node, 20)
+        until(lambda: poll() >= 10, 30, "half of the first backlog")
+        expire_after_backlog(node, 20)
+        until(lambda: poll() >= 30, 30, "half of the second backlog")
+        assert got.count("gap") == 1
+
+
+def test_a_slow_webhook_gets_its_gap_at_the_first_loss():
+    """The backlog is larger than the queue, so the webhook subscribes again on its way."""
+    posted, released = threading.Event(), threading.Event()
+
+    def answer(_):
+        posted.set()
+        released.wait(60)
+        return 204
+
+    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node, receiver(answer) as (url, accepted):
+        start = node.json("/v1/events?topic=%23")["cursor"]
+        expire_after_backlog(node, 100)
+        assert node.request("POST", "/v1/webhooks/slow", json.dumps({"url": url, "topics": ["audit/#", "other"], "cursor": start}))[0] == 201
+        assert posted.wait(30)
+        expire_after_backlog(node, 1)
+        released.set()
+        # A post that has timed out comes again with the same identifier.
+        until(lambda: len(dict(accepted)) >= 102, 60, "the posts")
+        assert [event.get("topic") for event in dict(accepted).values()][:102] == ["audit/1"] * 100 + [None, "audit/1"]
 
 
 def test_a_chat_outlives_a_flood():

@@ -143,7 +143,7 @@ final class SimulatedConsumer: SimulatedClient {
     guard covers(progress.high, cursor) else {
       throw CheckError("\(description) is at \(cursor.positions), but it acknowledged only \(progress.high.positions)")
     }
-    if progress.stored != cursor || progress.received == cursor { progress.received = nil }
+    if progress.stored != cursor || progress.received?.positions == cursor.positions { progress.received = nil }
     progress.unconfirmed.removeAll { covers(cursor, $0) }
     progress.low = cursor
     progress.stored = cursor

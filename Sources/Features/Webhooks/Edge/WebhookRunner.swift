@@ -100,6 +100,8 @@ final class WebhookRunner: ClientProtocol {
   private func updateProgress(oldest: WebhookPost?, cursor: Cursor, _ client: Client) {
     let map = client.context.shardMap
     progress.cursor = cursor
+    // It is not stored, so the progress would always differ from the stored one.
+    progress.cursor.due = []
     queue.forgetDone { map.offset(of: $0.withUnsafeBytes(map.shard(of:)), in: cursor) }
     let worst = readFailure.map { (failures: 1, last: $0) } ?? retries.worst
     if let oldest {
@@ -145,9 +147,12 @@ final class WebhookRunner: ClientProtocol {
     readFailure = WebhookProgress.Failure(time: client.context.wallTime, reason: reason)
   }
 
+  /// Each cursor in the queue has its own `due`, so a gap that is discarded with the queue is found again at its place.
   private func cursor(of client: Client) -> Cursor {
     let positions = client.context.shardMap.cursorPositions(client.positions(onlyKnown: false))
-    return Cursor(cluster: client.context.settings.cluster, positions: positions)
+    var cursor = Cursor(cluster: client.context.settings.cluster, positions: positions)
+    cursor.due = client.dueGaps
+    return cursor
   }
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }

@@ -101,6 +101,8 @@ extension Connection {
     return least.keys.sorted().compactMap { shard in least[shard].map { Position(shard, $0) } }
   }
 
+  var dueGaps: [Position] { reader?.notes.due ?? [] }
+
   /// Lets the protocol decide about the next message. The client joins again when it has caught up.
   func leaveStream() {
     guard audience != nil else { return }
