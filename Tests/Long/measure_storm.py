@@ -26,7 +26,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness.access import create_token
 from harness.bursts import connect, receive, subscribe
-from harness.node import BINARY, Node, free_port
+from harness.node import BINARY, Node, free_port, until
 from harness.sse import SSE
 from harness.wire import request
 
@@ -93,7 +93,7 @@ def main(count=5000):
     with tempfile.TemporaryDirectory() as name:
         folder, port = pathlib.Path(name), free_port()
         subprocess.run([BINARY, "certificate", "--out", folder, "localhost"], check=True, capture_output=True)
-        (folder / "rules").write_text("users subscribe users/{user}, publish users/{user}\n")
+        (folder / "rules").write_text("anyone status\nusers subscribe users/{user}, publish users/{user}\n")
         (folder / "secret").write_bytes(SECRET)
         context = ssl.create_default_context(cafile=folder / "ca.pem")
         options = (
@@ -117,6 +117,8 @@ def main(count=5000):
                 sessions = [connection.session for connection in connections]
                 for connection in connections:
                     connection.close()
+                # Otherwise the resumed handshakes would be charged for closing the full ones.
+                until(lambda: node.metric('tidings_connections{transport="sse"}') == 0, 60, "the connections to end")
 
 
 if __name__ == "__main__":
