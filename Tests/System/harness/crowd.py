@@ -115,8 +115,8 @@ class Crowd:
         logs = {node.name: node.whole_log()[length:] for node, length in zip(self.cluster.nodes, before)}
         turns = [(*turn, name) for name, log in logs.items() for turn in long_turns.find(log)]
         deposed = [name for name, log in logs.items() for _ in range(log.count("leads-no-more"))]
-        # After a split one broker leads both halves, and is told to hand one over.
-        is_planned = event is Crowd.a_split and len(deposed) == 1 and any("transferLeadership" in log for log in logs.values())
+        # After a split one broker leads both halves, and is told to hand one over. That can be during the next event.
+        is_planned = len(deposed) == 1 and any("transferLeadership" in log for log in logs.values())
         return max(turns, default=None), [] if is_planned else deposed
 
     def call(self, method, path, fields=None):
