@@ -47,8 +47,8 @@ import Testing
     let all = [
       channel("orders/1"), channel("x%23"), channel("y%shard"), pattern("orders/*", "orders/#"), pattern("*", "#"),
     ]
-    #expect(
-      all.map { counts.add($0, root) == nil && counts.add($0, reader) == nil } == [true, false, false, true, false])
+    for subscription in all { try counts.add(subscription, root) }
+    #expect(all.map { (try? counts.add($0, reader)) != nil } == [true, false, false, true, false])
     harness.settle()
     let topics = try ["orders/1", "x%23"].map { try Topic($0) }
     let found = try [root, reader, writer].map { client in
@@ -70,7 +70,7 @@ import Testing
   @Test("Thousands of changes are reported in several turns, even if the leaders answer at once")
   func manyChanges() throws {
     let root = try client("root")
-    for number in 0..<5000 { _ = counts.add(channel("\(number)"), root) }
+    for number in 0..<5000 { try counts.add(channel("\(number)"), root) }
     harness.settle()
     #expect(harness.turns >= 4)
     let totals = try result { then in counts.countTotals(root) { then(.success($0)) } }
@@ -87,9 +87,9 @@ import Testing
       }
     }
     for topic in [harness.topic(in: 0), harness.topic(in: 1), "a", "a%shard", "a%shard", "b%shard", "c%shard"] {
-      _ = counts.add(channel(topic), root)
+      try counts.add(channel(topic), root)
     }
-    _ = counts.add(pattern("*", "#"), root)
+    try counts.add(pattern("*", "#"), root)
     harness.settle()
     for topic in ["a%shard", "b%shard"] { counts.remove(channel(topic)) }
     harness.settle()
@@ -104,7 +104,7 @@ import Testing
     let all = pattern("*", "#")
     var confirmations: [ShardError?] = []
     harness.shards[2].refusal = .noQuorum
-    _ = counts.add(all, root)
+    try counts.add(all, root)
     counts.confirm([all], root) { confirmations.append($0) }
     harness.settle()
     harness.shards[2].refusal = nil
@@ -122,7 +122,7 @@ import Testing
   func many() throws {
     let root = try client("root")
     let topics = try (0..<1100).map { try Topic("{one}\($0)") }
-    for topic in topics.dropFirst() { _ = counts.add(.channel(topic), root) }
+    for topic in topics.dropFirst() { try counts.add(.channel(topic), root) }
     harness.settle()
     #expect(
       try result { counts.count(topics, withPatterns: false, root, then: $0) } == [0]
@@ -152,9 +152,11 @@ import Testing
     let root = try client("root")
     let reader = try client("reader")
     let costly = (0..<2).map { pattern("orders/*\(String(repeating: "a", count: 60))*\($0)", "orders/#") }
-    var refusals = [counts.add(costly[0], reader), counts.add(costly[1], reader), counts.add(costly[1], root)]
+    try counts.add(costly[0], reader)
+    let refusal = #expect(throws: Problem.self) { try counts.add(costly[1], reader) }
+    #expect(refusal?.kind == .tooManyRequests)
+    try counts.add(costly[1], root)
     for subscription in costly { counts.remove(subscription) }
-    refusals.append(counts.add(costly[1], reader))
-    #expect(refusals.map { $0?.kind } == [nil, .tooManyRequests, nil, nil])
+    try counts.add(costly[1], reader)
   }
 }
