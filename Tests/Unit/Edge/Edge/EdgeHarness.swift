@@ -22,7 +22,16 @@ import WebSocketAPI
 @testable import MQTTServer
 
 /// An edge reactor with a simulated clock, model shards behind it, and socket pairs as its clients.
-final class EdgeHarness: ShardTransport {
+final class EdgeHarness {
+  /// It is an object of its own, because the edge still sends while `deinit` closes the connections.
+  final class Outbox: ShardTransport {
+    /// Requests that have not been delivered to the shards yet.
+    fileprivate var requests: [(ShardID, ShardRequest)] = []
+    var unansweredBytes = 0
+
+    func send(_ request: ShardRequest, to shard: ShardID) { requests.append((shard, request)) }
+  }
+
   static let cluster = ClusterID(0x0123_4567_89ab)
   static let node = NodeID(0xfeed)
 
@@ -43,15 +52,13 @@ final class EdgeHarness: ShardTransport {
   private(set) var shards: [ModelShard]
   let pages = FakeNodeServices()
   private(set) var edge: EdgeReactor!
-  /// Requests that have not been delivered to the shards yet.
-  private var requests: [(ShardID, ShardRequest)] = []
+  let outbox = Outbox()
   private var clients: [TestClient] = []
   /// If nil, all messages arrive immediately. Otherwise replies are delayed at random, but stay in order for each
   /// shard.
   var delays: SeededGenerator?
   /// How far the clock advances while the shards handle requests.
   var commitTime = TimeSpan.zero
-  var unansweredBytes = 0
   /// The number of turns in the last `settle`.
   private(set) var turns = 0
 
@@ -72,7 +79,7 @@ final class EdgeHarness: ShardTransport {
     ]
     edge = EdgeReactor(
       edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop,
-      nodeServices: pages, shards: self)
+      nodeServices: pages, shards: outbox)
     pages.edge = edge
   }
 
@@ -80,8 +87,6 @@ final class EdgeHarness: ShardTransport {
     edge.closeAll()
     for client in clients { client.close() }
   }
-
-  func send(_ request: ShardRequest, to shard: ShardID) { requests.append((shard, request)) }
 
   var mqtt: MQTTService { edge.registry.service() }
   var presence: PresenceService { edge.registry.service() }
@@ -158,9 +163,9 @@ final class EdgeHarness: ShardTransport {
   }
 
   private func deliverRequests() -> Bool {
-    guard !requests.isEmpty else { return false }
-    let carried = requests
-    requests.removeAll()
+    guard !outbox.requests.isEmpty else { return false }
+    let carried = outbox.requests
+    outbox.requests.removeAll()
     for (shard, request) in carried { shards[shard.index].receive(request, at: loop.wallTime) }
     if commitTime > .zero { loop.move(by: commitTime) }
     return true

@@ -35,7 +35,7 @@ struct InputCostTests {
     let harness = try EdgeHarness(shards: 1) { $0.unansweredBytes = 50_000 }
     let busy = try (0..<20).map { _ in try harness.connect() }
     let other = try harness.connect(from: "192.0.2.2")
-    harness.unansweredBytes = 1 << 20
+    harness.outbox.unansweredBytes = 1 << 20
     for client in busy {
       client.send(post("/v1/topics/a", String(repeating: "x", count: 60_000)))
       harness.settle()
@@ -44,7 +44,7 @@ struct InputCostTests {
     harness.settle()
     #expect(other.responses().map(\.status) == [200])
     #expect(harness.shards[0].log.count == 6)
-    harness.unansweredBytes = 0
+    harness.outbox.unansweredBytes = 0
     harness.advance(by: .seconds(5))
     #expect(busy.allSatisfy { $0.responses().map(\.status) == [200] })
   }
