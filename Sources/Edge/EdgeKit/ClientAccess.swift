@@ -86,16 +86,16 @@ public final class ClientAccess {
     limits.writes.flatMap { rate in meter.update { $0.writes.wait(for: rate, at: now) } } != nil
   }
 
-  package func checkRateLimit(at now: @autoclosure () -> Instant) throws(Problem) {
+  package func checkRateLimit(at time: @autoclosure () -> Instant) throws(Problem) {
     guard let rate = limits.messages,
-      let seconds = meter.update({ $0.messages.wait(for: rate, at: now()) })
+      let seconds = meter.update({ $0.messages.wait(for: rate, at: time()) })
     else { return }
     throw problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
   }
 
-  package func checkWriteLimit(at now: @autoclosure () -> Instant) throws(Problem) {
+  package func checkWriteLimit(at time: @autoclosure () -> Instant) throws(Problem) {
     guard let rate = limits.writes,
-      let seconds = meter.update({ $0.writes.wait(for: rate, at: now()) })
+      let seconds = meter.update({ $0.writes.wait(for: rate, at: time()) })
     else { return }
     throw problem(
       "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
