@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [tests, seeds, bugs, fuzz, costs sizing crowd, system scenarios runs recipes dashboard databases s3 chart, install upgrade compose]
+        steps: [tests, seeds, bugs, threads, fuzz, costs sizing crowd, system scenarios runs recipes dashboard databases s3 chart, install upgrade compose]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
