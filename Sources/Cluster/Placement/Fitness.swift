@@ -64,7 +64,11 @@ extension Handicap {
     let alive = nodes.filter { $0.state == .alive }
     let brokers = alive.count(where: \.isBroker)
     hasBadDisk = broker.fitness.disk != .works
-    unreachedBy = alive.count { $0.blames(broker.id, brokers: brokers) }
+    func accusers(of node: NodeView) -> [NodeView] { alive.filter { $0.blames(node.id, brokers: brokers) } }
+    // A broker with narrow links misses whichever leader sends it most. If that counted, it would drive the shards from
+    // one healthy broker to the next. So between two brokers, the fault is with the one that more nodes blame.
+    let all = accusers(of: broker)
+    unreachedBy = all.count { !$0.isBroker || accusers(of: $0).count <= all.count }
     hasSlowDisk = broker.slowDiskReason(among: alive) != nil
   }
 }

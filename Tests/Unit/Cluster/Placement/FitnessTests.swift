@@ -84,6 +84,14 @@ struct FitnessTests {
     #expect(pass() == [[2, 3]], "an unsteady path is better than none")
   }
 
+  @Test("Shards do not follow a broker that more nodes cannot reach")
+  mutating func accuserAtFault() {
+    nodes[1].unsteady = [NodeID(1)]
+    #expect(pass() != [])
+    for index in 3...4 { nodes[index].unsteady = [NodeID(2)] }
+    #expect(pass() == [])
+  }
+
   @Test("A broker that an edge cannot reach excuses the silence of edges at once, but only for the time of a hand-over")
   mutating func excusedSilence() {
     nodes[3].unsteady = [NodeID(1)]
