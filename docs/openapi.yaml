@@ -838,7 +838,7 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
   /v1/owned:
     parameters:
-      - {name: kind, in: query, required: true, schema: {enum: [consumers, sessions, shared-subscriptions, keys]}, example: keys}
+      - {name: kind, in: query, required: true, schema: {enum: [consumers, sessions, groups, keys]}, example: keys}
       - $ref: "#/components/parameters/owner"
       - $ref: "#/components/parameters/ownedName"
     get:
@@ -1379,7 +1379,7 @@ paths:
       tags: [operate]
       summary: Change the settings in the body, on all nodes
       parameters: &settingsParameters
-        - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: dryRun, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
         - {name: confirm, in: query, description: "Without it, a change that deletes messages or has a `risk` gets `412`.", schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The change gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
       requestBody: &settingsBody
@@ -1728,8 +1728,8 @@ paths:
               properties:
                 topic: {$ref: "#/components/schemas/Topic"}
                 position: {type: string, pattern: '^[0-9]+\.[0-9]+$'}
-                answer: {type: string, description: Why it has failed. The first 512 characters are kept.}
-            example: {topic: pages, position: "0.1", answer: out of paper}
+                reason: {type: string, description: Why it has failed. The first 512 characters are kept.}
+            example: {topic: pages, position: "0.1", reason: out of paper}
       responses:
         "204": {description: "The message is among the failures, and no worker gets it again."}
         "400": {$ref: "#/components/responses/Malformed"}
@@ -1981,7 +1981,7 @@ paths:
       summary: Split shards while the cluster runs
       description: "Stores a plan. It needs `to` or `topics`, so a repeated request changes nothing."
       parameters:
-        - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: dryRun, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
       requestBody:
         required: true
@@ -2029,7 +2029,7 @@ paths:
       tags: [operate]
       summary: Cancel the splits that have not begun
       parameters:
-        - {name: dry-run, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: dryRun, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
       responses:
         "200":
@@ -2989,7 +2989,7 @@ components:
         newSecret: {type: boolean, default: false, description: Replace the secret.}
     Webhook:
       type: object
-      required: [name, url, topics, batch, attempts, cursor, created, updated, state, lagSeconds, delivered, givenUp, failures, gaps]
+      required: [name, url, topics, batch, attempts, cursor, created, updated, state, lagSeconds, delivered, givenUp, failedAttempts, gaps]
       additionalProperties: false
       properties:
         name: {$ref: "#/components/schemas/ConsumerName"}
@@ -3007,7 +3007,7 @@ components:
         lagSeconds: {type: integer, minimum: 0, description: The age of the oldest message that waits.}
         delivered: {type: integer, minimum: 0}
         givenUp: {type: integer, minimum: 0, description: Messages that went to the topic of failures.}
-        failures: {type: integer, minimum: 0, description: "Failed attempts in a row, for the message that has most."}
+        failedAttempts: {type: integer, minimum: 0, description: "Failed attempts in a row, for the message that has most."}
         lastError:
           type: object
           required: [time, reason]

@@ -113,7 +113,7 @@ def check(database):
         status, _, body = node.request("POST", f"/v1/failures/{failure['position']}", database.reading(BAD, START, 30))
         assert status == 204 and database.count(port) == 1 + rounds * DEVICES, body
         requests = node.metric('tidings_webhook_attempts_total{result="accepted"}')
-        print(f"{database.webhook}: {rounds * DEVICES} readings in {requests:.0f} requests. {failure['properties']['failed-answer']}")
+        print(f"{database.webhook}: {rounds * DEVICES} readings in {requests:.0f} requests. {failure['properties']['failed-reason']}")
 
 
 if __name__ == "__main__":

@@ -127,7 +127,7 @@ def pusher(node, stack, most, members_per_channel):
         with contextlib.suppress(ConnectionError):
             page, user = stack.enter_context(contextlib.closing(Page(node))), numbers[0] // ROOMS
             channels = pusher_members.join(page, str(user), [f"presence-room-{user // members_per_channel}-{number}" for number in range(ROOMS)])
-            if not node.metric("tidings_roster_rows_left_out_total"):
+            if not node.metric("tidings_presence_rows_dropped_total"):
                 joined.extend((channel, str(user)) for channel in channels)
                 return len(channels)
         return 0

@@ -27,7 +27,7 @@ class CountedNode(Node):
         self.profile = pathlib.Path(folder) / "profile"
         self.profile.parent.mkdir(parents=True, exist_ok=True)
         self.profiles = 0
-        super().__init__("--reactors", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
+        super().__init__("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
 
     def command(self):
         # Valgrind 3.19 cannot read the debug information of Swift 6.

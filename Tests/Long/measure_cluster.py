@@ -27,7 +27,7 @@ from harness.node import until
 from harness.splitting import split
 
 ClusterNode.heartbeat = ()
-ONE_LOOP = ("--reactors", "1")
+ONE_LOOP = ("--event-loops", "1")
 UPGRADE = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n"
 
 

@@ -28,7 +28,7 @@ def post(node, target, body):
 
 def main():
     with contextlib.ExitStack() as stack:
-        cluster = stack.enter_context(Cluster(edges=1, options=("--shards", "1", "--reactors", "1")))
+        cluster = stack.enter_context(Cluster(edges=1, options=("--shards", "1", "--event-loops", "1")))
         edge = cluster.edges[0]
         for first in range(0, TOPICS, 2000):
             events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True} for number in range(first, first + 2000)]

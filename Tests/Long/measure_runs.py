@@ -65,7 +65,7 @@ def log_size(node):
 
 def main(texts=10_000, rate=20, seconds=10):
     os.sched_setaffinity(0, {0})
-    with Node("--reactors", "1", "--topic-retention", f"runs/#={RETENTION}s") as node:
+    with Node("--event-loops", "1", "--topic-retention", f"runs/#={RETENTION}s") as node:
         os.sched_setaffinity(0, {1})
         empty = node.memory()
         producers = start(node, "runs", texts)
@@ -84,7 +84,7 @@ def main(texts=10_000, rate=20, seconds=10):
         full, ended = log_size(node), time.monotonic()
         until(lambda: log_size(node) < full / 100, RETENTION + 120, "the disk space to be free")
         print(f"logs: {full / 1e6:.0f} MB, and {log_size(node) / 1e6:.1f} MB {time.monotonic() - ended - RETENTION:.0f} s after the end of the retention")
-    with Node("--reactors", "1") as node:
+    with Node("--event-loops", "1") as node:
         # The first texts fill the caches of recent messages. What still grows then belongs to the finished texts.
         for number in range(10):
             if number == 5:

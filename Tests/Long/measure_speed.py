@@ -70,9 +70,9 @@ def latency():
     parts = statistics.quantiles(times, n=1000)
     print(f"one write and sync: p50 {parts[499]:.2f} ms, p99 {parts[989]:.2f} ms, p999 {parts[998]:.2f} ms")
     for durability in ("memory", "fsync"):
-        with Node("--reactors", "1", "--durability", durability) as node:
+        with Node("--event-loops", "1", "--durability", durability) as node:
             print_latency(f"one node, {durability}", node)
-        with Cluster(shards=1, options=("--reactors", "1"), broker_options=("--durability", durability)) as cluster:
+        with Cluster(shards=1, options=("--event-loops", "1"), broker_options=("--durability", durability)) as cluster:
             wait_balanced(cluster)
             print_latency(f"3 brokers and 2 edges, {durability}", cluster.edges[0])
 
@@ -112,7 +112,7 @@ def idle():
     """The latency of one subscriber among 18,000 idle clients, which need heartbeats, or whose sessions are saved once a minute."""
     for name, seconds in (("SSE subscribers", 20), ("persistent MQTT sessions", 65)):
         port = free_port()
-        with Node("--reactors", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}", "--cluster", f"127.0.0.1:{free_port()}") as node:
+        with Node("--event-loops", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}", "--cluster", f"127.0.0.1:{free_port()}") as node:
             clients = [
                 subscribe_mqtt(connect_mqtt(port, number, persistent=True), f"{number:05}") if "MQTT" in name else subscribe(node, f"idle/{number}")
                 for number in range(18_000)]
@@ -156,7 +156,7 @@ def access():
                 ("tokens", signed, ("--jwt-secret-file", secret)),
                 ("the application repeats its answers", str, ("--access-url", start_application(lambda user: {"sub": user}))),
                 ("the application changes its answers", str, ("--access-url", start_application(expiring)))):
-            with Node("--reactors", "1", "--durability", "memory", "--access", rules, *option) as node:
+            with Node("--event-loops", "1", "--durability", "memory", "--access", rules, *option) as node:
                 clients = [subscribe(node, f"idle/u{number}", token(f"u{number}")) for number in range(18_000)]
                 print_latency(name, node, 25)
                 if token is signed:
@@ -175,7 +175,7 @@ def subscribing():
         return results
 
     port = free_port()
-    with Node("--reactors", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}") as node:
+    with Node("--event-loops", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}") as node:
         measure("one of 4,000 members of a group", 4000, lambda number: subscribe_mqtt(connect_mqtt(port, number), "$share/workers/jobs/#"))
         gateway = connect_mqtt(port, 0)
         measure("one of 2,000 subscriptions of a client", 2000, lambda number: subscribe_mqtt(gateway, f"sensor/{number}"))
@@ -189,7 +189,7 @@ def subscribing():
 
 def snapshots():
     """The latency while a node writes a snapshot of a million topics, and then removes these. The short retention makes both due after 20 s."""
-    with Node("--reactors", "1", "--retention", "20s,10GiB") as node:
+    with Node("--event-loops", "1", "--retention", "20s,10GiB") as node:
         for first in range(0, 1_000_000, 1000):
             batch = json.dumps([{"topic": f"device/{number}/state", "data": "on"} for number in range(first, first + 1000)])
             assert node.request("POST", "/v1/publish", batch)[0] == 200
@@ -223,7 +223,7 @@ def loops():
         requests = b"".join(head.format(number % topics).encode() + PAYLOAD for number in range(burst))
         metric = "tidings_subscriber_writes_total" if subscribers else "tidings_journal_committed_offset"
         for count in "121212":
-            with Node("--reactors", count, "--durability", "memory") as node:
+            with Node("--event-loops", count, "--durability", "memory") as node:
                 publishers = {connect(node.port): b"" for _ in range(1 if subscribers else 32)}
                 clients = [*publishers, *(subscribe(node, "t0") for _ in range(subscribers))]
                 began, used, buffer, turn = time.monotonic(), node.processor_time(), bytearray(4 << 20), itertools.cycle(clients)
@@ -270,7 +270,7 @@ def replay():
             node.start()
             print(f"{count:,.0f} messages, {name}: ready after {time.monotonic() - began:.2f} s")
     for size in (100, 1000, 16_000):
-        with Node("--reactors", "1", "--retention", "1d,10GiB") as node, Node("--reactors", "1") as other:
+        with Node("--event-loops", "1", "--retention", "1d,10GiB") as node, Node("--event-loops", "1") as other:
             batch = json.dumps([{"topic": "old", "data": "x" * size}] * min(1000, 500_000 // size))
             for _ in range(1000):
                 assert node.request("POST", "/v1/publish", batch)[0] == 200

@@ -97,7 +97,7 @@ def main(count=5000):
         (folder / "secret").write_bytes(SECRET)
         context = ssl.create_default_context(cafile=folder / "ca.pem")
         options = (
-            "--reactors", "1", "--https", f"127.0.0.1:{port}", "--certificate", folder / "node.pem", "--key", folder / "node-key.pem",
+            "--event-loops", "1", "--https", f"127.0.0.1:{port}", "--certificate", folder / "node.pem", "--key", folder / "node-key.pem",
             "--access", folder / "rules", "--jwt-secret-file", folder / "secret")
         with Node(*options) as node:
             sessions = [None] * count

@@ -49,7 +49,7 @@ struct MembershipScenarios {
       cluster.start(cluster.brokers[0])
       for (node, links) in others {
         try cluster.retry(until: "\(node.name) learns of it", within: .seconds(10)) {
-          try cluster.metric("tidings_members_alive", of: node) == 4
+          try cluster.metric("tidings_peers_alive", of: node) == 4
         }
         try cluster.retry(until: "\(node.name) connects", within: .milliseconds(500)) {
           try cluster.metric("tidings_links", of: node) == links

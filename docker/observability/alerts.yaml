@@ -138,11 +138,11 @@ groups:
           description: If event loops are busy, add edges. If journals wait for disks, use faster disks. If the machines' clocks differ, synchronize them.
 
       - alert: TidingsEventLoopBusy
-        expr: rate(tidings_reactor_working_seconds_total[5m]) > 0.9
+        expr: rate(tidings_event_loop_busy_seconds_total[5m]) > 0.9
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Event loop {{ $labels.reactor }} of {{ $labels.instance }} is fully busy: add edges or, if the node is a broker, brokers"
+          summary: "Event loop {{ $labels.loop }} of {{ $labels.instance }} is fully busy: add edges or, if the node is a broker, brokers"
           description: Additional requests are delayed.
 
       - alert: TidingsFewDescriptors
@@ -176,8 +176,8 @@ groups:
           summary: "The disk of {{ $labels.instance }} is too slow for the published data: find other programs that use it, or publish less"
           description: If 64 MiB are waiting in one shard, its publishes are refused with 503.
 
-      - alert: TidingsReadersBehind
-        expr: sum by (job, instance) (tidings_readers_behind) > 0.1 * sum by (job, instance) (tidings_connections) and sum by (job, instance) (tidings_readers_behind) > 10
+      - alert: TidingsSubscribersBehind
+        expr: sum by (job, instance) (tidings_subscribers_behind) > 0.1 * sum by (job, instance) (tidings_connections) and sum by (job, instance) (tidings_subscribers_behind) > 10
         for: 10m
         labels: {severity: warning}
         annotations:
@@ -201,7 +201,7 @@ groups:
           description: If the group has members and few messages wait, its workers may fail on one message again and again.
 
       - alert: TidingsWebhookFails
-        expr: max by (job) (tidings_shard_webhooks_failing) > 0
+        expr: max by (job) (tidings_webhooks_failing) > 0
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -209,7 +209,7 @@ groups:
           description: A webhook tries again about once a minute. Its messages wait until they expire. If only one is bad, `tidings webhooks skip` gives it up.
 
       - alert: TidingsWebhookLags
-        expr: max by (job) (tidings_shard_webhook_lag_seconds) > 900
+        expr: max by (job) (tidings_webhook_lag_seconds) > 900
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -217,7 +217,7 @@ groups:
           description: A webhook posts one message of each topic at a time. If the receiver cannot be faster, use more topics.
 
       - alert: TidingsMessagesGivenUp
-        expr: sum by (job) (increase(tidings_failures_total[1h])) > 0
+        expr: sum by (job) (increase(tidings_messages_given_up_total[1h])) > 0
         labels: {severity: warning}
         annotations:
           summary: "A webhook or a group has given up messages: see why with `tidings failures`, and send them again or discard them"
@@ -261,7 +261,7 @@ groups:
           summary: "The certificate of {{ $labels.instance }} for {{ $labels.names }} expires in {{ $value | humanizeDuration }}: renew it"
           description: Clients refuse expired certificates. A node loads the new file by itself; the load balancer of Compose needs a restart.
 
-      - alert: TidingsStrangers
+      - alert: TidingsPeersRefused
         expr: increase(tidings_link_refusals_total[10m]) > 10 or increase(tidings_gossip_packets_refused_total[10m]) > 10
         labels: {severity: warning}
         annotations:

@@ -1,4 +1,4 @@
-import { Refused } from "./tidings.js";
+import { RefusedError } from "./tidings.js";
 import type { Abortable, Client, ClientOptions, Filters, Member, PublishOptions, TidingsError } from "./tidings.js";
 
 /** Creates a client that also has the calls of a server. One is enough for a process. */
@@ -94,4 +94,4 @@ export class Piece<Data = unknown> {
 /** A source throws this to tell the readers why its run has failed. */
 export class RunError extends Error { name: "RunError"; }
 /** The run has another writer, or has ended. This happens when a queue delivers a job twice. */
-export class RunTakenError extends Refused { name: "RunTakenError"; }
+export class RunTakenError extends RefusedError { name: "RunTakenError"; }

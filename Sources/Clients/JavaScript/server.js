@@ -7,7 +7,7 @@
 //
 // It needs only `fetch` and Web Crypto. Pages load tidings.js alone.
 
-import { Client, InvalidRequestError, PositionGoneError, Refused, TopicClosedError, UnavailableError } from "./tidings.js";
+import { Client, InvalidRequestError, PositionGoneError, RefusedError, TopicClosedError, UnavailableError } from "./tidings.js";
 
 const TOKEN_LIFE = 600; // s
 const GRANT_LIFE = 3_600; // s
@@ -36,7 +36,7 @@ export function connect(url, options) {
 export class RunError extends Error { name = "RunError"; }
 
 /** The run has another writer, or has ended. This happens when a queue delivers a job twice. */
-export class RunTakenError extends Refused { name = "RunTakenError"; }
+export class RunTakenError extends RefusedError { name = "RunTakenError"; }
 
 /** A part of a run. The usual types are "text", "reasoning", "tool-call" and "tool-result". */
 export class Piece {
@@ -414,7 +414,7 @@ class RunWriter {
       postpone();
       this.client.publish(topic, undefined, { lease, signal: control.signal }).catch((error) => {
         // Later renewals are already trying to reach a node. One that arrives after the end is refused, which is no failure.
-        if (error instanceof Refused && this.#state === "writing") this.#giveUp(error);
+        if (error instanceof RefusedError && this.#state === "writing") this.#giveUp(error);
       });
     }, lease / 4);
     return () => {

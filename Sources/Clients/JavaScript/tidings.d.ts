@@ -28,7 +28,7 @@ export interface ClientOptions {
   WebSocket?: new (url: any, protocol: string) => unknown;
   onStatus?(status: Status): void;
   /** Reports refused subscriptions and rooms that have no `onError` of their own, and each failure of `token` or `grants`. */
-  onError?(error: Refused | UnavailableError, refused?: Subscription | Room): void;
+  onError?(error: RefusedError | UnavailableError, refused?: Subscription | Room): void;
 }
 
 export interface Status {
@@ -98,8 +98,8 @@ export interface SubscribeOptions extends Start, Abortable {
   onStart?(subscription: Subscription): void;
   onGap?(gap: Gap, subscription: Subscription): void;
   onClose?(topic: string, subscription: Subscription): void;
-  /** After `Refused`, the subscription continues without `error.topics`, unless it has `ended`. After `UnavailableError`, the client tries again. */
-  onError?(error: Refused | UnavailableError, subscription: Subscription): void;
+  /** After `RefusedError`, the subscription continues without `error.topics`, unless it has `ended`. After `UnavailableError`, the client tries again. */
+  onError?(error: RefusedError | UnavailableError, subscription: Subscription): void;
 }
 
 export interface EventsOptions extends Omit<SubscribeOptions, "onError"> {
@@ -211,7 +211,7 @@ export interface Published {
 export interface PresenceOptions extends Abortable {
   /** Also enters the topic as the client's `member`. */
   enter?: boolean;
-  onError?(error: Refused | UnavailableError, room: Room): void;
+  onError?(error: RefusedError | UnavailableError, room: Room): void;
 }
 
 export interface Member<Data = unknown> {
@@ -255,19 +255,19 @@ export class UnavailableError extends TidingsError { name: "UnavailableError"; }
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError { name: "TimeoutError"; }
 /** The base of the errors that a retry would cause again. */
-export class Refused extends TidingsError {
+export class RefusedError extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
   problem: { status?: number; code?: string; title?: string; detail?: string };
 }
 /** The address is not that of a node. */
-export class AddressError extends Refused { name: "AddressError"; }
+export class AddressError extends RefusedError { name: "AddressError"; }
 /** The token is missing or not valid. */
-export class AuthenticationError extends Refused { name: "AuthenticationError"; }
+export class AuthenticationError extends RefusedError { name: "AuthenticationError"; }
 /** Neither the token nor a rule allows the request. */
-export class ForbiddenError extends Refused { name: "ForbiddenError"; }
+export class ForbiddenError extends RefusedError { name: "ForbiddenError"; }
 /** A topic, filter, cursor or option is not valid, or exceeds a limit. */
-export class InvalidRequestError extends Refused { name: "InvalidRequestError"; }
+export class InvalidRequestError extends RefusedError { name: "InvalidRequestError"; }
 /** The event at `before` and all older ones have been removed. */
-export class PositionGoneError extends Refused { name: "PositionGoneError"; }
+export class PositionGoneError extends RefusedError { name: "PositionGoneError"; }
 /** The topic accepts no more messages. */
-export class TopicClosedError extends Refused { name: "TopicClosedError"; }
+export class TopicClosedError extends RefusedError { name: "TopicClosedError"; }

@@ -79,8 +79,8 @@ export class UnavailableError extends TidingsError { name = "UnavailableError"; 
 export class TimeoutError extends TidingsError { name = "TimeoutError"; }
 
 /** The server rejected a request, and would reject it again. `problem` contains the reason. */
-export class Refused extends TidingsError {
-  name = "Refused";
+export class RefusedError extends TidingsError {
+  name = "RefusedError";
 
   constructor(problem) {
     super(problem.detail ?? problem.title ?? `rejected with status ${problem.status}`);
@@ -88,12 +88,12 @@ export class Refused extends TidingsError {
   }
 }
 
-export class AddressError extends Refused { name = "AddressError"; }
-export class AuthenticationError extends Refused { name = "AuthenticationError"; }
-export class ForbiddenError extends Refused { name = "ForbiddenError"; }
-export class InvalidRequestError extends Refused { name = "InvalidRequestError"; }
-export class PositionGoneError extends Refused { name = "PositionGoneError"; }
-export class TopicClosedError extends Refused { name = "TopicClosedError"; }
+export class AddressError extends RefusedError { name = "AddressError"; }
+export class AuthenticationError extends RefusedError { name = "AuthenticationError"; }
+export class ForbiddenError extends RefusedError { name = "ForbiddenError"; }
+export class InvalidRequestError extends RefusedError { name = "InvalidRequestError"; }
+export class PositionGoneError extends RefusedError { name = "PositionGoneError"; }
+export class TopicClosedError extends RefusedError { name = "TopicClosedError"; }
 
 /**
  * The offsets in all shards, written as `v1~CLUSTER~SHARD.OFFSET~…`. Offsets have 64 bits, which is more than a
@@ -695,7 +695,7 @@ export class Client {
         break;
       } catch (error) {
         if (!this.#waiting.has(subscription)) return;
-        if (error instanceof Refused) return this.#endRefused(subscription, error);
+        if (error instanceof RefusedError) return this.#endRefused(subscription, error);
         const failure = Object.assign(new UnavailableError(`'load' has failed, and is tried again: ${error?.message}`), { cause: error });
         callSafely(subscription.options.onError ?? this.options.onError ?? logError, failure, subscription);
       }
@@ -722,7 +722,7 @@ export class Client {
       if (waiting.length < BUFFERING || !each.received) return;
       isPaused = true;
       each.unsubscribe();
-    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: (error) => error instanceof Refused && fail(error) });
+    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: (error) => error instanceof RefusedError && fail(error) });
     let subscription = subscribe();
     const detach = onAbort(signal, () => wake());
     try {
@@ -844,7 +844,7 @@ export class Client {
         clearTimeout(timer);
         detach();
       }
-      if (error instanceof Refused || Date.now() >= deadline) throw error;
+      if (error instanceof RefusedError || Date.now() >= deadline) throw error;
       await pause(error.delay ?? backoff(attempt), signal);
     }
   }
@@ -1026,7 +1026,7 @@ export class Client {
       if (this.#isIdle) break;
       let { stream, error } = await this.#follow();
       if (stream.replaced) continue;
-      if (error instanceof Refused) {
+      if (error instanceof RefusedError) {
         error = await this.#refuseSome(stream, error);
         if (!error || this.#isIdle) continue;
       }
@@ -1065,7 +1065,7 @@ export class Client {
         error = this.#typed(problem);
       }
       stream.end("over");
-      if (stream.opened || stream.replaced || error instanceof Refused) break;
+      if (stream.opened || stream.replaced || error instanceof RefusedError) break;
     }
     return { stream: this.#stream, error };
   }
@@ -1116,7 +1116,7 @@ export class Client {
     try {
       answer = await this.ask(subscription.filters, question, { signal: stream.signal });
     } catch (error) {
-      if (!(error instanceof Refused)) throw error;
+      if (!(error instanceof RefusedError)) throw error;
       return this.#refuse(subscription, error);
     }
     stream.signal.throwIfAborted();
@@ -1682,12 +1682,12 @@ export class Client {
     if (this.#predecessor(message.id)) return this.#replace();
     this.#wires.delete(message.id);
     if (!first) return;
-    if (first instanceof Subscription && ((first.received && !first.joining) || !(error instanceof Refused))) {
+    if (first instanceof Subscription && ((first.received && !first.joining) || !(error instanceof RefusedError))) {
       // The stream must end now, because its other events would move the cursors of these subscriptions.
       stream.suspects = senders;
       stream.end(error);
     } else if (error instanceof ForbiddenError && !message.id.endsWith("-again")) this.#repeat(message.id, stream);
-    else this.#refuse(first, topicsOf(first).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof Refused) ?? error);
+    else this.#refuse(first, topicsOf(first).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof RefusedError) ?? error);
   }
 
   /** Repeats a forbidden request once with a new token and new grants. The connection stays, so the client does not leave other rooms. */
@@ -1760,7 +1760,7 @@ export class Client {
           return await abortable(this.#publishOnce(message, attempt, attempts.signal), attempts.signal);
         } catch (problem) {
           error = this.#typed(problem);
-          if (error instanceof Refused) break;
+          if (error instanceof RefusedError) break;
           // If the connection breaks, it is unknown whether the message was stored.
           if (error.outcome !== "refused") outcome = "unknown";
           await pause(error.delay ?? backoff(attempt), attempts.signal);
@@ -1878,7 +1878,7 @@ export class Client {
     const isFirst = likely.size > 0 && likely.size < filters.length ? (filter) => likely.has(filter) : (_, index) => index < filters.length / 2;
     const parts = [filters.filter(isFirst), filters.filter((filter, index) => !isFirst(filter, index))];
     const refused = await Promise.all(parts.map((part) => this.ask(part, { limit: 1 }, { signal: AbortSignal.timeout(LISTENING), keepsGrants: true })
-      .then(() => [], (problem) => (problem instanceof Refused ? this.#refusedAmong(part, isWanted) : Promise.reject(problem)))));
+      .then(() => [], (problem) => (problem instanceof RefusedError ? this.#refusedAmong(part, isWanted) : Promise.reject(problem)))));
     return refused.flat();
   }
 
@@ -1912,8 +1912,8 @@ export class Client {
     const problems = await this.#examine(suspects, probe);
     probe.end("over");
     if (probe.replaced) return undefined;
-    for (const [index, problem] of problems.entries()) if (problem instanceof Refused) this.#refuse(suspects[index], problem);
-    if (problems.some((problem) => problem instanceof Refused)) return undefined;
+    for (const [index, problem] of problems.entries()) if (problem instanceof RefusedError) this.#refuse(suspects[index], problem);
+    if (problems.some((problem) => problem instanceof RefusedError)) return undefined;
     const temporary = problems.find((problem) => problem !== null);
     if (temporary) return this.#typed(temporary);
     if (this.#grants.changes !== grantChanges) return undefined;
@@ -1937,7 +1937,7 @@ export class Client {
     // If both are refused, probably all grants are, because the user has signed out everywhere.
     const failure = isWhole && problems.every(isAboutAccess) && (await problemOf(abortable(this.#grants.replace(suspects.flatMap(topicsOf)), signal)));
     if (failure) return suspects.map(() => failure);
-    const results = halves.map((half, index) => (problems[index] instanceof Refused ? this.#examine(half, { signal }, false) : half.map(() => problems[index])));
+    const results = halves.map((half, index) => (problems[index] instanceof RefusedError ? this.#examine(half, { signal }, false) : half.map(() => problems[index])));
     return (await Promise.all(results)).flat();
   }
 
@@ -2265,7 +2265,7 @@ function exchange(url, { signal, ...init }) {
   return abortable(result, signal).finally(detach);
 }
 
-/** Returns a successful response. Throws `Refused` for permanent errors, and another error if a retry can succeed. */
+/** Returns a successful response. Throws `RefusedError` for permanent errors, and another error if a retry can succeed. */
 async function checked(response) {
   if (response.ok) return response;
   const problem = await response.json().catch(() => ({ title: response.statusText }));

@@ -13,19 +13,19 @@ public struct Failure {
 
   public static let topic = Topic(trusting: Bytes(AccessEvent.failuresTopic))
   /// In characters.
-  public static let longestAnswer = 512
+  public static let longestReason = 512
   private static let prefix = "failed-"
 
   public let receiver: Receiver
   public let attempts: Int
-  public let answer: String
+  public let reason: String
   /// Of the original message.
   public let topic: Topic, position: Position, time: WallTime
 
-  public init(of record: RecordView, at position: Position, _ receiver: Receiver, attempts: Int, answer: String) {
+  public init(of record: RecordView, at position: Position, _ receiver: Receiver, attempts: Int, reason: String) {
     self.receiver = receiver
     self.attempts = attempts
-    self.answer = String(String.UnicodeScalarView(answer.unicodeScalars.prefix(Self.longestAnswer)))
+    self.reason = String(String.UnicodeScalarView(reason.unicodeScalars.prefix(Self.longestReason)))
     self.position = position
     topic = Topic(trusting: Bytes(copying: record.topic))
     time = record.time
@@ -51,7 +51,7 @@ public struct Failure {
     self.position = position
     self.time = time
     attempts = field("attempts").flatMap { Int($0) } ?? 0
-    answer = field("answer") ?? ""
+    reason = field("reason") ?? ""
   }
 
   private var fields: [(name: String, value: String)] {
@@ -62,7 +62,7 @@ public struct Failure {
       }
     let message: [(name: String, value: String)] = [
       ("topic", Self.escaped(topic)), ("position", position.description), ("time", time.timestamp),
-      ("attempts", String(attempts)), ("answer", answer),
+      ("attempts", String(attempts)), ("reason", reason),
     ]
     return (whose + message).filter { !$0.value.isEmpty }
   }

@@ -92,7 +92,8 @@ public final class FailureService {
 
   fileprivate func report(into report: inout PluginReport) {
     report.count(
-      "tidings_failures_total", "Messages that webhooks and groups have given up, and put into the topic of failures.",
+      "tidings_messages_given_up_total",
+      "Messages that webhooks and groups have given up, and put into the topic of failures.",
       stored.count)
     guard let time = stored.at, edge.now - time < PluginReport.noticeTime else { return }
     report.notices.append("a webhook or a group has given up messages; see 'tidings failures'")

@@ -44,7 +44,7 @@ public enum DeviceChange: Coded {
 extension Device: ListedRow {
   public static let feature = FeatureTag(21)
   public static let gauge = FeatureGauge(
-    "tidings_shard_devices", "Devices with a generated secret. Shard 0 stores all of them.")
+    "tidings_devices", "Devices with a generated secret. Shard 0 stores all of them.")
   public static let isRestriction = false
 
   public static func requiredAccess(for change: DeviceChange) -> RequiredAccess { .admin }

@@ -20,7 +20,7 @@ public enum RevocationChange: Coded {
 extension StoredRevocation: ListedRow {
   public static let feature = FeatureTag(20)
   public static let gauge = FeatureGauge(
-    "tidings_shard_revocations", "Revoked users, tokens and topics. Shard 0 stores all of them.")
+    "tidings_revocations", "Revoked users, tokens and topics. Shard 0 stores all of them.")
   public static let isRestriction = true
 
   public static func requiredAccess(for change: RevocationChange) -> RequiredAccess {

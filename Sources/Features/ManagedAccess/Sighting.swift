@@ -55,7 +55,7 @@ public struct Sighting: ListedRow {
 
   public static let feature = FeatureTag(24)
   public static let gauge = FeatureGauge(
-    "tidings_shard_devices_seen", "Devices with a generated secret that have signed in at least once.")
+    "tidings_devices_seen", "Devices with a generated secret that have signed in at least once.")
   public static let isRestriction = false
   public static let blanks = [Self(name: Bytes(), time: .blank, connection: .blank, reason: "")]
 

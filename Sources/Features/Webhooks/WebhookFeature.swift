@@ -9,11 +9,11 @@ public final class WebhookFeature: ShardFeature {
 
   public static let requirement = ShardRequirement.upToDate
   private static let stored = FeatureGauge(
-    "tidings_shard_webhooks", "On the leader of shard 0: the webhooks of the cluster.")
+    "tidings_webhooks", "On the leader of shard 0: the webhooks of the cluster.")
   private static let failing = FeatureGauge(
-    "tidings_shard_webhooks_failing", "On the leader of shard 0: webhooks whose last attempt failed.")
+    "tidings_webhooks_failing", "On the leader of shard 0: webhooks whose last attempt failed.")
   private static let lag = FeatureGauge(
-    "tidings_shard_webhook_lag_seconds",
+    "tidings_webhook_lag_seconds",
     "On the leader of shard 0: the age of the oldest message that waits for a webhook.")
   public static let gauges = [stored, failing, lag]
 

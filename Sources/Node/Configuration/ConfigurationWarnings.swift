@@ -162,7 +162,7 @@ struct ConfigurationWarnings {
     if configuration.reactors > machine.processors {
       found.append(
         UsageError(
-          "--reactors \(configuration.reactors) is more than the \(machine.processors) processors that the node can use",
+          "--event-loops \(configuration.reactors) is more than the \(machine.processors) processors that the node can use",
           hint: "leave it out"))
     }
     if configuration.heartbeat >= ConfigurationWarnings.commonProxyTimeout {

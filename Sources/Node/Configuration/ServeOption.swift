@@ -49,7 +49,7 @@ public enum ServeOption {
       "role", "ROLE", .choice(["all", "broker", "edge"]), default: "all",
       "'broker' stores messages, 'edge' only serves clients, 'all' does both"),
     Option("node", "NAME", .text, default: "the host's name", "display name of the node"),
-    Option("reactors", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
+    Option("event-loops", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
     Option(
       "memory", "SIZE", .size(Bounds.memoryBytes), default: "memory it may use",
       "memory that the node may use; it refuses new topics, sessions and clients before that is full"),

@@ -131,7 +131,7 @@ final class NodeRun {
     let storage = [
       ("data", LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory)),
       ("shards", LogValue(plan.shardCount)),
-      ("reactors", LogValue(plan.reactors)),
+      ("loops", LogValue(plan.reactors)),
     ]
     log.write(
       .info, "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/",

@@ -16,7 +16,7 @@ enum BenchCommand {
     OptionDescription(switch: "yes", "allow measuring a node on another machine"),
     OptionDescription(
       "durability", "KIND", default: "fsync", "durability of the node that is started: 'fsync' or 'memory'"),
-    OptionDescription("reactors", "COUNT", "event loops of the node that is started"),
+    OptionDescription("event-loops", "COUNT", "event loops of the node that is started"),
     OptionDescription(
       switch: "pin", "run the node that is started on the first processor and the load generator on the second"),
     OptionDescription(switch: "json", "print one line of JSON instead of a table"),
@@ -179,7 +179,7 @@ enum BenchCommand {
     let progress: (String) -> Void = { if isatty(2) == 1 { Console.printNotice($0) } }
     let report: BenchReport
     if let url = arguments.text("url") {
-      for name in ["durability", "reactors", "pin"] where arguments.text(name) != nil {
+      for name in ["durability", "event-loops", "pin"] where arguments.text(name) != nil {
         throw UsageError(
           "--\(name) and --url cannot be used together",
           hint: "--\(name) configures the node that is started without --url")
@@ -204,7 +204,9 @@ enum BenchCommand {
         throw UsageError("--server-pid needs --url", hint: "without --url, the node that is started is always measured")
       }
       var options = ["--durability", try arguments.choice("durability", of: ["fsync", "memory"]) ?? "fsync"]
-      if let reactors = try arguments.number("reactors", in: 1...256) { options += ["--reactors", "\(reactors)"] }
+      if let reactors = try arguments.number("event-loops", in: 1...256) {
+        options += ["--event-loops", "\(reactors)"]
+      }
       progress("starting a node")
       let child = try ServerProcess.start(kind(plan), options: options, isPinned: arguments.has("pin"))
       defer { child.stop() }

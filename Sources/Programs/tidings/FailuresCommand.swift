@@ -13,7 +13,7 @@ enum FailuresCommand {
       about: "Manage the messages that a webhook or a group of workers has given up (dead letters), newest first.",
       actions: [
         Action("list", options: [Listing.limit]) { arguments, _ in
-          let details = ["webhook", "group", "topic", "attempts", "answer"].map { name in
+          let details = ["webhook", "group", "topic", "attempts", "reason"].map { name in
             Listing.Column("properties", as: name) { ValueText.plain($0?["failed-" + name]) }
           }
           let columns = [.init("position"), .init("time", as: "given up", Listing.relativeTime)] + details

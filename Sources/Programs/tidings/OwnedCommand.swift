@@ -6,11 +6,11 @@ import JSON
 
 /// `tidings owned`: lists and removes what clients have created.
 enum OwnedCommand {
-  static let kinds = ["consumers", "sessions", "shared-subscriptions", "keys"]
+  static let kinds = ["consumers", "sessions", "groups", "keys"]
 
   static let description = CommandDescription(
     name: "tidings owned", synopsis: "[OPTION…] KIND [NAME]",
-    summary: "List or remove what clients have created. KIND is consumers, sessions, shared-subscriptions or keys.",
+    summary: "List or remove what clients have created. KIND is consumers, sessions, groups or keys.",
     options: [
       OptionDescription("owner", "OWNER", "only the things of this owner, for example user:ann or anonymous"),
       OptionDescription(switch: "remove", "remove them; with access control, this needs --owner"),

@@ -67,7 +67,7 @@ enum SettingsCommand {
   {
     let client = try NodeConnection(arguments).makeClient(timeout: longestCount)
     let body = Setting.json(values)
-    let preview = try client.send(method, path, [("dry-run", "true")], json: body)
+    let preview = try client.send(method, path, [("dryRun", "true")], json: body)
     let document = try preview.document()
     let changes = document["changes"]?.array ?? []
     let deleted = document["deletes"]?.integer ?? 0

@@ -64,7 +64,7 @@ enum ShardsCommand {
   private static func split(_ arguments: Arguments) throws -> Int32 {
     let client = try NodeConnection.client(arguments)
     let body = try request(arguments, client)
-    var response = try client.send(.post, path, [("dry-run", "true")], json: body)
+    var response = try client.send(.post, path, [("dryRun", "true")], json: body)
     let preview = try response.document()
     let splits = preview["splits"]?.array ?? []
     let planned = preview["planned"]?.integer ?? 0

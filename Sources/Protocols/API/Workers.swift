@@ -65,7 +65,7 @@ final class Workers {
       positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
   }
 
-  /// The body is `{"topic":"…","position":"3.17","answer":"…"}`.
+  /// The body is `{"topic":"…","position":"3.17","reason":"…"}`.
   func giveUp(_ request: Request) throws(Problem) {
     let name = try group(of: request, accepting: ["topic", "owner"]).name
     let json: JSONValue
@@ -75,7 +75,7 @@ final class Workers {
     }
     let (topic, position) = try request.message(topic: json["topic"]?.string, position: json["position"]?.string)
     groups.giveUp(
-      position, of: topic, in: name, answer: json["answer"]?.string ?? "", request.client,
+      position, of: topic, in: name, reason: json["reason"]?.string ?? "", request.client,
       then: confirm("give up message \(position) of", name, request))
   }
 

@@ -114,7 +114,7 @@ extension OwnedSelection.Kind {
     switch self {
     case .consumers: "consumers"
     case .sessions: "sessions"
-    case .sharedSubscriptions: "shared-subscriptions"
+    case .sharedSubscriptions: "groups"
     default: "keys"
     }
   }

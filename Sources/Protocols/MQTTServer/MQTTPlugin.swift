@@ -177,7 +177,7 @@ final class MQTTService {
       "tidings_mqtt_violations_total", "MQTT connections closed because the client violated the protocol.",
       counters.violations)
     report.count(
-      "tidings_mqtt_strangers_total", "MQTT connections closed because the first packet was not CONNECT.",
+      "tidings_mqtt_connect_missing_total", "MQTT connections closed because the first packet was not CONNECT.",
       counters.missingConnects)
     report.count(
       "tidings_mqtt_connect_timeouts_total", "MQTT connections closed because the client sent no CONNECT.",

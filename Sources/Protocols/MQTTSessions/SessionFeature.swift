@@ -11,9 +11,9 @@ public final class SessionFeature: ShardFeature {
   public static let requirement = ShardRequirement.leading
   /// Then the sessions of the edge are closed, and their wills are due.
   public static let grace: TimeSpan? = .seconds(5)
-  public static let stored = FeatureGauge("tidings_shard_sessions", "MQTT sessions stored in the shard.")
+  public static let stored = FeatureGauge("tidings_mqtt_sessions", "MQTT sessions stored in the shard.")
   public static let connected = FeatureGauge(
-    "tidings_shard_sessions_connected", "Stored MQTT sessions with a connected client.")
+    "tidings_mqtt_sessions_connected", "Stored MQTT sessions with a connected client.")
   public static let gauges = [stored, connected]
 
   private var ownership = SessionOwnership()

@@ -77,7 +77,7 @@ class Target(GuardedNode):
         hub = mercure.HUB | {"anonymous": is_public, "subscriptions": True}
         memory = () if is_confined else ("--memory", f"{MEMORY_MIB}MiB")
         super().__init__(
-            files, "--reactors", "1", *memory, *options, rules=RULES + "anyone subscribe data/#, subscribe @redis/#\n" * is_public,
+            files, "--event-loops", "1", *memory, *options, rules=RULES + "anyone subscribe data/#, subscribe @redis/#\n" * is_public,
             applications={"shop": SHOP | {"subscriptionCounts": True}, "hub": hub}, has_tls=True)
         if is_confined:
             self.confine(MEMORY_MIB << 20)

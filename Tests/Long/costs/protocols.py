@@ -52,7 +52,7 @@ HTTP = {
     "GET /v1/subscribers": ({"topic": [TOPIC]}, {}),
     "POST /v1/consumers/": ({"path": "{new}/reset", "since": "earliest"}, {}),
     "POST /v1/groups/": ({"path": "{new}/ack", "topic": FILTER, "json": {"positions": ["0.1"]}}, {}),
-    "POST /v1/groups/ to give up": ({"path": "{new}/fail", "topic": FILTER, "json": {"topic": STORED, "position": OneOf(["0.7", "0.45010"]), "answer": "x"}}, {}),
+    "POST /v1/groups/ to give up": ({"path": "{new}/fail", "topic": FILTER, "json": {"topic": STORED, "position": OneOf(["0.7", "0.45010"]), "reason": "x"}}, {}),
     "PUT /v1/streams/": ({"path": TOPIC, "json": [0]}, {"Stream-TTL": 1, "Stream-Forked-From": f"/v1/streams/{STREAM}"}),
     "POST /v1/streams/": ({"path": STREAM, "json": [0], "Producer-Id": "{new}-{i}", "Producer-Epoch": 0, "Producer-Seq": 0}, {}),
     "GET /v1/streams/": ({"path": STORED, "offset": "-1"}, {"live": OneOf(["sse", "long-poll"])}),

@@ -373,7 +373,7 @@ class ExampleTests(BrowserTestCase):
             until(lambda: "out of memory" in example.text(output), 25, "the crash")
             self.assertIn("ann did picture 1", example.text(output))
             [(job, properties)] = failures(1)
-            self.assertEqual((job, properties["failed-answer"]), ("a song", "this is not a picture"))
+            self.assertEqual((job, properties["failed-reason"]), ("a song", "this is not a picture"))
 
             for _ in range(3):
                 example.start(command)

@@ -169,7 +169,7 @@ class DeploymentTests(unittest.TestCase):
         with Node("--shards", "1") as node:
             node.publish("old", "message")
             self.assertEqual(apply(f"{down} {node.url}", "7d").returncode, 0)
-            until(lambda: json.loads(node.request("POST", "/v1/settings?dry-run=true", '{"retention":"1s"}')[2])["deletes"], 20, "the message to age")
+            until(lambda: json.loads(node.request("POST", "/v1/settings?dryRun=true", '{"retention":"1s"}')[2])["deletes"], 20, "the message to age")
             for confirmed in ("", "v1-abc", "v2-def"):
                 done = apply(node.url, "1s", confirmed)
                 self.assertEqual(done.returncode, 1)

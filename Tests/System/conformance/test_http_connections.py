@@ -261,7 +261,7 @@ class SlowClients(NodeTest):
 
 class Flood(NodeTest):
     # Use one event loop. Several would share the limit, and the kernel distributes connections unevenly.
-    options = ("--max-connections", "60", "--reactors", "1")
+    options = ("--max-connections", "60", "--event-loops", "1")
 
     def test_more_connections_than_allowed(self):
         """Beyond --max-connections, clients get 503 with Retry-After, except for health checks. Later, connections are accepted again"""

@@ -52,7 +52,7 @@ ALERTS = {
         15, {f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30" for le, count in (("0.5", 90), ("1", 100), ("+Inf", 100))},
         {f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30" for le, count in (("0.1", 100), ("0.5", 100), ("+Inf", 100))}),
     "TidingsEventLoopBusy": (
-        10, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+58x20"}, {f'tidings_reactor_working_seconds_total{{{NODE},reactor="0"}}': "0+30x20"}),
+        10, {f'tidings_event_loop_busy_seconds_total{{{NODE},loop="0"}}': "0+58x20"}, {f'tidings_event_loop_busy_seconds_total{{{NODE},loop="0"}}': "0+30x20"}),
     "TidingsFewDescriptors": (
         7, {f'tidings_connections{{{NODE},transport="sse"}}': "95x9", f"tidings_connections_limit{{{NODE}}}": "100x9"},
         {f'tidings_connections{{{NODE},transport="sse"}}': "80x9", f"tidings_connections_limit{{{NODE}}}": "100x9",
@@ -63,14 +63,14 @@ ALERTS = {
         20, {f'tidings_refusals_total{{{NODE},reason="tls"}}': "0+90x30"},
         {f'tidings_refusals_total{{{NODE},reason="{reason}"}}': "0+45x30" for reason in ("tls", "limit")}),
     "TidingsDiskBehind": (5, {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"}, {f"tidings_journal_pending_bytes{{{SHARD}}}": "1000x9"}),
-    "TidingsReadersBehind": (
-        15, {f"tidings_readers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},
-        {f"tidings_readers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "300x20"}),
+    "TidingsSubscribersBehind": (
+        15, {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},
+        {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "300x20"}),
     "TidingsConsumerLags": (7, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "60x9"}),
     "TidingsGroupLags": (7, {f"tidings_group_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_group_lag_seconds{{{SHARD}}}": "60x9"}),
-    "TidingsWebhookFails": (7, {f"tidings_shard_webhooks_failing{{{SHARD}}}": "1x9"}, {f"tidings_shard_webhooks_failing{{{SHARD}}}": "1x3 0 1x9"}),
-    "TidingsWebhookLags": (7, {f"tidings_shard_webhook_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_shard_webhook_lag_seconds{{{SHARD}}}": "60x9"}),
-    "TidingsMessagesGivenUp": (30, {f"tidings_failures_total{{{NODE}}}": "0 0 1x40"}, {f"tidings_failures_total{{{NODE}}}": "7x10 0x30"}),
+    "TidingsWebhookFails": (7, {f"tidings_webhooks_failing{{{SHARD}}}": "1x9"}, {f"tidings_webhooks_failing{{{SHARD}}}": "1x3 0 1x9"}),
+    "TidingsWebhookLags": (7, {f"tidings_webhook_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_webhook_lag_seconds{{{SHARD}}}": "60x9"}),
+    "TidingsMessagesGivenUp": (30, {f"tidings_messages_given_up_total{{{NODE}}}": "0 0 1x40"}, {f"tidings_messages_given_up_total{{{NODE}}}": "7x10 0x30"}),
     "TidingsDatabaseRowsWait": (
         5, {f"tidings_postgres_up{{{NODE}}}": "0x9"}, {f"tidings_postgres_up{{{NODE}}}": "0x9", 'tidings_postgres_up{job="tidings",instance="b"}': "1x9"}),
     "TidingsDatabaseRowsRefused": (2, {f"tidings_postgres_refused_rows{{{NODE}}}": "3x9"}, {f"tidings_postgres_refused_rows{{{NODE}}}": "0x9"}),
@@ -81,7 +81,7 @@ ALERTS = {
     "TidingsCertificateExpires": (
         1, {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "1000000x9"},
         {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "2000000x9"}),
-    "TidingsStrangers": (8, {f"tidings_link_refusals_total{{{NODE}}}": "0+5x20"}, {f"tidings_link_refusals_total{{{NODE}}}": "0 1x20"}),
+    "TidingsPeersRefused": (8, {f"tidings_link_refusals_total{{{NODE}}}": "0+5x20"}, {f"tidings_link_refusals_total{{{NODE}}}": "0 1x20"}),
     "TidingsRestarts": (20, {f"tidings_uptime_seconds{{{NODE}}}": "9 1 9 1 9 1 9x20"}, {f"tidings_uptime_seconds{{{NODE}}}": "9 1+60x30"}),
     "TidingsNodesDiffer": (
         35, {f"tidings_cluster_differences{{{NODE}}}": "1x50", 'tidings_cluster_differences{job="tidings",instance="b"}': "2x50"},

@@ -90,7 +90,7 @@ class Crowd:
         options = pusher_clients.configure(pathlib.Path(folder))
         self.rules.write_text(RULES)
         pathlib.Path(folder, "secret").write_text(SECRET)
-        options += ("--jwt-secret-file", f"{folder}/secret", "--reactors", "1", "--memory", "16GiB", "--log-level", "debug", "--redis-prefix", "none")
+        options += ("--jwt-secret-file", f"{folder}/secret", "--event-loops", "1", "--memory", "16GiB", "--log-level", "debug", "--redis-prefix", "none")
         self.cluster = Cluster(shards=1, options=options, edge_options=("--max-connections", "19000", "--drain-window", "2s"))
         for edge, mqtt, redis in zip(self.cluster.edges, self.cluster.serve_mqtt(), self.cluster.serve_redis()):
             edge.mqtt, edge.redis = mqtt, redis

@@ -15,7 +15,7 @@ def before_call(context, case, arguments):
         del case.query["live"]
     # Other settings or shards would change what the remaining requests test.
     if case.path in ("/v1/settings", "/v1/cluster/shards") and case.method.upper() in ("POST", "PUT"):
-        case.query = {**(case.query or {}), "dry-run": "true"}
+        case.query = {**(case.query or {}), "dryRun": "true"}
     # No webhook may post to another machine.
     if isinstance(case.body, dict) and str(case.body.get("url")).startswith(("http://", "https://")):
         case.body["url"] = "http://127.0.0.1:9/"

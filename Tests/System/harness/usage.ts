@@ -1,6 +1,6 @@
 // Uses the declarations of the JavaScript package. test_javascript.py checks this file with `tsc --strict`, and then runs it against a node.
 
-import { connect, Cursor, matches, Published, Refused, RemovedEvent, Status, TidingsEvent, TopicClosedError } from "tidings";
+import { connect, Cursor, matches, Published, RefusedError, RemovedEvent, Status, TidingsEvent, TopicClosedError } from "tidings";
 import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
 import { connect as connectServer, createGrants, createToken, Piece } from "tidings/server";
 
@@ -25,7 +25,7 @@ for await (const { data } of client.events<string>("typed/run", { last: 2, timeo
 try {
   await client.publish("typed/run", "more");
 } catch (error) {
-  if (error instanceof Refused) console.log(error instanceof TopicClosedError, error.outcome, new Cursor("v1~c~0.7").has(0, 7n), states[0]);
+  if (error instanceof RefusedError) console.log(error instanceof TopicClosedError, error.outcome, new Cursor("v1~c~0.7").has(0, 7n), states[0]);
 }
 client.close();
 

@@ -30,7 +30,7 @@ class TestWithUsers(unittest.TestCase):
         mqtt = free_port()
         self.node = Node(
             "--access", f"{self.folder}/rules", "--password-file", f"{self.folder}/users", "--jwt-secret-file", f"{self.folder}/secret",
-            "--shards", "2", "--reactors", "2", "--mqtt", f"127.0.0.1:{mqtt}", *options)
+            "--shards", "2", "--event-loops", "2", "--mqtt", f"127.0.0.1:{mqtt}", *options)
         self.node.mqtt = mqtt
         self.addCleanup(self.node.stop)
         return self.node.start()

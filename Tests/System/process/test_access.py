@@ -122,7 +122,7 @@ class AccessTests(unittest.TestCase):
     def test_new_token(self):
         """Streams on all event loops and an MQTT 3.1.1 client replace their token, and continue after the old one has expired"""
         port = free_port()
-        with Node(*self.options, "--reactors", "2", "--mqtt", f"127.0.0.1:{port}") as node:
+        with Node(*self.options, "--event-loops", "2", "--mqtt", f"127.0.0.1:{port}") as node:
             old, new = self.header("ann", "--expires", "8s"), self.header("ann")
             streams = self.open_streams(node, "orders/1", old, 16)
             unchanged = self.open_streams(node, "orders/1", self.header("bob", "--expires", "10s"), 1)

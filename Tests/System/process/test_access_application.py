@@ -73,7 +73,7 @@ class AccessApplicationTests(unittest.TestCase):
         self.addCleanup(self.application.stop)
         self.mqtt = free_port()
         self.node = Node(
-            "--access", f"{self.folder}/rules", "--password-file", f"{self.folder}/users", "--reactors", "2", "--mqtt", f"127.0.0.1:{self.mqtt}",
+            "--access", f"{self.folder}/rules", "--password-file", f"{self.folder}/users", "--event-loops", "2", "--mqtt", f"127.0.0.1:{self.mqtt}",
             "--access-url", f"http://127.0.0.1:{self.application.port}/").start()
         self.addCleanup(self.node.stop)
         self.ann, self.root = password("ann", "correct horse"), password("root", "administrator")

@@ -249,7 +249,7 @@ TABLE = [
     ("cancel splits", REQUESTS, "admin", request("DELETE", "/v1/cluster/shards")),
     ("show the settings", REQUESTS, "admin", request("GET", "/v1/settings")),
     ("change settings", REQUESTS, "admin", request("POST", "/v1/settings", allowed=400)),
-    ("replace the settings", REQUESTS, "admin", request("PUT", "/v1/settings?dry-run=true", '{"retention":"2d"}')),
+    ("replace the settings", REQUESTS, "admin", request("PUT", "/v1/settings?dryRun=true", '{"retention":"2d"}')),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
         "show the shards", "split shards", "cancel splits", "show the settings", "change settings", "replace the settings")),
     # A node without a cluster cannot drain.

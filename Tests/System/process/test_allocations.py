@@ -22,7 +22,7 @@ class CountingNode(Node):
         subprocess.run(["clang", "-shared", "-fPIC", "-o", self.library, source], check=True)
         self.counter.write_bytes(bytes(8))
         self.mqtt = free_port()
-        super().__init__("--reactors", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
+        super().__init__("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
 
     def command(self):
         return ["env", f"LD_PRELOAD={self.library}", f"ALLOCATION_COUNT={self.counter}", *super().command()]

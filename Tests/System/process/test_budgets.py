@@ -31,7 +31,7 @@ def deep_filters(name, count, levels):
 class BudgetTestCase(unittest.TestCase):
     def start(self, *options):
         self.mqtt = free_port()
-        self.node = Node("--reactors", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", *options)
+        self.node = Node("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", *options)
         self.addCleanup(self.node.stop)
         self.node.start()
         self.before = self.node.peak_memory()
@@ -104,7 +104,7 @@ class FilterTests(BudgetTestCase):
 class InputTests(BudgetTestCase):
     def test_deferred(self):
         """Compressed operations that wait for an earlier one are limited by their size"""
-        cluster = self.enterContext(Cluster(brokers=1, edges=1, options=("--reactors", "1")))
+        cluster = self.enterContext(Cluster(brokers=1, edges=1, options=("--event-loops", "1")))
         [self.node] = cluster.edges
         self.before = self.node.peak_memory()
         client = self.keep(DeflatingSocket(self.node.port))
@@ -138,7 +138,7 @@ class InputTests(BudgetTestCase):
 
     def test_cluster(self):
         """Small requests that become large batches reach the brokers: one split body, and many MQTT clients with topic aliases in one turn"""
-        cluster = Cluster(brokers=1, edges=1, options=("--reactors", "1", "--shards", "1"))
+        cluster = Cluster(brokers=1, edges=1, options=("--event-loops", "1", "--shards", "1"))
         [port] = cluster.serve_mqtt()
         with cluster:
             [edge] = cluster.edges

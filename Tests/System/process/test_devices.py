@@ -73,7 +73,7 @@ class Fleet:
 def fleet(tmp_path):
     (tmp_path / "rules").write_text(RULES)
     (tmp_path / "secret").write_bytes(SECRET)
-    options = "--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"), "--reactors", "2"
+    options = "--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"), "--event-loops", "2"
     cluster = Cluster(brokers=1, edges=2, options=options, broker_options=("--replicas", "1"), shards=4)
     port = cluster.serve_mqtt()[0]
     with cluster:
@@ -186,7 +186,7 @@ def test_killed_node(fleet):
             return fleet.connect("pump")
     until(connect, 30, "the edge to know the device")
     fleet.connect("guest", "phone", clean=False, session_expiry=600)
-    until(lambda: b'tidings_shard_devices_seen{shard="0"} 1\n' in fleet.cluster.brokers[0].get("/metrics")[2], 30, "the sighting")
+    until(lambda: b'tidings_devices_seen{shard="0"} 1\n' in fleet.cluster.brokers[0].get("/metrics")[2], 30, "the sighting")
     fleet.edge.kill()
     fleet.wait_for("pump", state="offline")
     until(lambda: [item["state"] for item in call(fleet.other, "GET", "/v1/devices")["items"]] == ["offline"] * 2, 60, "the end of the connections")
@@ -195,7 +195,7 @@ def test_killed_node(fleet):
 def test_without_access_control():
     """Client identifiers are the names, also of more connections than one answer of an event loop holds"""
     port = free_port()
-    with Node("--mqtt", f"127.0.0.1:{port}", "--reactors", "1") as node:
+    with Node("--mqtt", f"127.0.0.1:{port}", "--event-loops", "1") as node:
         wire.Client(port, "away", version=wire.V311, clean=False, keep_alive=20).send(wire.disconnect())
         clients = [wire.Client(port, "", keep_alive=0) for _ in range(520)]
         try:

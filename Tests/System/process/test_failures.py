@@ -56,7 +56,7 @@ def test_one_bad_device_among_200(status):
 
         found = failures(node)
         assert [(event["data"], event["properties"]["failed-topic"], event["properties"]["failed-webhook"]) for event in found] == [("garbage", "devices/7", "fleet")] * 3
-        assert found[0]["properties"]["failed-answer"] == f"The receiver answered with status {status}. not a number"
+        assert found[0]["properties"]["failed-reason"] == f"The receiver answered with status {status}. not a number"
         assert "not a number" in run(node, "failures")
         until(lambda: "tidings failures" in run(node, "status"), 20, "the note in the status")
         until(lambda: (shown := call(node, "GET", "/v1/webhooks/fleet", 200))["givenUp"] == 3 and shown["state"] == "ok", 20, "the webhook's state")
@@ -123,7 +123,7 @@ def test_skipping():
         position = node.publish("news", "bad")["position"]
         node.publish("news", "good")
         for topic, at in [("news", position), ("$tidings/failures", None)]:
-            error = until(lambda: (shown := call(node, "GET", "/v1/webhooks/all", 200))["failures"] and shown["lastError"]["topic"] == topic and shown["lastError"], 20, topic)
+            error = until(lambda: (shown := call(node, "GET", "/v1/webhooks/all", 200))["failedAttempts"] and shown["lastError"]["topic"] == topic and shown["lastError"], 20, topic)
             assert at in (error["position"], None)
             run(node, "webhooks", "skip", "all")
         until(lambda: call(node, "GET", "/v1/webhooks/all", 200)["givenUp"] == 2, 20, "both messages")
@@ -223,9 +223,9 @@ class WorkerWithAccessRulesTests(TestWithUsers):
         call(node, "POST", fail, 400, bob, topic="secret", position=secret)
         call(node, "POST", fail, 404, bob, topic="jobs/1", position=secret)
         call(node, "POST", fail.replace("printers", "others"), 404, bob, topic="jobs/1", position=job["position"])
-        call(node, "POST", fail, 204, bob, topic="jobs/1", position=job["position"], answer="out of paper")
+        call(node, "POST", fail, 204, bob, topic="jobs/1", position=job["position"], reason="out of paper")
         [failure] = failures(node, ann)
-        assert (failure["properties"]["failed-answer"], failure["properties"]["failed-owner"]) == ("out of paper", "user:bob")
+        assert (failure["properties"]["failed-reason"], failure["properties"]["failed-owner"]) == ("out of paper", "user:bob")
         assert node.get("/v1/history?topic=$tidings/failures", bob)[0] == 403
         call(node, "POST", f"/v1/failures/{failure['position']}", 403, bob)
         call(node, "POST", f"/v1/failures/{failure['position']}", 204, ann)

@@ -219,7 +219,7 @@ def test_broker_killed(tmp_path):
 
     libraries = next(tools.installed("frameworks", "--no-deps", "--no-compile", *REQUIREMENTS).glob("lib/*/site-packages"))
     # With one shard, the broker that is killed leads the channels of all frameworks.
-    cluster = Cluster(shards=1, options=("--reactors", "1"))
+    cluster = Cluster(shards=1, options=("--event-loops", "1"))
     with contextlib.ExitStack() as stack:
         sides = [Side(edge.name, port, tmp_path, stack) for edge, port in zip(cluster.edges, cluster.serve_redis())]
         stack.enter_context(cluster)

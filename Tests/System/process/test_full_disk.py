@@ -12,7 +12,7 @@ from harness.splitting import set_rules, split
 from harness.stored import read
 
 MESSAGE = b"x" * 200_000
-SMALL = ("--shards", "2", "--reactors", "1")
+SMALL = ("--shards", "2", "--event-loops", "1")
 
 
 def publish(node, topic="new", method="POST"):

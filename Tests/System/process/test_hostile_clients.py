@@ -47,7 +47,7 @@ class HostileTestCase(unittest.TestCase):
         (folder / "rules").write_text("user ann publish ann/#\nuser ann subscribe ann/#\nuser eve manage eve/#\nuser eve subscribe eve/#\n" + rules)
         self.mqtt = free_port()
         self.node = self.enterContext(Node(
-            "--reactors", "1", "--shards", str(shards), "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"),
+            "--event-loops", "1", "--shards", str(shards), "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"),
             "--jwt-secret-file", str(folder / "secret"), *options))
         self.ann = self.connect("ann", WebSocket)
         self.ann.subscribe("ann/#")
@@ -110,7 +110,7 @@ class HostileTestCase(unittest.TestCase):
 class ConsensusTests(unittest.TestCase):
     def test_no_election(self):
         """Expensive reads, large batches and compressed messages at a leader's only event loop cause no election"""
-        cluster = self.enterContext(Cluster(edges=0, shards=1, options=("--reactors", "1")))
+        cluster = self.enterContext(Cluster(edges=0, shards=1, options=("--event-loops", "1")))
         leader = cluster.leader_of(0)
         kind = {"Content-Type": "application/json"}
 

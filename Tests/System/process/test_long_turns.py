@@ -7,10 +7,10 @@ from harness.resp import RedisConnection, command
 
 def test_turns_are_measured():
     """The metrics have a histogram of all turns"""
-    with Node("--reactors", "1") as node:
-        before = node.metric("tidings_reactor_turn_seconds_count")
+    with Node("--event-loops", "1") as node:
+        before = node.metric("tidings_event_loop_turn_seconds_count")
         node.publish("news", "first")
-        assert node.metric("tidings_reactor_turn_seconds_count") > before > 0
+        assert node.metric("tidings_event_loop_turn_seconds_count") > before > 0
 
 
 def test_the_death_of_a_crowded_edge():

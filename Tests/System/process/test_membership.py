@@ -91,7 +91,7 @@ class AdminCommandTests(unittest.TestCase):
     def test_even_out(self):
         """An operator moves some clients of a crowded edge. The others stay connected, and the edge takes part again"""
         # One client is asked every two seconds, so a slow machine has more than a minute to undo the drain.
-        with Cluster(brokers=1, shards=1, options=("--drain-window", "100s", "--reactors", "1")) as cluster:
+        with Cluster(brokers=1, shards=1, options=("--drain-window", "100s", "--event-loops", "1")) as cluster:
             crowded, other = cluster.edges
             for number in range(50):
                 self.enterContext(SSEStream(crowded.port, f"topic=a/{number}")).wait_for_start()

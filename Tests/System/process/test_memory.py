@@ -58,7 +58,7 @@ class GroupTests(AccessTestCase):
 
     def test_groups_that_acknowledge_nothing(self):
         """A reader with many groups and a large backlog neither fills the node nor stops the groups of others"""
-        with ConfinedNode(512 * MiB, "--reactors", "1", *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n")) as node:
+        with ConfinedNode(512 * MiB, "--event-loops", "1", *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n")) as node:
             with wire.Client(self.mqtt, "absent", clean=False, session_expiry=3600, timeout=60) as absent:
                 absent.subscribe(*self.GROUPS)
             worker = wire.Client(self.mqtt, user="ann", password=create_token(SECRET, "ann", 600), timeout=60)
@@ -77,7 +77,7 @@ class GroupTests(AccessTestCase):
 
     def test_large_messages_for_many_groups(self):
         """All groups get their messages, and the link to their edge stays open"""
-        cluster = Cluster(brokers=1, edges=1, shards=4, options=("--reactors", "1"))
+        cluster = Cluster(brokers=1, edges=1, shards=4, options=("--event-loops", "1"))
         (port,) = cluster.serve_mqtt()
         with cluster:
             edge = cluster.edges[0]
@@ -135,7 +135,7 @@ class HostileUserTests(AccessTestCase):
 
     def test_everything_at_once(self):
         """A user without limits takes all that it can of a node with 512 MiB. The node serves another user, and starts again"""
-        self.node = self.enterContext(ConfinedNode(self.LIMIT, "--reactors", "2", *self.options()))
+        self.node = self.enterContext(ConfinedNode(self.LIMIT, "--event-loops", "2", *self.options()))
         self.eve = bearer("eve")
         self.assertEqual(self.node.json("/v1/cluster", bearer("root"))["nodes"][0]["memory"], self.LIMIT)
         for number in range(64):

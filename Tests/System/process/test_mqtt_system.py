@@ -31,7 +31,7 @@ def values(port, *filters, version=V5, seconds=3):
 
 
 class NodeTests(NodeTestCase):
-    options = ("--reactors", "2")
+    options = ("--event-loops", "2")
 
     def client(self, **more):
         client = Client(self.mqtt, **more)

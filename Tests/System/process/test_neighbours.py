@@ -41,7 +41,7 @@ class React:
     def __init__(self, folder, stack, *options, rules="", memory=128):
         self.stack, self.memory = stack, memory
         self.node = stack.enter_context(GuardedNode(
-            folder, "--memory", f"{memory}MiB", "--reactors", "2", *options, rules=(self.rules or "") + rules, applications=self.applications,
+            folder, "--memory", f"{memory}MiB", "--event-loops", "2", *options, rules=(self.rules or "") + rules, applications=self.applications,
             has_tls=True))
         self.publish("before")
 
@@ -374,7 +374,7 @@ def test_application_is_a_tenant(start):
             channels = [f"presence-{user}-{number}" for number in range(50)]
             assert pusher_members.join(site.stack.enter_context(contextlib.closing(Page(site.node))), str(user), channels) == channels
         until(lambda: len(events["member_added"]) == len(events["channel_occupied"]) == 2500, 120, "all webhooks")
-    assert site.node.metric("tidings_roster_rows_left_out_total") == 0
+    assert site.node.metric("tidings_presence_rows_dropped_total") == 0
     site.check_ann()
 
 
@@ -385,7 +385,7 @@ def test_rows_left_out(tmp_path):
         with contextlib.closing(Page(edge)) as visitor, contextlib.closing(Page(edge)) as member:
             for first in range(0, 3000, 100):
                 visitor.join_public([str(number).ljust(150, "x") for number in range(first, first + 100)])
-            until(lambda: sum(node.metric("tidings_roster_rows_left_out_total") for node in cluster.nodes), 30, "a row to be left out")
+            until(lambda: sum(node.metric("tidings_presence_rows_dropped_total") for node in cluster.nodes), 30, "a row to be left out")
             until(lambda: any("missed members or channels" in notice for notice in edge.status()["cluster"]["notices"]), 30, "the notice")
             assert member.join("presence-room", {"user_id": "ann"})["presence"]["ids"] == ["ann"]
 

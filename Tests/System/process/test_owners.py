@@ -252,9 +252,9 @@ class AdministrationTests(OwnerTestCase):
         present.subscribe(("$share/busy/jobs/#", 1))
         absent.send(wire.disconnect())
         absent.read_to_end()
-        self.assertEqual([(each["name"], each["topic"]) for each in self.listed("kind=shared-subscriptions")], [("busy", "jobs/#"), ("old", "jobs/#")])
-        self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=shared-subscriptions&owner=user:cat"), (200, {"removed": 6}))
-        until(lambda: [each["name"] for each in self.listed("kind=shared-subscriptions")] == ["busy"], 10, "the member to join again")
+        self.assertEqual([(each["name"], each["topic"]) for each in self.listed("kind=groups")], [("busy", "jobs/#"), ("old", "jobs/#")])
+        self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=groups&owner=user:cat"), (200, {"removed": 6}))
+        until(lambda: [each["name"] for each in self.listed("kind=groups")] == ["busy"], 10, "the member to join again")
         # Another member is confirmed when all shards have the group.
         other = self.connect(self.token("cat"))
         other.subscribe(("$share/busy/jobs/#", 1))

@@ -251,7 +251,7 @@ def test_many_channels(tmp_path):
 
 def test_rosters_are_charged(tmp_path):
     """A visitor pays for the memory of its rosters, which is several times that of its filters"""
-    with Node("--shards", "1", "--reactors", "1", "--user-memory", "1MiB", *configure(tmp_path)) as node:
+    with Node("--shards", "1", "--event-loops", "1", "--user-memory", "1MiB", *configure(tmp_path)) as node:
         first, second = Page(node), Page(node)
         first.join_public([f"a{number}" for number in range(500)])
         second.join_public([f"b{number}" for number in range(500)])
@@ -388,7 +388,7 @@ def test_connections(tmp_path):
 
 def test_full_disk(tmp_path):
     """On a full disk, a new member is told the reason at once, and can join when there is space again"""
-    with SmallDisk(40) as disk, Node("--shards", "1", "--reactors", "1", *configure(tmp_path), data=disk.data) as node:
+    with SmallDisk(40) as disk, Node("--shards", "1", "--event-loops", "1", *configure(tmp_path), data=disk.data) as node:
         ann, bob = Page(node), Page(node)
         ann.join("presence-room", {"user_id": "ann"})
         disk.fill()

@@ -39,7 +39,7 @@ class ReplacingTests(unittest.TestCase):
 
     def test_publish_while_edge_stops(self):
         """A publish that waits while its edge begins to drain is answered with `Connection: close`, so that the next one goes elsewhere"""
-        with Cluster(brokers=1, edges=1, options=("--shards", "1", "--reactors", "1")) as cluster:
+        with Cluster(brokers=1, edges=1, options=("--shards", "1", "--event-loops", "1")) as cluster:
             broker, edge = cluster.brokers[0], cluster.edges[0]
 
             def is_draining():

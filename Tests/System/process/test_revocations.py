@@ -25,7 +25,7 @@ ADMIN = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
 def access(tmp_path):
     (tmp_path / "rules").write_text("anyone status\nuser root admin, subscribe #\nusers subscribe news, publish wills\n")
     (tmp_path / "secret").write_text(SECRET)
-    return "--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"), "--reactors", "2"
+    return "--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"), "--event-loops", "2"
 
 
 def call(node, method, path, body=None, status=200, headers=ADMIN):

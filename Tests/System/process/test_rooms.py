@@ -43,7 +43,7 @@ def cluster(tmp_path_factory):
     folder = tmp_path_factory.mktemp("rooms")
     (folder / "rules").write_text("anyone status\nuser root admin, publish #, subscribe #\n")
     (folder / "secret").write_bytes(SECRET)
-    cluster = Cluster(brokers=1, edges=1, shards=2, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--reactors", "2"))
+    cluster = Cluster(brokers=1, edges=1, shards=2, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--event-loops", "2"))
     (cluster.mqtt,), (cluster.redis,) = cluster.serve_mqtt(), cluster.serve_redis()
     with cluster:
         yield cluster

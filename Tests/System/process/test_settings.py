@@ -89,7 +89,7 @@ def publishing(node, topic):
 class TestRunningCluster:
     @pytest.fixture(scope="class")
     def cluster(self):
-        cluster = Cluster(edges=1, shards=1, edge_options=("--reactors", "2"))
+        cluster = Cluster(edges=1, shards=1, edge_options=("--event-loops", "2"))
         [cluster.edges[0].mqtt], [cluster.edges[0].redis] = cluster.serve_mqtt(), cluster.serve_redis()
         with cluster:
             assert cluster.edges[0].json("/v1/settings") == {"version": 1, "settings": DEFAULTS}
@@ -135,7 +135,7 @@ class TestRunningCluster:
             status, problem = post(edge, {"replace-after": "1h", name: value}, "confirm=true")
             assert (status, name in problem.get("detail", "")) == (expected, True), (name, value, problem)
         assert [post(edge, body)[0] for body in ("", "[]", "{")] == [400] * 3
-        assert [post(edge, OTHERS, query)[0] for query in ("dryrun=true", "dry-run=maybe", "version=x", "version=999")] == [400, 400, 400, 409]
+        assert [post(edge, OTHERS, query)[0] for query in ("dryrun=true", "dryRun=maybe", "version=x", "version=999")] == [400, 400, 400, 409]
         for done in (command(edge, "set", "retension", "1h"), command(edge, "apply", "-", input="{retension: '1h', replace_after: '1h'}")):
             assert done.returncode != 0 and "retension" in done.stderr
         assert command(edge, "apply", "-").returncode != 0, "an empty file would reset all settings"
@@ -215,7 +215,7 @@ class TestRunningCluster:
 
     def test_a_short_rule_asks_and_takes_effect(self, edge):
         edge.publish("runs/old", "x")
-        until(lambda: post(edge, {"topic-retention": "runs/#=1s"}, "dry-run=true")[1]["deletes"] > 0, 10, "the old message to count")
+        until(lambda: post(edge, {"topic-retention": "runs/#=1s"}, "dryRun=true")[1]["deletes"] > 0, 10, "the old message to count")
         assert post(edge, {"topic-retention": "runs/#=1s"})[0] == 412
         apply(edge, {"topic-retention": "runs/#=1s"})
         edge.publish("runs/new", "x")
@@ -227,8 +227,8 @@ def test_a_change_that_deletes_says_how_much_and_asks():
         edge, words = cluster.edges[0], ("set", "retention", "1d,1MiB")
         fill(edge, "bulk")
         fill(edge, "chat/1", 20)
-        assert post(edge, {"retention": "1h,1GiB"}, "dry-run=true")[1]["deletes"] == 0
-        announced = post(edge, {"retention": "1d,1MiB"}, "dry-run=true")[1]["deletes"]
+        assert post(edge, {"retention": "1h,1GiB"}, "dryRun=true")[1]["deletes"] == 0
+        announced = post(edge, {"retention": "1d,1MiB"}, "dryRun=true")[1]["deletes"]
         assert post(edge, {"retention": "1d,1MiB"})[0] == 412
         refused = command(edge, *words)
         assert (refused.returncode, "--yes" in refused.stderr) == (1, True)
@@ -329,7 +329,7 @@ def test_changes_need_a_majority_and_survive_restarts():
 
 
 def test_the_number_of_replicas_changes_under_load():
-    with Cluster(brokers=5, edges=1, shards=2, options=("--reactors", "1")) as cluster, publishing(cluster.edges[0], "load"):
+    with Cluster(brokers=5, edges=1, shards=2, options=("--event-loops", "1")) as cluster, publishing(cluster.edges[0], "load"):
         edge = cluster.edges[0]
         for count in (5, 3):
             apply(edge, {"replicas": count})
@@ -358,7 +358,7 @@ def test_files_of_nodes_are_compared_and_changes_are_recorded(tmp_path):
         def commands():
             events = edge.json("/v1/events?topic=$tidings/access&since=earliest", basic("ann"))["events"]
             return [str(event) for event in events if "max-message" in str(event)]
-        assert post(edge, {"max-message": "3MiB"}, "dry-run=true", basic("ann"))[0] == 200
+        assert post(edge, {"max-message": "3MiB"}, "dryRun=true", basic("ann"))[0] == 200
         assert post(edge, {"max-message": "2MiB"}, "", basic("ann"))[0] == 200
         [event] = until(commands)
         assert "ann" in event and "2MiB" in event
@@ -396,7 +396,7 @@ def test_a_lost_file_brings_no_older_settings_back(tmp_path):
         (tmp_path / "state.a").unlink()
         node.start()
         # Unlike GET, a dry run asks the log.
-        assert post(node, {"retention": "365d"}, "dry-run=true")[1]["changes"] == []
+        assert post(node, {"retention": "365d"}, "dryRun=true")[1]["changes"] == []
 
 
 @pytest.mark.parametrize("is_broker", [False, True])

@@ -30,7 +30,7 @@ def stack():
 def start(stack):
     def start(*options):
         mqtt, redis = free_port(), free_port()
-        node = Node("--mqtt", f"127.0.0.1:{mqtt}", "--redis", f"127.0.0.1:{redis}", "--reactors", "2", *options)
+        node = Node("--mqtt", f"127.0.0.1:{mqtt}", "--redis", f"127.0.0.1:{redis}", "--event-loops", "2", *options)
         node.mqtt, node.redis, node.shards = mqtt, redis, None
         stack.enter_context(node)
         stack.callback(lambda: print(node.log()))
@@ -239,5 +239,5 @@ def test_bad_input_changes_nothing(node):
     ]:
         status, _, body = node.request("POST", SHARDS, json.dumps(fields))
         assert (status, b"Nothing was changed" in body) == (400, True), (fields, body)
-    assert [node.request("POST", f"{SHARDS}?{query}", '{"to":2}')[0] for query in ("version=99", "dry-run=true")] == [409, 200]
+    assert [node.request("POST", f"{SHARDS}?{query}", '{"to":2}')[0] for query in ("version=99", "dryRun=true")] == [409, 200]
     assert node.json(SHARDS) == before

@@ -26,7 +26,7 @@ class NodeWithFewFiles(Node):
 class DescriptorTests(unittest.TestCase):
     def test_idle_clients(self):
         """Idle clients cannot take the descriptors that the files need. Further clients get 503, and the status can still be read"""
-        with NodeWithFewFiles("--shards", "2", "--reactors", "1", "--retention", "1h,2MiB") as node:
+        with NodeWithFewFiles("--shards", "2", "--event-loops", "1", "--retention", "1h,2MiB") as node:
             publisher = http.client.HTTPConnection(node.host, node.port, timeout=30)
             self.addCleanup(publisher.close)
 
@@ -55,7 +55,7 @@ class DescriptorTests(unittest.TestCase):
 
     def test_writes_wait_for_descriptors(self):
         """Writes that wait for a file descriptor are reported with that cause, and continue when there is one"""
-        with Node("--shards", "1", "--reactors", "1", "--retention", "1h,1MiB") as node:
+        with Node("--shards", "1", "--event-loops", "1", "--retention", "1h,1MiB") as node:
             publisher = http.client.HTTPConnection(node.host, node.port, timeout=30)
             self.addCleanup(publisher.close)
 

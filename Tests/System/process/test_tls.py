@@ -247,7 +247,7 @@ class TLSTest(unittest.TestCase):
 
     def test_idle_memory(self):
         """An idle subscriber with TLS takes less than 24 KiB, so it keeps none of OpenSSL's buffers of 16 KiB"""
-        with SecureNode(self.folder, "--reactors", "1") as node:
+        with SecureNode(self.folder, "--event-loops", "1") as node:
             context = node.context()
 
             def subscribe(count):

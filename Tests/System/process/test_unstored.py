@@ -40,7 +40,7 @@ class UnstoredTests(unittest.TestCase):
                 self.assertEqual((stream.message()[2], event["data"], packet.payload.decode()), (text, text, text))
                 self.assertEqual((len(stream.ids), event["stored"], "position" in event, packet.qos), (1, False, False, 0))
             self.assertEqual(far.json("/v1/events?topic=typing/%2B&since=earliest")["events"], [])
-            self.assertEqual(near.metric("tidings_unstored_total"), len(publishers))
+            self.assertEqual(near.metric("tidings_unstored_published_total"), len(publishers))
 
     def test_redis(self):
         """A Redis channel in --unstored reaches subscribers of the channel and of a pattern in order, with the right count, and no log"""
@@ -73,7 +73,7 @@ class UnstoredTests(unittest.TestCase):
 
     def test_slow(self):
         """Of two subscribers that stall, one misses unstored messages, which is counted, and the one with newest ends with the last one"""
-        with Node("--reactors", "1") as node:
+        with Node("--event-loops", "1") as node:
             _, newest = (
                 self.enterContext(SSEStream(node.port, f"/v1/events?topic=ticks&newest={value}", receive_buffer=4096)).wait_for_start()
                 for value in ("false", "true"))

@@ -102,7 +102,7 @@ def test_a_refused_message():
         for topic, text in messages:
             node.publish(topic, text)
         call(node, "POST", "all", 201, url=url, topics=["#"], since="earliest")
-        assert wait_for(node, "all", lambda shown: shown["failures"] >= 3)["state"] == "failing"
+        assert wait_for(node, "all", lambda shown: shown["failedAttempts"] >= 3)["state"] == "failing"
         is_repaired.set()
         wait_for(node, "all", lambda shown: shown["delivered"] == 4 and shown["state"] == "ok")
         assert [event["data"] for _, event in accepted] == ["first", "other", "refused", "later"]
@@ -115,7 +115,7 @@ def test_a_growing_lag_is_not_ok():
         call(node, "POST", "slow", 201, url=url, topics=["news"])
         node.request("POST", "/v1/publish", json.dumps([{"topic": "news", "data": number} for number in range(100)]))
         shown = wait_for(node, "slow", lambda shown: shown["state"] != "ok")
-        assert (shown["state"], shown["failures"], shown["lagSeconds"] >= 10) == ("lagging", 0, True)
+        assert (shown["state"], shown["failedAttempts"], shown["lagSeconds"] >= 10) == ("lagging", 0, True)
         is_fast.set()
         wait_for(node, "slow", lambda shown: shown["state"] == "ok")
         assert data(accepted) == list(range(100))
@@ -210,7 +210,7 @@ class BadReceiverTests(TestWithUsers):
 
             moved = wait_for(node, "moved", lambda shown: shown["state"] == "failing" and shown["lagSeconds"] > 0, admin)
             assert "307" in moved["lastError"]["reason"] and "secret" not in moved
-            assert 'tidings_shard_webhooks_failing{shard="0"} 1\n' in node.get("/metrics", admin)[2].decode()
+            assert 'tidings_webhooks_failing{shard="0"} 1\n' in node.get("/metrics", admin)[2].decode()
             page = node.json("/v1/webhooks?search=hangs&limit=19", admin)
             assert [item["name"] for item in node.json(f"/v1/webhooks?search=hangs&after={page['next']}", admin)["items"]] == ["hangs-19"]
 

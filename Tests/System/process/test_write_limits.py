@@ -30,7 +30,7 @@ class WriteLimitTests(unittest.TestCase):
         self.rules.write_text(rules)
         self.mqtt = free_port()
         self.node = self.enterContext(Node(
-            "--reactors", "2", "--shards", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(self.rules),
+            "--event-loops", "2", "--shards", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(self.rules),
             "--jwt-secret-file", str(folder / "secret")))
         self.before = self.stored_bytes()
 

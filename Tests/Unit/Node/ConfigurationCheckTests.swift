@@ -35,12 +35,12 @@ struct ConfigurationCheckTests {
   @Test("All mistakes are reported: in the command line, the file and the environment, and invalid combinations")
   func mistakes() throws {
     let found = try check(
-      ["--prot", "1", "--https", "a:1", "--reactors", "0", "--cluster", "10.0.0.1:7400", "--shards"],
+      ["--prot", "1", "--https", "a:1", "--event-loops", "0", "--cluster", "10.0.0.1:7400", "--shards"],
       environment: ["TIDINGS_SHARD": "3", "TIDINGS_HEARTBEAT": "soon", "TIDINGS_SERVICE_HOST": "x"],
       file: "{ htpp: 'a',\n 'data': 'd',\n max_message: '1MiB', 'max-message': '2MiB',\n retention: '5x' }")
     let said = found.mistakes.map(\.description).joined(separator: "\n")
     for word in [
-      "--prot", "--https", "--reactors", "--cluster 10.0.0.1:7400", "--shards needs a value", "TIDINGS_SHARDS",
+      "--prot", "--https", "--event-loops", "--cluster 10.0.0.1:7400", "--shards needs a value", "TIDINGS_SHARDS",
       "TIDINGS_HEARTBEAT", "did you mean 'http'",
       "line 3: 'max-message' was already set in line 3", "line 4: 'retention'",
     ] { #expect(said.contains(word), "\(word) in:\n\(said)") }
@@ -52,8 +52,8 @@ struct ConfigurationCheckTests {
   func sameOrder() throws {
     let file = "{ htpp: 'a', retention: '5x' }"
     let environment = ["TIDINGS_SHARD": "3"]
-    let found = try check(["--reactors", "0"], environment: environment, file: file)
-    let arguments = try Arguments(reading: ["--reactors", "0"], for: ServeOption.command)
+    let found = try check(["--event-loops", "0"], environment: environment, file: file)
+    let arguments = try Arguments(reading: ["--event-loops", "0"], for: ServeOption.command)
     #expect(throws: found.mistakes[0]) {
       try ConfigurationReader.read(
         arguments: arguments, environment: environment,
@@ -101,7 +101,7 @@ struct ConfigurationCheckTests {
       (["--retention", "24h"], "no size"),
       (["--retention", "1600GiB"], "the messages can use up to"),
       (["--max-connections", "2000000"], "limit of open files"),
-      (["--reactors", "9"], "--reactors 9"),
+      (["--event-loops", "9"], "--event-loops 9"),
       (["--heartbeat", "2m"], "--heartbeat 2m"),
       (["--http", "0.0.0.0:80", "--auth", "none", "--diagnostics"], "--diagnostics"),
     ])

@@ -56,7 +56,7 @@ struct ConfigurationTests {
       "redis": "127.0.0.1:21", "redis-tls": "127.0.0.1:22", "redis-prefix": "@chat/", "cluster": "127.0.0.1:3",
       "advertise": "10.0.0.1:4", "join": "a:1,b:2", "bootstrap-expect": "5", "replicas": "2",
       "cluster-secret-file": "s", "data": "d", "shards": "3", "retention": "1h,2MiB",
-      "topic-retention": "a/#=1h", "reactors": "5", "durability": "memory", "auth": "none",
+      "topic-retention": "a/#=1h", "event-loops": "5", "durability": "memory", "auth": "none",
       "origins": "*", "hosts": "a.example", "trusted-proxies": "10.0.0.0/8", "memory": "2GiB",
       "user-memory": "1GiB", "client-events": "stored", "proxy-header": "forwarded", "proxy-protocol": "mqtt,https",
       "write-timeout": "2m", "heartbeat": "5s", "drain-window": "0s", "replace-after": "90s", "rack": "b2",

@@ -14,7 +14,7 @@ extension SimulatedCluster {
       func sum(_ prefix: String) -> Int {
         lines.filter { $0.hasPrefix(prefix) }.compactMap { Int($0.split(separator: " ").last ?? "") }.reduce(0, +)
       }
-      let queued = sum("tidings_queue_bytes ")
+      let queued = sum("tidings_connection_queued_bytes ")
       let clients = sum("tidings_connections{")
       let largestMessage = plan.payloadBytes + 1024
       // A poll is answered with one response that ends at its `limit` or at `bytesPerResponse`, whichever comes first.

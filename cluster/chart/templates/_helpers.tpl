@@ -113,7 +113,7 @@ tls:
 {{- $role := last . -}}
 - {name: POD_IP, valueFrom: {fieldRef: {fieldPath: status.podIP}}}
 - {name: TIDINGS_NODE, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-- {name: TIDINGS_REACTORS, valueFrom: {resourceFieldRef: {resource: requests.cpu, divisor: "1"}}}
+- {name: TIDINGS_EVENT_LOOPS, valueFrom: {resourceFieldRef: {resource: requests.cpu, divisor: "1"}}}
 - {name: TIDINGS_ROLE, value: {{ $role }}}
 - {name: TIDINGS_HTTP, value: "0.0.0.0:8080"}
 - {name: TIDINGS_CLUSTER, value: "0.0.0.0:7400"}

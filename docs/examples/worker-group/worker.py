@@ -22,7 +22,7 @@ async def paint(job):
 
 
 def give_up(job, reason):
-    body = json.dumps({"topic": job["topic"], "position": job["position"], "answer": reason})
+    body = json.dumps({"topic": job["topic"], "position": job["position"], "reason": reason})
     urllib.request.urlopen(f"http://{NODE}/v1/groups/painters/fail?topic=jobs", body.encode(), timeout=10).close()
 
 

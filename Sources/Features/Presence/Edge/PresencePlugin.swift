@@ -61,7 +61,7 @@ final class LeftOutRows {
 
   private func report(to report: inout PluginReport) {
     report.count(
-      "tidings_roster_rows_left_out_total",
+      "tidings_presence_rows_dropped_total",
       "Members, channels and patterns that were not counted or announced for lack of room.", count)
     guard let lastTime, edge.now - lastTime < PluginReport.noticeTime else { return }
     report.notices.append(

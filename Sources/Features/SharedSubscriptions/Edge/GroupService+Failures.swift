@@ -21,7 +21,7 @@ extension GroupService {
     message.record.withRecord { record in
       let failure = Failure(
         of: record, at: group.position(of: message), group.name.asReceiver, attempts: attempts,
-        answer: "No worker has acknowledged it in time.")
+        reason: "No worker has acknowledged it in time.")
       failures.store(record, failure, paidBy: group.payer) { [self] result in
         if case .success = result { group.acknowledge(message) } else { group.release(message) }
         schedule(group)
@@ -31,7 +31,7 @@ extension GroupService {
 
   /// Moves a message to the topic of failures at once, whichever member has it.
   public func giveUp(
-    _ position: Position, of topic: Topic, in name: GroupName, answer: String, _ client: Client,
+    _ position: Position, of topic: Topic, in name: GroupName, reason: String, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) {
     // The client may read the group's filter, and must learn nothing about other topics.
@@ -49,7 +49,7 @@ extension GroupService {
     let stored = next { [self] (_: Void, client) in acknowledge([position], of: name, client, then: then) }
     let found = next { [self] (record: Bytes, _) in
       record.withRecord {
-        let failure = Failure(of: $0, at: position, name.asReceiver, attempts: 1, answer: answer)
+        let failure = Failure(of: $0, at: position, name.asReceiver, attempts: 1, reason: reason)
         failures.store($0, failure, paidBy: payer, then: stored)
       }
     }

@@ -289,14 +289,14 @@ final class WebhookRunner: ClientProtocol {
     }
     switch verdict {
     case .retry(let time): for lane in posts.lanes { queue.retry(lane, at: time) }
-    case .giveUp(let attempts): giveUp(posts[0], attempts: attempts, answer: problem.detail, client)
+    case .giveUp(let attempts): giveUp(posts[0], attempts: attempts, reason: problem.detail, client)
     }
   }
 
   // MARK: Giving up
 
   /// The message is read again, so that one which was removed meanwhile leaves no copy.
-  private func giveUp(_ post: WebhookPost, attempts: Int, answer: String, _ client: Client) {
+  private func giveUp(_ post: WebhookPost, attempts: Int, reason: String, _ client: Client) {
     guard let message = post.message else {
       countGap()
       return pass(post, client)
@@ -325,7 +325,7 @@ final class WebhookRunner: ClientProtocol {
     service.failures.read(message.position, of: message.topic, for: client) { [self] result in
       guard case .success(let record) = result else { return finished(result.map { _ in }) }
       record.withRecord {
-        let failure = Failure(of: $0, at: message.position, .webhook(webhook.name), attempts: attempts, answer: answer)
+        let failure = Failure(of: $0, at: message.position, .webhook(webhook.name), attempts: attempts, reason: reason)
         // The next runner starts at the stored cursor, which can be before this message.
         service.failures.store($0, failure, key: "\(webhook.revision) \(post.id)", paidBy: .node, then: finished)
       }

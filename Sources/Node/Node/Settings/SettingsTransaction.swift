@@ -32,7 +32,7 @@ final class SettingsTransaction {
 
   private func readParameter(_ name: String, _ value: String) throws(Problem) {
     switch name {
-    case "dry-run", "confirm":
+    case "dryRun", "confirm":
       guard let truth = Bool(value) else { throw Problem(.badRequest, "\(name) must be true or false.") }
       if name == "confirm" { isConfirmed = truth } else { isDryRun = truth }
     case "version":

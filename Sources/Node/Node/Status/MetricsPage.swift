@@ -87,7 +87,7 @@ struct MetricsPage {
       .counter("tidings_sign_ins_refused_total", "Wrong passwords, and tokens that are not valid."),
       sum { $0.edge.counters.signInsRefused })
     writer.write(
-      .counter("tidings_requests_refused_total", "Requests that no access rule allows."),
+      .counter("tidings_requests_forbidden_total", "Requests that no access rule allows."),
       sum { $0.edge.counters.requestsRefused })
     writer.write(.counter("tidings_http_requests_total", "Complete HTTP requests."), sum { $0.edge.counters.requests })
     writer.write(
@@ -144,13 +144,14 @@ struct MetricsPage {
   }
 
   private func readers(_ writer: inout MetricsWriter) {
-    writer.write(.gauge("tidings_readers_behind", "Subscribers that are catching up."), sum { $0.edge.clients.behind })
+    writer.write(
+      .gauge("tidings_subscribers_behind", "Subscribers that are catching up."), sum { $0.edge.clients.behind })
     writer.write(
       .counter(
-        "tidings_readers_fell_behind_total", "Times that a subscriber fell behind and continued from its cursor."),
+        "tidings_subscribers_fell_behind_total", "Times that a subscriber fell behind and continued from its cursor."),
       sum { $0.edge.counters.fellBehind })
     writer.write(
-      .counter("tidings_unstored_total", "Unstored messages that clients have published."),
+      .counter("tidings_unstored_published_total", "Unstored messages that clients have published."),
       sum { $0.edge.counters.unstored })
     writer.write(
       .counter(
@@ -170,9 +171,11 @@ struct MetricsPage {
       .counter("tidings_cache_reads_total", "Reads answered from recent messages in memory."),
       sum { $0.edge.counters.cacheReads })
     writer.write(
-      .gauge("tidings_queue_bytes", "Bytes queued for single connections."), sum { $0.edge.clients.queuedBytes })
+      .gauge("tidings_connection_queued_bytes", "Bytes queued for single connections."),
+      sum { $0.edge.clients.queuedBytes })
     writer.write(
-      .gauge("tidings_stream_bytes", "Bytes queued for groups of subscribers."), sum { $0.edge.clients.streamBytes })
+      .gauge("tidings_audience_queued_bytes", "Bytes queued for groups of subscribers."),
+      sum { $0.edge.clients.streamBytes })
     writer.write(
       .gauge("tidings_cache_bytes", "Recent messages kept in memory for subscribers that reconnect."),
       sum { $0.edge.cacheBytes })
@@ -250,7 +253,7 @@ struct MetricsPage {
     }
     each(
       .counter(
-        "tidings_unstored_discarded_total",
+        "tidings_unstored_misrouted_total",
         "Unstored messages that reached this broker when it no longer led the shard.")
     ) {
       Int($0.counters.unstoredDiscarded)
@@ -301,22 +304,23 @@ struct MetricsPage {
   private func loops(_ writer: inout MetricsWriter) {
     for report in reports {
       writer.write(
-        .counter("tidings_reactor_turns_total", "Iterations of an event loop."), Int(report.loop.turns),
-        ["reactor": String(report.index)])
+        .counter("tidings_event_loop_turns_total", "Iterations of an event loop."), Int(report.loop.turns),
+        ["loop": String(report.index)])
     }
     for report in reports {
       writer.write(
-        .counter("tidings_reactor_working_seconds_total", "Time that an event loop was busy."),
-        Double(report.loop.busyTime.nanoseconds) / 1e9, ["reactor": String(report.index)])
+        .counter("tidings_event_loop_busy_seconds_total", "Time that an event loop was busy."),
+        Double(report.loop.busyTime.nanoseconds) / 1e9, ["loop": String(report.index)])
     }
     for report in reports {
       writer.write(
         .histogram(
-          "tidings_reactor_turn_seconds", "The length of a turn of an event loop. Its clients wait that long."),
+          "tidings_event_loop_turn_seconds", "The length of a turn of an event loop. Its clients wait that long."),
         millisecondBounds: report.turnTimes.bounds, counts: report.turnTimes.counts,
-        sum: Double(report.loop.busyTime.nanoseconds) / 1e9, ["reactor": String(report.index)])
+        sum: Double(report.loop.busyTime.nanoseconds) / 1e9, ["loop": String(report.index)])
     }
-    writer.write(.gauge("tidings_resident_bytes", "The size of the process in memory."), plan.machine.residentBytes())
+    writer.write(
+      .gauge("tidings_resident_memory_bytes", "The size of the process in memory."), plan.machine.residentBytes())
   }
 
   private func cluster(_ writer: inout MetricsWriter) {
@@ -330,16 +334,17 @@ struct MetricsPage {
     writer.write(
       .counter("tidings_leader_moves_total", "Leader changes that this node has noticed."), sum(\.leaderChanges))
     writer.write(
-      .counter("tidings_publishes_given_up_total", "Requests that no broker answered in time."), sum(\.timedOut))
+      .counter("tidings_broker_request_timeouts_total", "Requests that no broker answered in time."), sum(\.timedOut))
     writer.write(
-      .gauge("tidings_members_alive", "Other nodes that are alive, according to gossip."), report.membersAlive)
+      .gauge("tidings_peers_alive", "Other nodes that are alive, according to gossip."), report.membersAlive)
     writer.write(
       .gauge("tidings_unreachable_brokers", "Brokers that are alive, but to which this node has no link."),
       report.unreachable.count)
     writer.write(.gauge("tidings_links", "Open links to other nodes, in both directions."), report.linkCount)
     writer.write(.gauge("tidings_link_queued_bytes", "Bytes queued for other nodes."), report.queuedBytes)
     writer.write(
-      .gauge("tidings_remote_edges", "Event loops of other nodes that use this node's shards."), report.remoteEdges)
+      .gauge("tidings_remote_event_loops", "Event loops of other nodes that use this node's shards."),
+      report.remoteEdges)
     writer.write(.counter("tidings_link_reconnects_total", "Links that were opened again."), report.links.reconnects)
     for (direction, messages) in [("in", report.links.messagesReceived), ("out", report.links.messagesSent)] {
       writer.write(

@@ -411,8 +411,8 @@ const WEBHOOKS = {
     ["Delivered", ({ delivered }) => count(delivered), "number"],
     ["Given up", ({ givenUp }) => (givenUp > 0 ? link(count(givenUp), "failures") : 0), "number"],
     ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"],
-    ["Last error", ({ lastError: error, failures }) => error && [
-      error.reason, small(error.topic && [link(error.topic, "topic", { name: error.topic }), ` at ${error.position}, `], when(error.time), failures > 1 && `, ${count(failures)} in a row`),
+    ["Last error", ({ lastError: error, failedAttempts }) => error && [
+      error.reason, small(error.topic && [link(error.topic, "topic", { name: error.topic }), ` at ${error.position}, `], when(error.time), failedAttempts > 1 && `, ${count(failedAttempts)} in a row`),
     ], "long"],
     ["", ({ name, state }) => actions(
       state === "failing" && [button("Retry", () => retry(name)), button("Skip", () => skip(name))], button("Change", () => editWebhook(name)),
@@ -456,7 +456,7 @@ const FAILURES = {
     ["Message", (failure) => [link(failed(failure, "topic"), "topic", { name: failed(failure, "topic") }), small("at ", failed(failure, "position"))]],
     ["Receiver", (failure) => ["webhook", "group"].map((kind) => failed(failure, kind) && [link(failed(failure, kind), `${kind}s`, { search: failed(failure, kind) }), small(kind)])],
     ["Given up", (failure) => [when(failure.time), small(many(Number(failed(failure, "attempts")), "attempt"))], "short"],
-    ["Answer", (failure) => failed(failure, "answer"), "long"],
+    ["Reason", (failure) => failed(failure, "reason"), "long"],
     ["Data", payloadOf, "long"],
     ["", (failure) => actions(button("Send again", () => resend(failure)), button("Discard", () => discard(failure)))],
   ],
@@ -629,7 +629,7 @@ const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEA
   fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
   run: async ({ value }) => {
     const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
-    const { changes, deletes, risk, remarks = [] } = await post({ "dry-run": true });
+    const { changes, deletes, risk, remarks = [] } = await post({ dryRun: true });
     if (changes.length === 0) throw new Error("This is the current value.");
     const warning = deletes > 0 ? `This deletes ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
     const isDangerous = warning !== undefined;
@@ -670,7 +670,7 @@ function origin({ parent, topics, together }) {
 /** Shows the plan, and then stores it unless another change has come first. */
 async function reviewSplit(json) {
   const post = (parameters) => request("POST", "/v1/cluster/shards", parameters, { json });
-  const { version, planned, splits, order } = await post({ "dry-run": true });
+  const { version, planned, splits, order } = await post({ dryRun: true });
   if (splits.length === 0) throw new Error("This needs no further split.");
   return () => ask(`Split into ${planned} shards?`, `${order.join(" ")} Only a restore can undo this.`, {
     fields: payload(splits.map((shard) => `shard ${shard.id}: ${origin(shard)}`).join("\n")),
@@ -733,7 +733,7 @@ const STRUGGLING = {
 /** Trouble comes first. The style sheet hides a list that is empty. */
 const highlights = () => [
   list(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
-  list(only(FAILURES, "Message", "Given up", "Answer"), {}, { heading: "Messages given up", more: link("All failures", "failures") }),
+  list(only(FAILURES, "Message", "Given up", "Reason"), {}, { heading: "Messages given up", more: link("All failures", "failures") }),
   list(only(CLIENTS, "Client", "Behind"), { behind: true }, { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) }),
   list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
   list(only(DEVICES, "Device", "State", "Last seen"), { state: "offline", sort: "newest" }, { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") }),

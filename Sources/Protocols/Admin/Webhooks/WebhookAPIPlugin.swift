@@ -211,7 +211,7 @@ extension JSONBuilder {
     member("lagSeconds", progress.lagSeconds(at: time))
     member("delivered", Int(clamping: progress.delivered))
     member("givenUp", Int(clamping: progress.givenUp))
-    member("failures", Int(clamping: progress.failures))
+    member("failedAttempts", Int(clamping: progress.failures))
     if let failure = progress.lastFailure {
       object("lastError") { json in
         json.member("time", failure.time)

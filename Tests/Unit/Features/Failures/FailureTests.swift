@@ -24,9 +24,9 @@ struct FailureTests {
     return buffer.freeze()
   }
 
-  private func copy(of record: Bytes, _ receiver: Failure.Receiver, answer: String = "no") -> Bytes {
+  private func copy(of record: Bytes, _ receiver: Failure.Receiver, reason: String = "no") -> Bytes {
     record.withRecord {
-      Failure(of: $0, at: Self.position, receiver, attempts: 3, answer: answer).copy(of: $0, key: Bytes())
+      Failure(of: $0, at: Self.position, receiver, attempts: 3, reason: reason).copy(of: $0, key: Bytes())
     }
   }
 
@@ -54,11 +54,11 @@ struct FailureTests {
     #expect(copy.withRecord(Failure.init(in:))?.receiver == group)
   }
 
-  @Test("A message with the most properties and any answer can be copied")
+  @Test("A message with the most properties and any reason can be copied")
   func limits() throws {
     let full = record(properties: [("large", String(repeating: "x", count: MessageProperties.maximumSize - 10))])
-    let copy = copy(of: full, .webhook("shop"), answer: String(repeating: "a\n", count: 100_000))
+    let copy = copy(of: full, .webhook("shop"), reason: String(repeating: "a\n", count: 100_000))
     let failure = try #require(copy.withRecord(Failure.init(in:)))
-    #expect(failure.answer == String(repeating: "a ", count: Failure.longestAnswer / 2))
+    #expect(failure.reason == String(repeating: "a ", count: Failure.longestReason / 2))
   }
 }
