@@ -164,7 +164,8 @@ struct Delivery {
     while let (item, aligned, filters) = merge.next() {
       guard !client.isFull, !reader.isReplaced else { return false }
       switch item {
-      case .gap(let gap): report(merge.joinCopies(of: gap, &reader.cursors), aligned, from: gap.from)
+      case .gap(let gap):
+        report(merge.joinCopies(of: gap, in: client.feeds.shardMap, &reader.cursors), aligned, from: gap.from)
       case .record(let record): guard offer(record, aligned, filters) else { return false }
       }
       merge.pass(&reader.cursors)

@@ -51,11 +51,13 @@ struct InheritedMerge {
   }
 
   /// Both halves report a loss from before their split. A single subscription must hear of it only once, so this
-  /// removes the copies of the current gap, and returns one gap for all.
-  mutating func joinCopies(of gap: ReadGap, _ cursors: inout Cursors) -> ReadGap {
+  /// removes the copies of the current gap, and returns one gap for all. Gaps that end at 0.4 and at 2.4 are two losses.
+  mutating func joinCopies(of gap: ReadGap, in map: ShardMap, _ cursors: inout Cursors) -> ReadGap {
     guard cursors.count == 1, cursors[0].index == nil else { return gap }
     var gap = gap
+    let end = map.position(sources[current].aligned.shard, gap.to)
     for other in sources.indices where other != current && sources[other].gap?.to == gap.to {
+      guard map.position(sources[other].aligned.shard, gap.to) == end else { continue }
       if sources[other].gap.take()?.filters != gap.filters { gap.filters = [] }
       moveToNext(other, &cursors)
     }

@@ -87,6 +87,21 @@ struct SplittingTests {
     expect(all.filter { message in all.last { $0.topic == message.topic }?.position == message.position }, in: world)
   }
 
+  @Test("Two shards that have lost different messages at the same offset each report a gap (seed 800355)")
+  func gapsAtTheSameOffset() throws {
+    let filters = [try Filter("#")]
+    let world = SplittingWorld(seed: 1, filters: filters)
+    try world.split(ShardID(0), by: .filter(Filter("b/#")))
+    for topic in ["a/1", "a/1", "b/1", "b/1"] { world.publish(topic) }
+    try world.split(ShardID(0), by: .filter(Filter("a/2")))
+    try world.split(ShardID(1), by: .filter(Filter("b/2")))
+    for shard in 0..<4 { world.expired[ShardID(shard)] = Offset(2) }
+    world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
+    #expect(world.finish())
+    #expect(world.gaps.count == 2)
+    #expect(Set(world.delivered.map(\.description)) == ["0.3", "1.3"])
+  }
+
   @Test("A gap in one half skips nothing in the other", arguments: [0, 1])
   func gap(in half: Int) throws {
     let filters = [try Filter("#")]
