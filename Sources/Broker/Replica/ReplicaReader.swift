@@ -58,6 +58,13 @@ final class ReplicaReader {
     guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
     switch request.start {
     case .after(let offset):
+      // A reader of several rules passes expired messages between kept ones, and gets its gap at the last of them. If it
+      // went on at a replica that has not heard of that expiry, it would get the rest of these messages, and no gap.
+      if context.isBehind, offset < store.committed,
+        request.due > offset || store.state.spansSeveralRules(request.filters)
+      {
+        return answer(requester, .failure(context.refusal), into: &output)
+      }
       var scan = LogScan(request, for: requester, position: offset, committed: store.committed)
       if offset > store.committed {
         guard context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }

@@ -59,6 +59,12 @@ extension ShardState {
     return max(offset, end)
   }
 
+  /// Whether a reader with these filters can find expired messages between kept ones.
+  public func spansSeveralRules(_ filters: [Filter]) -> Bool {
+    guard filters.count <= Self.mostComparedFilters else { return expiry.rules.areSpecific }
+    return expiry.rules.all.count { filters.contains(where: $0.topics.overlaps) } > 1
+  }
+
   /// The losses that a reader at `cursor` has ahead of it, oldest first: for each rule and filter, the offset of the
   /// newest expired message. A nil filter means all filters. Losses from before the reader began (`known`) are left
   /// out.

@@ -251,10 +251,10 @@ final class ReplicaGroupHarness {
   }
 
   /// All committed messages of a replica, as its leader would return them.
-  func contents(of member: Member) throws -> [Seen] {
+  func contents(of member: Member, matching filter: String = "#", from start: ReadStart = .earliest) throws -> [Seen] {
     let request = ShardRequest(
       edge: EdgeReactorID(9), ticket: Ticket(1 << 40),
-      .read(ReadRequest(filters: [try Filter("#")], start: .earliest, maximumBytes: 1 << 30)))
+      .read(ReadRequest(filters: [try Filter(filter)], start: start, maximumBytes: 1 << 30)))
     member.replies = []
     member.replica!.receive(request, at: now, wall: wall, into: &member.output)
     collect(member)

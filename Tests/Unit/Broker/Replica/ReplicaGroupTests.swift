@@ -200,6 +200,20 @@ import Testing
     #expect(try group.contents(of: try group.elect()).suffix(5) == expected.suffix(5))
   }
 
+  @Test("A replica without a leader does not continue a reader whose gap it may not know of (seed 800312)")
+  func gapUnknownToReplica() throws {
+    let flood = ClusterSettings.Rule(try Filter("flood"), .init(age: .seconds(3600)))
+    let group = try ReplicaGroupHarness(3) { $0.cluster.rules = [flood] }
+    let first = try group.publishUntilAccepted("first")
+    group.publish("second", topic: "flood", at: try group.elect())
+    group.run(milliseconds: 1000)
+    let alone = try #require(group.members.first { !$0.isServing })
+    for other in group.members where other !== alone { group.stop(other) }
+    group.run(milliseconds: 10_000)
+    #expect(throws: ShardError.notLeader(nil)) { try group.contents(of: alone, from: .after(first)) }
+    #expect(try group.contents(of: alone, matching: "flood", from: .after(first)).map(\.payload) == ["second"])
+  }
+
   @Test("The others free space without a replica that is down. It returns with its log and its vote")
   func erasedWhileAway() throws {
     let flood = ClusterSettings.Rule(try Filter("flood"), .init(age: .seconds(1)))
