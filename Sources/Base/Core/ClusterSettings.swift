@@ -34,6 +34,8 @@ public struct ClusterSettings: Hashable, Sendable {
   public static let maximumFilters = 64
   /// Of the filters of each of these lists together.
   public static let maximumFilterBytes = 4096
+  /// Of all settings that are coded with `Coder.added`, in this release or a later one.
+  public static let maximumAddedBytes = 4096
   /// Of the encoded settings.
   public static let maximumLength = (16 << 10) + ShardMap.maximumLength
 
@@ -56,6 +58,9 @@ public struct ClusterSettings: Hashable, Sendable {
   public var replaceAfter = TimeSpan.seconds(600)
   /// If false, a publish counts as stored at the end of its turn, and is synced afterwards.
   public var waitsForDisk = true
+  /// The settings of later releases. If this node dropped them when it saves or forwards the others, a newer node could
+  /// learn this version without them, and would never ask for it again.
+  private var unknownAdditions: [UInt8] = []
 
   public init(replicas: Int = 3) { self.replicas = replicas }
 
@@ -112,6 +117,7 @@ extension ClusterSettings: Coded {
     settings.replicas = c.number(replicas)
     settings.replaceAfter = time(replaceAfter)
     settings.waitsForDisk = c.flag(waitsForDisk)
+    settings.unknownAdditions = c.unknownAdditions(unknownAdditions, atMost: Self.maximumAddedBytes)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
     c.require(
       Self.messageRange.contains(settings.maximumMessage) && Self.replicaRange.contains(settings.replicas), .outOfBounds

@@ -3,6 +3,7 @@ extension Offset: Coded {
   /// No shard assigns a larger offset, so calculations with offsets cannot overflow.
   public static let largestAssigned = Offset(UInt64.max >> 2)
   public static let blanks = [Offset.zero]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> Offset {
     let offset = Offset(c.number(value))
@@ -13,12 +14,14 @@ extension Offset: Coded {
 
 extension WallTime: Coded {
   public static let blanks = [WallTime(milliseconds: 0)]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> WallTime { WallTime(milliseconds: c.number(milliseconds)) }
 }
 
 extension ShardID: Coded {
   public static let blanks = [ShardID(0)]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> ShardID {
     let shard = ShardID(c.number(value))
@@ -29,12 +32,14 @@ extension ShardID: Coded {
 
 extension NodeID: Coded {
   public static let blanks = [NodeID(0)]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> NodeID { NodeID(c.number(value)) }
 }
 
 extension ClusterID: Coded {
   public static let blanks = [ClusterID(0)]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> ClusterID {
     let number = c.number(value)
@@ -46,6 +51,7 @@ extension ClusterID: Coded {
 
 extension Topic: Coded {
   public static let blanks = [Topic(trusting: Bytes("_"))]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> Topic {
     let name = c.bytes(bytes, atMost: Topic.maximumLength)
@@ -57,6 +63,7 @@ extension Topic: Coded {
 
 extension Filter: Coded {
   public static let blanks = [Filter(Topic.blank)]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> Filter {
     do throws(TopicError) {

@@ -5,10 +5,16 @@
 /// static let blanks = [Claim(client: Bytes(), epoch: 0)]
 /// func coded(by c: Coder) -> Claim { Claim(client: c.bytes(client, atMost: 1024), epoch: c.number(epoch)) }
 /// ```
+///
+/// The fields of a released type never change. It can gain more with `Coder.added`.
 public protocol Coded: Sendable {
   /// The values that decoding starts with. Their fields do not matter. A structure has one, and an enumeration has one
   /// for each case, in the order of the numbers that it passes to `Coder.kind`.
   static var blanks: [Self] { get }
+
+  /// Whether a later release can add fields, which costs one byte. It is true unless a type says otherwise, as a plain
+  /// number or name does.
+  static var canGrow: Bool { get }
 
   /// Passes each field to the coder, and builds a value from what the coder returns.
   func coded(by c: Coder) -> Self
@@ -41,13 +47,17 @@ public enum CodingError: Error, Hashable, Sendable, CustomStringConvertible {
 /// When it decodes, each method ignores its argument and returns what it has read. It checks the same limits in both
 /// directions, and remembers the first failure.
 ///
-/// Numbers are little-endian. Lengths and counts are u32.
+/// Numbers are little-endian. Lengths and counts are u32. After the fields of a value that can grow come its
+/// additions, each `u8 tag, u32 length, field`, and then a zero. Kafka's tagged fields are the model.
 public final class Coder {
   private var output = ByteBuffer()
   /// Nil while encoding. It is valid during `decode`, and the coder does not outlive that call.
   private let input: UnsafeRawBufferPointer?
   private var position = 0
   private var failure: CodingError?
+  /// The additions of the current value so far, and where they are.
+  private var additions: (lastTag: UInt8, range: Range<Int>)?
+  private var missing: Field?
 
   private init(input: UnsafeRawBufferPointer?) { self.input = input }
 
@@ -56,7 +66,7 @@ public final class Coder {
     let coder = Coder(input: nil)
     let start = buffer.count
     swap(&coder.output, &buffer)
-    _ = value.coded(by: coder)
+    _ = coder.whole(value)
     swap(&coder.output, &buffer)
     guard let failure = coder.failure else { return }
     buffer.truncate(to: start)
@@ -93,13 +103,18 @@ public final class Coder {
       output.append(littleEndian: value)
       return value
     }
+    expect(.number(bytes: MemoryLayout<T>.size))
     return take(MemoryLayout<T>.size).map { T(littleEndian: $0.loadUnaligned(as: T.self)) } ?? 0
   }
 
   /// A number from 0 to `limit`, as u32.
-  public func number(_ value: Int, atMost limit: Int) -> Int { bounded(value, limit, .outOfBounds) }
+  public func number(_ value: Int, atMost limit: Int) -> Int {
+    expect(.bounded(limit: limit))
+    return bounded(value, limit, .outOfBounds)
+  }
 
   public func flag(_ value: Bool) -> Bool {
+    expect(.flag)
     let byte = number(UInt8(value ? 1 : 0))
     require(byte <= 1, .unknownKind(byte))
     return byte == 1
@@ -107,6 +122,7 @@ public final class Coder {
 
   /// A case of an enumeration without fields.
   public func choice<T: RawRepresentable<UInt8>>(_ value: T) -> T {
+    expect(.choice)
     let byte = number(value.rawValue)
     require(T(rawValue: byte) != nil, .unknownKind(byte))
     return T(rawValue: byte) ?? value
@@ -121,6 +137,7 @@ public final class Coder {
 
   /// The version of a format that can reach a node of another release.
   public func version(_ expected: UInt8) {
+    expect(.constant(expected))
     let found = number(expected)
     require(found == expected, .invalid("unknown version \(found)"))
   }
@@ -129,6 +146,7 @@ public final class Coder {
 
   /// Decoded bytes are copies, because they outlive the message.
   public func bytes(_ value: Bytes, atMost limit: Int) -> Bytes {
+    expect(.bytes(limit: limit))
     let length = bounded(value.count, limit, .tooLong(limit: limit))
     guard input != nil else {
       output.append(value)
@@ -148,11 +166,11 @@ public final class Coder {
 
   // MARK: Other values
 
-  public func value<T: Coded>(_ value: T) -> T { input == nil ? value.coded(by: self) : read(T.self) ?? value }
+  public func value<T: Coded>(_ value: T) -> T { input == nil ? whole(value) : read(T.self) ?? value }
 
   public func optional<T: Coded>(_ value: T?) -> T? {
     guard flag(value != nil) else { return nil }
-    return input == nil ? value?.coded(by: self) : read(T.self)
+    return input == nil ? value.map(whole) : read(T.self)
   }
 
   public func optional<T>(_ value: T?, blank: T, _ code: (T) -> T) -> T? {
@@ -160,7 +178,7 @@ public final class Coder {
   }
 
   public func list<T: Coded>(_ values: [T], atMost limit: Int) -> [T] {
-    list(values, limit, write: { _ = $0.coded(by: self) }, read: { read(T.self) })
+    list(values, limit, write: { _ = whole($0) }, read: { read(T.self) })
   }
 
   public func list<T>(_ values: [T], atMost limit: Int, blank: T, _ code: (T) -> T) -> [T] {
@@ -169,6 +187,7 @@ public final class Coder {
 
   /// The list grows only with the elements that were read, so a forged count cannot cause a large allocation.
   private func list<T>(_ values: [T], _ limit: Int, write: (T) -> Void, read: () -> T?) -> [T] {
+    expect(.count(limit: limit))
     let count = bounded(values.count, limit, .tooMany(limit: limit))
     guard input != nil else {
       values.forEach(write)
@@ -188,14 +207,19 @@ public final class Coder {
   }
 
   private func read<T: Coded>(_ type: T.Type) -> T? {
+    expect(.value(type))
+    return readFields(type)
+  }
+
+  private func readFields<T: Coded>(_ type: T.Type) -> T? {
     guard failure == nil, let input else { return nil }
     let blanks = T.blanks
-    if blanks.count == 1 { return blanks[0].coded(by: self) }
+    if blanks.count == 1 { return whole(blanks[0]) }
     require(position < input.count, .truncated)
     guard failure == nil else { return nil }
     let kind = input[position]
     require(Int(kind) < blanks.count, .unknownKind(kind))
-    return failure == nil ? blanks[Int(kind)].coded(by: self) : nil
+    return failure == nil ? whole(blanks[Int(kind)]) : nil
   }
 
   private func take(_ count: Int) -> UnsafeRawBufferPointer? {
@@ -207,7 +231,130 @@ public final class Coder {
   }
 }
 
+// MARK: Additions
+
+extension Coder {
+  /// A field that a type has gained after its release. Additions follow all other fields, with ascending tags from 1.
+  /// Nil is not written, so a value that does not use the field keeps its bytes.
+  ///
+  /// An older node skips the field, and it is lost when that node stores or forwards the value. So one replica can have
+  /// it while another has nil. If that could change the outcome of a command, a quota or a permission, the field must
+  /// stay nil until the cluster has a new format level.
+  public func added<T>(_ tag: UInt8, _ value: T?, blank: T, _ code: (T) -> T) -> T? {
+    require(tag > additions?.lastTag ?? 0, .invalid("additions out of order"))
+    let start = leaveAdditions()
+    defer { additions = (tag, start..<place) }
+    guard input != nil else {
+      guard let value else { return nil }
+      output.append(tag)
+      output.append(littleEndian: UInt32(0))
+      let field = place
+      _ = code(value)
+      output.store(littleEndian: UInt32(clamping: place - field), at: field - 4)
+      return value
+    }
+    expect(.addition(tag: tag))
+    skipAdditions(upTo: tag - 1)
+    guard nextByte == tag else { return nil }
+    position += 1
+    let length = Int(number(UInt32(0)))
+    let field = position
+    let found = code(blank)
+    require(position - field == length, .trailingBytes)
+    return found
+  }
+
+  public func added<T: Coded>(_ tag: UInt8, _ value: T?) -> T? { added(tag, value, blank: .blank, self.value) }
+
+  /// The additions of later releases, for a value that must pass through this node unchanged. It comes last. The limit
+  /// includes the known additions, so a later release cannot write what this one would refuse.
+  public func unknownAdditions(_ kept: [UInt8], atMost limit: Int) -> [UInt8] {
+    let start = leaveAdditions()
+    let first = place
+    if input == nil { output.append(Bytes(kept)) } else { skipAdditions() }
+    additions = (.max, start..<place)
+    require(place - start <= limit, .tooLong(limit: limit))
+    guard let input, failure == nil else { return kept }
+    return Array(input[first..<position])
+  }
+
+  /// Gives room for additions to fields that are not a `Coded` value of their own.
+  public func growing<T>(_ fields: () -> T) -> T {
+    let value = fields()
+    _ = leaveAdditions()
+    skipAdditions()
+    expect(.constant(0))
+    _ = number(UInt8(0))
+    return value
+  }
+
+  private func whole<T: Coded>(_ value: T) -> T {
+    if T.canGrow { return growing { value.coded(by: self) } }
+    defer { require(additions == nil, .invalid("an addition is not at the end of a value that can grow")) }
+    return value.coded(by: self)
+  }
+
+  private var place: Int { input == nil ? output.count : position }
+
+  private var nextByte: UInt8? {
+    guard let input, failure == nil, position < input.count else { return nil }
+    return input[position]
+  }
+
+  /// Returns where the additions of the current value begin. An older node would take an addition among the other fields
+  /// for one of them, so that mistake fails at once, also while the addition is nil.
+  private func leaveAdditions() -> Int {
+    guard let range = additions.take()?.range else { return place }
+    require(range.upperBound == place, .invalid("a field follows an addition"))
+    return range.lowerBound
+  }
+
+  /// The tags must ascend, which also limits the work that forged input can cause.
+  private func skipAdditions(upTo last: UInt8 = .max) {
+    var previous: UInt8 = 0
+    while let tag = nextByte, tag != 0, tag <= last {
+      require(tag > previous, .invalid("additions out of order"))
+      previous = tag
+      position += 1
+      _ = take(Int(number(UInt32(0))))
+    }
+  }
+}
+
+// MARK: Exploring a format
+
+extension Coder {
+  package enum Field {
+    case number(bytes: Int)
+    case bounded(limit: Int)
+    case flag
+    case choice
+    case constant(UInt8)
+    case bytes(limit: Int)
+    case count(limit: Int)
+    case value(any Coded.Type)
+    case addition(tag: UInt8)
+  }
+
+  /// What must follow these first bytes of a value, or nil if it is complete. With this, the tests build samples of
+  /// every type without knowing any. The bytes of an enumeration must include its kind.
+  package static func nextField(of type: (some Coded).Type, after bytes: UnsafeRawBufferPointer) throws(CodingError)
+    -> Field?
+  {
+    let coder = Coder(input: bytes)
+    _ = coder.readFields(type)
+    if coder.missing == nil, let failure = coder.failure { throw failure }
+    return coder.missing
+  }
+
+  private func expect(_ field: @autoclosure () -> Field) {
+    if position == input?.count, failure == nil, missing == nil { missing = field() }
+  }
+}
+
 extension Coded {
+  public static var canGrow: Bool { true }
+
   /// A placeholder for a field in the `blanks` of another type.
   public static var blank: Self { blanks[0] }
 

@@ -349,6 +349,7 @@ extension ShardMap: Hashable {
 
 extension ShardMap.Test: Coded {
   public static let blanks = [Self.filter(.blank), .hash(together: [])]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> Self {
     switch self {
@@ -361,6 +362,8 @@ extension ShardMap.Test: Coded {
 /// Many splits have the same test, so they refer to it by its index.
 extension ShardMap: Coded {
   public static let blanks = [ShardMap(1)]
+  /// A node that ignored a part of the map would send topics to the wrong shard.
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> ShardMap {
     let tests = c.list(tests, atMost: Self.maximumFilters + 1)

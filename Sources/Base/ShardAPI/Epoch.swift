@@ -6,6 +6,7 @@ public struct Epoch: Comparable, Coded {
   /// Of a shard that has existed from the start, and was not split since.
   public static let first = Epoch(0)
   public static let blanks = [first]
+  public static let canGrow = false
   /// The longest wait for its `End`, and for the first leader of a child.
   public static let answerTimeout = TimeSpan.seconds(1)
 

@@ -4,6 +4,7 @@ public import Core
 /// changes it.
 public struct FeatureTag: Hashable, Coded {
   public static let blanks = [FeatureTag(0)]
+  public static let canGrow = false
 
   public let value: UInt8
 
@@ -20,6 +21,7 @@ public enum FeatureMessage: Coded {
 
   public static let maximumLength = RecordView.maximumLength
   public static let blanks = [FeatureMessage.encoded(Bytes())]
+  public static let canGrow = false
 
   public func decode<T: Coded>(as type: T.Type) throws(CodingError) -> T {
     switch self {

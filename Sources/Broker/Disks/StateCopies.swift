@@ -21,6 +21,8 @@ package struct StateCopies {
   /// The start of a file, which every later format keeps.
   private struct Header: Coded {
     static let blanks = [Header()]
+    /// It is the same in all formats, so that any release can say which one a directory needs.
+    static let canGrow = false
 
     var format = StateCopies.format
     var release = StateCopies.release

@@ -47,7 +47,11 @@ public struct SnapshotDecoder: ~Copyable {
       guard bytes.count - at - SnapshotFormat.itemHeaderSize >= length else { return at }
       guard !hasEnded else { throw .malformedSnapshot("data after the end") }
       guard let tag = SnapshotFormat.Tag(rawValue: number) else {
-        throw .malformedSnapshot("unknown kind of item: \(number)")
+        guard hasHeader, number >= SnapshotFormat.firstOptionalTag else {
+          throw .malformedSnapshot("unknown kind of item: \(number)")
+        }
+        at += SnapshotFormat.itemHeaderSize + length
+        continue
       }
       guard hasHeader || tag == .header else { throw .malformedSnapshot("missing header") }
       let start = at + SnapshotFormat.itemHeaderSize

@@ -26,9 +26,13 @@ internal import Core
 /// deletions    u64 first, last and bytes, i64 since of the waiting ones; u64 first and last of the erasable ones; u64 commands; only if any
 /// end          u64 topics, u64 keys, u64 items of features
 /// ```
+///
+/// A later release adds a field to one of these as a new item that follows it. With a tag from `firstOptionalTag` on,
+/// older nodes skip that item; `Coder.added` says when that is safe.
 enum SnapshotFormat {
   static let version: UInt16 = 4
   static let itemHeaderSize = 5
+  static let firstOptionalTag: UInt8 = 128
   /// The largest item is a topic whose current value has the maximum size.
   static let maximumItemLength = RecordView.maximumLength + 4096
 

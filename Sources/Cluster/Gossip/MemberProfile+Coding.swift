@@ -15,11 +15,8 @@ extension MemberProfile: Coded {
     return profile
   }
 
-  /// Ignores what follows the known fields. Gossip agrees on no version, so that is how a later release can add some.
   init(received bytes: Bytes) throws(GossipError) {
-    guard bytes.count <= GossipLimits.profile,
-      let profile = bytes.withUnsafeBytes({ try? Coder.decodeFirst(Self.self, from: $0).value })
-    else { throw .malformedProfile }
+    guard bytes.count <= GossipLimits.profile, let profile = try? Self(decoding: bytes) else { throw .malformedProfile }
     self = profile
   }
 }

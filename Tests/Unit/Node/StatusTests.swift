@@ -92,7 +92,7 @@ import Testing
       return bytes
     }
     let plain = encode(report(of: LatencyTable()))
-    let newer = relabelled(encode(report(of: table)) + [1, 2, 3, 4, 5])
+    let newer = relabelled(Array(encode(report(of: table)).dropLast()) + [200, 1, 0, 0, 0, 5, 0])
     var reader = NodeReportDecoder(Bytes(newer + plain))
     let read = [reader.next(), reader.next()].map { $0?.0 }
     #expect(read.map { $0?.problems } == [["reason"], ["reason"]])

@@ -3,6 +3,7 @@ public import Core
 /// Names one event loop of an edge, from its start to its end, on all links and at all leaders. It is chosen at random.
 public struct EdgeIdentity: Hashable, Coded {
   public static let blanks = [EdgeIdentity(0)]
+  public static let canGrow = false
 
   public let value: UInt64
 

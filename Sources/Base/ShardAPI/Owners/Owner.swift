@@ -88,6 +88,7 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
 
 extension Owner: Coded {
   public static let blanks = [Owner.implicit]
+  public static let canGrow = false
 
   public func coded(by c: Coder) -> Owner {
     let owner = Owner(c.bytes(bytes, atMost: Owner.maximumLength).text)

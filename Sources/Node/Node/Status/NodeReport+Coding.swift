@@ -2,8 +2,7 @@ internal import Core
 internal import Placement
 internal import Replica
 
-// A report is u32 length, u32 age in milliseconds, and its fields. During an upgrade, a newer node may send more
-// fields.
+// A report is u32 length, u32 age in milliseconds, and its fields.
 
 extension NodeReport: Coded {
   fileprivate static let headerSize = 8
@@ -27,7 +26,8 @@ extension NodeReport: Coded {
       published: c.number(published), delivered: c.number(delivered), publishRate: c.number(publishRate),
       deliverRate: c.number(deliverRate),
       problems: c.list(problems, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
-      shards: c.list(shards, atMost: unlimited, blank: blank) { $0.coded(by: c, of: node) }, behind: c.number(behind),
+      shards: c.list(shards, atMost: unlimited, blank: blank) { shard in c.growing { shard.coded(by: c, of: node) } },
+      behind: c.number(behind),
       latencies: latencies.coded(by: c),
       totals: c.list(totals, atMost: mostNames, blank: ("", 0)) {
         (c.text($0.name, atMost: unlimited), c.number($0.value))
@@ -138,11 +138,9 @@ struct NodeReportDecoder {
     let length = number(at: 0)
     let age = number(at: 4)
     guard (NodeReport.headerSize...rest.count).contains(length),
-      let found = try? rest.slice(NodeReport.headerSize..<length).withUnsafeBytes({
-        try Coder.decodeFirst(NodeReport.self, from: $0)
-      })
+      let found = try? NodeReport(decoding: rest.slice(NodeReport.headerSize..<length))
     else { return nil }
     rest = rest.slice(length..<rest.count)
-    return (found.value, .milliseconds(age))
+    return (found, .milliseconds(age))
   }
 }

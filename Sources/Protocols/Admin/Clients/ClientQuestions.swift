@@ -8,6 +8,7 @@ internal import ShardAPI
 /// Identifies one connection in the cluster. Lists are in this order.
 struct ClientID: Coded, Comparable, CustomStringConvertible {
   static let blanks = [Self(loop: 0, key: SlotKey(index: 0, generation: 0))]
+  static let canGrow = false
 
   /// The random number of its event loop.
   let loop: UInt64

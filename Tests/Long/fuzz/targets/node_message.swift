@@ -52,7 +52,9 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
 
 private func read(_ bytes: [UInt8]) {
   guard let message = try? NodeMessage(decoding: Bytes(bytes)) else { return }
-  insist((try? encoded(message)) == bytes, "\(message) is encoded differently")
+  // The first four bytes are the length.
+  let again = try? encoded(message).dropFirst(4)
+  insist(again?.equalsWithoutAdditions(bytes.dropFirst(4)) == true, "\(message) is encoded differently")
   switch message {
   case .request(_, let request): if case .feature(let request) = request.operation { read(request.message) }
   case .reply(_, .feature(let reply)):
@@ -72,6 +74,6 @@ private func read(_ message: FeatureMessage) {
     StreamLookup.self, StreamAnswer.self,
   ]
   for value in types.compactMap({ try? $0.init(decoding: bytes) }) {
-    insist((try? value.encoded()) == bytes, "\(value) is encoded differently")
+    insist((try? value.encoded())?.array.equalsWithoutAdditions(bytes.array) == true, "\(value) is encoded differently")
   }
 }

@@ -44,16 +44,16 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   switch form % 4 {
   case 0:
     guard let message = try? ClusterFormationMessage(decoding: Bytes(bytes)) else { return 0 }
-    insist(message.encodedWithinLimits().array == bytes, "\(message) is encoded differently")
+    insist(message.encodedWithinLimits().array.equalsWithoutAdditions(bytes), "\(message) is encoded differently")
   case 1:
     guard let order = try? PlacementOrder(decoding: Bytes(bytes)) else { return 0 }
-    insist(order.encodedWithinLimits().array == bytes, "\(order) is encoded differently")
+    insist(order.encodedWithinLimits().array.equalsWithoutAdditions(bytes), "\(order) is encoded differently")
   case 2:
     guard let state = try? MembershipState(decoding: Bytes(bytes)) else { return 0 }
-    insist(state.encodedWithinLimits().array == bytes, "\(state) is encoded differently")
+    insist(state.encodedWithinLimits().array.equalsWithoutAdditions(bytes), "\(state) is encoded differently")
   default:
     guard let record = try? ClusterFormationRecord(decoding: Bytes(bytes)) else { return 0 }
-    insist(record.encodedWithinLimits().array == bytes, "\(record) is encoded differently")
+    insist(record.encodedWithinLimits().array.equalsWithoutAdditions(bytes), "\(record) is encoded differently")
   }
   return 0
 }

@@ -55,7 +55,7 @@ private enum Shape: Coded, Equatable {
   @Test("Unknown kinds, invalid flags, texts and filters are refused")
   func invalid() {
     let inputs: [[UInt8]] = [
-      [3], [2, 0, 0, 0, 0, 0, 2], [1, 1, 0, 0, 0, 0xff, 0, 0, 0, 0], [2, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0],
+      [3], [2, 0, 0, 0, 0, 0, 2, 0], [1, 1, 0, 0, 0, 0xff, 0, 0, 0, 0, 0], [2, 0, 0, 0, 0, 1, 0, 0, 0, 0, 0, 0],
     ]
     for bytes in inputs { #expect(throws: CodingError.self) { try Shape(decoding: Bytes(bytes)) } }
   }

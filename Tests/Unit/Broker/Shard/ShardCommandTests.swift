@@ -46,7 +46,7 @@ import Testing
     }
     let long = String(repeating: "n", count: Consumer.maximumNameLength + 1)
     #expect(throws: ShardError.self) { try encoded([.deleteConsumer(name: long)]) }
-    #expect(throws: ShardStateError.unknownFeature(FeatureTag(9))) { try decoded([1, 1, 0, 3, 9, 0, 0, 0, 0, 0]) }
+    #expect(throws: ShardStateError.unknownFeature(FeatureTag(9))) { try decoded([1, 1, 0, 3, 9, 0, 0, 0, 0, 0, 0]) }
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)
     let newer = log.nonMessage(.command, [7])

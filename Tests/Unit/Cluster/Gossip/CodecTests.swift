@@ -168,7 +168,7 @@ struct CodecTests {
     let bytes = profile.encodedWithinLimits()
     #expect(bytes.count <= GossipLimits.profile)
     #expect(try MemberProfile(received: bytes) == profile)
-    let newer = bytes.array + [200, 2, 0, 1, 2]
+    let newer = Array(bytes.array.dropLast()) + [200, 2, 0, 0, 0, 1, 2, 0]
     #expect(try MemberProfile(received: Bytes(newer)) == profile)
     for length in 0..<bytes.count { #expect(try isRefused(Array(bytes.array[..<length]))) }
     for (index, field) in [(0, "version"), (1, "role"), (10, "length of the name"), (14, "name")] {

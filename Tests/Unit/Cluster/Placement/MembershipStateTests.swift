@@ -1,5 +1,6 @@
 import Core
 import TestSupport
+import TestSupport
 import Testing
 
 @testable import Placement
@@ -88,7 +89,7 @@ import Testing
     for _ in 0..<20_000 {
       var altered = written
       for _ in 0...random.below(3) { altered[random.below(altered.count)] = UInt8(truncatingIfNeeded: random.next()) }
-      if let read = state(altered) { #expect(bytes(read) == altered) }
+      if let read = state(altered) { #expect(bytes(read).equalsWithoutAdditions(altered)) }
     }
   }
 }

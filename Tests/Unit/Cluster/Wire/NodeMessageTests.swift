@@ -8,6 +8,7 @@ import Replica
 import ShardAPI
 import SharedSubscriptions
 import Streams
+import TestSupport
 import Testing
 
 @testable import Wire
@@ -370,7 +371,9 @@ private func resized(_ bytes: [UInt8]) -> [UInt8] {
 @discardableResult
 private func expectRejectedOrStable(_ bytes: [UInt8], _ location: SourceLocation = #_sourceLocation) -> Bool {
   guard case .success(let message) = decoded(bytes) else { return false }
-  #expect((try? encoded(message)) == bytes, "\(message.kind)", sourceLocation: location)
+  // The first four bytes are the length.
+  let isStable = (try? encoded(message))?.dropFirst(4).equalsWithoutAdditions(bytes.dropFirst(4)) ?? false
+  #expect(isStable, "\(message.kind)", sourceLocation: location)
   return true
 }
 

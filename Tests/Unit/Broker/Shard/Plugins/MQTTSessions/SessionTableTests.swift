@@ -334,7 +334,7 @@ import Testing
       }
     }
     // Version 1, one command for sessions, with a change of the unknown kind 9.
-    #expect(throws: ShardStateError.unknownCommand(9)) { try decoded([1, 1, 0, 3, 2, 1, 0, 0, 0, 9, 0]) }
+    #expect(throws: ShardStateError.unknownCommand(9)) { try decoded([1, 1, 0, 3, 2, 1, 0, 0, 0, 9, 0, 0]) }
   }
 }
 
