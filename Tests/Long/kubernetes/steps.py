@@ -446,9 +446,6 @@ def main(names):
     if unknown := set(names) - set(STEPS):
         sys.exit(f"There is no step {', '.join(unknown)}. The steps are: {' '.join(STEPS)}")
     assert not (untested := set(sections()) - {heading for heading, _ in STEPS.values()}), f"no step runs the commands of {untested}"
-    if not FOLDER.exists():
-        FOLDER.mkdir()
-        (FOLDER / "cluster").symlink_to(ROOT / "cluster")
     for name in names or STEPS:
         try:
             print(f"{name}: {STEPS[name][1]()}", flush=True)

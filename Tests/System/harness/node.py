@@ -89,7 +89,8 @@ class Node:
     def confine(self, limit):
         """Makes the node start in a control group with this limit of memory. Raises `OSError` where it may not create one."""
         paths = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
-        parent, file = (f"/memory{paths['memory']}", "memory.limit_in_bytes") if "memory" in paths else (paths.get("", ""), "memory.max")
+        # In cgroup v2, a group that has processes cannot limit its children. So the new group is a sibling of this one.
+        parent, file = (f"/memory{paths['memory']}", "memory.limit_in_bytes") if "memory" in paths else (os.path.dirname(paths.get("", "")), "memory.max")
         group = pathlib.Path(f"/sys/fs/cgroup{parent}/tidings-test-{os.getpid()}-{self.port}")
         group.mkdir()
         try:
