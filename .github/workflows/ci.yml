@@ -4,6 +4,9 @@ on:
   push:
     branches: [main]
   pull_request:
+  schedule: # The clients from Debian and PyPI change without a commit.
+    - cron: "17 1 * * *"
+  workflow_call:
 
 permissions:
   contents: read

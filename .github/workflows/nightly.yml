@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [tests, seeds, bugs, threads, fuzz, costs sizing crowd, system scenarios runs recipes dashboard databases s3 chart, install upgrade compose]
+        steps: [seeds, bugs, threads, fuzz, costs sizing crowd, system scenarios runs recipes dashboard databases s3 chart, install upgrade compose kubernetes]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:
@@ -21,13 +21,7 @@ jobs:
         with:
           persist-credentials: false
           fetch-depth: 0 # For the tag of the previous release.
-      - name: Build a Debian with the tools
-        run: docker build --tag nightly - <.github/nightly.Dockerfile
-      # The runner's Docker engine starts the containers of the checks. So paths and ports must mean the same inside and outside.
-      - name: Run the steps
-        run: >-
-          docker run --rm --init --privileged --network host --volume /var/run/docker.sock:/var/run/docker.sock --volume /tmp:/tmp
-          --volume "$PWD:$PWD" --workdir "$PWD" nightly Tests/Long/nightly ${{ matrix.steps }}
+      - run: .github/in-debian Tests/Long/nightly ${{ matrix.steps }}
       - name: Keep the logs, and the inputs that crash a fuzzer
         if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0
@@ -35,19 +29,8 @@ jobs:
           name: ${{ matrix.steps }}
           path: |
             .build/nightly/*.log
-            .build/test-logs
+            .build/kubernetes/*.log
             .build/scenarios
             .build/fuzz/crashes
           include-hidden-files: true # .build counts as hidden.
           retention-days: 14
-
-  # GitHub's runners lack cgroup v1. Set the repository's variable KUBERNETES_RUNNER to the label of a runner that has it.
-  kubernetes:
-    if: vars.KUBERNETES_RUNNER
-    runs-on: ${{ vars.KUBERNETES_RUNNER }}
-    timeout-minutes: 120
-    steps:
-      - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
-        with:
-          persist-credentials: false
-      - run: Tests/Long/nightly kubernetes

@@ -1,9 +1,9 @@
 #!/usr/bin/python3 -B
 """Runs the Compose commands of README.md and docs/install/docker.md. Then scales, configures, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Long/check_compose.py RELEASE IMAGE [readme | page | scale | settings | upgrade]…
+usage: Tests/Long/check_compose.py RELEASE NEXT [readme | page | scale | settings | upgrade]…
 
-RELEASE is a folder that cluster/release has written. IMAGE is the image of another build, with another version. The check needs Docker,
+RELEASE and NEXT are folders that cluster/release has written. NEXT needs only the image, of a higher version. The check needs Docker,
 Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
 """
 
@@ -93,10 +93,14 @@ def release_copy(release):
                     run("docker", kind, "rm", *removal, *found)
 
 
+def load_image(folder):
+    return run("docker", "load", "--input", next(folder.glob("tidings-*-image-*.tar.gz"))).split()[-1]
+
+
 def unpack(folder):
     """Loads the image, and unpacks the Compose files into tidings-compose. Returns the name of the image."""
     run("tar", "-xzf", next(folder.glob("tidings-*-compose.tar.gz")), "-C", folder)
-    image = run("docker", "load", "--input", next(folder.glob("tidings-*-image-*.tar.gz"))).split()[-1]
+    image = load_image(folder)
     # Compose would use the load balancer of an earlier run.
     run("docker", "build", "--tag", "tidings-balancer", folder / "tidings-compose/balancer")
     return image
@@ -474,8 +478,9 @@ def main():
     checks = {"readme": check_readme, "page": check_page, "scale": check_scaling, "settings": check_settings, "upgrade": check_upgrades}
     if len(sys.argv) < 3 or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists() or not set(sys.argv[3:]) <= set(checks):
         sys.exit(__doc__.strip())
+    other = load_image(pathlib.Path(sys.argv[2]))
     for name in sys.argv[3:] or checks:
-        checks[name](sys.argv[1], sys.argv[2])
+        checks[name](sys.argv[1], other)
 
 
 if __name__ == "__main__":

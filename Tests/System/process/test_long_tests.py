@@ -7,9 +7,12 @@ import runpy
 import shutil
 import subprocess
 
+import pytest
 import yaml
 
 from harness.node import BINARY
+from long_run import with_builds
+from long_steps import STEPS
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 
@@ -43,31 +46,54 @@ def test_costs_are_measured():
 
 def test_nightly_is_complete():
     """The nightly command runs every check of Tests/Long, and the workflow runs all its steps"""
-    steps = runpy.run_path(str(ROOT / "Tests/Long/nightly"))["STEPS"]
-    named = set(re.findall(r"Tests/Long/\S+", " ".join(step.script for step in steps.values())))
+    named = set(re.findall(r"Tests/Long/\S+", " ".join(step.script for step in STEPS.values())))
     programs = [path for path in (ROOT / "Tests/Long").rglob("*") if path.is_file() and path.stat().st_mode & 0o100]
-    others = ("measure_", "count_", "nightly", "steps.py")
+    others = ("measure_", "count_", "nightly", "gate", "steps.py")
     assert named == {str(path.relative_to(ROOT)) for path in programs if not path.name.startswith(others)}
     jobs = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]
-    scheduled = [*" ".join(jobs["long"]["strategy"]["matrix"]["steps"]).split(), jobs["kubernetes"]["steps"][-1]["run"].split()[-1]]
-    assert {needed for name in scheduled for needed in (name, *steps[name].after)} == set(steps)
+    assert with_builds(" ".join(jobs["long"]["strategy"]["matrix"]["steps"]).split()) == set(STEPS)
 
 
-def test_nightly_failure(tmp_path):
-    """A step that fails is reported, and stops only the steps that need it"""
-    (tmp_path / "Tests/Long").mkdir(parents=True)
+@pytest.fixture
+def shell(tmp_path):
+    """Runs commands in a repository whose steps do nothing. The release build fails if BROKEN is set, and the seeds run MEANWHILE."""
+    def run(script):
+        script = f'commit() {{ git add . && git -c user.name=Test -c user.email=test@example.com commit -qm Test; }}; {script}; echo "exit $?"'
+        return subprocess.run(["bash", "-c", script], cwd=tmp_path, stdout=subprocess.PIPE, text=True).stdout
+
+    shutil.copytree(ROOT / "Tests/Long", tmp_path / "Tests/Long")
+    shutil.copy(ROOT / ".gitignore", tmp_path)
     (tmp_path / "cluster").mkdir()
-    shutil.copy(ROOT / "Tests/Long/nightly", tmp_path / "Tests/Long")
-    (tmp_path / "cluster/lib.sh").write_text(
-        "cluster/scenarios/all() { :; }; need_packages() { :; }; build_optimised() { echo 'no compiler'; return 1; }; cluster/release() { :; }")
-    done = subprocess.run([tmp_path / "Tests/Long/nightly", "scenarios", "files"], capture_output=True, text=True)
-    assert done.returncode == 1, done.stderr
-    assert re.fullmatch(r"no compiler\nprograms .* FAILED.*\nscenarios .* needs the step programs\nfiles .* passed\n1 passed, 2 failed\n", done.stdout), done.stdout
-    done = subprocess.run([tmp_path / "Tests/Long/nightly", "--alone", "scenarios"], capture_output=True, text=True)
-    assert re.fullmatch(r"scenarios .* passed\n1 passed, 0 failed\n", done.stdout), done.stdout
+    (tmp_path / "cluster/lib.sh").write_text("""
+        need_packages() { :; }; Tests/Long/fuzz/run() { :; }; Tests/Long/seeds() { echo "$1 seeds"; ${MEANWHILE:-}; }
+        build_optimised() { echo 'no compiler'; [ -z "${BROKEN:-}" ]; }""")
+    run("git init -q && commit")
+    return run
+
+
+def test_failed_step(shell):
+    """A step that fails is reported, and stops only the steps that need it"""
+    output = shell("BROKEN=1 Tests/Long/gate seeds fuzz")
+    assert output.startswith("no compiler\n") and f"The gate of commit {shell('git rev-parse HEAD').split()[0]}\n" in output
+    assert re.search(
+        r"builds.*\n  programs .* FAILED.*\n  fuzzers .* passed\nchecks.*\n  seeds .* needs the step programs\n  fuzz .* passed\n2 passed .* 2 failed.*\nexit 1", output)
+    assert re.search(r"1 passed .* 0 failed.*\nexit 0", shell("Tests/Long/gate --alone seeds"))
+    assert "4 passed (2 in earlier runs)" in shell("Tests/Long/gate seeds fuzz")
+
+
+def test_resuming(shell):
+    """A step is skipped only if it has passed at the same depth, on the same commit and with the same builds"""
+    for script, skipped in (
+            ("Tests/Long/gate seeds", 0), ("Tests/Long/gate seeds", 2), ("Tests/Long/nightly seeds", 0), ("Tests/Long/gate --again seeds", 1),
+            ("Tests/Long/gate --again programs; Tests/Long/gate seeds", 1), ("touch a; commit; Tests/Long/gate seeds", 0),
+            ("touch b; Tests/Long/gate seeds", 0), ("Tests/Long/gate seeds", 0), ("rm b; MEANWHILE='touch b' Tests/Long/gate seeds", 0),
+            ("rm b; Tests/Long/gate seeds", 1)):
+        assert f"2 passed ({skipped} in earlier runs)" in shell(script), script
+    assert "The gate of no commit" in shell("touch b; Tests/Long/gate seeds")
+    assert shell("cat .build/{gate,nightly}/seeds.log") == "20 seeds\n2000 seeds\nexit 0\n"
 
 
 def test_actions_are_pinned():
     """Workflows name each action by its commit, because its owner can move a tag"""
-    used = [action for path in (ROOT / ".github/workflows").iterdir() for action in re.findall(r"uses: (\S+)", path.read_text())]
+    used = [action for path in (ROOT / ".github/workflows").iterdir() for action in re.findall(r"uses: (\w\S+)", path.read_text())]
     assert used and [action for action in used if not re.fullmatch(r"[\w/-]+@[0-9a-f]{40}", action)] == []

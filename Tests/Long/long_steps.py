@@ -1,0 +1,113 @@
+"""The steps of Tests/Long/nightly and Tests/Long/gate. Each says what both of them run, so a new check cannot be left out of a release.
+
+The scripts run with bash in the root of the repository, with the functions of cluster/lib.sh. `$out` is the folder of the run. In a check,
+TIDINGS_BINARY is the program out of the released tarball.
+"""
+
+import dataclasses
+
+
+@dataclasses.dataclass
+class Step:
+    about: str
+    script: str
+    _: dataclasses.KW_ONLY
+    nightly: str  # What the nightly appends to the script.
+    gate: str  # What the gate appends, to take a sample.
+    after: tuple = ("files",)  # The builds that it uses.
+    packages: str = "$(grep -v '^#' Tests/System/packages)"  # From Debian.
+    tools: str = ""  # From conda-forge.
+    waits: bool = False  # It leaves the processors mostly idle, so another such step runs beside it.
+
+
+def build(about, script, *, gate="", after=(), packages=""):
+    return Step(about, script, nightly="", gate=gate, after=after, packages=packages)
+
+
+FILES = """
+    rm -rf "$out"/{dist,unpacked} && mkdir "$out/unpacked"
+    cluster/release --out "$out/dist"
+    tar -xzf "$out"/dist/tidings-*-linux-*.tar.gz -C "$out/unpacked" --strip-components=1
+    cp .build/release/tidings-lab "$out/unpacked/bin"
+"""
+NEXT = """
+    Tests/Long/rehearsal/build
+    rm -rf "$out/next"
+    .build/rehearsal/cluster/release image --binary .build/rehearsal/.build/release/tidings --out "$out/next"
+    cp .build/rehearsal/.build/release/tidings "$out/next"
+"""
+# A tag never changes, so its build is kept.
+PREVIOUS = """
+    rm -f "$out/previous"
+    tag=$(git tag --list 'v*' --merged HEAD --no-contains HEAD --sort=-version:refname | sed -n 1p)
+    [ -n "$tag" ] || { echo "There is no earlier release."; exit; }
+    mkdir -p ".build/$tag" && git archive "$tag" | tar -xC ".build/$tag" && cd ".build/$tag"
+    [ -d .build/dist ] || cluster/release tarball
+    tar -xzf .build/dist/tidings-*-linux-*.tar.gz --strip-components=1
+    ln -s "$PWD/bin/tidings" "$out/previous"
+"""
+UPGRADE = """
+    Tests/Long/rehearsal/run "$TIDINGS_BINARY" "$out/next/tidings"
+    [ ! -L "$out/previous" ] || Tests/Long/rehearsal/run "$out/previous" "$TIDINGS_BINARY"
+"""
+# Decoders for clients, peers and disks that need only a few small modules. The other targets would compile the whole server once more.
+SMALL_FUZZERS = "http_request websocket_frame mqtt_packet json cursor gossip_packet raft_message journal_recovery"
+
+BUILDS = {
+    "programs": build("compiles the programs as for a release", "build_optimised --static-swift-stdlib"),
+    "files": build("packs the files of a release into the folder dist", FILES, after=("programs",)),
+    "next": build("a program and an image as the next release might be", NEXT, packages="patch rsync"),
+    "previous": build("the previous release, if there is one", PREVIOUS),
+    "with-bugs": build("the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"),
+    "fuzzers": build("the targets for libFuzzer", "Tests/Long/fuzz/run --build", gate=SMALL_FUZZERS),
+    "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build"),
+}
+
+CHECKS = {
+    "upgrade": Step(
+        "upgrades a cluster under load: to the next release, and from the previous one", UPGRADE, nightly="", gate="", after=("files", "next", "previous")),
+    "system": Step(
+        "the tests with real processes", "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
+        # These need the modules of Tests/run, compile a program of their own, or would pack the packed one again.
+        nightly="--ignore=process/test_{long_tests,up}.py -k 'not test_releases.py or test_data_directories'",
+        # Each protocol, each library that the tarball carries, and the data of all releases.
+        gate="process/test_{backup,http2,link_tls,mqtt,postgres,pusher}.py process/test_releases.py::test_data_directories "
+        "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py"),
+    "scenarios": Step(
+        "breaks real clusters under load", "cluster/scenarios/all", nightly="", gate="all-power-lost broker-cut-off",
+        packages=f"{Step.packages} iproute2 nftables"),
+    "seeds": Step("simulates new clusters with failures", "Tests/Long/seeds", nightly="2000", gate="20", after=("programs",), packages=""),
+    "bugs": Step(
+        "finds the known bugs with the simulator", "Tests/Long/bugs/run", nightly="", gate="--unoptimised --seeds 0 cursor-one-too-far consumer-not-decodable",
+        after=("with-bugs",), packages=""),
+    "fuzz": Step(
+        "fuzzes the decoders, and a node", 'Tests/Long/fuzz/run --jobs "$(nproc)"', nightly="--seconds 600", gate=f"--seconds 10 {SMALL_FUZZERS}",
+        after=("fuzzers",), packages=""),
+    "threads": Step(
+        "looks for data races in real nodes", "Tests/Long/threads/run", nightly="", gate="Tests/System/process/test_{cluster,mqtt}.py", after=("sanitized",)),
+    "costs": Step("searches for requests that cost a node too much", "Tests/Long/costs/run", nightly="--minutes 30", gate="--minutes 1"),
+    "sizing": Step(
+        "fills a node with each kind of state that sizing.md promises", "Tests/Long/check_sizing.py", nightly="", gate="topics 'current values' consumers"),
+    "crowd": Step("times the turns of a crowded cluster, during each event", "Tests/Long/check_crowd.py", nightly="100000", gate="5000"),
+    "dashboard": Step(
+        "daily tasks in the dashboard of a large cluster", "Tests/Long/check_dashboard.py", nightly="", gate="--clients 500 --topics 5000 --seconds 20"),
+    "kubernetes": Step(
+        "runs the chart and the image on a real Kubernetes", 'Tests/Long/kubernetes/run "$out/dist" "$out/next"', nightly="", gate="install upgrade",
+        after=("files", "next"), packages="containerd runc containernetworking-plugins nftables iproute2 openssl python3-websockets",
+        tools="kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server"),
+    "compose": Step(
+        "runs the Compose pages; scales, upgrades and breaks a cluster", 'Tests/Long/check_compose.py "$out/dist" "$out/next"', nightly="", gate="upgrade",
+        after=("files", "next"), tools="caddy=2.11", waits=True),
+    "runs": Step("answers of models behind all proxies, with real pauses", "Tests/Long/runs.py", nightly="", gate="", tools="traefik", waits=True),
+    "recipes": Step("the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser", "Tests/Long/check_recipes.py", nightly="", gate="", waits=True),
+    "databases": Step(
+        "webhooks write to InfluxDB and ClickHouse", "Tests/Long/check_databases.py", nightly="", gate="",
+        packages=f"{Step.packages} influxdb clickhouse-server", waits=True),
+    "install": Step(
+        "installs each package in a fresh Debian", 'Tests/Long/check_install.py "$out/dist"', nightly="", gate="tarball deb wheel", packages="debootstrap"),
+    "s3": Step("backs up to MinIO, and restores", "Tests/Long/backup_to_minio.py", nightly="", gate="", tools="minio-server"),
+    "chart": Step(
+        "renders the Helm chart", "Tests/Long/check_chart.py", nightly="", gate="", after=(), packages="prometheus python3-pip python3-venv python3-yaml",
+        tools="kubernetes-helm"),
+}
+STEPS = BUILDS | CHECKS
