@@ -11,9 +11,13 @@ public struct PathWatch: Sendable {
   static let longestDelay = TimeSpan.milliseconds(1200)
   /// If a path fails again within this time, it stays unsteady until it has worked for this time.
   static let probation = TimeSpan.seconds(20)
+  static let tickInterval = TimeSpan.milliseconds(50)
 
   private var now: RunningInstant
   private var silentSince: RunningInstant
+  /// By how much a tick was late during this silence, at most. The running clock counts the first 250 ms of a pause,
+  /// which would look like a lost packet on every path.
+  private var ownDelay = TimeSpan.zero
   private var probationEndsAt = RunningInstant.zero
   private var hasFailedAgain = false
   private var lossyUntil = RunningInstant.zero
@@ -30,14 +34,15 @@ public struct PathWatch: Sendable {
 
   private var isFailing: Bool { now - silentSince >= Self.longestSilence }
 
-  /// `answeredAt` is nil without a link.
+  /// Call this every `tickInterval`. `answeredAt` is nil without a link.
   public mutating func tick(at time: RunningInstant, answeredAt: RunningInstant?) {
     let wasFailing = isFailing
+    ownDelay = max(ownDelay, time - (now + Self.tickInterval))
     now = time
-    if let answeredAt { silentSince = max(silentSince, answeredAt) }
+    if let answeredAt, answeredAt > silentSince { (silentSince, ownDelay) = (answeredAt, .zero) }
     if isFailing, !wasFailing { hasFailedAgain = now < probationEndsAt }
     if isFailing { probationEndsAt = now + Self.probation }
-    if answeredAt != nil, now - silentSince >= Self.longestDelay { lossyUntil = now + Self.probation }
+    if answeredAt != nil, now >= silentSince + Self.longestDelay + ownDelay { lossyUntil = now + Self.probation }
   }
 
   /// The brokers that a node reports as unsteady. If its own network loses packets, one of its paths fails first by

@@ -11,8 +11,8 @@ struct PathWatchTests {
 
   /// Lets time pass, and returns whether the path is unsteady then.
   private mutating func pass(seconds: Int, answers: Bool) -> Bool {
-    for _ in 0..<seconds {
-      now = now + .seconds(1)
+    for _ in 0..<20 * seconds {
+      now = now + PathWatch.tickInterval
       if answers { answeredAt = now }
       watch.tick(at: now, answeredAt: answeredAt)
     }
@@ -27,6 +27,15 @@ struct PathWatchTests {
       #expect(pass(seconds: 30, answers: false) == true)
       #expect(pass(seconds: 1, answers: true) == false)
     }
+  }
+
+  @Test("A late answer is a lost packet, unless this node has paused", arguments: [50, 250])
+  mutating func ownPause(step: Int) {
+    _ = pass(seconds: 1, answers: false)
+    for delay in stride(from: step, through: 250, by: step) {
+      watch.tick(at: now + .milliseconds(delay), answeredAt: answeredAt)
+    }
+    #expect(watch.isLossy == (step == 50))
   }
 
   @Test("If one path fails while most lose packets, the node names all of them")
