@@ -1,7 +1,8 @@
 internal import Core
 
 /// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an
-/// election, a full disk, a paused process or an unreachable leader is not the producer's fault.
+/// election, a full disk, a paused process or an unreachable leader is not the producer's fault. An interruption of the
+/// checks of up to `longestBreak` is not noticed, so a short pause does count.
 struct LeaseWatch {
   static let checkInterval = TimeSpan.milliseconds(250)
   /// After a longer time without a check, all leases start again.
