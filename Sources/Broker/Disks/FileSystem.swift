@@ -70,6 +70,8 @@ public protocol File: AnyObject {
   func truncate(to length: Int) throws(DiskError)
   /// Makes the content durable. `withMetadata` includes what reading the content does not need.
   func sync(withMetadata: Bool) throws(DiskError)
+  /// Begins a sync without metadata, so that the syncs of several files overlap.
+  func beginSync() -> PendingSync
   /// Starts writing the changed pages to disk, so that a following sync takes less time.
   func startWriteback()
   /// Removes the unchanged pages of this part from the page cache, so that the next read gets them from the disk.

@@ -106,6 +106,8 @@ public final class JournalDisk: Disk {
 
   package func startWriteback(_ name: JournalFileName) { openFiles[name]?.startWriteback() }
 
+  package func beginSync(_ name: JournalFileName) throws(DiskError) -> PendingSync { try file(name).beginSync() }
+
   private func file(_ name: JournalFileName) throws(DiskError) -> any File {
     if let lastUsed, lastUsed.name == name { return lastUsed.file }
     // Each write of the term and vote is complete, so it can replace a lost file. A failure would stop all shards that

@@ -27,8 +27,23 @@ extension GroupCommit {
     for shard in loggedShards {
       do throws(DiskError) { try shard.startLoggedWriteback() } catch { throw error.caused(by: shard.shard) }
     }
-    for shard in loggedShards {
-      do throws(DiskError) { try shard.syncLogged() } catch { throw error.caused(by: shard.shard) }
+    let logged = loggedShards.flatMap { shard in shard.loggedFiles.map { (shard, $0) } }
+    for first in stride(from: 0, to: logged.count, by: settings.concurrentSyncs) {
+      try syncTogether(logged[first...].prefix(settings.concurrentSyncs))
+    }
+  }
+
+  /// All commits wait meanwhile. Seven shards have up to 21 files in the log, so with one sync of 300 ms after the
+  /// other, publishes would time out.
+  private func syncTogether(_ logged: ArraySlice<(Shard, JournalFileName)>) throws(DiskError) {
+    var syncs: [(Shard, PendingSync)] = []
+    for (shard, file) in logged {
+      do throws(DiskError) { syncs.append((shard, try shard.beginSync(file))) } catch {
+        throw error.caused(by: shard.shard)
+      }
+    }
+    for (shard, sync) in syncs {
+      do throws(DiskError) { try sync.wait() } catch { throw error.caused(by: shard.shard) }
     }
   }
 

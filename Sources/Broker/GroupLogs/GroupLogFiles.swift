@@ -66,6 +66,8 @@ package protocol WritableDisk: Disk {
   func requireOpenFiles() throws(DiskError)
   /// Starts writing the file's changed pages to disk, so that a following sync takes less time.
   func startWriteback(_ name: JournalFileName)
+  /// Begins a sync that overlaps with those of other files.
+  func beginSync(_ name: JournalFileName) throws(DiskError) -> PendingSync
   /// Gives access to memory that the readers of this directory share with its writer, and that is lost when the process
   /// ends.
   func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result
@@ -84,6 +86,8 @@ package struct GroupLogSettings: Sendable {
   package var quickRounds = 8
   /// The disk begins to write the logged part of a journal when that has this size.
   package var writebackBytes = 128 << 10
+  /// How many files a checkpoint syncs at once.
+  package var concurrentSyncs = 32
   /// The mark is updated after this time without work.
   package var markAfter = TimeSpan.milliseconds(100)
   /// A checkpoint is made after this time without a round that benefited from the log.

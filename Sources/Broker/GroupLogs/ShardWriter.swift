@@ -165,9 +165,9 @@ package final class ShardWriter {
     startLoggedWriteback(from: 0)
   }
 
-  /// Syncs the files that have writes in the log.
-  func syncLogged() throws(DiskError) {
-    for file in loggedFiles { try perform(.sync(file)) }
+  func beginSync(_ file: JournalFileName) throws(DiskError) -> PendingSync {
+    try finishDelayedWrites()
+    return try disk.beginSync(file)
   }
 
   /// Call this when the log has no more writes of this journal, or was removed.

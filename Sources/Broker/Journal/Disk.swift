@@ -13,6 +13,14 @@ public protocol Disk: ~Copyable {
   mutating func perform(_ operation: DiskOperation) throws(DiskError)
 }
 
+/// A sync that runs beside its caller.
+public struct PendingSync {
+  /// When this returns, all that was written before the sync began is durable. Call it at most once.
+  public let wait: () throws(DiskError) -> Void
+
+  public init(wait: @escaping () throws(DiskError) -> Void) { self.wait = wait }
+}
+
 public struct DiskFile: Hashable, Sendable {
   public var name: JournalFileName
   public var size: Int

@@ -3,6 +3,7 @@ public import Core
 public import Disks
 internal import Glibc
 public import Journal
+internal import Synchronization
 
 /// The real files.
 public struct LinuxFiles: FileSystem {
@@ -123,7 +124,7 @@ private final class LinuxDirectory: Directory {
 }
 
 private final class LinuxFile: File {
-  private let descriptor: Int32
+  let descriptor: Int32
   private let name: String
   private var directWriter: DirectWriter?
 
@@ -189,6 +190,14 @@ private final class LinuxFile: File {
     }
   }
 
+  func beginSync() -> PendingSync {
+    let sync = BackgroundSync(of: self)
+    return PendingSync { [self] () throws(DiskError) in
+      let code = sync.wait()
+      guard code == 0 else { throw failure("sync", code).afterSync }
+    }
+  }
+
   func startWriteback() { tidings_disk_start_writing(descriptor) }
 
   /// This is only advice, so errors do not matter. The kernel keeps pages that the range covers only in part, so the
@@ -211,6 +220,36 @@ private final class LinuxFile: File {
     if flock(descriptor, LOCK_EX | LOCK_NB) == 0 { return true }
     guard errno == EWOULDBLOCK else { throw failure("lock", errno) }
     return false
+  }
+}
+
+/// An `fdatasync` on a thread of its own. Starting one costs far less than a sync, and io_uring is forbidden in most
+/// containers.
+private final class BackgroundSync {
+  private final class Outcome: Sendable {
+    let code = Atomic<Int32>(EINPROGRESS)
+  }
+
+  /// Keeps the descriptor open.
+  private let file: LinuxFile
+  private let outcome = Outcome()
+  private var thread: POSIXThread?
+
+  init(of file: LinuxFile) {
+    self.file = file
+    let sync: @Sendable () -> Void = { [outcome, descriptor = file.descriptor] in
+      outcome.code.store(fdatasync(descriptor) == 0 ? 0 : errno, ordering: .releasing)
+    }
+    // A process at its limit of threads only takes longer.
+    do { thread = try POSIXThread.start(named: "journal-sync", sync) } catch { sync() }
+  }
+
+  deinit { thread?.join() }
+
+  /// Returns the error number, or 0.
+  func wait() -> Int32 {
+    thread.take()?.join()
+    return outcome.code.load(ordering: .acquiring)
   }
 }
 

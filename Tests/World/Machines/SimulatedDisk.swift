@@ -34,7 +34,7 @@ final class SimulatedDisk: @unchecked Sendable {
   var resetShards: Set<ShardID> = []
   var isDamaged = false
   var promises = DiskPromises()
-  /// The syncs of files and directories so far. The thread that has made them waits for them.
+  /// The syncs of files and directories so far, without those that overlap. Their thread waits for them.
   fileprivate(set) var syncCount = 0
   /// The number of operations until the process or the power stops, in the middle of the next one.
   private var operationsLeft: Int?
@@ -296,6 +296,16 @@ private final class OpenFile: File {
   func lock() throws(DiskError) -> Bool {
     try disk.attempt(.lock, name)
     return exchange(&content.lockedIn, with: disk.generation) != disk.generation
+  }
+
+  /// Nothing is durable before the wait. Syncs that begin together take the time of one, as those of different threads do.
+  func beginSync() -> PendingSync {
+    let end = disk.syncCount + 1
+    return PendingSync { [self] () throws(DiskError) in
+      let count = max(disk.syncCount, end)
+      defer { disk.syncCount = count }
+      try sync(withMetadata: false)
+    }
   }
 
   func startWriteback() {}

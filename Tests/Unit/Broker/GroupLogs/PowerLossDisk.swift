@@ -58,6 +58,7 @@ final class PowerLossDisk: GroupLogFiles {
   static let off = DiskError(.failed, operation: "power", code: 5)
 
   private var files: [FileID: File] = [:]
+  var pendingSyncs = (count: 0, most: 0)
   private var delayedWrites: [ShardID: DelayedWrites] = [:]
   /// Damaged logs that were quarantined.
   private(set) var quarantined: [[UInt8]] = []
@@ -216,6 +217,14 @@ final class PowerLossDisk: GroupLogFiles {
     func perform(_ operation: DiskOperation) throws(DiskError) { try virtualDisk.perform(operation, of: shard) }
     func open(_ name: JournalFileName) {}
     func requireOpenFiles() {}
+    func beginSync(_ name: JournalFileName) -> PendingSync {
+      let (count, most) = virtualDisk.pendingSyncs
+      virtualDisk.pendingSyncs = (count + 1, max(most, count + 1))
+      return PendingSync { () throws(DiskError) in
+        virtualDisk.pendingSyncs.count -= 1
+        try perform(.sync(name))
+      }
+    }
     func startWriteback(_ name: JournalFileName) {}
     func withDelayedWrites<Result>(_ body: (inout DelayedWrites) -> Result) -> Result {
       body(&virtualDisk.delayedWrites[shard, default: DelayedWrites()])

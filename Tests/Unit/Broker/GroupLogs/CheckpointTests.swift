@@ -1,0 +1,31 @@
+import Core
+import Journal
+import Testing
+
+@testable import GroupLogs
+
+@Suite("Checkpoints")
+struct CheckpointTests {
+  @Test("The syncs of a checkpoint overlap, up to a limit, and all files survive a power cut", arguments: [3, 32])
+  func overlappingSyncs(limit: Int) throws {
+    let disk = PowerLossDisk(seed: 1)
+    let shards = (0..<7).map { (index: Int) in ShardID(index) }
+    let file = JournalFileName.segment(Offset(1))
+    var settings = GroupLogSettings()
+    settings.length = 256 << 10
+    settings.concurrentSyncs = limit
+    var commits = GroupCommit(files: disk, settings: settings)
+    for shard in shards {
+      let key = JournalKey(group: 0, journal: shard.index)
+      try disk.perform(.create(file, reserve: 1), of: shard)
+      commits.attach(
+        ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))
+      commits.execute(DiskBatch(ticket: JournalTicket(1), .append(file, at: 0, Bytes("x"))), for: key)
+    }
+    commits.finishRound(at: .zero)
+    commits.checkpoint()
+    #expect(disk.pendingSyncs.most == min(limit, shards.count))
+    disk.discardUnsynced()
+    for shard in shards { #expect(disk.contents(.journal(shard, file)) == [UInt8(ascii: "x")]) }
+  }
+}
