@@ -347,7 +347,7 @@ let testTargets: [Target] =
       "Unit/Node",
       [
         "Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting",
-        "Linux", "Security", "Server",
+        "Linux", "Security", "Server", "Replica", "ShardAPI",
       ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),

@@ -18,6 +18,14 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("A broker whose publishes time out says so, although a confirmation gets through now and then")
+  func luckyConfirmations() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      try cluster.requireService(
+        during: LastingFaults(kinds: [.narrowLinks, .hungDisk]), on: [cluster.requireLeader()])
+    }
+  }
+
   @Test("Seeds can draw every fault that stays")
   func allLastingFaultsAreDrawn() {
     #expect(Set(FaultKind.allCases.flatMap(\.lastingForms)) == Set(LastingFault.allCases))

@@ -45,6 +45,8 @@ struct ShardRoute {
   var reads = ReadState.sent
   var unstored = UnstoredRoute()
   var isScheduled = false
+  /// When a publish was last refused after the whole `requestTimeout`.
+  private var timedOutAt: Instant?
 
   init(shard: ShardID, in map: ShardMap) {
     self.shard = shard
@@ -78,6 +80,12 @@ struct ShardRoute {
   /// replicas must be created first.
   func isLeaderless(at now: Instant, _ settings: RouterSettings) -> Bool {
     leaderlessSince.map { now - $0 >= (isNewborn ? settings.requestTimeout : settings.electionTimeout) } ?? false
+  }
+
+  /// A timeout empties the queue, but is no recovery: the client that it sends to the status must find the stall there.
+  func isStalled(for span: TimeSpan, at now: Instant) -> Bool {
+    if let timedOutAt, now - timedOutAt < .seconds(1) { return true }
+    return !publishes.isEmpty && now - publishes[0].requestedAt >= span
   }
 
   /// Marks everything that was sent to this broker to be sent again.
@@ -118,6 +126,7 @@ struct ShardRoute {
         publishes[index].requeue()
       }
       if now - publishes[index].requestedAt >= timeout {
+        if now - publishes[index].requestedAt >= settings.requestTimeout { timedOutAt = now }
         refused.append(.published(shard, publishes[index].refuseAll()))
       }
     }

@@ -277,6 +277,11 @@ public struct ShardRouter: ~Copyable {
 
   // MARK: Timeouts
 
+  /// The shards for which a publish has been waiting for this time, or has just timed out.
+  public func shards(stalledFor span: TimeSpan, at now: Instant) -> [ShardID] {
+    routes.indices.filter { routes[$0].isStalled(for: span, at: now) }.map { ShardID($0) }
+  }
+
   /// Handles timeouts. Call this every 20 to 100 ms.
   public mutating func tick(at now: Instant, into output: inout RouterOutput) {
     if now >= nextHeartbeat {

@@ -17,11 +17,12 @@ extension NodeReactor {
   func report(withGauges: Bool) -> ReactorReport {
     let usedMap = self.edge.shardMap.count < shardMap.count ? self.edge.shardMap : shardMap
     let edge = edge.report()
+    let stalled = routing.shards(stalledFor: PublishingEvidence.patience, at: loop.now)
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
-      mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now), turnTimes: loop.turnTimes)
+      mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now) + stalled, turnTimes: loop.turnTimes)
   }
 
   /// Calls `then` when all reactors have sent their reports.

@@ -21,6 +21,8 @@ final class EdgeRouting {
 
   var counters: RouterCounters { router.counters }
 
+  func shards(stalledFor span: TimeSpan, at now: Instant) -> [ShardID] { router.shards(stalledFor: span, at: now) }
+
   func submit(_ shard: ShardID, _ request: ShardRequest, at now: Instant) {
     router.submit(shard, request, at: now, into: &output)
     collectOutput()

@@ -7,16 +7,21 @@ internal import ShardAPI
 /// The reports of the nodes name the faults that somebody has thought of. After any other one, the status would say
 /// that publishing works. So it says that only with this evidence, which the node gets as its publishers get theirs:
 /// through a router, a link and the shard's leader. See `CommitProof`.
+///
+/// A narrow link lets a small request through now and then, while publishes time out. So each event loop also reports
+/// the shards as unproven for which a publish has waited beyond `patience`.
 struct PublishingEvidence {
   private struct Shard {
+    /// When the last confirmed request was made. Its answer can have spent seconds in a link, and proves nothing later.
     var confirmedAt: Instant?
+    var askedAt = Instant.zero
     /// Nil while the router has a request. It answers each one, at the latest when a publish would time out.
     var askAt: Instant? = .zero
     var hasAnswered = false
   }
 
   /// How long an answer may take. An election ends sooner.
-  private static let patience = TimeSpan.seconds(5)
+  static let patience = TimeSpan.seconds(5)
   private static let owner = Ticket.Owner.feature(ProofRequest.feature)
 
   /// How long a starting node waits for the first answers before it is ready without them.
@@ -36,6 +41,7 @@ struct PublishingEvidence {
     return shards.indices.compactMap { index in
       guard let due = shards[index].askAt, now >= due else { return nil }
       shards[index].askAt = nil
+      shards[index].askedAt = now
       let request = ShardRequest(
         edge: EdgeReactorID(0), ticket: Ticket(Self.owner, UInt32(index)),
         .feature(FeatureRequest(ProofRequest(), .repeated)))
@@ -49,7 +55,8 @@ struct PublishingEvidence {
     let index = Int(answer.ticket.number)
     guard shards.indices.contains(index) else { return true }
     if case .success = answer.result {
-      shards[index] = Shard(confirmedAt: now, askAt: now + interval)
+      let askedAt = shards[index].askedAt
+      shards[index] = Shard(confirmedAt: askedAt, askAt: askedAt + interval)
     } else {
       shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
     }

@@ -30,6 +30,20 @@ import Testing
     #expect(outcomes == [accepted, accepted, accepted, accepted, .refused(.noQuorum)])
   }
 
+  @Test("A stall ends at once with an answer, and outlasts a timeout", arguments: [true, false])
+  func stall(isAnswered: Bool) {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    fixture.publish(1)
+    fixture.flush()
+    var stalled: [Int] = []
+    for second in 1...10 {
+      fixture.advance(.seconds(1))
+      if isAnswered, second == 7 { fixture.answer(Self.a, 1, .accepted(Offset(1), WallTime(milliseconds: 0))) }
+      if fixture.router.shards(stalledFor: .seconds(5), at: fixture.now) == [ShardID(0)] { stalled.append(second) }
+    }
+    #expect(stalled == (isAnswered ? [5, 6] : [5, 6, 7, 8]))
+  }
+
   @Test("While a new leader waits for the feeds, only unstored messages wait, and the requests that must follow them")
   func afterUnstored() {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
