@@ -25,6 +25,7 @@ from harness.cluster import Cluster, ClusterNode
 from harness.mqtt import wire
 from harness.node import until
 from harness.splitting import split
+from harness.threads import thread_files
 
 ClusterNode.heartbeat = ()
 ONE_LOOP = ("--event-loops", "1")
@@ -32,7 +33,7 @@ UPGRADE = "Upgrade: websocket\r\nConnection: Upgrade\r\nSec-WebSocket-Version: 1
 
 
 def threads(node, name):
-    return [path.read_text() for path in pathlib.Path(f"/proc/{node.process.pid}/task").glob(f"*/{name}")]
+    return thread_files(node.process.pid, name).values()
 
 
 def exchange(client, request, mark):

@@ -7,7 +7,6 @@ libnginx-mod-nchan and python3-h2. This is not a test; docs/operate/performance.
 """
 
 import atexit
-import glob
 import os
 
 # Otherwise, the machine's settings of OpenSSL would decide which key exchange is measured.
@@ -24,6 +23,7 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness.http2 import Connection
 from harness.node import BINARY, Node, free_port, until
+from harness.threads import thread_files
 
 Node.shards = None
 
@@ -70,8 +70,8 @@ class Server:
     def processor_time(self):
         """Returns the CPU time of the server and its workers in microseconds."""
         children = subprocess.run(["pgrep", "-P", str(self.process.pid)], capture_output=True, text=True).stdout.split()
-        files = [file for pid in [self.process.pid, *children] for file in glob.glob(f"/proc/{pid}/task/*/schedstat")]
-        return sum(int(pathlib.Path(file).read_text().split()[0]) for file in files) / 1000
+        texts = [text for pid in [self.process.pid, *children] for text in thread_files(pid, "schedstat").values()]
+        return sum(int(text.split()[0]) for text in texts) / 1000
 
     def measure(self, work, count):
         work(max(1, count // 10))  # The first ones cost more.

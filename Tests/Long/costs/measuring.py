@@ -15,6 +15,7 @@ import time
 from harness import mercure
 from harness.guarded import ADMIN, GuardedNode, token
 from harness.pusher_clients import SHOP
+from harness.threads import thread_files
 from harness.websocket import WebSocket
 from protocols import DEEP, LARGE, PROTOCOLS, STREAM
 from sequences import MEMORY_MIB, encode
@@ -105,8 +106,7 @@ class Probe:
     def __init__(self, node):
         self.client = WebSocket(node.port, headers=[f"Authorization: Bearer {token('ann')}"])
         self.client.subscribe("ann/probe")
-        threads = pathlib.Path(f"/proc/{node.process.pid}/task").iterdir()
-        (loop,) = [thread for thread in threads if (thread / "comm").read_text() == "reactor-0\n"]
+        (loop,) = [path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "reactor-0\n"]
         self.statistics = open(loop / "schedstat", "rb", buffering=0)
         self.began = None
 
