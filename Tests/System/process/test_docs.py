@@ -5,7 +5,6 @@ docs/internals/contributing.md describes the format.
 
 import pathlib
 import re
-import shutil
 import subprocess
 import tempfile
 import unittest
@@ -13,8 +12,8 @@ import unittest
 import pytest
 
 from harness.documents import EXAMPLES, Document, blocks, routes_in_source
-from harness.node import BINARY, LAB, ROOT, Node, free_port
-from harness.websocket import WebSocket
+from harness.names import metrics_page, websocket_errors, websocket_operations
+from harness.node import BINARY, LAB, ROOT, Node
 
 DOCS = ROOT / "docs"
 STATEMENT = r"\[(MQTT-[0-9.]+-[0-9]+(?: of 3\.1\.1)?)\]"
@@ -105,30 +104,17 @@ class DocumentationTests(unittest.TestCase):
     def test_operations(self):
         """websocket.md lists every operation and every error code"""
         text = (DOCS / "reference" / "websocket.md").read_text()
-        folder = ROOT / "Sources/Protocols/WebSocketAPI"
-        source = "".join(path.read_text() for path in folder.glob("*.swift"))
-        operations = set(re.findall(r'(?:\\"op\\":\\|send\(|operation: )"([a-z]+)', source)) | set(re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE))
+        operations = websocket_operations()
         self.assertGreater(len(operations), 10)
         for name in operations:
             self.assertIn(f"`{name}`", text)
-        for code in set(re.findall(r'code: "([a-z-]+)"', source)) | set(re.findall(r'^    case \.\w+: "([a-z-]+)"', source, re.MULTILINE)):
+        for code in websocket_errors():
             self.assertIn(f"`{code}`", text)
 
     def test_metrics(self):
         """operations.md lists exactly the metrics that a node exports"""
         text = (DOCS / "operate" / "operations.md").read_text()
-        folder = tempfile.mkdtemp(prefix="tidings-certificates-")
-        self.addCleanup(shutil.rmtree, folder)
-        subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
-        # A cluster node with TLS and a database exports all metrics of a standalone node, and more.
-        tls = ["--https", "127.0.0.1:0", "--certificate", f"{folder}/node.pem", "--key", f"{folder}/node-key.pem"]
-        with Node("--cluster", f"127.0.0.1:{free_port()}", *tls, "--postgres-file", "/dev/null") as node:
-            stream = WebSocket(node.port)
-            stream.subscribe("metrics")
-            node.publish("metrics", "creates a latency sample")
-            stream.message("event")
-            exported = set(re.findall(r"^# TYPE (\S+)", node.get("/metrics")[2].decode(), re.MULTILINE))
-            stream.close()
+        exported = set(re.findall(r"^# TYPE (\S+)", metrics_page(), re.MULTILINE))
         documented = set(re.findall(r"`(tidings_[a-z_]+)`", text))
         self.assertEqual(documented, exported)
 

@@ -1,0 +1,188 @@
+"""The public names of this build, one per line, such as `tidings serve --http`. docs/reference/compatibility.md promises that they stay.
+
+A name comes from the running program where that can list it, and otherwise from the file that defines it.
+"""
+
+import dataclasses
+import datetime
+import inspect
+import re
+import subprocess
+import tempfile
+
+import yaml
+
+from .node import BINARY, ROOT, Node, free_port
+from .python_client import tidings
+from .websocket import WebSocket
+
+NOTICE = datetime.timedelta(days=365)
+
+
+def output(*words):
+    return subprocess.run([BINARY, *words], capture_output=True, text=True, check=True).stdout
+
+
+def text_of(pattern):
+    return "\n".join(path.read_text() for path in ROOT.glob(pattern))
+
+
+def command_line():
+    """The options of `serve` are also its variables, and the keys of its file."""
+    script = output("completion", "fish")
+    for commands, rest in re.findall(r"'__tidings_command ([^']+)' (.*)", script):
+        options = ["--" + name for name in re.findall(r"^-l (\S+)", rest)]
+        actions = " ".join(re.findall(r"__fish_seen_subcommand_from ([^']+)", rest)).split()
+        yield from (f"{command} {name}" for command in commands.split() for name in options + actions)
+
+
+def client_variables():
+    return re.findall(r"TIDINGS_\w+", output("pub", "--help"))
+
+
+def http():
+    """test_openapi.py compares the document with a node. Fields are named by their route, so that a schema can get another name."""
+    document = yaml.load(text_of("docs/openapi.yaml"), yaml.CSafeLoader)
+
+    def within(part, place):
+        if isinstance(part, list):
+            for each in part:
+                yield from within(each, place)
+        if not isinstance(part, dict):
+            return
+        if "$ref" in part:
+            *_, kind, name = part["$ref"].split("/")
+            yield from within(document["components"][kind][name], place)
+        if part.get("in") in ("query", "header"):
+            place += f" {part['in']} {part['name']}"
+            yield place
+        yield from (f"{place} = {value}" for value in part.get("enum", ()))
+        yield from (f"{place} header {name}" for name in part.get("headers", ()))
+        for name, field in part.get("properties", {}).items():
+            yield f"{place} .{name}"
+            yield from within(field, f"{place} .{name}")
+        yield from within([part.get(key) for key in ("schema", "items", "allOf", "anyOf", "oneOf")] + list(part.get("content", {}).values()), place)
+
+    yield from within(document["components"]["schemas"]["Problem"], "error")
+    for path, methods in document["paths"].items():
+        is_dashboard = path.endswith((".js", ".css")) and path != "/tidings.js"
+        if is_dashboard or path in ("/v1/backup", "/v1/echo"):
+            continue
+        for method in methods.keys() - {"summary", "description", "parameters"}:
+            route, operation = f"{method.upper()} {path}", methods[method]
+            yield route
+            yield from within([methods.get("parameters"), operation.get("parameters"), operation.get("requestBody")], route)
+            yield from within([response for status, response in operation["responses"].items() if status < "400"], f"{route} ->")
+
+
+def websocket_operations():
+    source = text_of("Sources/Protocols/WebSocketAPI/*.swift")
+    return {*re.findall(r'(?:\\"op\\":\\|send\(|operation: )"([a-z]+)', source), *re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE)}
+
+
+def websocket_errors():
+    source = text_of("Sources/Protocols/WebSocketAPI/*.swift")
+    return {*re.findall(r'code: "([a-z-]+)"', source), *re.findall(r'^    case \.\w+: "([a-z-]+)"', source, re.MULTILINE)}
+
+
+def reserved_words():
+    """System topics, event types, headers and MQTT properties. The others that begin like them are not documented."""
+    word = r"(\$tidings/[a-z-]+|tidings[.-][a-z0-9-]+)"
+    return set(re.findall(f'"{word}"', text_of("Sources/**/*.swift").lower())) & set(re.findall(f"`{word}`", text_of("docs/**/*.md").lower()))
+
+
+def metrics_page():
+    """A cluster node with TLS and a database exports all metrics of a standalone node, and more."""
+    with tempfile.TemporaryDirectory(prefix="tidings-certificates-") as folder:
+        output("certificate", "--out", folder)
+        tls = ["--https", "127.0.0.1:0", "--certificate", f"{folder}/node.pem", "--key", f"{folder}/node-key.pem"]
+        with Node("--cluster", f"127.0.0.1:{free_port()}", *tls, "--postgres-file", "/dev/null") as node:
+            stream = WebSocket(node.port)
+            stream.subscribe("metrics")
+            node.publish("metrics", "creates a latency sample")
+            stream.message("event")
+            page = node.get("/metrics")[2].decode()
+            stream.close()
+            return page
+
+
+def metrics():
+    for name, kind, sample in re.findall(r"^# TYPE (\S+) (\w+)\n([^#\n]*)", metrics_page(), re.MULTILINE):
+        yield f"{name} {kind}"
+        yield from (f"{name} label {label}" for label in re.findall(r'(\w+)="', sample))
+
+
+def alerts():
+    return re.findall(r"- alert: (\w+)", text_of("docker/observability/alerts.yaml"))
+
+
+def sql():
+    for name, parts in re.findall(r"(?:FUNCTION|TABLE) (tidings\.(?:publish|cursor|failures)) ?\((.*?)\)(?:;|\sRETURNS)", output("postgres", "schema"), re.DOTALL):
+        yield name
+        yield from (f"{name} {part.split()[0]}" for part in parts.split(",") if part)
+
+
+def chart_values():
+    def keys(values):
+        for key, value in values.items():
+            yield key
+            if isinstance(value, dict):
+                yield from (f"{key} .{inner}" for inner in keys(value))
+    return keys(yaml.safe_load(text_of("cluster/chart/values.yaml")))
+
+
+def javascript():
+    for path in ROOT.glob("Sources/Clients/JavaScript/*.d.ts"):
+        for name, body in re.findall(r"^export \w+ (\w+)(?:.*\{\n((?:  .*\n|\n)*))?", path.read_text(), re.MULTILINE):
+            place = f"{path.name.removesuffix('.d.ts')} {name}"
+            yield place
+            yield from (f"{place} .{member}" for member in re.findall(r"^  (?:readonly |static )*(\w+)", body, re.MULTILINE))
+
+
+def python():
+    def within(value, place):
+        yield place
+        if inspect.isfunction(value):
+            yield from (f"{place} {name}=" for name in inspect.signature(value).parameters if name != "self")
+        elif inspect.isclass(value):
+            members = {name for base in value.__mro__ if base.__module__.startswith("tidings") for name in vars(base)}
+            members |= {field.name for field in dataclasses.fields(value)} if dataclasses.is_dataclass(value) else set()
+            for name in members:
+                # Applications construct only the clients.
+                if not name.startswith("_") or (name == "__init__" and place.endswith("Client")):
+                    yield from within(getattr(value, name, None), f"{place} .{name}")
+
+    for name in tidings.__all__:
+        yield from within(getattr(tidings, name), name)
+    yield from re.findall(r"^def ([a-z]\w+)", text_of("Sources/Clients/Python/tidings/[a-z]*.py"), re.MULTILINE)
+
+
+def swift():
+    source = text_of("Sources/Clients/Swift/Sources/**/*.swift")
+    for name, body in re.findall(r"^(?:public \w+|extension) (\w+).*\{\n((?:  .*\n|\n)*)", source, re.MULTILINE):
+        members = re.findall(r"^  (?:public .*?\b(?:let|var|func|enum|struct|typealias)|case) (\w+)", body, re.MULTILINE)
+        yield from (f"{name} .{member}" for member in members)
+
+
+KINDS = {
+    "tidings": command_line, "variable": client_variables, "http": http, "operation": websocket_operations, "code": websocket_errors,
+    "word": reserved_words, "metric": metrics, "alert": alerts, "sql": sql, "chart": chart_values, "javascript": javascript, "python": python, "swift": swift,
+}
+
+
+def current():
+    return {f"{kind} {name}" for kind, find in KINDS.items() for name in find()}
+
+
+def write(file):
+    file.write_text("".join(f"{name}\n" for name in sorted(current())))
+
+
+def gone_too_early(kept, present, changelog, today):
+    """The names of a release that are not present, unless the changelog has deprecated them, or what they belong to, for long enough."""
+    withdrawn = tuple(
+        f"{name} "
+        for date, entry in re.findall(r"^## \S+, (\d{4}-\d\d-\d\d)\n((?:(?!## ).*\n)*)", changelog, re.MULTILINE)
+        if datetime.date.fromisoformat(date) + NOTICE <= today
+        for name in re.findall(r"^- Deprecated: `([^`]+)`", entry, re.MULTILINE))
+    return sorted(name for name in kept - present if not f"{name} ".startswith(withdrawn))
