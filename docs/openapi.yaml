@@ -1444,7 +1444,7 @@ paths:
       operationId: readBackupPage
       tags: [operate]
       summary: Read one page of a backup
-      description: "For `tidings backup`. The format of the pages can change between releases."
+      description: "Only for `tidings backup`: the pages are no public interface."
       parameters:
         - {name: shard, in: query, schema: {type: integer, minimum: 0, default: 0}}
         - {name: shards, in: query, description: "The number of shards in earlier pages. A node that knows fewer answers 503.", schema: {type: integer, minimum: 0, default: 0}}

@@ -1,6 +1,6 @@
 #!/usr/bin/python3 -B
 """Measures what `tidings-lab bench` cannot measure alone.
-usage: Tests/Long/measure_speed.py latency | kilobytes | idle | access | subscribing | snapshots | silence | loops | replay
+usage: Tests/Long/measure_speed.py readme | latency | kilobytes | idle | access | subscribing | snapshots | silence | loops | replay
 
 This is not a test; docs/operate/performance.md contains the results.
 """
@@ -53,6 +53,21 @@ def wait_balanced(cluster):
     def is_quiet():
         return time.monotonic() - first_seen.setdefault(terms(cluster), time.monotonic()) > 3
     until(is_quiet, 60, "balanced leaders")
+
+
+def readme():
+    """Prints the rows of the table in README.md: the median of three runs, each with a new node."""
+    delivery, publish, memory = ("serverMicrosecondsPerDelivery", "µs"), ("serverMicrosecondsPerPublish", "µs"), ("bytesPerConnection", "bytes")
+    for name, words, (field, unit) in (
+        ("CPU time per delivery to 1,000 SSE subscribers, one message at a time", "fanout --pubs 1 --window 1", delivery),
+        ("the same, with up to 1,024 messages in flight", "fanout --pubs 32 --pipeline 32 --window 1024", delivery),
+        ("CPU time per publish, from 16 HTTP connections", "publish --pubs 16", publish),
+        ("the same, with 16 pipelined requests each", "publish --pubs 16 --window 16", publish),
+        ("memory of the process per idle SSE subscriber with its own topic, without TLS", "idle --subs 15000 --topics 15000", memory),
+    ):
+        command = [LAB, "bench", *words.split(), "--pin", "--duration", "3s", "--json"]
+        median = statistics.median(json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)[field] for _ in range(3))
+        print(f"| {name} | {float(f'{median:.2g}'):,g} {unit} |", flush=True)
 
 
 def latency():
@@ -288,7 +303,7 @@ def replay():
 
 
 if __name__ == "__main__":
-    measurements = {each.__name__: each for each in (latency, kilobytes, idle, access, subscribing, snapshots, silence, loops, replay)}
+    measurements = {each.__name__: each for each in (readme, latency, kilobytes, idle, access, subscribing, snapshots, silence, loops, replay)}
     if len(sys.argv) != 2 or sys.argv[1] not in measurements:
         sys.exit(__doc__)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)
