@@ -3,69 +3,90 @@ internal import ShardAPI
 
 /// The unanswered requests of a route that are not publishes, oldest first. Tens of thousands can wait for an
 /// election, so neither a reply nor a new request searches them.
+///
+/// Replies come in any order: when thousands of MQTT clients connect, their sessions open while the searches for the
+/// retained messages of earlier ones still wait. So a removed request leaves an empty slot, and moves no others.
 struct RequestQueue {
+  private struct Slot {
+    /// Later slots have higher numbers.
+    let number: Int
+    var routed: RoutedRequest?
+  }
+
   /// Larger tables are freed when the queue is empty.
   private static let keptCapacity = 1024
 
-  private var requests = Queue<RoutedRequest>()
+  private var slots: [Slot] = []
   private var lastNumber = 0
   /// Both are for lookups only. Requests whose replies nobody needs share a ticket.
   private var numbers: [Ticket: Queue<Int>] = [:]
   private var counts: [Payer: Int] = [:]
+  private(set) var count = 0
 
-  var count: Int { requests.count }
-  var isEmpty: Bool { requests.isEmpty }
-  var indices: Range<Int> { 0..<count }
+  var isEmpty: Bool { count == 0 }
+  var all: [RoutedRequest] { slots.compactMap(\.routed) }
+  /// These include the empty slots, and are valid until a request is removed.
+  var slotIndices: Range<Int> { slots.indices }
 
   subscript(index: Int) -> RoutedRequest {
-    _read { yield requests[index] }
-    _modify { yield &requests[index] }
+    _read { yield slots[index].routed! }
+    _modify { yield &slots[index].routed! }
   }
 
   func count(of payer: Payer) -> Int { counts[payer] ?? 0 }
-  func hasRequest(sentTo broker: NodeID?) -> Bool { indices.contains { requests[$0].sentTo == broker } }
-
-  func firstIndex(awaiting ticket: Ticket) -> Int? {
-    numbers[ticket]?.first.map { number in requests.lowerBound { $0.number < number } }
+  func hasRequest(at index: Int) -> Bool { slots[index].routed != nil }
+  func hasRequest(sentTo broker: NodeID?) -> Bool {
+    slots.indices.contains { hasRequest(at: $0) && self[$0].sentTo == broker }
   }
 
-  mutating func append(_ routed: consuming RoutedRequest) {
+  func firstIndex(awaiting ticket: Ticket) -> Int? {
+    numbers[ticket]?.first.map { number in slots.lowerBound { $0.number < number } }
+  }
+
+  mutating func append(_ routed: RoutedRequest) {
     lastNumber += 1
-    routed.number = lastNumber
+    count += 1
     counts[routed.request.payer, default: 0] += 1
     if !routed.isSignal { numbers[routed.request.ticket, default: Queue()].append(lastNumber) }
-    requests.append(routed)
+    slots.append(Slot(number: lastNumber, routed: routed))
+  }
+
+  /// Marks requests to be sent again.
+  mutating func requeue(where matches: (RoutedRequest) -> Bool) {
+    for index in slots.indices where hasRequest(at: index) && matches(self[index]) { self[index].sentTo = nil }
   }
 
   mutating func remove(at index: Int) -> RoutedRequest {
-    let routed = requests.remove(at: index)
-    release(routed)
-    return routed
+    defer { compactIfSparse() }
+    return release(at: index)
   }
 
   mutating func removeAll(where matches: (RoutedRequest) -> Bool) {
-    var remaining = exchange(&requests, with: Queue())
-    remaining.keep { routed in
-      guard matches(routed) else { return true }
-      release(routed)
-      return false
-    }
-    requests = remaining
+    for index in slots.indices where hasRequest(at: index) && matches(self[index]) { _ = release(at: index) }
+    compactIfSparse()
   }
 
-  private mutating func release(_ routed: RoutedRequest) {
+  private mutating func release(at index: Int) -> RoutedRequest {
+    let number = slots[index].number
+    let routed = self[index]
+    slots[index].routed = nil
+    count -= 1
     let ticket = routed.request.ticket
     if !routed.isSignal, var same = numbers.removeValue(forKey: ticket) {
-      let position = same.lowerBound { $0 < routed.number }
-      assert(same[position] == routed.number, "each request is listed under its ticket, or its reply would be lost")
+      let position = same.lowerBound { $0 < number }
+      assert(same[position] == number, "each request is listed under its ticket, or its reply would be lost")
       same.remove(at: position)
       if !same.isEmpty { numbers[ticket] = same }
     }
     let left = count(of: routed.request.payer) - 1
     assert(left >= 0, "each request counts for its payer exactly once")
     counts[routed.request.payer] = left > 0 ? left : nil
-    guard counts.isEmpty, numbers.capacity > Self.keptCapacity else { return }
-    numbers = [:]
-    counts = [:]
+    return routed
+  }
+
+  private mutating func compactIfSparse() {
+    guard slots.count > 2 * count else { return }
+    slots.removeAll { $0.routed == nil }
+    if isEmpty, slots.capacity > Self.keptCapacity { self = RequestQueue() }
   }
 }

@@ -91,7 +91,7 @@ struct ShardRoute {
   /// Marks everything that was sent to this broker to be sent again.
   mutating func requeueAll(from broker: NodeID) {
     _ = requeuePublishes(from: broker)
-    for index in requests.indices where requests[index].sentTo == broker { requests[index].sentTo = nil }
+    requests.requeue { $0.sentTo == broker }
   }
 
   /// Marks the batches that were sent to this broker to be sent again. Returns their number.
@@ -111,7 +111,7 @@ struct ShardRoute {
       publishes[index].requeue()
       count += 1
     }
-    for index in requests.indices where requests[index].sentTo != leader { requests[index].sentTo = nil }
+    requests.requeue { $0.sentTo != leader }
     return count
   }
 
@@ -138,11 +138,8 @@ struct ShardRoute {
       refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
       return true
     }
-    for index in requests.indices
-    where resends && requests[index].sentTo != nil && now - requests[index].sentAt >= settings.brokerTimeout {
-      // Attached requests are numbered. If one is missing, the attachment ends, and all are sent again in order.
-      if !requests[index].isAttached { requests[index].sentTo = nil }
-    }
+    // Attached requests are numbered. If one is missing, the attachment ends, and all are sent again in order.
+    if resends { requests.requeue { $0.sentTo != nil && now - $0.sentAt >= settings.brokerTimeout && !$0.isAttached } }
     return refused
   }
 
@@ -333,8 +330,6 @@ struct RoutedRequest {
   /// Neither a publish nor an interest change. Those are stored separately.
   let request: ShardRequest
   var requestedAt: Instant
-  /// Later requests of a queue have higher numbers.
-  var number = 0
   var sentTo: NodeID?
   var sentAt = Instant.zero
   /// The attempts that no broker has refused with certainty.

@@ -61,9 +61,7 @@ extension ShardRouter {
     let next = Attachment.Stamp(edge: identity, generation: ended.nextPush.generation + 1)
     routes[index].attachment = RouteAttachment(next, address: ended.address)
     routes[index].requests.removeAll { $0.isSignal }
-    for position in routes[index].requests.indices where routes[index].requests[position].isAttached {
-      routes[index].requests[position].sentTo = nil
-    }
+    routes[index].requests.requeue { $0.isAttached }
     if ended.isOpen { output.replies.append(.detached(ended.nextPush, .notLeader(leader), from: ShardID(index))) }
     schedule(index)
   }

@@ -78,9 +78,7 @@ extension ShardRouter {
   func isOutdated(_ index: Int) -> Bool { newestMap.epoch(of: ShardID(index)) >= map.count }
 
   private mutating func divideRequests(of parent: ShardID, into output: inout RouterOutput) {
-    var requests = exchange(&routes[parent.index].requests, with: RequestQueue())
-    while !requests.isEmpty {
-      let routed = requests.remove(at: 0)
+    for routed in exchange(&routes[parent.index].requests, with: RequestQueue()).all {
       switch routed.request.home {
       case .topic(let topic): routes[map.shard(of: topic).index].requests.append(routed)
       case .name(let name): routes[map.shard(storing: name).index].requests.append(routed)

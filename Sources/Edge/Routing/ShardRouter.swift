@@ -239,7 +239,7 @@ public struct ShardRouter: ~Copyable {
     admission.admitsPagesOfReaders = !arePagesPaused
     routes[index].reads = .sent
     var hasSentSignal = false
-    for position in routes[index].requests.indices {
+    for position in routes[index].requests.slotIndices where routes[index].requests.hasRequest(at: position) {
       guard admission.admit(routes[index].requests[position].request) else {
         routes[index].requests[position].hasWaited = true
         routes[index].reads = isPaced ? .paced : .waiting

@@ -86,4 +86,19 @@ struct BacklogTests {
     #expect(max(receiving, refusing) < 10 * submitting)
     #expect(fixture.takeReplies().count == requests.count)
   }
+
+  @Test("A reply that overtakes thousands of requests does not pay for each of them")
+  func overtakingReplies() {
+    var fixture = RouterFixture(leader: Self.broker, [Self.broker])
+    let requests = (1...RouterSettings().maximumRequests / 2).map {
+      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64($0)), .feature(FeatureRequest(Ping(), .repeated)))
+    }
+    let submitting = processorTime { for request in requests { fixture.submit(request) } }
+    fixture.flush()
+    let receiving = processorTime {
+      for request in requests.reversed() { fixture.receive(Self.broker, request.refused(.diskFull, by: ShardID(0))) }
+    }
+    #expect(receiving < 30 * submitting)
+    #expect(fixture.takeReplies().count == requests.count)
+  }
 }
