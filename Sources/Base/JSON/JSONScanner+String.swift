@@ -2,19 +2,36 @@ internal import Core
 
 extension JSONScanner {
   /// Returns the end of the string whose opening quote is at `start`, and whether the string contains escapes.
+  @inline(__always)
   static func scanString(_ bytes: RawSpan, from start: Int) throws(JSONError) -> (end: Int, isEscaped: Bool) {
+    // Most strings are short and plain. A call would cost more than reading them.
+    let at = skipPlainBlocks(bytes, from: start + 1)
+    if at < bytes.byteCount, bytes.byte(at: at) == UInt8(ascii: "\"") { return (at + 1, false) }
+    return try scanRestOfString(bytes, from: at)
+  }
+
+  /// Stops at a quote, a backslash, a control character or a non-ASCII byte, or where less than a block is left.
+  @inline(__always) private static func skipPlainBlocks(_ bytes: RawSpan, from start: Int) -> Int {
+    typealias Block = SIMD16<Int8>
+    var at = start
+    while at &+ Block.scalarCount <= bytes.byteCount {
+      let block = unsafe bytes.unsafeLoadUnaligned(fromUncheckedByteOffset: at, as: Block.self)
+      // Non-ASCII bytes are negative. With a scalar on the right, Swift would compare one byte after the other.
+      let isSpecial =
+        (block .< Block(repeating: 0x20)) .| (block .== Block(repeating: 0x22)) .| (block .== Block(repeating: 0x5C))
+      let halves = unsafe unsafeBitCast(isSpecial, to: SIMD2<UInt64>.self)
+      if halves.x != 0 { return at &+ halves.x.littleEndian.trailingZeroBitCount / 8 }
+      if halves.y != 0 { return at &+ 8 &+ halves.y.littleEndian.trailingZeroBitCount / 8 }
+      at &+= Block.scalarCount
+    }
+    return at
+  }
+
+  private static func scanRestOfString(_ bytes: RawSpan, from start: Int) throws(JSONError) -> (Int, Bool) {
     let count = bytes.byteCount
-    var at = start + 1
+    var at = start
     var isEscaped = false
     while true {
-      while at &+ 8 <= count {
-        let special = JSONWord.specialBytes(in: bytes, at: at)
-        if special != 0 {
-          at &+= special.trailingZeroBitCount &>> 3
-          break
-        }
-        at &+= 8
-      }
       guard at < count else { throw JSONError(.endInsideString, in: bytes, at: count) }
       switch bytes.byte(at: at) {
       case UInt8(ascii: "\""): return (at + 1, isEscaped)
@@ -28,6 +45,7 @@ extension JSONScanner {
         } while at < count && bytes.byte(at: at) >= 0x80
       default: at &+= 1
       }
+      at = skipPlainBlocks(bytes, from: at)
     }
   }
 
@@ -87,16 +105,10 @@ enum JSONWord {
   private static let ones: UInt64 = 0x0101_0101_0101_0101
   private static let highs: UInt64 = 0x8080_8080_8080_8080
 
-  /// Finds quotes, backslashes, control characters and non-ASCII bytes.
+  /// Finds the bytes that a writer must escape: quotes, backslashes and control characters.
   ///
   /// The lowest set bit of the result is the high bit of the first such byte in memory order. The result is 0 if there
   /// is none.
-  @inline(__always) static func specialBytes(in bytes: RawSpan, at offset: Int) -> UInt64 {
-    let word = UInt64(littleEndian: unsafe bytes.unsafeLoadUnaligned(fromUncheckedByteOffset: offset, as: UInt64.self))
-    return word & highs | bytesToEscape(in: word)
-  }
-
-  /// Finds the bytes that a writer must escape: the same as `specialBytes`, without non-ASCII bytes.
   @inline(__always) static func bytesToEscape(in word: UInt64) -> UInt64 {
     let quotes = word ^ (ones &* 0x22)
     let backslashes = word ^ (ones &* 0x5C)

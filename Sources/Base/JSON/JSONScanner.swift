@@ -123,6 +123,7 @@ enum JSONScanner {
   }
 
   /// Scans a member's name and the colon after it.
+  @inline(__always)
   static func scanName(_ bytes: RawSpan, from start: Int, expecting: JSONError.Reason) throws(JSONError) -> Name {
     guard start < bytes.byteCount else { throw JSONError(.endInsideObject, in: bytes, at: start) }
     guard bytes.byte(at: start) == UInt8(ascii: "\"") else { throw JSONError(expecting, in: bytes, at: start) }

@@ -69,18 +69,21 @@ public enum JSONText {
   }
 
   /// Whether a member has this name. Escapes in the text are decoded before the comparison.
+  @inlinable @inline(__always)
   public static func member(_ member: JSONMember, in bytes: RawSpan, isNamed name: StaticString) -> Bool {
     let expected = UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount)
-    if !member.nameIsEscaped {
-      guard member.name.count == expected.count else { return false }
-      for index in 0..<expected.count where bytes.byte(at: member.name.lowerBound + index) != expected[index] {
-        return false
-      }
-      return true
-    }
+    if member.nameIsEscaped { return decodes(bytes, member.name, to: expected) }
+    let actual = bytes.extracting(member.name)
+    guard actual.byteCount == expected.count else { return false }
+    for index in 0..<expected.count where actual.byte(at: index) != expected[index] { return false }
+    return true
+  }
+
+  @usableFromInline
+  static func decodes(_ bytes: RawSpan, _ content: Range<Int>, to expected: UnsafeRawBufferPointer) -> Bool {
     var decoded = ByteBuffer()
     do throws(JSONError) {
-      try decode(bytes, member.name, into: &decoded)
+      try decode(bytes, content, into: &decoded)
     } catch {
       return false
     }
