@@ -1,4 +1,4 @@
-"""Plays a sequence against a real node, and measures from outside what it costs. No number comes from the node's own counters."""
+"""Plays a sequence against a real node, and measures from outside what it costs. Only the length of a turn comes from the node itself."""
 
 import contextlib
 import dataclasses
@@ -12,7 +12,7 @@ import socket
 import ssl
 import time
 
-from harness import mercure
+from harness import long_turns, mercure
 from harness.guarded import ADMIN, GuardedNode, token
 from harness.pusher_clients import SHOP
 from harness.threads import thread_files
@@ -57,6 +57,7 @@ def tls_context(protocol):
 @dataclasses.dataclass
 class Cost:
     stall: float = 0  # Seconds of the event loop's processor time, while one message of another user waited.
+    turn: tuple = (0, "")  # The longest one that the node has logged: milliseconds of processor time, and its work.
     memory: int = 0  # How far resident memory has risen.
     room: int = 1  # How far it could rise within the memory of the node.
     written: int = 0  # To files.
@@ -225,6 +226,7 @@ class Run:
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
         memory = self.node.memory()
         written = self.node.written_bytes()
+        logged = len(self.node.whole_log())
         self.cost.room = self.node.limit - memory
         tls = tls_context(protocol) if sequence["tls"] and protocol.listener in SECURE else None
         port = self.node.ports[SECURE[protocol.listener] if tls else protocol.listener]
@@ -247,6 +249,10 @@ class Run:
             self.is_idle = False
             self.cost.failure = f"{error!r}; the node's log ends with: {self.node.log()[-500:]}"
         self.disconnect(*self.connections)
+        log = self.node.whole_log()[logged:]
+        self.cost.turn = max(long_turns.find(log), default=self.cost.turn)
+        if "leads-no-more" in log:
+            self.cost.failure = "a shard has lost its leader"
         return self.cost
 
     def disconnect(self, *descriptors):
