@@ -19,7 +19,6 @@ from harness.long_turns import LIMIT_MS
 EXPECTED_FAILURES = {
     Crowd.a_burst_for_everybody: "an edge sends all that its readers have rendered; only the rendering is timed",
     Crowd.a_split: "an edge moves all its subscriptions to the new shards",
-    Crowd.a_drain: "an edge closes all remaining connections before it exits",
 }
 
 

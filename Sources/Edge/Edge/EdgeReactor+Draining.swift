@@ -45,6 +45,18 @@ extension EdgeReactor {
     }
   }
 
+  /// Closes all connections, a few in each turn. Thousands remain if the clients have ignored the request to reconnect.
+  public func closeAll(then finish: @escaping () -> Void) {
+    isDraining = true
+    jobs.forEach(connections.keys) { [unowned self] key in
+      if let connection = connections[key] { close(connection) }
+    } then: { [unowned self] in
+      // An HTTP/2 client can have opened another stream meanwhile.
+      closeAll()
+      finish()
+    }
+  }
+
   /// Closes all connections immediately.
   public func closeAll() {
     // Features treat these clients like those that were asked to reconnect to another node.

@@ -53,6 +53,7 @@ final class NodeReactor: EventLoopApplication {
   var localReplies: [ShardReply] = []
   var outgoing: [[ReactorMessage]]
   var isClosing = false
+  private var hasClosedClients = false
   var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
   var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
   var pendingQuestions: [PendingQuestion] = []
@@ -243,7 +244,7 @@ final class NodeReactor: EventLoopApplication {
       routing.tick(at: loop.now)
       clusterService?.tick()
       requestEvidence()
-      if isClosing, broker?.isClosed ?? true { loop.stop() }
+      if hasClosedClients, broker?.isClosed ?? true { loop.stop() }
       plan.sharedState.setIdle(plan.sharedState.isStopping && edge.connectionCount == 0, at: index)
       tickEverySecond()
       tickStatusNotifier()
@@ -414,9 +415,11 @@ final class NodeReactor: EventLoopApplication {
     guard !isClosing else { return }
     isClosing = true
     closeAcceptors()
-    edge.closeAll()
-    clusterService?.port?.gossip?.leave {}
-    broker?.close(at: loop.now, wall: loop.wallTime)
+    edge.closeAll { [unowned self] in
+      hasClosedClients = true
+      clusterService?.port?.gossip?.leave {}
+      broker?.close(at: loop.now, wall: loop.wallTime)
+    }
   }
 
   func turnEnded() {

@@ -125,4 +125,17 @@ struct DeliveryTurnTests {
     harness.settle()
     #expect(answered == polls.count)
   }
+
+  @Test("Closing all connections takes several turns, and includes one that has come meanwhile")
+  func closing() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.jobTime = .zero }
+    for _ in 0..<10 { _ = try harness.connect(sending: request("/v1/events?topic=a", eventStream)) }
+    var hasFinished = false
+    harness.edge.closeAll { hasFinished = true }
+    harness.turn()
+    #expect(harness.edge.connectionCount > 0 && !hasFinished)
+    _ = try harness.connect()
+    harness.settle()
+    #expect(harness.edge.connectionCount == 0 && hasFinished)
+  }
 }
