@@ -170,7 +170,8 @@ let modules: [Module] = [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal",
       "GroupLogs",
       "Disks", "Shard", "ShardAPI", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
-      "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL",
+      "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL", "FeatureKit", "HTTPServer",
+      "Security",
     ]),
   Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
@@ -347,7 +348,7 @@ let testTargets: [Target] =
       "Unit/Node",
       [
         "Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting",
-        "Linux", "Security", "Server", "Replica", "ShardAPI",
+        "Linux", "Security", "Server", "Replica", "ShardAPI", "FeatureKit",
       ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),

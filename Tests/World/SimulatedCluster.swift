@@ -38,6 +38,7 @@ public final class SimulatedCluster {
   let simulatedOperator = SimulatedOperator()
   var administrator: SimulatedAdministrator?
   let splitter: SimulatedSplitter?
+  let upgrader: SimulatedUpgrader
   var retentionCheck = RetentionCheck()
   var publishers: [SimulatedPublisher] = []
   var subscribers: [SimulatedSubscriber] = []
@@ -77,6 +78,7 @@ public final class SimulatedCluster {
     receiver = plan.hasWebhook ? SimulatedReceiver(plan) : nil
     database = plan.hasDatabase ? SimulatedDatabase(seed: plan.seed) : nil
     splitter = plan.splits ? SimulatedSplitter(seed: plan.seed) : nil
+    upgrader = SimulatedUpgrader(seed: plan.seed)
     random = SeededGenerator(seed: plan.seed)
     clientRandom = SeededGenerator(seed: plan.seed ^ 0x6d71_7474)
     network.conditions = plan.network
@@ -213,6 +215,7 @@ public final class SimulatedCluster {
     if plan.managesClients { soon(traceEverything) }
     if let administrator { soon { administrator.performNextAction(self) } }
     if let splitter { soon { splitter.performNextAction(self) } }
+    if plan.upgrades { after(.seconds(5)) { self.upgrader.performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }
     if plan.hasMercure {

@@ -109,6 +109,8 @@ public struct SimulationPlan: Sendable {
   var damagesMajority = false
   /// Whether an operator restarts and replaces brokers, as the documentation describes.
   var hasOperator = false
+  /// Whether nodes change between this program and `NextRelease`, until the upgrade is finished.
+  var upgrades = false
   /// Whether an administrator changes the settings, and nodes start with wrong options.
   var changesSettings = false
   /// In half of those runs, the retention changes between this and a year.
@@ -138,6 +140,8 @@ public struct SimulationPlan: Sendable {
     if changesSettings, seed % 2 == 0, lasting == nil, clocksStartAhead == 0 {
       shortenRetention(to: Self.changingAge.text)
     }
+    // The new feature needs a shard that works, room on its disks, and a log that no backup replaces.
+    upgrades = seed % 7 == 3 && !hasOperator && !damagesMajority && retentionAge == nil
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6

@@ -41,6 +41,8 @@ public struct ClusterSettings: Hashable, Sendable {
 
   /// It is 1 in a new cluster, and 0 on a broker that has lost its copy.
   public var version: UInt64 = 1
+  /// It never goes down.
+  public var level = FormatLevel.first
   public var retention = Limits(age: .seconds(24 * 3600), bytes: 16 << 30)
   /// The first one that matches applies.
   public var rules: [Rule] = []
@@ -106,6 +108,7 @@ extension ClusterSettings: Coded {
     }
     var settings = self
     settings.version = c.number(version)
+    settings.level = c.value(level)
     settings.retention = limits(retention)
     settings.rules = c.list(rules, atMost: Self.maximumFilters, blank: Rule(.blank, Limits())) {
       Rule(c.value($0.filter), limits($0.limits))

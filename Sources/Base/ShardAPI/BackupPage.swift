@@ -3,7 +3,7 @@ public import Core
 /// A part of one shard's state or messages, as `GET /v1/backup` returns it.
 public struct BackupPage: Coded {
   public static let blanks = [
-    Self(cluster: .blank, shardMap: .blank, release: "", start: .zero, end: .zero, hasMore: false, content: Bytes())
+    Self(cluster: .blank, shardMap: .blank, level: .first, start: .zero, end: .zero, hasMore: false, content: Bytes())
   ]
 
   /// About the size of the content, unless it is one larger record. A broker needs about a millisecond for a page.
@@ -11,7 +11,8 @@ public struct BackupPage: Coded {
 
   public var cluster: ClusterID
   public var shardMap: ShardMap
-  public var release: String
+  /// That of the cluster, after the content was read.
+  public var level: FormatLevel
   /// Retention has deleted the messages up to this offset. Only the pages of a state say that.
   public var start: Offset
   /// The offset of the state, or the offset after which the next page of messages begins.
@@ -22,11 +23,12 @@ public struct BackupPage: Coded {
   public var content: Bytes
 
   public init(
-    cluster: ClusterID, shardMap: ShardMap, release: String, start: Offset, end: Offset, hasMore: Bool, content: Bytes
+    cluster: ClusterID, shardMap: ShardMap, level: FormatLevel, start: Offset, end: Offset, hasMore: Bool,
+    content: Bytes
   ) {
     self.cluster = cluster
     self.shardMap = shardMap
-    self.release = release
+    self.level = level
     self.start = start
     self.end = end
     self.hasMore = hasMore
@@ -36,7 +38,7 @@ public struct BackupPage: Coded {
   /// Only the size of the response limits a page, and an offset can be the one that the client has asked for.
   public func coded(by c: Coder) -> Self {
     Self(
-      cluster: c.value(cluster), shardMap: c.value(shardMap), release: c.text(release, atMost: .max),
+      cluster: c.value(cluster), shardMap: c.value(shardMap), level: c.value(level),
       start: Offset(c.number(start.value)), end: Offset(c.number(end.value)), hasMore: c.flag(hasMore),
       content: c.bytes(content, atMost: .max))
   }

@@ -57,6 +57,7 @@ final class HostedShard {
     let state = store.directory.state
     var replicaSettings = ReplicaSettings(shard: id, node: state.node)
     replicaSettings.cluster = settings.cluster
+    replicaSettings.savedLevel = { [root = store.directory] in root.state.level }
     replicaSettings.shardMap = settings.shardMap
     replicaSettings.fitBuffers(into: ShardMemory(bytes: settings.memoryBytes, shards: settings.shardMap.count))
     let isChild = settings.shardMap.inherited(by: id) > .zero

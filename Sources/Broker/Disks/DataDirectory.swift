@@ -1,5 +1,5 @@
 internal import Synchronization
-internal import Core
+public import Core
 package import GroupLogs
 public import Journal
 
@@ -23,6 +23,7 @@ public final class DataDirectory: Sendable {
   public let reserve: DiskReserve
   let root: DirectoryHandle
   private let lock: DirectoryLock
+  private let newestLevel: FormatLevel
   /// Event loops read the state, so it is not locked while the disk works.
   private let current: Mutex<NodeState>
   /// Locked during a write. After a failed one, the files can have either version.
@@ -34,7 +35,10 @@ public final class DataDirectory: Sendable {
 
   /// Opens the directory at `path`, or creates it with the state `fresh`. `holder` describes this process for the
   /// error message of a second one: node name, process number and start time.
-  public init(path: String, in files: any FileSystem, fresh: NodeState, holder: String) throws(DataDirectoryError) {
+  public init(
+    path: String, in files: any FileSystem, fresh: NodeState, holder: String, upTo level: FormatLevel = .newest
+  ) throws(DataDirectoryError) {
+    newestLevel = level
     self.path = path
     let reserve = try Self.mappingDiskErrors(path) { () throws(DiskError) -> DiskReserve in
       try DirectoryHandle.create(path, in: files)
@@ -47,9 +51,9 @@ public final class DataDirectory: Sendable {
       try DirectoryHandle(path: path, in: files, reserve: reserve)
     }
     // Read before creating the lock file too, so that a directory with other data stays unchanged.
-    _ = try Self.readState(in: root)
+    _ = try Self.readState(in: root, upTo: level)
     lock = try DirectoryLock(in: root, holder: holder)
-    let copies = try Self.readState(in: root)
+    let copies = try Self.readState(in: root, upTo: level)
     repairedProblem = copies.newest == nil ? nil : copies.problem
     var version = copies.newest ?? StateCopies.Version(number: 0, state: fresh)
     if copies.problem != nil {
@@ -92,7 +96,7 @@ public final class DataDirectory: Sendable {
       guard stored.isCurrent else { return nil }
       var problem: String?
       do throws(DataDirectoryError) {
-        let copies = try StateCopies(in: root)
+        let copies = try StateCopies(in: root, upTo: newestLevel)
         problem = copies.problem ?? (copies.newest?.number == stored.number ? nil : "both copies are out of date")
       } catch {
         if case .unusable = error { throw error }
@@ -156,8 +160,10 @@ public final class DataDirectory: Sendable {
   }
 
   /// A directory without a state must be new. The state is written first, so if there are shards, it was lost.
-  static func readState(in root: DirectoryHandle) throws(DataDirectoryError) -> StateCopies {
-    let copies = try StateCopies(in: root)
+  static func readState(in root: DirectoryHandle, upTo level: FormatLevel = .newest) throws(DataDirectoryError)
+    -> StateCopies
+  {
+    let copies = try StateCopies(in: root, upTo: level)
     guard copies.newest == nil else { return copies }
     // An interrupted first start leaves only these files. Another process can be writing the state just now.
     let ours =
@@ -186,7 +192,7 @@ public enum DataDirectoryError: Error, Hashable, Sendable {
   /// It contains something other than a node's data.
   case notADataDirectory(String, holds: String)
   /// This release does not support its format.
-  case unsupportedFormat(String, found: Int, needs: String)
+  case unsupportedFormat(String, FormatLevelError)
   /// Both copies of the state are missing or damaged.
   case lostState(String)
   /// The two copies of the state belong to different nodes.
@@ -204,9 +210,7 @@ extension DataDirectoryError: CustomStringConvertible {
       "data directory \(path) is in use by \(holder.split(separator: "\n").joined(separator: ", "))"
     case .notADataDirectory(let path, let name):
       "\(path) is not a data directory: it holds '\(name)' and no file 'state.a'; choose an empty or a new one"
-    case .unsupportedFormat(let path, let found, let release):
-      "data directory \(path) has format \(found), which needs release \(release) or newer; this release supports format"
-        + " \(StateCopies.format); nothing was changed; start the release that has written it"
+    case .unsupportedFormat(let path, let reason): "data directory \(path) \(reason); nothing was changed"
     case .lostState(let path):
       "the files 'state.a' and 'state.b' in data directory \(path) are both missing or damaged, so the node cannot tell who it is and"
         + " what it has promised; nothing was changed; see 'Damage' in docs/operate/operations.md"

@@ -40,6 +40,9 @@ public struct NodeState: Equatable, Sendable {
   /// Where some other brokers were last, for a start at which their names cannot be resolved.
   public var brokerAddresses: [String] = []
 
+  /// Nothing in the directory is of a higher level.
+  public var level: FormatLevel { settings?.level ?? .first }
+
   /// The state of a new directory. With a cluster, the node is standalone and stores all its shards.
   public init(node: NodeID, cluster: ClusterID?, shardMap: ShardMap) {
     self.node = node

@@ -8,27 +8,12 @@ internal import Journal
 /// written twice before the node acts on it. Whatever happens to one file, the other one has the newest state.
 ///
 /// ```
-/// ChecksummedFile "TIDENODE" | u32 data format | the oldest release that reads it | u64 number | NodeState
+/// ChecksummedFile "TIDENODE" | FormatLevel | u64 number | NodeState
 /// ```
 package struct StateCopies {
   package static let names = ["state.a", "state.b"]
-  /// One version number for everything in the directory. Lower ones belong to versions that were never released.
-  static let format: UInt32 = 13
   static let maximumBytes = 4 << 20
-  private static let release = "0.2.0"
   private static var magic: StaticString { "TIDENODE" }
-
-  /// The start of a file, which every later format keeps.
-  private struct Header: Coded {
-    static let blanks = [Header()]
-    /// It is the same in all formats, so that any release can say which one a directory needs.
-    static let canGrow = false
-
-    var format = StateCopies.format
-    var release = StateCopies.release
-
-    func coded(by c: Coder) -> Header { Header(format: c.number(format), release: c.text(release, atMost: 64)) }
-  }
 
   package struct Version: Coded, Equatable {
     package static let blanks = [Version(number: 0, state: .blank)]
@@ -45,7 +30,7 @@ package struct StateCopies {
   let problem: String?
 
   /// Reads both files. Changes nothing.
-  init(in root: DirectoryHandle) throws(DataDirectoryError) {
+  init(in root: DirectoryHandle, upTo level: FormatLevel) throws(DataDirectoryError) {
     var intact: [(name: String, version: Version)] = []
     var problems: [String] = []
     var missing = 0
@@ -58,7 +43,7 @@ package struct StateCopies {
         problems.append("\(name) cannot be read (\(error))")
         continue
       }
-      if let file, let version = try Self.decode(file, of: root.path) {
+      if let file, let version = try Self.decode(file, of: root.path, upTo: level) {
         intact.append((name, version))
       } else {
         problems.append("\(name) is \(file == nil ? "missing" : "damaged")")
@@ -76,23 +61,23 @@ package struct StateCopies {
   }
 
   /// Nil if the file is damaged.
-  package static func decode(_ file: Bytes, of path: String) throws(DataDirectoryError) -> Version? {
+  package static func decode(_ file: Bytes, of path: String, upTo level: FormatLevel) throws(DataDirectoryError)
+    -> Version?
+  {
     guard let content = ChecksummedFile.decode(magic, file) else { return nil }
-    var header = Header()
-    do throws(CodingError) {
-      let first = try content.withUnsafeBytes { bytes throws(CodingError) in
-        try Coder.decodeFirst(Header.self, from: bytes)
-      }
-      header = first.value
-      if header.format == format { return try Version(decoding: content.slice(first.length..<content.count)) }
-    } catch { return nil }
-    throw .unsupportedFormat(path, found: Int(header.format), needs: header.release)
+    guard let header = content.withUnsafeBytes({ try? Coder.decodeFirst(FormatLevel.self, from: $0) }) else {
+      return nil
+    }
+    do throws(FormatLevelError) { try header.value.requireSupport(upTo: level) } catch {
+      throw .unsupportedFormat(path, error)
+    }
+    return try? Version(decoding: content.slice(header.length..<content.count))
   }
 
   /// Durable on return. After an error, each file can have this version or its earlier one.
   static func write(_ version: Version, in root: DirectoryHandle) throws(DiskError) {
     var content = ByteBuffer()
-    content.append(Header().encodedWithinLimits())
+    content.append(version.state.level.encodedWithinLimits())
     content.append(version.encodedWithinLimits())
     try root.replace(names, with: [ChecksummedFile.encode(magic, content.freeze())])
   }

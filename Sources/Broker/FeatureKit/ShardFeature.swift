@@ -17,6 +17,8 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
 
   /// How long an edge may be absent until it is lost. A feature that has none gets no `EdgeEvent`.
   static var grace: TimeSpan? { get }
+  /// Its requests and commands are refused until the cluster has this level, because older brokers cannot apply them.
+  static var level: FormatLevel { get }
 
   init()
 
@@ -116,6 +118,7 @@ extension ShardFeature {
   public static var tag: FeatureTag { Operation.feature }
 
   public static var grace: TimeSpan? { nil }
+  public static var level: FormatLevel { .first }
 
   public func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>) {}
 

@@ -13,6 +13,8 @@ final class FeatureSet {
   fileprivate let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
   /// The features that remember edges.
   let graces: [(tag: FeatureTag, grace: TimeSpan)]
+  /// The features that may still be waiting for their level.
+  private var locked: [(tag: FeatureTag, level: FormatLevel)]
   /// The features that receive `turnEnded`.
   fileprivate var turnObservers: [FeatureTag] = []
   /// For each feature, whether it receives the next tick.
@@ -31,6 +33,7 @@ final class FeatureSet {
     self.reader = reader
     all = role.settings.features.map { ($0.tag, $0.requirement, $0.init()) }
     graces = role.settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
+    locked = role.settings.features.filter { $0.level > .first }.map { ($0.tag, $0.level) }
     needsTick = all.map { _ in true }
     precondition(
       Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature, ProofRequest.feature]).count == all.count + 4,
@@ -39,6 +42,16 @@ final class FeatureSet {
 
   var host: ReplicaFeatureHost { ReplicaFeatureHost(features: self) }
   var observesTurns: Bool { !turnObservers.isEmpty }
+
+  /// Why the feature cannot be used yet.
+  fileprivate func levelRefusal(of tag: FeatureTag) -> ShardError? {
+    guard let level = locked.first(where: { $0.tag == tag })?.level else { return nil }
+    guard level <= role.store.cluster.level else { return .invalid("this feature needs \(level.requirement)") }
+    // The old program would still accept this directory. That takes only a moment, and the router asks again.
+    guard level <= role.settings.savedLevel() else { return .electing }
+    locked.removeAll { $0.tag == tag }
+    return nil
+  }
 
   func listen(for elapsed: TimeSpan) { if role.isReachable { listeningTime = listeningTime + elapsed } }
 
@@ -164,7 +177,11 @@ struct ReplicaFeatureHost: FeatureHost {
     _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
     then: @escaping CommandCompletion
   ) -> Proposal? {
-    writer.addCommand(.feature(feature, command, isForServer: payer.isServer), for: purpose, then: then)
+    if let refusal = features.levelRefusal(of: feature) {
+      then(.failure(refusal))
+      return nil
+    }
+    return writer.addCommand(.feature(feature, command, isForServer: payer.isServer), for: purpose, then: then)
   }
 
   func amend(
@@ -203,11 +220,12 @@ struct ReplicaFeatureHost: FeatureHost {
     if let stamp = request.stamp, !admit(request, stamp, from: requester.edge) { return }
     var requester = requester
     requester.identity = request.stamp?.edge
-    var problem = ShardError.invalid("this broker does not have feature \(request.feature.value)")
+    var problem = ShardError.invalid(
+      "a broker does not have this feature: run the newer release on all nodes, and then 'tidings upgrade finish'")
     if let index = features.all.firstIndex(where: { $0.tag == request.feature }) {
       let (_, requirement, feature) = features.all[index]
       features.needsTick[index] = true
-      if let refusal = refusal(unless: requirement) {
+      if let refusal = refusal(unless: requirement) ?? features.levelRefusal(of: request.feature) {
         problem = refusal
       } else {
         do throws(CodingError) { return try feature.receive(request.message, from: requester, on: self) } catch {
@@ -230,6 +248,7 @@ struct ReplicaFeatureHost: FeatureHost {
     case .list(let selection, let after, let limit):
       reply(.success(store.state.list(selection, after: after, limit: limit)))
     case .remove(let selection):
+      if let refusal = features.levelRefusal(of: selection.kind) { return reply(.failure(refusal)) }
       writer.addCommand(.removeOwned(selection), for: .removal) { outcome in
         let result = outcome.map { $0 as! OwnedRemoval }
         reply(result.map { OwnedPage(removed: $0.count) })

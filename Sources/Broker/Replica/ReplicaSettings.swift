@@ -18,6 +18,8 @@ public struct ReplicaSettings: Sendable {
   public var cluster = ClusterSettings()
   /// The same for the map. It contains the shard.
   public var shardMap: ShardMap { didSet { raft.inherited = shardMap.inherited(by: shard) } }
+  /// The level of the data directory. It follows that of the cluster as soon as the disk allows.
+  public var savedLevel: @Sendable () -> FormatLevel = { .newest }
   /// The maximum size of entries that are not committed, or not on this replica's disk. Beyond it, publishes are
   /// refused as overloaded.
   public var maximumPendingBytes = 256 << 20

@@ -33,6 +33,8 @@ final class LinkConnection {
   var channel: LinkChannel?
   /// The identity of the other node, after it was accepted.
   var hello: NodeHello?
+  /// The newest level that both nodes support.
+  var level = FormatLevel.first
 
   /// Received bytes of an incomplete frame.
   var incompleteInput = ByteBuffer()

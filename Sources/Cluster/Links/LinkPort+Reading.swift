@@ -158,7 +158,8 @@ extension LinkPort {
   private func admit(_ hello: NodeHello, on connection: LinkConnection) {
     switch admission.decide(hello) {
     case .reject(let disconnect): closeWithReason(connection, disconnect, isCounted: true)
-    case .accept:
+    case .accept(let level):
+      connection.level = level
       connection.hello = hello
       if connection.isAccepted {
         enqueue(.hello(own), on: connection)

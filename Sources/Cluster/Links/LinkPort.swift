@@ -130,8 +130,8 @@ public final class LinkPort {
 
   // MARK: Sending
 
-  /// Sends a message on the link that this node opened. Returns false, and drops the message, if there is no link or
-  /// its lane is full.
+  /// Sends a message on the link that this node opened. Returns false, and drops the message, if there is no link, its
+  /// lane is full, or the other node is too old for it.
   public func send(_ message: NodeMessage, to node: NodeID) -> Bool {
     guard let key = dialByNode[node], let link = dials[key]?.connection, let connection = connections[link],
       connection.phase == .linked
@@ -199,6 +199,8 @@ public final class LinkPort {
   /// Adds the message to the end of its lane.
   @discardableResult
   func enqueue(_ message: NodeMessage, on connection: LinkConnection) -> Bool {
+    // An older node would take the message for invalid data, and end the link.
+    guard message.level.number <= connection.level.number else { return false }
     do throws(WireError) {
       try connection.channel!.append(message, limit: settings.frameLimit)
     } catch {

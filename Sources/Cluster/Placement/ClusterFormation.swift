@@ -244,6 +244,7 @@ public struct ClusterFormation: Sendable {
     case .promised, .none: break
     }
     if certificate.members.first != sender || sender == id || !certificate.members.contains(id) { return .malformed }
+    if certificate.settings.first.level != settings.first.level { return .levelsDiffer }
     if certificate.settings != settings { return .settingsDiffer }
     if existingCluster != nil { return .clusterExists }
     return matchingBrokers[0] < sender ? .lowerBrokerExists : nil

@@ -47,6 +47,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
   case promisedToAnother = 4
   case lowerBrokerExists = 5
   case malformed = 6
+  case levelsDiffer = 7
 
   /// Completes "the proposal was refused because".
   public var explanation: String {
@@ -54,6 +55,7 @@ public enum ClusterFormationRefusalReason: UInt8, Sendable, Hashable, CaseIterab
     case .alreadyInCluster: "it is already in a cluster"
     case .clusterExists: "it knows a cluster that exists"
     case .settingsDiffer: "its --shards or settings differ"
+    case .levelsDiffer: "its release has another format level; start all brokers of a new cluster with the same release"
     case .promisedToAnother: "it has agreed to the proposal of another broker"
     case .lowerBrokerExists: "the broker with the lowest ID forms the cluster"
     case .malformed: "it could not read the proposal; both brokers must have the same version"

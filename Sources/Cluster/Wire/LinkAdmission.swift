@@ -4,8 +4,8 @@ public import Core
 /// the cluster's secret.
 public struct LinkAdmission: Sendable {
   public enum Decision: Hashable, Sendable {
-    /// Accept the link, with this version of the protocol.
-    case accept(version: UInt16)
+    /// Accept the link. Both nodes understand the messages up to this level.
+    case accept(FormatLevel)
     /// Send this message and end the link.
     case reject(NodeDisconnect)
   }
@@ -45,9 +45,9 @@ public struct LinkAdmission: Sendable {
   /// Decides on the first message of a link. After an accepted link has ended, call `linkClosed(_:)`.
   public mutating func decide(_ hello: NodeHello) -> Decision {
     do throws(NodeDisconnect) {
-      let version = try admit(hello)
+      let level = try admit(hello)
       counters.accepted += 1
-      return .accept(version: version)
+      return .accept(level)
     } catch {
       counters.count(error.reason)
       return .reject(error)
@@ -74,19 +74,14 @@ public struct LinkAdmission: Sendable {
     )
   }
 
-  private mutating func admit(_ hello: NodeHello) throws(NodeDisconnect) -> UInt16 {
+  private mutating func admit(_ hello: NodeHello) throws(NodeDisconnect) -> FormatLevel {
     let name = hello.name.isEmpty ? "node \(hello.node)" : hello.name
-    let version = min(hello.versions.upperBound, own.versions.upperBound)
-    guard version >= max(hello.versions.lowerBound, own.versions.lowerBound) else {
-      // This node knows which release it needs on the other side. If this node is too old, it only knows that the other
-      // node's release works.
-      let remedy =
-        hello.versions.upperBound < own.versions.lowerBound
-        ? "update \(name) to release \(NodeHello.oldestRelease) or newer"
-        : "update \(own.name) to the release that \(name) runs"
+    let level = min(hello.levels.upperBound, own.levels.upperBound)
+    let needed = max(hello.levels.lowerBound, own.levels.lowerBound)
+    guard level >= needed else {
       throw NodeDisconnect(
         .version,
-        "\(name) and \(own.name) have no common version of the link protocol (\(hello.versions.text) and \(own.versions.text)): \(remedy)"
+        "\(name) and \(own.name) have no common format level: update \(level == own.levels.upperBound ? own.name : name) to release \(needed.release) or newer"
       )
     }
     if hello.node == own.node { throw ownIdentity(hello) }
@@ -107,7 +102,7 @@ public struct LinkAdmission: Sendable {
         .draining, "\(own.name) is about to shut down and accepts no new links: connect to another node")
     }
     try registerLink(hello, name)
-    return version
+    return level
   }
 
   private func ownIdentity(_ hello: NodeHello) -> NodeDisconnect {
@@ -175,8 +170,4 @@ public struct LinkAdmission: Sendable {
     knownNodes.insert(KnownNode(node: node, incarnation: 0, links: 0, usedAt: uses), at: index)
     return index
   }
-}
-
-extension ClosedRange<UInt16> {
-  fileprivate var text: String { lowerBound == upperBound ? "\(lowerBound)" : "\(lowerBound) to \(upperBound)" }
 }

@@ -2,8 +2,8 @@ public import Core
 
 /// The first message of each side after the link is encrypted. It describes the sender.
 public struct NodeHello: Hashable, Sendable {
-  /// The versions of the link protocol that the node supports.
-  public var versions: ClosedRange<UInt16>
+  /// The levels that the program of the node supports. That of its cluster is in `settings`.
+  public var levels: ClosedRange<FormatLevel>
   /// Nil if the node does not belong to a cluster yet.
   public var cluster: ClusterID?
   public var node: NodeID
@@ -19,17 +19,12 @@ public struct NodeHello: Hashable, Sendable {
   /// The display name.
   public var name: String
 
-  /// The versions that this release supports.
-  public static let supportedVersions: ClosedRange<UInt16> = 11...11
-  /// The oldest release that supports the lowest of these versions.
-  static let oldestRelease = "0.2.0"
-
   public init(
-    versions: ClosedRange<UInt16> = NodeHello.supportedVersions, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
+    levels: ClosedRange<FormatLevel> = FormatLevel.supported, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
     roles: NodeRoles, knowsItIsRemoved: Bool = false, shards: ShardMap? = nil, settings: ClusterSettings? = nil,
     name: String
   ) {
-    self.versions = versions
+    self.levels = levels
     self.cluster = cluster
     self.node = node
     self.incarnation = incarnation
@@ -60,7 +55,7 @@ public struct NodeDisconnect: Error, Hashable, Sendable {
     case wrongCluster = 1
     /// The node was permanently removed. Its identity is never accepted again.
     case removed = 2
-    /// The two nodes support no common version.
+    /// The two nodes support no common format level.
     case version = 3
     /// The address belongs to the connecting node itself.
     case ownAddress = 4
@@ -85,7 +80,7 @@ public struct NodeDisconnect: Error, Hashable, Sendable {
 }
 
 // A hello starts with a number that no other protocol starts with, and with the version of its own layout. Nothing else
-// may be assumed about a node before its supported versions are known.
+// may be assumed about a node before its supported levels are known.
 
 extension NodeHello {
   static let magicNumber: UInt32 = 0x474e_4454
@@ -102,11 +97,11 @@ extension NodeHello: Coded {
   public static let blanks = [Self(cluster: nil, node: .blank, incarnation: 0, roles: [], name: "")]
 
   public func coded(by c: Coder) -> Self {
-    let lowest = c.number(versions.lowerBound)
-    let highest = c.number(versions.upperBound)
-    c.require(lowest <= highest, .invalid("the range of versions is empty"))
+    let lowest = c.value(levels.lowerBound)
+    let highest = c.value(levels.upperBound)
+    c.require(lowest <= highest, .invalid("the range of levels is empty"))
     let hello = Self(
-      versions: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node),
+      levels: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node),
       incarnation: c.number(incarnation), roles: NodeRoles(rawValue: c.number(roles.rawValue)),
       knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards), settings: c.optional(settings),
       name: c.text(name, atMost: WireLimits.nodeName))

@@ -58,6 +58,15 @@ public enum NodeMessage: Sendable {
     }
   }
 
+  /// A link does not send the message unless both of its ends support this level.
+  @inlinable public var level: FormatLevel {
+    switch self {
+    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .request, .reply, .gossipRequest, .gossipReply,
+      .formation, .statusRequest, .statusReply, .order, .question, .settings, .shardMap:
+      .first
+    }
+  }
+
   /// The lane of this message. Order is kept only within a lane, so messages that must stay in order always have the
   /// same lane.
   public var lane: WireLane {

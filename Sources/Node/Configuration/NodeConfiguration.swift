@@ -93,6 +93,9 @@ public struct NodeConfiguration: Sendable {
   package var adjustEdge: @Sendable (inout EdgeSettings) -> Void = { _ in }
   package var adjustBroker: @Sendable (inout BrokerSettings) -> Void = { _ in }
   package var adjustPlugin: @Sendable (any Plugin) -> any Plugin = { $0 }
+  /// The simulator changes these two to make the program of a later release. A new cluster gets the newest level.
+  package var levels = FormatLevel.supported { didSet { settings.level = levels.upperBound } }
+  package var extraPlugins: [any Plugin] = []
   package var router = RouterSettings()
   package var links = LinkSettings()
 
@@ -101,6 +104,7 @@ public struct NodeConfiguration: Sendable {
     self.name = name
     hostName = name
     self.reactors = reactors
+    settings.level = levels.upperBound
   }
 }
 

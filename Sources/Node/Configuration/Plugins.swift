@@ -67,7 +67,7 @@ extension NodeConfiguration {
     var values = OptionValues()
     values.values = pluginOptions
     values.openListeners = clientAddresses.map(\.speaks)
-    return makePlugins(values).map(adjustPlugin)
+    return makePlugins(values).map(adjustPlugin) + extraPlugins
   }
 
   fileprivate static var defaultPlugins: [any Plugin] {

@@ -17,6 +17,19 @@ package enum Setting: String, CaseIterable, Sendable {
   private static let smallestSize = 1 << 20
   private static let forever = "forever"
 
+  /// The setting cannot be changed before the cluster has this level, because older nodes would not obey it.
+  package var level: FormatLevel {
+    switch self {
+    case .retention, .topicRetention, .unstored, .maximumMessage, .replicas, .replaceAfter, .durability: .first
+    }
+  }
+
+  package static func checkLevels(from old: ClusterSettings, to new: ClusterSettings) throws(UsageError) {
+    for setting in allCases where setting.level > old.level && setting.differs(old, new) {
+      throw UsageError("the setting \(setting.rawValue) needs \(setting.level.requirement)")
+    }
+  }
+
   /// Equal values have the same text, and `set` can read it.
   package func text(in settings: ClusterSettings) -> String {
     func list(_ parts: [String]) -> String { parts.isEmpty ? "none" : parts.joined(separator: ",") }

@@ -136,7 +136,8 @@ final class NodeBootstrap {
     let directory: DataDirectory
     do throws(DataDirectoryError) {
       directory = try DataDirectory(
-        path: configuration.dataDirectory, in: host.files, fresh: fresh, holder: holder)
+        path: configuration.dataDirectory, in: host.files, fresh: fresh, holder: holder,
+        upTo: configuration.levels.upperBound)
     } catch {
       throw NodeStartError(error, at: configuration.dataDirectory)
     }
@@ -176,6 +177,11 @@ final class NodeBootstrap {
 
   /// Makes the node a member of a cluster. Later plans use this cluster.
   func join(_ cluster: ClusterDescription) throws(NodeStartError) {
+    do throws(FormatLevelError) {
+      try cluster.settings.level.requireSupport(upTo: configuration.levels.upperBound)
+    } catch {
+      throw NodeStartError(event: "join", message: "The node does not join, because the cluster \(error).")
+    }
     if store != nil { compareOptions(with: cluster.shards, of: "cluster") }
     settings = StoredSettings(cluster.settings)
     // A broker that joins an existing cluster stores no shards until it is assigned some.
@@ -248,7 +254,11 @@ final class NodeBootstrap {
     // If a restore has found no settings, --shards must not become a plan for the existing shards.
     settings.settings.plannedMap = shards
     settings = stored ?? settings
+    let old = settings.settings
     settings.obey(configuration)
+    do throws(UsageError) { try Setting.checkLevels(from: old, to: settings.settings) } catch {
+      throw NodeStartError(event: "settings", message: "Nothing was changed: \(error).", isConfiguration: true)
+    }
     guard settings != stored else { return }
     for rule in stored?.settings.rules ?? [] where !settings.settings.rules.map(\.filter).contains(rule.filter) {
       log.warning("settings", "--topic-retention has removed the rule for \(rule.filter), so other limits apply there.")

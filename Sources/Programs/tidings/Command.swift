@@ -66,7 +66,7 @@ extension Command {
     ]
     let cluster: [Command] = [
       Command(StatusCommand.description, "[--watch]", "show the cluster", StatusCommand.run),
-      SettingsCommand.command, ShardsCommand.command, PostgresCommand.command,
+      SettingsCommand.command, ShardsCommand.command, UpgradeCommand.command, PostgresCommand.command,
       Command(
         ExportCommand.description, "--data DIR", "print the messages in a stopped node's data directory",
         ExportCommand.run),

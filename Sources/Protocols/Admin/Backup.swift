@@ -23,12 +23,12 @@ enum Backup {
       numbers[name] = UInt64(value)
       if numbers[name] == nil { throw Problem(.badRequest, "'\(name)' must be a number.") }
     }
-    let settings = request.edge.settings
+    let edge = request.edge
     let shard = numbers["shard"] ?? 0
     let offset = Offset(numbers["offset"] ?? 0)
     let position = numbers["state"]
     // The read fails if its shard splits first, so the page is of this map.
-    let map = request.edge.shardMap
+    let map = edge.shardMap
     guard numbers["shards"] ?? 0 <= UInt64(map.count) else {
       throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
     }
@@ -53,7 +53,7 @@ enum Backup {
           content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count)
         }
         let page = BackupPage(
-          cluster: settings.cluster, shardMap: map, release: settings.version,
+          cluster: edge.settings.cluster, shardMap: map, level: edge.clusterSettings.level,
           start: position != nil ? read.gap?.to ?? .zero : .zero, end: read.upTo,
           hasMore: read.hasMoreValues, content: content)
         request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits())

@@ -183,8 +183,8 @@ def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
         ("'manifest' is damaged", change("manifest", lambda data: data[:data.rindex(b"shard")])),
         ("incomplete", lambda folder: max(folder.glob("*-messages-*")).unlink()),
         ("not completed", lambda folder: (folder / "manifest").unlink()),
-        ("newer release", change("manifest", lambda data: data.replace(b"release ", b"release 99"))),
-        ("newer release", change("manifest", lambda data: data.replace(b"tidings backup ", b"tidings backup 99"))),
+        ("needs release 7.1.0 or newer", change("manifest", lambda data: b"tidings backup 99\nrelease 7.1.0\nanything\n")),
+        ("development version", change("manifest", lambda data: b"tidings backup 1\nrelease 0.2.0\n" + data.split(b"\n", 2)[2])),
     ]:
         shutil.copytree(original.backup, tmp_path / "copy", dirs_exist_ok=True)
         damage(tmp_path / "copy")

@@ -66,6 +66,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
         try cluster.retentionCheck.observe(
           state, of: shard, on: machine.name, &cluster.ledger, mayLackOld: cluster.report.restores > 0)
       }
+      if cluster.upgrader.hasTriedFeature {
+        for bytes in output.commits { try NextRelease.checkLevel(of: bytes, on: machine) }
+      }
       for fact in output.facts { try check(fact, of: shard) }
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {

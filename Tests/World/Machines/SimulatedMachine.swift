@@ -18,6 +18,8 @@ final class SimulatedMachine {
   var disk: SimulatedDisk
   var process: SimulatedProcess?
   var hasPower = true
+  /// Whether the next start runs `NextRelease`.
+  var hasNextRelease = false
   /// They override those of the plan at the next start.
   var extraOptions: [String] = []
   /// The operator has stopped the node, so nothing else starts it.
@@ -170,6 +172,9 @@ extension SimulatedCluster {
     {
       machine.hasLeft = true
       machine.isHeld = true
+    } else if upgrader.hasAskedToFinish, !process.isNextRelease, process.errors.contains(where: NextRelease.isDemanded)
+    {
+      machine.hasNextRelease = true
     } else if !isExcused, code != 0 || !process.isAskedToStop {
       fail("\(machine.name) has stopped by itself with the code \(code): \(process.lastError)")
     }

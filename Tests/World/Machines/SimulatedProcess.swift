@@ -23,6 +23,7 @@ final class SimulatedProcess: @unchecked Sendable {
   unowned let cluster: SimulatedCluster
   let computer: SimulatedMachine
   let processID: Int
+  let isNextRelease: Bool
   private(set) var checker: BrokerChecker!
   private(set) var node: TidingsNode?
   /// The process is suspended until this time, as by a debugger.
@@ -54,6 +55,7 @@ final class SimulatedProcess: @unchecked Sendable {
   init(on computer: SimulatedMachine, of cluster: SimulatedCluster) {
     self.cluster = cluster
     self.computer = computer
+    isNextRelease = computer.hasNextRelease
     processID = Int(cluster.nextDescriptor())
     generator = SeededGenerator(seed: cluster.random.next())
     flippedState = computer.flippedState.take()
@@ -92,6 +94,7 @@ final class SimulatedProcess: @unchecked Sendable {
       sizes.adjust(&settings)
       settings.observer = checker
     }
+    if isNextRelease { NextRelease.adjust(&configuration) }
     node = TidingsNode(configuration, host: self)
     let main = makeThread(named: "main")
     do throws(SystemError) { try main.start { self.stepNode } } catch { throw UsageError("\(error)") }

@@ -60,6 +60,7 @@ extension SimulatedCluster {
       machine.disk.cancelStop()
       start(machine)
     }
+    if plan.upgrades { upgrader.upgradeAll(self) }
     try wait(until: "the operator has finished", within: .seconds(180)) { !simulatedOperator.isBusy }
     try wait(until: "all nodes run") {
       machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false }
@@ -67,6 +68,7 @@ extension SimulatedCluster {
     if wasInjecting, report.faults[.drain] != nil { try resumeDrainedNodes() }
     try splitter?.waitForPlans(self)
     try administrator.take()?.finish(self)
+    if plan.upgrades { try upgrader.finish(self) }
   }
 
   /// A command to resume can have been lost.

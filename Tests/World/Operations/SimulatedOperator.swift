@@ -96,7 +96,9 @@ extension SimulatedDisk {
   /// The newest intact copy in the node's data directory.
   var nodeState: NodeState? {
     let files = StateCopies.names.compactMap { folder(at: SimulationPlan.dataPath)?.entries[$0] as? DiskContent }
-    return files.compactMap { try? StateCopies.decode($0.content, of: "") }.max { $0.number < $1.number }?.state
+    return files.compactMap { try? StateCopies.decode($0.content, of: "", upTo: NextRelease.level) }.max {
+      $0.number < $1.number
+    }?.state
   }
 
   private var currentIdentity: (node: NodeID, cluster: ClusterID?)? {

@@ -79,8 +79,18 @@ final class NodePlan: Sendable {
 
   /// Makes all event loops use these settings, unless the node knows newer ones.
   func learn(_ new: ClusterSettings) {
-    guard settings.learn(new) else { return }
+    guard adopt(new) else { return }
     for mailbox in mailboxes { mailbox.post(.settingsChanged) }
+  }
+
+  /// Returns whether the settings are newer. If the cluster has finished an upgrade without this node, the node stops:
+  /// it would ignore settings and fail on commands that it does not know.
+  func adopt(_ new: ClusterSettings) -> Bool {
+    do throws(FormatLevelError) { try new.level.requireSupport(upTo: configuration.levels.upperBound) } catch {
+      sharedState.failed("The node stops, because its cluster \(error).")
+      return false
+    }
+    return settings.learn(new)
   }
 
   /// Makes all event loops use this map, unless the node knows a newer one.

@@ -52,7 +52,8 @@ final class ClusterPort {
     self.loop = loop
     network = node.connections.linkNetwork(on: loop)
     let hello = NodeHello(
-      cluster: node.hasCluster ? node.cluster : nil, node: node.node, incarnation: plan.incarnation,
+      levels: node.configuration.levels, cluster: node.hasCluster ? node.cluster : nil, node: node.node,
+      incarnation: plan.incarnation,
       roles: node.clusterPlan.roles, shards: node.hasCluster ? node.shardMap : nil,
       settings: node.hasCluster ? node.settings.current : nil,
       name: node.configuration.name)

@@ -84,6 +84,8 @@ final class ClusterService: LinkHost, GossipHost {
   private func saveKnowledge() {
     guard var knowledge = saver.saved else { return }
     knowledge.settings = plan.settings.file
+    // Leaders use a level once it is saved, and their followers must hear of it before they get such entries.
+    guard knowledge.settings.settings.level == settings.announced.level else { return }
     knowledge.shardMap = peers.shardMap
     if port != nil, case let count = timekeeper.brokerCount, count > 0 { knowledge.brokerCount = count }
     knowledge.remember(
@@ -152,7 +154,11 @@ final class ClusterService: LinkHost, GossipHost {
 
   func received(_ message: NodeMessage, from peer: LinkPeer) {
     switch message {
-    case .replica(let shard, let message): forward(message, of: shard, from: peer)
+    case .replica(let shard, let content):
+      // If entries or snapshots of a new level reached the disk before the level itself, the old program would accept the
+      // directory after a crash. The leader sends them again. Votes and heartbeats pass, so there is no election.
+      guard settings.levelOfPeers.number <= saver.level.number || message.lane == .urgent else { return }
+      forward(content, of: shard, from: peer)
     case .heartbeats(let beats): for beat in beats { forward(beat.message, of: beat.shard, from: peer) }
     case .request(let shard, var request):
       guard let port, plan.hasCluster, !peer.dialled, plan.hasShards else { return }

@@ -40,12 +40,15 @@ final class KnowledgeSaver {
   private let plan: NodePlan
   /// Nil on a node without a disk or a cluster.
   private(set) var saved: ClusterKnowledge?
+  /// That of the data directory.
+  private(set) var level: FormatLevel
   private var isSaving = false
   private var retry = RetrySchedule(first: .seconds(1), longest: .seconds(8))
   private var attemptedAt = Instant.zero
 
   init(_ plan: NodePlan) {
     self.plan = plan
+    level = plan.store?.directory.state.level ?? .first
     saved = plan.hasCluster ? plan.store.map { ClusterKnowledge($0.directory.state) } : nil
   }
 
@@ -62,6 +65,7 @@ final class KnowledgeSaver {
     isSaving = false
     guard let problem else {
       saved = knowledge
+      level = knowledge.settings.settings.level
       return retry.succeeded()
     }
     retry.failed(at: attemptedAt)

@@ -10,7 +10,7 @@ internal import Security
 internal import Shard
 internal import ShardAPI
 
-/// Administrators read and change the settings of the cluster, which include the plan for its shards.
+/// Administrators read and change the settings of the cluster, which include the plan for its shards and its format level.
 struct SettingsRoutes: Plugin {
   let plan: NodePlan
 
@@ -34,6 +34,16 @@ struct SettingsRoutes: Plugin {
     }
     http.add([.delete], "/v1/cluster/shards", for: .admin) { request throws(Problem) in
       try SettingsTransaction(request, plan, saves, status).cancelSplits()
+    }
+    http.add([.get, .head], "/v1/cluster/upgrade", for: .admin) { request throws(Problem) in
+      try request.requireNoParameters()
+      status.collect { request.respond(json: UpgradeState($0).write) }
+    }
+    http.add([.post], "/v1/cluster/upgrade", for: .admin) { request throws(Problem) in
+      let transaction = try SettingsTransaction(request, plan, saves, status)
+      transaction.read {
+        transaction.readStatus { page throws(Problem) in try UpgradeState(page).finish(in: transaction) }
+      }
     }
   }
 
@@ -86,6 +96,9 @@ private final class SettingsChange {
     new = old
     for setting in affected { setting.copy(from: wanted, to: &new) }
     guard new != old else { return respond(isApplied: false) }
+    do throws(UsageError) { try Setting.checkLevels(from: old, to: new) } catch {
+      throw Problem(.conflict, "Nothing was changed: \(error).")
+    }
     new.version += 1
     if new.replicas > old.replicas { try checkBrokers() }
     guard new.retention != old.retention || new.rules != old.rules else { return try store() }

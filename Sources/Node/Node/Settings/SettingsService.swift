@@ -12,7 +12,9 @@ internal import Wire
 /// spread.
 final class SettingsService {
   private let peers: Peers
-  private var announced: ClusterSettings
+  private(set) var announced: ClusterSettings
+  /// The highest level that another node has announced. What follows on its link can be of that level.
+  private(set) var levelOfPeers = FormatLevel.first
   /// The links that this node has opened.
   private var dialledLinks: [ConnectionID] = []
 
@@ -36,7 +38,9 @@ final class SettingsService {
   func unlinked(_ connection: ConnectionID) { dialledLinks.removeAll { $0 == connection } }
 
   func received(_ settings: ClusterSettings) {
-    if plan.hasCluster, plan.settings.learn(settings) { peers.postToAll(.settingsChanged) }
+    guard plan.hasCluster else { return }
+    levelOfPeers = max(levelOfPeers, settings.level)
+    if plan.adopt(settings) { peers.postToAll(.settingsChanged) }
   }
 
   func received(_ map: ShardMap) {
@@ -57,6 +61,11 @@ final class SettingsService {
 
   func announce(_ settings: ClusterSettings) {
     guard settings.version > announced.version else { return }
+    if settings.level > announced.level {
+      plan.log.info(
+        "upgrade", "The upgrade is finished. All nodes need release \(settings.level.release) or newer from now on.",
+        ["format-level": LogValue(Int(settings.level.number))])
+    }
     let changes = Setting.describeChanges(from: exchange(&announced, with: settings), to: settings)
     if !changes.isEmpty {
       plan.log.info("settings", "The settings have changed: \(changes).", ["version": LogValue(Int(settings.version))])

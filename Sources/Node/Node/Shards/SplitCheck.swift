@@ -13,7 +13,7 @@ struct SplitCheck {
   func check(_ splits: SplitPlan) throws(Problem) {
     guard releases.count <= 1 else {
       let list = releases.sorted().joined(separator: " and ")
-      throw Self.refusal(.conflict, "the nodes run the releases \(list). Finish the upgrade first")
+      throw Self.refusal(.conflict, "the nodes run the releases \(list). Run the same one on all nodes first")
     }
     let children = Dictionary(splits.children.map { (splits.source(of: $0), 1) }, uniquingKeysWith: +)
     for report in reports {

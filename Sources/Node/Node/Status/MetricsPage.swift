@@ -32,6 +32,11 @@ struct MetricsPage {
       .gauge("tidings_settings_version", "The version of the cluster's settings that this node uses."),
       Int(plan.settings.current.version))
     writer.write(
+      .gauge("tidings_format_level", "The format level of the cluster."), Int(plan.settings.current.level.number))
+    writer.write(
+      .gauge("tidings_format_level_supported", "The newest format level that this program supports."),
+      Int(plan.configuration.levels.upperBound.number))
+    writer.write(
       .gauge(
         "tidings_cluster_differences", "What differs between the nodes although it should not; the status names it."),
       differences)

@@ -72,6 +72,8 @@ struct NodeReport: Sendable {
   var disk: Disk?
   /// See `PublishingEvidence`.
   var unproven: [ShardID] = []
+  /// Of the node's program.
+  var newestLevel = FormatLevel.first
 
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }

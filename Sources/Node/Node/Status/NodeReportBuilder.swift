@@ -50,6 +50,7 @@ struct NodeReportBuilder {
     report.behind = UInt64(reports.reduce(0) { $0 + $1.edge.clients.behind })
     report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
     report.problems = problems
+    report.newestLevel = plan.configuration.levels.upperBound
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
     report.notices = [displacementNotice, memoryNotice].compactMap { $0 }

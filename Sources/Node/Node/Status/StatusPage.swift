@@ -107,7 +107,8 @@ struct StatusPage {
       json.member("durability", Setting.durability.text(in: plan.settings.current))
       json.array("why", of: health.reasons)
       json.array("differences", of: differences)
-      json.array("notices", of: [splitProgress].compactMap(\.self) + reports.flatMap(\.notices))
+      json.array(
+        "notices", of: [splitProgress, UpgradeState(self).notice].compactMap(\.self) + reports.flatMap(\.notices))
     }
   }
 

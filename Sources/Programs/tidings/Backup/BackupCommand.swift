@@ -83,7 +83,9 @@ private final class BackupWriter {
   private let client: HTTPClient
   private let store: any BackupStore
   private let timeout: TimeSpan
-  private var cluster: (id: ClusterID, shardMap: ShardMap, release: String)?
+  private var cluster: (id: ClusterID, shardMap: ShardMap)?
+  /// The highest of all pages, because an upgrade can be finished during the backup.
+  private var level = FormatLevel.first
   private var pending: [Bytes] = []
   private var pendingBytes = 0
   private var written: [String] = []
@@ -112,7 +114,7 @@ private final class BackupWriter {
   }
 
   private func copyShards() throws -> BackupManifest {
-    var manifest = BackupManifest(release: "", time: WallTime(milliseconds: Int64(Glibc.time(nil)) * 1000).timestamp)
+    var manifest = BackupManifest(level: level, time: WallTime(milliseconds: Int64(Glibc.time(nil)) * 1000).timestamp)
     var ends: [Offset] = []
     // All states come first, so that they are close in time. Each decides where the messages of its shard end.
     while manifest.shards.count < cluster?.shardMap.count ?? 1 {
@@ -121,10 +123,8 @@ private final class BackupWriter {
       ends.append(end)
     }
     for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
-    if let cluster {
-      manifest.release = cluster.release
-      manifest.shardMap = cluster.shardMap
-    }
+    if let cluster { manifest.shardMap = cluster.shardMap }
+    manifest.level = level
     let encoded = manifest.encoded
     // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
     written.append(BackupManifest.name)
@@ -183,10 +183,11 @@ private final class BackupWriter {
       throw ClientError.timedOut(waitingFor: "another backup to finish, or for a shard to keep its leader")
     }
     guard response.isSuccess else { throw ClientError.rejected(ResponseProblem(response)) }
-    guard response.contentType == "application/octet-stream", let page = try? BackupPage(decoding: response.body),
-      !page.release.isEmpty, !page.release.contains(where: \.isWhitespace)
+    guard response.contentType == "application/octet-stream", let page = try? BackupPage(decoding: response.body)
     else { throw ClientError.malformedResponse("it is not a page of a backup") }
-    if cluster == nil { cluster = (page.cluster, page.shardMap, page.release) }
+    do throws(FormatLevelError) { try page.level.requireSupport() } catch { throw BackupError("the cluster \(error)") }
+    level = max(level, page.level)
+    if cluster == nil { cluster = (page.cluster, page.shardMap) }
     guard cluster?.id == page.cluster else { throw BackupError("nodes of two clusters answer at \(client.server)") }
     guard page.shardMap.count > cluster?.shardMap.count ?? 1 else { return page }
     cluster?.shardMap = page.shardMap

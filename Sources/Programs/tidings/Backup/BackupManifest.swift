@@ -11,8 +11,8 @@ struct BackupError: Error, CustomStringConvertible {
 /// The list of a backup's files. It is written last, so a backup without it is incomplete.
 ///
 /// ```
-/// tidings backup 5
-/// release 0.2.0
+/// tidings backup 1         the `FormatLevel` of the cluster; every later format begins with these two lines
+/// release 0.3.0
 /// time 2026-01-31T12:00:00.000Z
 /// shards BASE64            the encoded `ShardMap`
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
@@ -35,10 +35,8 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
-  private static let format = 7
 
-  /// The release of the node from which the backup was taken.
-  var release: String
+  var level: FormatLevel
   var time: String
   var shardMap = ShardMap.blank
   var shards: [Shard] = []
@@ -53,7 +51,7 @@ struct BackupManifest {
   var encoded: Bytes {
     var map = ByteBuffer()
     shardMap.encodedWithinLimits().withUnsafeBytes { Base64.append(encoded: $0, into: &map) }
-    var text = "tidings backup \(BackupManifest.format)\nrelease \(release)\ntime \(time)\n"
+    var text = "tidings backup \(level.number)\nrelease \(level.release)\ntime \(time)\n"
     text += "shards \(map.freeze().text)\n"
     for shard in shards {
       text += "shard \(shard.start)\n"
@@ -66,26 +64,18 @@ struct BackupManifest {
 }
 
 extension BackupManifest {
-  /// Refuses the backup of a release after `ownRelease`, whose messages and state can mean more than this one knows.
-  init(decoding bytes: Bytes, ownRelease: String) throws(BackupError) {
+  init(decoding bytes: Bytes) throws(BackupError) {
     let damaged = BackupError("the file '\(BackupManifest.name)' is damaged; use another backup")
     let lines = bytes.text.split(separator: "\n").map {
       $0.split(separator: " ", omittingEmptySubsequences: false).map(String.init)
     }
-    guard lines.count > 4, lines[0].count == 3, lines[1].count == 2, lines[2].count == 2, let format = Int(lines[0][2])
+    guard lines.count > 1, lines[0].count == 3, lines[1].count == 2, let number = UInt32(lines[0][2]),
+      lines[1][1].utf8.count <= FormatLevel.maximumReleaseLength
     else { throw damaged }
-    self.init(release: lines[1][1], time: lines[2][1])
-    func numbers(_ release: String) -> [Int] {
-      release.split(separator: ".").map { Int($0.prefix(while: \.isNumber)) ?? 0 }
-    }
-    guard format <= BackupManifest.format, !numbers(ownRelease).lexicographicallyPrecedes(numbers(release)) else {
-      throw BackupError(
-        "the backup is from a newer release, \(release.prefix(40)), and this is \(ownRelease); restore it with that release"
-      )
-    }
-    guard format == BackupManifest.format else {
-      throw BackupError("the backup has the format of an older version that was never released")
-    }
+    let level = FormatLevel(number, since: lines[1][1])
+    do throws(FormatLevelError) { try level.requireSupport() } catch { throw BackupError("the backup \(error)") }
+    guard lines.count > 4, lines[2].count == 2 else { throw damaged }
+    self.init(level: level, time: lines[2][1])
     var map = ByteBuffer()
     guard lines[3].count == 2, Bytes(lines[3][1]).withUnsafeBytes({ Base64.append(decoded: $0, into: &map) }) else {
       throw damaged

@@ -157,7 +157,7 @@ enum RestoreCommand {
       throw BackupError(
         "\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
     }
-    let manifest = try BackupManifest(decoding: encoded, ownRelease: Command.version)
+    let manifest = try BackupManifest(decoding: encoded)
     func read(_ part: BackupManifest.Part) throws -> Bytes {
       guard let bytes = try store.read(part.name) else {
         throw BackupError("the backup is incomplete: the file '\(part.name)' is missing")

@@ -124,6 +124,8 @@ import Testing
     let refusal = try #require(failure(temporary.path))
     #expect("\(refusal)".contains("needs release 3.1.0 or newer") && "\(refusal)".contains("nothing was changed"))
     #expect(try contents(paths[0]) == newer)
+    write(ChecksummedFile.encode("TIDENODE", Bytes([1, 0, 0, 0, 5, 0, 0, 0] + "0.2.0".utf8)), to: paths[0])
+    #expect(failure(temporary.path)?.description.contains("the development version 0.2.0") == true)
 
     let other = TemporaryDirectory()
     let stranger = NodeState(node: NodeID(1), cluster: nil, shardMap: ShardMap(1))

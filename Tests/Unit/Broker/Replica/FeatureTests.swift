@@ -41,7 +41,12 @@ import Testing
     #expect(
       increment(harness, String(repeating: "a", count: 65)) == .failure(.invalid("a field is longer than 64 bytes")))
     #expect(harness.replica.committed == before)
-    #expect(increment(try Harness(), "a") == .failure(.invalid("this broker does not have feature 200")))
+    #expect(
+      increment(try Harness(), "a")
+        == .failure(
+          .invalid(
+            "a broker does not have this feature: run the newer release on all nodes, and then 'tidings upgrade finish'"
+          )))
   }
 
   @Test("An answer from another node is decoded, or the error says why not")

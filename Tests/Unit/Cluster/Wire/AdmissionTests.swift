@@ -9,10 +9,10 @@ struct AdmissionTests {
 
   static func hello(
     _ node: UInt64 = 2, incarnation: UInt64 = 10, cluster: ClusterID? = ours,
-    versions: ClosedRange<UInt16> = NodeHello.supportedVersions, isRemoved: Bool = false
+    levels: ClosedRange<FormatLevel> = FormatLevel.supported, isRemoved: Bool = false
   ) -> NodeHello {
     NodeHello(
-      versions: versions, cluster: cluster, node: NodeID(node), incarnation: incarnation, roles: .broker,
+      levels: levels, cluster: cluster, node: NodeID(node), incarnation: incarnation, roles: .broker,
       knowsItIsRemoved: isRemoved, name: "b\(node)")
   }
 
@@ -29,25 +29,23 @@ struct AdmissionTests {
 
   @Test("A node of this cluster, or of no cluster yet, is accepted")
   mutating func welcome() {
-    #expect(admission.decide(Self.hello()) == .accept(version: NodeHello.supportedVersions.upperBound))
+    #expect(admission.decide(Self.hello()) == .accept(.newest))
     #expect(reason(Self.hello(3, cluster: nil)) == nil)
     admission.own.cluster = nil
     #expect(reason(Self.hello(4)) == nil)
     #expect(admission.counters.accepted == 3)
   }
 
-  @Test("Two nodes use the newest common version; without one, the refusal names both versions and the remedy")
-  mutating func versions() {
-    admission.own.versions = 2...4
-    #expect(admission.decide(Self.hello(versions: 1...3)) == .accept(version: 3))
-    #expect(admission.decide(Self.hello(3, versions: 4...9)) == .accept(version: 4))
-    #expect(reason(Self.hello(4, versions: 5...9)) == .version)
-    guard case .reject(let disconnect) = admission.decide(Self.hello(4, versions: 1...1)) else {
-      Issue.record("welcomed")
-      return
+  @Test("Two nodes use the newest common level; without one, the refusal names the older node and the release it needs")
+  mutating func levels() {
+    func level(_ number: UInt32) -> FormatLevel { FormatLevel(number, since: "\(number).0.0") }
+    admission.own.levels = level(2)...level(4)
+    #expect(admission.decide(Self.hello(levels: level(1)...level(3))) == .accept(level(3)))
+    #expect(admission.decide(Self.hello(3, levels: level(4)...level(9))) == .accept(level(4)))
+    for (other, remedy) in [(level(1), "b4 to release 2.0.0"), (level(5), "b1 to release 5.0.0")] {
+      let refusal = NodeDisconnect(.version, "b4 and b1 have no common format level: update \(remedy) or newer")
+      #expect(admission.decide(Self.hello(4, levels: other...other)) == .reject(refusal))
     }
-    #expect(disconnect.text.contains("(1 and") && disconnect.text.contains("2 to 4"))
-    #expect(disconnect.text.contains("update") && disconnect.text.contains("to release 0.2.0 or newer"))
     #expect(admission.counters[.version] == 2)
   }
 
@@ -116,7 +114,7 @@ struct AdmissionTests {
     #expect(reason(Self.hello(2, incarnation: 9)) == .oldIncarnation)
     for node in 1..<WireLimits.nodes {
       #expect(
-        admission.decide(Self.hello(UInt64(100_000 + node))) == .accept(version: NodeHello.supportedVersions.upperBound)
+        admission.decide(Self.hello(UInt64(100_000 + node))) == .accept(.newest)
       )
     }
     #expect(reason(Self.hello(3)) == .crowded)

@@ -75,7 +75,8 @@ struct MessageSource {
 
   mutating func hello() -> NodeHello {
     NodeHello(
-      versions: 1...UInt16(1 + random.below(9)), cluster: cluster(), node: node(), incarnation: random.next(),
+      levels: FormatLevel.first...FormatLevel(UInt32(1 + random.below(9)), since: "1.0.0"), cluster: cluster(),
+      node: node(), incarnation: random.next(),
       roles: [.broker, .edge], knowsItIsRemoved: random.below(2) == 0,
       shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),
       settings: ClusterSettings(replicas: 1 + random.below(9)), name: "b\(random.below(9))")

@@ -1,0 +1,61 @@
+/// One number for the formats of data directories, backups and links.
+///
+/// A new program is not yet a new format. It writes and sends only what the level of its cluster allows, so that the
+/// previous program can take its place again. `tidings upgrade finish` raises the level. See docs/internals/formats.md.
+public struct FormatLevel: Sendable {
+  public let number: UInt32
+  /// The first release that has this level. It travels with the number, because an older program could not name it.
+  public let release: String
+
+  @inlinable public init(_ number: UInt32, since release: String) {
+    self.number = number
+    self.release = release
+  }
+
+  @inlinable public static var first: FormatLevel { FormatLevel(1, since: "0.3.0") }
+  public static var newest: FormatLevel { first }
+  /// The levels of the clusters in which this program can run.
+  public static var supported: ClosedRange<FormatLevel> { first...newest }
+
+  /// Checks that a program whose newest level is `own` can read something of this level.
+  public func requireSupport(upTo own: FormatLevel = .newest) throws(FormatLevelError) {
+    guard isReleased, self <= own else { throw FormatLevelError(found: self, own: own) }
+  }
+
+  /// Completes "… needs", for something of this level that is used too early.
+  public var requirement: String {
+    "format level \(number): run release \(release) or newer on all nodes, and then 'tidings upgrade finish'"
+  }
+
+  /// Development versions have counted their formats in the same place, so their numbers mean something else.
+  fileprivate var isReleased: Bool { !release.hasPrefix("0.1.") && !release.hasPrefix("0.2.") }
+}
+
+extension FormatLevel: Comparable, Hashable {
+  @inlinable public static func < (a: Self, b: Self) -> Bool { a.number < b.number }
+  @inlinable public static func == (a: Self, b: Self) -> Bool { a.number == b.number }
+  public func hash(into hasher: inout Hasher) { hasher.combine(number) }
+}
+
+extension FormatLevel: Coded {
+  public static let blanks = [first]
+  /// It is the same in all formats, so that any release can say which one is needed.
+  public static let canGrow = false
+  public static let maximumReleaseLength = 32
+
+  public func coded(by c: Coder) -> Self {
+    Self(c.number(number), since: c.text(release, atMost: Self.maximumReleaseLength))
+  }
+}
+
+/// This program cannot read something. The description follows the name of that thing.
+public struct FormatLevelError: Error, Hashable, Sendable, CustomStringConvertible {
+  let found: FormatLevel
+  let own: FormatLevel
+
+  public var description: String {
+    guard found.isReleased else { return "is from the development version \(found.release), which no release can read" }
+    return "has format level \(found.number), which needs release \(found.release) or newer;"
+      + " this program supports levels up to \(own.number)"
+  }
+}
