@@ -1945,6 +1945,51 @@ paths:
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
+  /v1/cluster/upgrade:
+    get:
+      operationId: showUpgrade
+      tags: [operate]
+      summary: Show the format level, and what keeps it from rising
+      responses:
+        "200":
+          description: The state of the upgrade.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Upgrade"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: finishUpgrade
+      tags: [operate]
+      summary: Raise the format level, after which older programs cannot run
+      parameters:
+        - {name: dryRun, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
+        - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
+      responses:
+        "200":
+          description: The state after the request.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Upgrade"}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {$ref: "#/components/responses/DiskFull"}
   /v1/cluster/shards:
     get:
       operationId: listShards
@@ -3187,6 +3232,17 @@ components:
             syncMilliseconds: {type: integer, description: "the shortest of the last four syncs; missing in the first seconds"}
         rates: {type: object, required: [published, delivered], additionalProperties: false, properties: {published: {type: number}, delivered: {type: number}}}
         latency: {$ref: "#/components/schemas/Latency"}
+    Upgrade:
+      type: object
+      required: [level, release, finished, targetLevel, targetRelease, obstacles]
+      additionalProperties: false
+      properties:
+        level: {type: integer, description: The format level of the cluster.}
+        release: {type: string, description: The first release with that level.}
+        finished: {type: boolean, description: True if no node supports a higher level.}
+        targetLevel: {type: integer, description: The highest level that a node supports.}
+        targetRelease: {type: string}
+        obstacles: {type: array, items: {type: string}, description: Why the upgrade cannot be finished now.}
     ShardOrigin:
       type: object
       required: [id, slot]

@@ -75,7 +75,8 @@ def over_mqtt(near, far, stack):
 
 
 def over_pusher(near, far, stack):
-    page, api = stack.enter_context(contextlib.closing(Page(far))), server(near)
+    api = server(near)  # The first use installs the library, which takes longer than a page may stay silent.
+    page = stack.enter_context(contextlib.closing(Page(far)))
     page.join_public([f"news-{number}" for number in range(8)])
     return lambda number: api.trigger(f"news-{number % 8}", "tick", str(number)), lambda: page.expect("tick")["data"]
 

@@ -244,6 +244,8 @@ TABLE = [
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
         "list webhooks", "create a webhook", "change a webhook", "show a webhook", "delete a webhook", "skip a webhook's message",
         "list failures", "send a failure again", "discard a failure")),
+    ("show the upgrade", REQUESTS, "admin", request("GET", "/v1/cluster/upgrade")),
+    ("finish the upgrade", REQUESTS, "admin", request("POST", "/v1/cluster/upgrade")),
     ("show the shards", REQUESTS, "admin", request("GET", "/v1/cluster/shards")),
     ("split shards", REQUESTS, "admin", request("POST", "/v1/cluster/shards", allowed=400)),
     ("cancel splits", REQUESTS, "admin", request("DELETE", "/v1/cluster/shards")),

@@ -28,6 +28,11 @@ def test_patches_apply(tmp_path):
     runpy.run_path(str(ROOT / "Tests/Long/bugs/run"))["write_sources"](tmp_path)
 
 
+def test_rehearsal_applies(tmp_path):
+    """The patch for the rehearsal of an upgrade still applies"""
+    runpy.run_path(str(ROOT / "Tests/Long/rehearsal/build"))["write_project"](tmp_path)
+
+
 def test_fuzz_targets_compile():
     """The fuzz targets fit the modules"""
     result = subprocess.run([ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True)
