@@ -111,6 +111,12 @@ struct InheritedPages {
     for source in merge.sources {
       let slot = source.aligned.first
       let shard = source.aligned.shard
+      // The cursors have moved into a gap that they were not told of yet, and its page may have to be read again.
+      if let gap = source.gap, gap.reason == .expired {
+        cursors[slot].due = gap.to
+      } else if let page = pages[shard], page.gap?.reason == .expired {
+        cursors[slot].due = page.lossAhead
+      }
       if var page = cursors[slot].heldPage {
         page.pieces = source.records.rest
         cursors[slot].heldPage = cursors[slot].offset < page.upTo ? page : nil

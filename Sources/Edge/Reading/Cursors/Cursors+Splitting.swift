@@ -31,6 +31,7 @@ extension LogReader.ShardCursor {
       let known = new.offset(of: half.shard, in: Cursor(cluster: .blank, positions: [Position(shard, known)]))
       var part = Self(
         shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase, known: known)
+      part.due = due
       part.heldPage = heldPage
       part.heldPage?.pieces.keep(half)
       part.values = values

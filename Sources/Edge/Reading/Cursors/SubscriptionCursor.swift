@@ -150,7 +150,7 @@ extension LogReader {
     public var phase: Phase
     /// See `Cursor`.
     fileprivate(set) var known: Offset
-    fileprivate(set) var due = Offset.zero
+    var due = Offset.zero
     /// Whether the last read reached the end of the committed log.
     public var isAtEnd = false
     /// Whether nothing can follow the last page, because its topics are closed.

@@ -102,6 +102,20 @@ struct SplittingTests {
     #expect(Set(world.delivered.map(\.description)) == ["0.3", "1.3"])
   }
 
+  @Test("A gap that spans a split is reported, although the feed still has the messages after the split")
+  func gapAcrossSplit() throws {
+    let filters = [try Filter("#")]
+    let world = SplittingWorld(seed: 1, filters: filters)
+    for topic in ["a", "b"] { world.publish(topic) }
+    try world.split(ShardID(0), by: .filter(Filter("b")))
+    for topic in ["b", "b"] { world.publish(topic) }
+    world.expired[ShardID(1)] = Offset(4)
+    world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
+    #expect(world.finish())
+    #expect(world.gaps.count == 1)
+    #expect(world.delivered.map(\.description) == ["0.1", "1.5"])
+  }
+
   @Test("A gap in one half skips nothing in the other", arguments: [0, 1])
   func gap(in half: Int) throws {
     let filters = [try Filter("#")]
