@@ -41,7 +41,7 @@ struct LogScan {
   private let cursor: Offset?
   /// See `ReadRequest.known`.
   let known: Offset
-  private let due: Offset
+  let due: Offset
   /// The losses up to here were considered.
   private var lossesUpTo: Offset
   private var disguisedFilters: FilterSet?

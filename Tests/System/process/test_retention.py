@@ -9,7 +9,7 @@ import pytest
 from harness.access import create_token
 from harness.cluster import Cluster, is_balanced
 from harness.node import Node, until
-from harness.splitting import set_rules
+from harness.splitting import set_rules, split
 from harness.sse import SSEStream
 from harness.stored import JSON, read, run, succeed
 from harness.webhook_load import receiver
@@ -132,6 +132,19 @@ def test_a_gap_is_true_and_comes_once():
         for filter, start, expected in [("%23", "since=earliest", 0), ("%23", f"cursor={before}", 1), ("audit/%23", f"cursor={before}", 0)]:
             events, gaps = pages(node, f"topic={filter}&limit=70", start)
             assert (len(events), len(gaps)) == (1000, expected), (filter, start)
+
+
+def test_a_loss_before_a_split_is_told_although_its_rule_has_lost_more_since():
+    with Node("--shards", "1", "--topic-retention", "brief/#=3s") as node:
+        before = node.json("/v1/events?topic=%23")["cursor"]
+        # The current value keeps the topic from being forgotten.
+        succeed("pub", "--url", node.url, "--retain", "brief/1", "lost")
+        split(node, topics="brief/#")
+        publish_all(node, ["brief/2"])
+        until(lambda: not read(node, "brief/2"), 30, "the messages to expire")
+        publish_all(node, ["brief/1"])
+        events, gaps = pages(node, "topic=kept&topic=brief/1", f"cursor={before}")
+        assert (len(events), len(gaps)) == (1, 1)
 
 
 def expire_between_kept_messages(node):

@@ -73,6 +73,19 @@ struct RuleTests {
     #expect(try harness.read(["kept", "brief/value"], after: Offset(20)).gaps.isEmpty)
   }
 
+  @Test("A subscription is told of a loss that the cursor of its connection has passed with the topics of another rule")
+  func gapBehindCursor() throws {
+    let harness = try makeHarness(["brief/#": age(5)])
+    harness.publish([Draft("brief/value", flags: .retain), Draft("kept"), Draft("brief/other")])
+    harness.run(seconds: 1)
+    let offsets = try harness.read(["#"], after: .zero).messages.map { Offset($0.offset) }
+    harness.run(seconds: 10)
+    harness.publish([Draft("brief/value")])
+    harness.run(seconds: 1)
+    #expect(try harness.read(["brief/value"], after: offsets[0]).gaps.isEmpty)
+    #expect(try harness.read(["brief/value"], after: offsets[1]).gaps.count == 1)
+  }
+
   @Test("What has expired does not return, however often the rules change")
   func changes() throws {
     let harness = try makeHarness([:])
