@@ -5,6 +5,7 @@ internal import FeatureKit
 internal import MQTT
 internal import MQTTSessions
 internal import ManagedAccess
+internal import Presence
 internal import Shard
 internal import ShardAPI
 internal import SharedSubscriptions
@@ -34,6 +35,7 @@ extension Restoration {
         _ = targets[target].add(.will(will), to: SessionTable.self)
       }
       for group in source.state.tables[GroupTable.self].all { groups[group.group, default: [:]][source.id] = group }
+      copyRosters(of: source)
     }
     copyList(of: StoredRevocation.self)
     copyList(of: Device.self)
@@ -57,6 +59,18 @@ extension Restoration {
     let shard = ListLimits.shard.index
     for row in sources[shard].state.tables[ListTable<Element>.self].rows.rows(after: Bytes()) {
       _ = targets[shard].add(.row(row), to: ListTable<Element>.self)
+    }
+  }
+
+  /// The connections of these members are gone, but the application was told that they had joined. The first leader
+  /// announces that they have left, which it can do only for rows that it has. The last round stays behind, because those
+  /// of merged shards would exceed the limit of one.
+  private func copyRosters(of source: ShardBackup) {
+    let rosters = source.state.tables[RosterTable.self].snapshot()
+    for index in 0..<rosters.count {
+      guard case .row(let row) = rosters.item(index) else { continue }
+      let target = newShards.shard(of: row.topic.bytes)
+      _ = targets[target.index].add(.row(row), to: RosterTable.self)
     }
   }
 
