@@ -1,21 +1,35 @@
-"""Data directories as a release has written them, with what a node must find in them. Tests/System/releases keeps one file per release."""
+"""The sample of a release: what its program has stored and issued. Tests/System/releases keeps one for each release.
 
+    alone/          the data directory of a standalone node, after a crash
+    broker-1/ …     those of a cluster
+    backup/         a backup of that cluster
+    access/         the files for access control; their secrets protect nothing else
+    notes.json      what the clients knew at the end, such as cursors and tokens
+
+`release_uses` has the clients, and `release_formats` finds the formats that they have left out.
+"""
+
+import contextlib
 import json
+import lzma
 import pathlib
 import re
 import subprocess
-import tarfile
 import tempfile
 import time
 
-from . import mqtt_packets as mqtt
-
+from . import release_formats, release_uses
 from .clock import Clock
 from .node import BINARY, ROOT, Node, free_port, until
+from .postgres import Postgres
+from .release_uses import PATIENCE, assert_kept
+from .splitting import SHARDS, plan, split
 
 FOLDER = ROOT / "Tests" / "System" / "releases"
-KINDS = ("alone", "cluster")  # A node of a cluster stores more files.
-SESSION = {"client": "sensor", "clean": False, "session_expiry": 86_400}
+SUFFIX = ".tar.xz"
+BROKERS = ("broker-1", "broker-2", "broker-3")
+# The ways to start from a sample: the directories to start, and what `tidings restore` gets before.
+STARTS = {"alone": (["alone"], []), "cluster": (BROKERS, []), "backup": (["restored"], ["backup"]), "survivors": (["restored"], BROKERS[:2])}
 
 
 def version():
@@ -27,76 +41,167 @@ def released_versions():
     return re.findall(r"^## (\d+\.\d+\.\d+), \d{4}-\d\d-\d\d$", (ROOT / "docs" / "changelog.md").read_text(), re.MULTILINE)
 
 
-class KeptNode(Node):
-    """A node whose clock shows the time at which its data was written, so that nothing has expired years later."""
+def kept_versions():
+    return sorted(file.name.removesuffix(SUFFIX) for file in FOLDER.glob("*" + SUFFIX))
 
-    def __init__(self, folder, kind, moment):
-        self.mqtt = free_port()
-        self.clock = Clock(folder, ahead=round(moment - time.time()))
-        cluster = ["--cluster", f"127.0.0.1:{free_port()}", "--replicas", "1"] if kind == "cluster" else []
-        super().__init__("--node", "kept", "--shards", "2", "--mqtt", f"127.0.0.1:{self.mqtt}", *cluster, data=str(folder / kind))
+
+class Sample:
+    """An unpacked sample. Its programs see the time at which it was written, so that nothing has expired years later."""
+
+    def __init__(self, folder, moment):
+        self.folder, self.access, self.ahead = folder, folder / "access", round(moment - time.time())
+        self.clock = Clock(folder, self.ahead)
+
+    def now(self):
+        return time.time() + self.ahead
+
+    def run(self, *words, input=""):
+        done = subprocess.run([*self.clock.prefix, BINARY.absolute(), *words], cwd=self.folder, input=input, capture_output=True, text=True, timeout=PATIENCE)
+        assert done.returncode == 0, done.stderr
+        return done.stdout.strip()
+
+
+class SampleNode(Node):
+    """Requests are those of an administrator, unless they have other credentials."""
+
+    is_restored = False
+
+    def __init__(self, sample, name, *options):
+        super().__init__(*options, data=str(sample.folder / name))
+        self.sample, self.name, self.mqtt = sample, name, free_port()
+        self.token = (sample.access / "admin.token").read_text()
+        self.connected = contextlib.ExitStack()  # The clients that stay until the crash.
 
     def command(self):
-        return [*self.clock.prefix, *super().command()]
+        files = [word for option in release_uses.ACCESS_OPTIONS for word in (f"--{option}", self.sample.access / option)]
+        return [
+            *self.sample.clock.prefix, self.program, "serve", "--node", self.name, "--http", self.address, "--mqtt", f"127.0.0.1:{self.mqtt}",
+            "--drain-window", "100ms", *(() if self.name == "edge" else ("--data", self.data)), *files, *self.options]
 
-    def wait_ready(self, seconds=60.0):
-        super().wait_ready(seconds)
-        until(lambda: self.json("/v1/cluster")["cluster"]["state"] == "healthy", seconds, "all shards")
+    def request(self, method, path, body=None, headers=None, timeout=PATIENCE):
+        own = {} if "Cookie" in (headers or {}) else release_uses.bearer(self.token)
+        return super().request(method, path, body, own | (headers or {}), timeout)
 
-    def events(self, query):
-        """Returns only the fields that every release has, so that later ones can add more."""
-        return [[event.get(name) for name in ("topic", "position", "type", "data")] for event in self.json(f"/v1/events?{query}")["events"]]
-
-
-def fill(node):
-    """Stores one of everything, before and after a restart, and ends with a crash. Returns what a reader finds."""
-    node.publish("orders/1", "read")
-    cursor = node.json("/v1/events?consumer=billing&topic=orders/1&since=earliest")["cursor"]
-    node.publish("lamp", "on", method="PUT")
-    node.publish("answer", "the end", {"Tidings-Close": "true"})
-    session = mqtt.Client(node.mqtt, timeout=30, **SESSION)
-    session.subscribe(("orders/1", 1))
-    session.send(mqtt.disconnect())
-    session.read_to_end()
-    assert node.terminate(60) == 0
-    node.start()
-    node.publish("orders/1", "unread", {"Idempotency-Key": "once", "Tidings-Event": "created"})
-    events = node.events("topic=%23&since=earliest")
-    node.kill()
-    assert len(events) >= 4, events
-    return {"cursor": cursor, "events": sorted(events, key=json.dumps)}
+    def call(self, method, path, **fields):
+        status, _, body = self.request(method, path, json.dumps(fields) if fields else None)
+        assert status < 300, f"{method} {path}: {status} {body}"
+        return json.loads(body or "null")
 
 
-def verify(node, expected):
-    assert sorted(node.events("topic=%23&since=earliest"), key=json.dumps) == expected["events"]
-    assert node.get("/v1/topics/lamp")[2] == b"on", "the current value"
-    assert node.request("POST", "/v1/topics/answer", b"more")[0] == 409, "the closed topic"
-    node.publish("orders/1", "unread", {"Idempotency-Key": "once", "Tidings-Event": "created"})
-    node.publish("orders/1", "new")
-    for query in (f"topic=orders/1&cursor={expected['cursor']}", "consumer=billing"):
-        assert [event[-1] for event in node.events(query)] == ["unread", "new"], query
-    session = mqtt.Client(node.mqtt, timeout=30, **SESSION)
-    assert [session.receive().payload for _ in range(2)] == [b"unread", b"new"], "the MQTT session"
-    session.close()
+@contextlib.contextmanager
+def running(sample, names, broker_options=(), front_options=()):
+    """Starts the directories on new ports. Yields the node for clients, and the brokers."""
+    if len(names) == 1:
+        nodes = brokers = [SampleNode(sample, names[0], *front_options)]
+    else:
+        addresses = [f"127.0.0.1:{free_port()}" for _ in names]
+        join = ("--join", ",".join(addresses))
+        brokers = [
+            SampleNode(sample, name, "--role", "broker", "--cluster", address, "--bootstrap-expect", str(len(names)), *join, *broker_options)
+            for name, address in zip(names, addresses)]
+        nodes = [SampleNode(sample, "edge", "--role", "edge", "--cluster", f"127.0.0.1:{free_port()}", *join, *front_options), *brokers]
+    with nodes[0].connected, contextlib.ExitStack() as stack:
+        for node in nodes:
+            stack.push(node.start(wait=False))
+        wait_healthy(nodes)
+        yield nodes[0], brokers
 
 
-def write(file):
+def wait_healthy(nodes):
+    def is_healthy(node):
+        # A node admits nobody until it has the revocations.
+        status, _, body = node.get("/v1/cluster")
+        return status == 200 and json.loads(body)["cluster"]["state"] == "healthy"
+
+    for node in nodes:
+        node.wait_ready(PATIENCE)
+    until(lambda: all(map(is_healthy, nodes)), PATIENCE, "all nodes to be healthy")
+
+
+def change_settings(node, changes):
+    """Returns all settings."""
+    old = node.json("/v1/settings")["settings"]
+    plan(node, "/v1/settings?confirm=true", changes)
+    return until(lambda: (new := node.json("/v1/settings")["settings"]) != old and new, PATIENCE, "the node to use the settings")
+
+
+def fill(node, brokers):
+    """Uses everything three times, because the same state has other bytes after a split, in a snapshot and in the log. Returns the notes."""
+    uses = {}
+    change_settings(node, {"retention": "30d,1GiB", "topic-retention": release_uses.RULES, "unstored": "+/typing"})
+    uses["split"] = release_uses.store(node, "split")
+    split(node, to=5, together=["+/cursors"])  # With fewer shards, cursors have no packed part.
+    until(lambda: not any(each.files_with(release_uses.DELETED) for each in brokers), PATIENCE, "the deleted messages to be erased")
+    wait_healthy([node, *brokers])
+    uses["snapshot"] = release_uses.store(node, "snapshot")
+    for broker in brokers:
+        broker.process.terminate()  # It writes snapshots.
+        broker.options += ("--memory", "900MiB")  # A new limit is a command in the log.
+    assert [broker.process.wait(PATIENCE) for broker in brokers] == [0] * len(brokers)
+    wait_healthy([*(broker.start(wait=False) for broker in brokers), node])
+    settings = change_settings(node, {"topic-retention": release_uses.RULES + ",+/messages/#=forever:100MiB", "max-message": "2MiB", "replace-after": "1h"})
+    uses["log"] = release_uses.store(node, "log", at_once=1)  # Commands that share an entry would be hidden from `release_formats`.
+    return {"uses": uses, "settings": settings, "shards": node.json(SHARDS)["count"]}
+
+
+@contextlib.contextmanager
+def running_with_database(sample, names, *broker_options):
+    with Postgres() as database:
+        database.install()
+        with running(sample, names, broker_options, database.options("+/rows")) as (node, brokers):
+            node.database = database
+            yield node, brokers
+
+
+def write(file, moment):
+    """Writes the sample of the present program, whose clocks begin at `moment`. Fails if it leaves out a format or a setting."""
     with tempfile.TemporaryDirectory(prefix="tidings-release-") as name:
-        folder, expected = pathlib.Path(name), {}
-        for kind in KINDS:
-            with KeptNode(folder, kind, time.time()) as node:
-                expected[kind] = fill(node) | {"time": time.time() + 1}
-        (folder / "expected.json").write_text(json.dumps(expected, indent=2))
-        with tarfile.open(file, "w:gz") as archive:
-            for entry in (*KINDS, "expected.json"):
-                archive.add(folder / entry, entry)
+        sample, notes = Sample(pathlib.Path(name), moment), {}
+        release_uses.write_access_files(sample)
+        with running_with_database(sample, ["alone"]) as (node, brokers):
+            notes["alone"] = fill(node, brokers) | {"time": sample.now()}
+        with running_with_database(sample, BROKERS, "--shards", "1", "--replicas", "2") as (node, brokers):
+            first, filled = node.json("/v1/settings")["settings"], fill(node, brokers)
+
+            # Only the backup has this durability, which would allow the crash to lose messages.
+            settings = change_settings(node, {"replicas": "3", "durability": "memory"})
+            assert not (same := [each for each in first if settings[each] == first[each]]), f"`fill` must change the settings {same}"
+            sample.run("backup", "backup", "--url", node.url, "--token", node.token)
+            notes["backup"] = filled | {"settings": settings, "time": sample.now()}
+
+            settings = change_settings(node, {"durability": "fsync"})
+            until(lambda: all(len(shard["replicas"]) == 3 for shard in node.json("/v1/cluster")["shards"]), PATIENCE, "the third replicas")
+            wait_healthy([node, *brokers])
+        notes["cluster"] = notes["survivors"] = filled | {"settings": settings, "time": sample.now()}
+        (sample.folder / "notes.json").write_text(json.dumps(notes, indent=2))
+        missing = release_formats.missing(sample.folder)
+        assert not missing, f"The sample lacks {missing}. Add a use to release_uses.py, or a reason to release_formats.py."
+        archive = pack(sample.folder, ["alone", *BROKERS, "backup", "access", "notes.json"])
+        assert name.encode() not in archive, "the sample has a path of this machine"
+        file.write_bytes(lzma.compress(archive))
 
 
-def check(file):
-    """Starts the current build on the directories in the file."""
+def pack(folder, names):
+    """Returns a tar archive. Most of a data directory is reserved space, which the archive has as holes."""
+    with tempfile.TemporaryDirectory(prefix="tidings-release-") as sparse:
+        subprocess.run(["cp", "--recursive", "--sparse=always", *names, sparse], cwd=folder, check=True)
+        return subprocess.check_output(["tar", "--create", "--sparse", "--sort=name", "--numeric-owner", "--owner=0", "--group=0", "--mtime=@1", *names], cwd=sparse)
+
+
+def check(file, start):
+    """Starts the present program from a sample, in one of the `STARTS`, and lets all clients continue."""
+    directories, sources = STARTS[start]
     with tempfile.TemporaryDirectory(prefix="tidings-release-") as name:
-        folder = pathlib.Path(name)
-        subprocess.run(["tar", "--no-same-owner", "-xzf", file, "-C", folder], check=True)
-        for kind, expected in json.loads((folder / "expected.json").read_text()).items():
-            with KeptNode(folder, kind, expected["time"]) as node:
-                verify(node, expected)
+        subprocess.run(["tar", "--extract", "--no-same-owner"], input=lzma.decompress(file.read_bytes()), cwd=name, check=True)
+        notes = json.loads(pathlib.Path(name, "notes.json").read_text())[start]
+        sample = Sample(pathlib.Path(name), notes["time"] + 2)
+        if sources:
+            sample.run("restore", "--data", *directories, *sources)
+        with running(sample, directories) as (node, brokers):
+            node.is_restored = bool(sources)
+            assert_kept(node.json("/v1/settings")["settings"], notes["settings"] | {"replicas": str(len(brokers))})
+            assert node.json(SHARDS)["count"] == notes["shards"]
+            for root, uses in notes["uses"].items():
+                release_uses.verify(node, root, uses)
+            # Clients would not notice a file that the program cannot read, if an older snapshot or another replica replaces it.
+            assert not [line for broker in brokers for line in broker.whole_log().splitlines() if re.search("damage|set.aside", line, re.IGNORECASE)]

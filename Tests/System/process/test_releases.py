@@ -1,9 +1,10 @@
-"""This build reads the data directories of all releases, and cluster/release packs it into files that work."""
+"""This build reads the data directories and backups of all releases, and cluster/release packs it into files that work."""
 
 import json
 import os
 import re
 import subprocess
+import time
 
 import pytest
 
@@ -17,14 +18,22 @@ def run(*command, **options):
     return done.stdout
 
 
-def test_data_directories(tmp_path):
-    """A node finds messages, values, closed topics, keys, consumers and sessions in the data of every release, and of this build"""
-    kept = sorted(releases.FOLDER.glob("*.tar.gz"))
-    missing = set(releases.released_versions()) - {file.name.removesuffix(".tar.gz") for file in kept}
-    assert not missing, "run Tests/System/releases/add with the build of each of these releases"
-    releases.write(tmp_path / "current.tar.gz")
-    for file in (*kept, tmp_path / "current.tar.gz"):
-        releases.check(file)
+@pytest.fixture(scope="module")
+def fresh_sample(tmp_path_factory):
+    """What this build would keep. So a format without a sample fails when it is added, and not on the day of the release."""
+    file = tmp_path_factory.mktemp("sample") / f"fresh{releases.SUFFIX}"
+    releases.write(file, moment=time.time() - 3 * 365 * 86_400)  # As old as a kept sample will be.
+    assert file.stat().st_size < 200_000
+    return file
+
+
+@pytest.mark.parametrize("start", releases.STARTS)
+@pytest.mark.parametrize("version", [*sorted({*releases.released_versions(), *releases.kept_versions()}), "fresh"])
+def test_data_directories(request, version, start):
+    """With the directories or the backup of any release, all its clients continue with their cursors and tokens"""
+    file = request.getfixturevalue("fresh_sample") if version == "fresh" else releases.FOLDER / f"{version}{releases.SUFFIX}"
+    assert file.exists(), "run Tests/System/releases/add with the build of this release"
+    releases.check(file, start)
 
 
 @pytest.fixture(scope="module")
