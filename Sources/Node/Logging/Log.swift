@@ -62,15 +62,17 @@ public final class Log: Sendable {
     write(level, event, message, fields.map { ($0.key, $0.value) })
   }
 
-  /// Logs a line whose fields are not known at compile time.
-  package func write(_ level: LogLevel, _ event: String, _ message: String?, _ fields: [(String, LogValue)]) {
+  /// Logs a line whose fields are not known at compile time. For `magnitude`, see `LogLimiter.admits`.
+  package func write(
+    _ level: LogLevel, _ event: String, _ message: String?, _ fields: [(String, LogValue)], magnitude: Int = 0
+  ) {
     guard level <= self.level else { return }
     let now = machine.monotonicTime()
     let line = LogLine(time: machine.systemTime(), level: level, event: event, message: message, fields: fields)
     state.withLock { state in
       for repetition in state.limiter.sweep(at: now) { writeRepetition(repetition, &state) }
       // The limit does not apply to debug lines, because they are only enabled to see all of them.
-      guard level == .debug || state.limiter.admits(event, at: now) else { return }
+      guard level == .debug || state.limiter.admits(event, magnitude: magnitude, at: now) else { return }
       output(line, &state)
     }
   }

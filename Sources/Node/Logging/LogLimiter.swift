@@ -18,21 +18,24 @@ struct LogLimiter {
     var began: Instant
     var written = 0
     var suppressed = 0
+    var worst = 0
   }
 
   private var budgets: [String: Budget] = [:]
   private var nextSweep = Instant.zero
 
-  /// Whether a line of `event` can be written now.
-  mutating func admits(_ event: String, at now: Instant) -> Bool {
+  /// Whether a line of `event` can be written now. One of a greater `magnitude` than all before it in the window
+  /// always can, so that ten mild cases do not hide a grave one. The caller must know a bound for such a series.
+  mutating func admits(_ event: String, magnitude: Int = 0, at now: Instant) -> Bool {
     let name = budgets[event] != nil || budgets.count < LogLimiter.maximumEvents ? event : LogLimiter.others
     var budget = budgets[name] ?? Budget(began: now)
     defer { budgets[name] = budget }
-    guard budget.written < LogLimiter.linesPerWindow else {
+    guard budget.written < LogLimiter.linesPerWindow || magnitude > budget.worst else {
       budget.suppressed += 1
       return false
     }
     budget.written += 1
+    budget.worst = max(budget.worst, magnitude)
     return true
   }
 

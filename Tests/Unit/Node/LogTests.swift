@@ -97,6 +97,18 @@ struct LogLimiterTests {
     #expect(isWrittenAgain)
   }
 
+  @Test("Beyond the limit, a line is written if it is the worst of its window")
+  func worst() {
+    var limiter = LogLimiter()
+    for (start, usual) in [(0, 70), (10_000, 60)] {
+      for _ in 0..<LogLimiter.linesPerWindow { _ = limiter.admits("slow", magnitude: usual, at: at(start)) }
+      let written = [50, usual, 900, 900, 80, 901].filter { limiter.admits("slow", magnitude: $0, at: at(start)) }
+      let held = limiter.sweep(at: at(start + 10_000))
+      #expect(written == [900, 901])
+      #expect(held == [LogLimiter.SuppressedLines(event: "slow", count: 4)])
+    }
+  }
+
   @Test("A frequent event does not suppress other events")
   func independence() {
     var limiter = LogLimiter()

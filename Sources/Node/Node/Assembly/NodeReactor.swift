@@ -87,10 +87,12 @@ final class NodeReactor: EventLoopApplication {
   func started(on loop: EventLoop<NodeReactor>) {
     let mailbox = loop.mailbox
     loop.onLongTurn = { [plan] turn in
+      // The longest turn is always logged. Only about a hundred ever longer ones of a loop fit into a window of the log.
       plan.log.write(
         turn.processorTime < LongTurn.limit ? .debug : .info, "long-turn",
         "An event loop has kept its clients waiting, mostly for \(turn.work).",
-        [("processor-ms", .number(turn.processorTime.milliseconds)), ("work-ms", .number(turn.workTime.milliseconds))])
+        [("processor-ms", .number(turn.processorTime.milliseconds)), ("work-ms", .number(turn.workTime.milliseconds))],
+        magnitude: turn.processorTime.milliseconds)
     }
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
     edge = EdgeReactor(
