@@ -7,7 +7,8 @@ struct LeaseWatch {
   static let checkInterval = TimeSpan.milliseconds(250)
   /// After a longer time without a check, all leases start again.
   static let longestBreak = TimeSpan.seconds(3)
-  /// How many leases one tick examines. A check of more continues in the next ticks.
+  /// How many leases one tick examines. A check of more continues in the next ticks. It is a number and not a time,
+  /// because the expired ones are closed by one batch, which every replica must apply.
   static let leasesPerTick = 2500
 
   /// How long no topic is closed after the link of an edge has ended. Its producers move to another edge in this time,

@@ -6,8 +6,10 @@ internal import ShardAPI
 struct SessionOwnership {
   /// The time after which a due will is sent again, until it is known to be published.
   static let willRetryInterval = TimeSpan.seconds(5)
-  /// How many sessions are examined with each tick, and how many changes can result from it.
+  /// How many sessions are examined with each tick. This sets the pace of the search: in a large table some session is
+  /// always due, so a job would begin one pass after the other.
   static let sessionsPerTick = 4096
+  /// How many expiries are proposed together. Every replica must apply them, and publishes wait behind them in the log.
   static let changesPerTick = 256
   /// How many wills are sent at once.
   static let maximumWills = 64

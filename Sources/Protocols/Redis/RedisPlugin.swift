@@ -60,7 +60,8 @@ enum RedisLimits {
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
   /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later
-  /// turn, except as far as they fit into the client's own allowance.
+  /// turn, except as far as they fit into the client's own allowance. These are steps and not time, because the cost
+  /// of a client's patterns must be known before they are matched, to let the cheap ones pass.
   static var matchingPerTurn: Int { 4 << 20 }
   static var matchingAllowance: Int { 16 << 10 }
   /// What it counts when a client gets a message again, for another pattern.
