@@ -87,7 +87,7 @@ final class NodeReactor: EventLoopApplication {
   func started(on loop: EventLoop<NodeReactor>) {
     let mailbox = loop.mailbox
     loop.onLongTurn = { [plan] turn in
-      // The longest turn is always logged. Only about a hundred ever longer ones of a loop fit into a window of the log.
+      // The longest turn is always logged. At most about 100 ever longer turns of a loop fit into ten seconds.
       plan.log.write(
         turn.processorTime < LongTurn.limit ? .debug : .info, "long-turn",
         "An event loop has kept its clients waiting, mostly for \(turn.work).",
