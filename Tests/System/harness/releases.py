@@ -125,20 +125,31 @@ def change_settings(node, changes):
     return until(lambda: (new := node.json("/v1/settings")["settings"]) != old and new, PATIENCE, "the node to use the settings")
 
 
+def take_snapshots(node, brokers):
+    """Restarts the brokers. What is stored afterwards is only in their logs."""
+    def newest():
+        return set({path.parent: path for broker in brokers for path in sorted(pathlib.Path(broker.data).glob("shards/*/*.snapshot"))}.values())
+
+    for broker in brokers:
+        broker.process.terminate()
+        broker.options += ("--memory", "900MiB")  # A new limit is a command in the log.
+    assert [broker.process.wait(PATIENCE) for broker in brokers] == [0] * len(brokers)
+    at_stop = newest()
+    wait_healthy([*(broker.start(wait=False) for broker in brokers), node])
+    # After a start, a replica does not know how far it has erased. It takes another snapshot to do that again.
+    until(lambda: not at_stop & newest(), PATIENCE, "the snapshots after the start")
+
+
 def fill(node, brokers):
     """Uses everything three times, because the same state has other bytes after a split, in a snapshot and in the log. Returns the notes."""
     uses = {}
     change_settings(node, {"retention": "30d,1GiB", "topic-retention": release_uses.RULES, "unstored": "+/typing"})
     uses["split"] = release_uses.store(node, "split")
-    split(node, to=5, together=["+/cursors"])  # With fewer shards, cursors have no packed part.
+    split(node, to=5, together=["+/messages"])  # With fewer shards, cursors have no packed part.
     until(lambda: not any(each.files_with(release_uses.DELETED) for each in brokers), PATIENCE, "the deleted messages to be erased")
     wait_healthy([node, *brokers])
     uses["snapshot"] = release_uses.store(node, "snapshot")
-    for broker in brokers:
-        broker.process.terminate()  # It writes snapshots.
-        broker.options += ("--memory", "900MiB")  # A new limit is a command in the log.
-    assert [broker.process.wait(PATIENCE) for broker in brokers] == [0] * len(brokers)
-    wait_healthy([*(broker.start(wait=False) for broker in brokers), node])
+    take_snapshots(node, brokers)
     settings = change_settings(node, {"topic-retention": release_uses.RULES + ",+/messages/#=forever:100MiB", "max-message": "2MiB", "replace-after": "1h"})
     uses["log"] = release_uses.store(node, "log", at_once=1)  # Commands that share an entry would be hidden from `release_formats`.
     return {"uses": uses, "settings": settings, "shards": node.json(SHARDS)["count"]}
@@ -203,5 +214,5 @@ def check(file, start):
             assert node.json(SHARDS)["count"] == notes["shards"]
             for root, uses in notes["uses"].items():
                 release_uses.verify(node, root, uses)
-            # Clients would not notice a file that the program cannot read, if an older snapshot or another replica replaces it.
+            # Clients would not notice a file that the program cannot read, if the broker copies the shard from the others.
             assert not [line for broker in brokers for line in broker.whole_log().splitlines() if re.search("damage|set.aside", line, re.IGNORECASE)]
