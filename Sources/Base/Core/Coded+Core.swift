@@ -75,18 +75,22 @@ extension Filter: Coded {
   }
 }
 
-/// Each shard is within the limit of positions, so the union of any cursors is within it too.
+/// Each shard is within the limit of positions, so the union of any cursors is within it too. `seen` is not
+/// coded, because a stored reader cannot begin at a cursor from a database.
 extension Cursor: Coded {
   public static let blanks = [Cursor(cluster: ClusterID(0))]
 
   public func coded(by c: Coder) -> Cursor {
-    Cursor(cluster: c.value(cluster), positions: c.positions(positions))
+    var cursor = Cursor(cluster: c.value(cluster), positions: c.positions(positions))
+    cursor.known = c.positions(known)
+    cursor.due = c.positions(due)
+    return cursor
   }
 }
 
 extension Coder {
   /// At most one position for each shard, in ascending order.
-  public func positions(_ positions: [Position]) -> [Position] {
+  fileprivate func positions(_ positions: [Position]) -> [Position] {
     let positions = list(positions, atMost: Cursor.maximumPositions, blank: Position(.blank, .zero)) {
       Position(value($0.shard), Offset(number($0.offset.value)))
     }

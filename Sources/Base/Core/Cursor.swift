@@ -55,6 +55,16 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     return cursor
   }
 
+  /// Only the cluster and the positions.
+  public var withoutNotes: Cursor { Cursor(cluster: cluster, positions: positions) }
+
+  /// Moves a stored cursor to one that its reader has acknowledged. `known` stays that of the start.
+  public mutating func acknowledge(_ other: Cursor) {
+    for position in other.positions { advance(to: position) }
+    // A cursor that a client has built from positions says nothing about the losses ahead.
+    if !other.due.isEmpty { due = other.due }
+  }
+
   /// Marks the message at `position` as seen. A position never moves backwards.
   public mutating func advance(to position: Position) {
     if self[position.shard] < position.offset { self[position.shard] = position.offset }

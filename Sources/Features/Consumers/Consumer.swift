@@ -6,10 +6,9 @@ public import ShardAPI
 public enum ConsumerOperation: Sendable {
   case show(name: String)
   /// Creates the consumer if it does not exist, and returns the consumer.
-  case open(name: String, filters: [Filter], cursor: Cursor, known: [Position] = [])
-  /// Moves the cursor. It moves back only with `reset`, which also replaces `Consumer.known`. The cursor can have
-  /// a `due`.
-  case acknowledge(name: String, cursor: Cursor, reset: Bool, known: [Position] = [])
+  case open(name: String, filters: [Filter], cursor: Cursor)
+  /// Moves the cursor. It moves back only with `reset`, which also replaces `Cursor.known`.
+  case acknowledge(name: String, cursor: Cursor, reset: Bool)
   case delete(name: String)
 }
 
@@ -24,22 +23,13 @@ public struct Consumer: Sendable, Hashable {
   public var name: String
   public var filters: [Filter]
   public var cursor: Cursor
-  /// `Cursor.known` of its start. It is kept apart, because the cursors that clients acknowledge do not have it.
-  public var known: [Position]
-  /// The last `Cursor.due` that was acknowledged. It has no effect once the cursor has passed it.
-  public var due: [Position]
   public var created: WallTime
   public var updated: WallTime
 
-  public init(
-    name: String, filters: [Filter], cursor: Cursor, known: [Position] = [], due: [Position] = [], created: WallTime,
-    updated: WallTime
-  ) {
+  public init(name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime) {
     self.name = name
     self.filters = filters
     self.cursor = cursor
-    self.known = known
-    self.due = due
     self.created = created
     self.updated = updated
   }
@@ -85,15 +75,15 @@ extension ConsumerOperation: FeatureValue {
 
   public var home: RequestHome? {
     switch self {
-    case .show(let name), .open(let name, _, _, _), .acknowledge(let name, _, _, _), .delete(let name):
+    case .show(let name), .open(let name, _, _), .acknowledge(let name, _, _), .delete(let name):
       .name(Bytes(name))
     }
   }
 
   public var requiredAccess: RequiredAccess {
     switch self {
-    case .open(let name, let filters, _, _): .owner(of: Bytes(name), reading: filters, Self.wording)
-    case .show(let name), .acknowledge(let name, _, _, _), .delete(let name):
+    case .open(let name, let filters, _): .owner(of: Bytes(name), reading: filters, Self.wording)
+    case .show(let name), .acknowledge(let name, _, _), .delete(let name):
       .owner(of: Bytes(name), reading: [], Self.wording)
     }
   }
@@ -101,7 +91,7 @@ extension ConsumerOperation: FeatureValue {
   public var effect: FeatureEffect {
     switch self {
     case .show: .reads
-    case .open, .acknowledge(_, _, reset: true, _): .writes
+    case .open, .acknowledge(_, _, reset: true): .writes
     case .acknowledge, .delete: .releases
     }
   }
@@ -109,12 +99,10 @@ extension ConsumerOperation: FeatureValue {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .show(let name): c.kind(0, .show(name: c.name(name)))
-    case .open(let name, let filters, let cursor, let known):
-      c.kind(
-        1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), known: c.positions(known)))
-    case .acknowledge(let name, let cursor, let reset, let known):
-      c.kind(
-        2, .acknowledge(name: c.name(name), cursor: c.withDue(cursor), reset: c.flag(reset), known: c.positions(known)))
+    case .open(let name, let filters, let cursor):
+      c.kind(1, .open(name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor)))
+    case .acknowledge(let name, let cursor, let reset):
+      c.kind(2, .acknowledge(name: c.name(name), cursor: c.value(cursor), reset: c.flag(reset)))
     case .delete(let name): c.kind(3, .delete(name: c.name(name)))
     }
   }
@@ -126,18 +114,12 @@ extension Consumer: FeatureValue {
 
   public func coded(by c: Coder) -> Self {
     Self(
-      name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), known: c.positions(known),
-      due: c.positions(due), created: c.value(created), updated: c.value(updated))
+      name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), created: c.value(created),
+      updated: c.value(updated))
   }
 }
 
 extension Coder {
   fileprivate func name(_ name: String) -> String { text(name, atMost: Consumer.maximumNameLength) }
   fileprivate func filters(_ filters: [Filter]) -> [Filter] { list(filters, atMost: Consumer.maximumFilters) }
-
-  fileprivate func withDue(_ cursor: Cursor) -> Cursor {
-    var coded = value(cursor)
-    coded.due = positions(cursor.due)
-    return coded
-  }
 }

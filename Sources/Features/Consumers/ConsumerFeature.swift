@@ -12,7 +12,7 @@ public final class ConsumerFeature: ShardFeature {
 
   /// The last acknowledgement of each consumer. Later ones of the same turn are merged into it, so that frequent
   /// acknowledgements by many subscribers need only one small entry. For lookups only.
-  private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool, known: [Position])] = [:]
+  private var mergeable: [String: (proposal: Proposal, cursor: Cursor, reset: Bool)] = [:]
 
   public init() {}
 
@@ -22,19 +22,17 @@ public final class ConsumerFeature: ShardFeature {
     case .show(let name):
       // A client that acknowledges and then requests the consumer must see its acknowledgement.
       shard.afterProposals { refusal in reply(refusal.map { .failure($0) } ?? shard.table.find(name)) }
-    case .open(let name, _, _, _):
+    case .open(let name, _, _):
       mergeable[name] = nil
       shard.propose(operation, by: requester, then: reply)
-    case .acknowledge(let name, let cursor, let reset, let known):
+    case .acknowledge(let name, let cursor, let reset):
       if !reset, var earlier = mergeable[name], earlier.cursor.cluster == cursor.cluster {
-        for position in cursor.positions { earlier.cursor.advance(to: position) }
-        if !cursor.due.isEmpty { earlier.cursor.due = cursor.due }
+        earlier.cursor.acknowledge(cursor)
         mergeable[name] = earlier
-        let merged = ConsumerOperation.acknowledge(
-          name: name, cursor: earlier.cursor, reset: earlier.reset, known: earlier.known)
+        let merged = ConsumerOperation.acknowledge(name: name, cursor: earlier.cursor, reset: earlier.reset)
         if shard.amend(earlier.proposal, to: merged, then: reply) { return }
       }
-      mergeable[name] = shard.propose(operation, then: reply).map { ($0, cursor, reset, known) }
+      mergeable[name] = shard.propose(operation, then: reply).map { ($0, cursor, reset) }
     case .delete(let name):
       mergeable[name] = nil
       shard.propose(operation, for: .removal, then: reply)

@@ -39,7 +39,9 @@ public final class ConsumerService {
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
     cursor.cluster == edge.settings.cluster
-      && (cursor.positions + cursor.due).allSatisfy { $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard) }
+      && (cursor.positions + cursor.known + cursor.due).allSatisfy {
+        $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard)
+      }
   }
 
   /// Finds the client's own consumer with this name, or creates it from the query.
@@ -65,8 +67,7 @@ public final class ConsumerService {
       switch start {
       case .failure(let problem): then(.failure(problem))
       case .success(let cursor):
-        let open = ConsumerOperation.open(
-          name: name, filters: query.filters, cursor: cursor.knowing([]), known: cursor.known)
+        let open = ConsumerOperation.open(name: name, filters: query.filters, cursor: cursor)
         request(open, named: name, client) { result in
           // The rules or the client's token may have changed since its request.
           then(
@@ -97,14 +98,10 @@ public final class ConsumerService {
 
 extension Consumer {
   /// How a client continues as this consumer.
-  public var query: ReadQuery {
-    var start = cursor.knowing(known)
-    start.due = due
-    return ReadQuery(filters: filters, start: .cursor(start))
-  }
+  public var query: ReadQuery { ReadQuery(filters: filters, start: .cursor(cursor)) }
 
   public func storedCursor(acknowledgingAutomatically: Bool) -> StoredCursor {
-    StoredCursor(name: name, acknowledgesAutomatically: acknowledgingAutomatically, acknowledged: cursor)
+    StoredCursor(name: name, acknowledgesAutomatically: acknowledgingAutomatically, acknowledged: cursor.withoutNotes)
   }
 }
 

@@ -21,23 +21,16 @@ public struct ConsumerTable: RowTable {
   > {
     switch command {
     case .show(let name): return find(name)
-    case .open(let name, let filters, let cursor, let known):
+    case .open(let name, let filters, let cursor):
       guard let existing = rows[name] else {
-        return rows.insert(
-          Consumer(name: name, filters: filters, cursor: cursor, known: known, created: time, updated: time))
+        return rows.insert(Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time))
       }
       return Set(existing.filters) == Set(filters) ? .success(existing) : .failure(.consumerDiffers)
-    case .acknowledge(let name, let cursor, let reset, let known):
+    case .acknowledge(let name, let cursor, let reset):
       rows.update(name) { consumer in
         // Edges accept only cursors of their cluster.
         consumer.cursor.cluster = cursor.cluster
-        if reset {
-          consumer.cursor = Cursor(cluster: cursor.cluster, positions: cursor.positions)
-          consumer.known = known
-        }
-        // A cursor that a client has built from positions says nothing about the losses ahead.
-        if reset || !cursor.due.isEmpty { consumer.due = cursor.due }
-        for position in cursor.positions { consumer.cursor.advance(to: position) }
+        if reset { consumer.cursor = cursor } else { consumer.cursor.acknowledge(cursor) }
         consumer.updated = time
       }
       return find(name)

@@ -58,8 +58,6 @@ public struct WebhookProgress: Sendable, Equatable {
 
   /// The receiver has accepted everything up to here. It has a position in each shard of the filters, and in no other.
   public var cursor: Cursor
-  /// `Cursor.known` of its start.
-  public var known: [Position]
   /// The name of the node that runs the webhook; empty until one does.
   public internal(set) var node = ""
   /// The time of the oldest message that the receiver has not accepted.
@@ -73,10 +71,7 @@ public struct WebhookProgress: Sendable, Equatable {
   public internal(set) var gaps: UInt64 = 0
   public internal(set) var lastGap: WallTime?
 
-  public init(cursor: Cursor) {
-    self.cursor = cursor.knowing([])
-    known = cursor.known
-  }
+  public init(cursor: Cursor) { self.cursor = cursor }
 
   /// The age of the oldest message that waits.
   public func lagSeconds(at time: WallTime) -> Int {
@@ -172,7 +167,6 @@ extension WebhookProgress: Coded {
 
   public func coded(by c: Coder) -> Self {
     var progress = Self(cursor: c.value(cursor))
-    progress.known = c.positions(known)
     progress.node = c.text(node, atMost: Self.maximumTextLength)
     progress.waitingSince = c.optional(waitingSince)
     progress.delivered = c.number(delivered)

@@ -53,12 +53,11 @@ extension Webhook: Row {
   fileprivate mutating func change(to new: Webhook, moves: Bool, at time: WallTime) {
     let kept = Dictionary(moves ? [] : progress.cursor.positions.map { ($0.shard, $0) }) { first, _ in first }
     let start = new.progress.cursor
+    let known = moves ? start.known : progress.cursor.known
     progress.cursor = Cursor(cluster: start.cluster, positions: start.positions.map { kept[$0.shard] ?? $0 })
+    progress.cursor.known = known
     progress.failures = 0
-    if moves {
-      progress.waitingSince = nil
-      progress.known = new.progress.known
-    }
+    if moves { progress.waitingSince = nil }
     url = new.url
     filters = new.filters
     format = new.format

@@ -20,7 +20,6 @@ extension Restoration {
       for consumer in source.state.tables[ConsumerTable.self].all { copy(consumer) }
       for var webhook in source.state.tables[WebhookTable.self].all {
         webhook.progress.cursor = cursor(of: webhook.filters, after: webhook.progress.cursor)
-        webhook.progress.known = known(webhook.progress.known)
         _ = targets[Webhook.shard.index].add(webhook, to: WebhookTable.self)
       }
       let sessions = source.state.tables[SessionTable.self]
@@ -106,24 +105,22 @@ extension Restoration {
   // MARK: Consumers, groups and streams
 
   private func cursor(of filters: [Filter], after old: Cursor) -> Cursor {
-    let positions =
-      keepsPositions
-      ? old.positions.filter { $0.shard.index < sources.count }.map {
-        Position($0.shard, limited($0.offset, to: $0.shard))
-      }
-      : positions(of: filters) { oldShards.offset(of: $0, in: old) }
-    return Cursor(cluster: cluster, positions: positions)
-  }
-
-  /// An offset beyond the end of a new log would hide real gaps later.
-  private func known(_ old: [Position]) -> [Position] {
-    keepsPositions ? cursor(of: [], after: Cursor(cluster: cluster, positions: old)).positions : []
+    guard keepsPositions else {
+      return Cursor(cluster: cluster, positions: positions(of: filters) { oldShards.offset(of: $0, in: old) })
+    }
+    // An offset beyond the end of a new log would skip messages, or hide real gaps later.
+    func withinLogs(_ positions: [Position]) -> [Position] {
+      positions.filter { $0.shard.index < sources.count }.map { Position($0.shard, limited($0.offset, to: $0.shard)) }
+    }
+    var cursor = Cursor(cluster: cluster, positions: withinLogs(old.positions))
+    cursor.known = withinLogs(old.known)
+    cursor.due = withinLogs(old.due)
+    return cursor
   }
 
   private func copy(_ old: Consumer) {
     var consumer = old
     consumer.cursor = cursor(of: old.filters, after: old.cursor)
-    consumer.known = known(old.known)
     _ = targets[shard(storing: Bytes(old.name))].add(consumer, to: ConsumerTable.self)
   }
 

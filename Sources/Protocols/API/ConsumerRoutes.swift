@@ -56,8 +56,7 @@ struct ConsumerRoutes {
     try withConsumer(request, of: owner) { [parameters] stored in
       send(.show(name: stored), stored, request) { consumer throws(Problem) in
         try parameters.findReset(of: consumer.filters, request) { cursor in
-          let reset = ConsumerOperation.acknowledge(
-            name: stored, cursor: cursor.knowing([]), reset: true, known: cursor.known)
+          let reset = ConsumerOperation.acknowledge(name: stored, cursor: cursor, reset: true)
           send(reset, stored, request) { consumer in
             record("reset", stored, request.client)
             request.respond(json: { $0.members(of: consumer) })
@@ -132,7 +131,7 @@ extension JSONBuilder {
   public mutating func members(of consumer: Consumer) {
     members(ofStoredName: Bytes(consumer.name))
     array("topics") { json in for filter in consumer.filters { json.member(nil, filter.description) } }
-    member("cursor", consumer.cursor.description)
+    member("cursor", consumer.cursor.withoutNotes.description)
     member("created", consumer.created)
     member("updated", consumer.updated)
   }

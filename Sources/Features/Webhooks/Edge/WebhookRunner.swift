@@ -99,9 +99,7 @@ final class WebhookRunner: ClientProtocol {
 
   private func updateProgress(oldest: WebhookPost?, cursor: Cursor, _ client: Client) {
     let map = client.context.shardMap
-    progress.cursor = cursor
-    // It is not stored, so the progress would always differ from the stored one.
-    progress.cursor.due = []
+    progress.cursor = cursor.knowing(progress.cursor.known)
     queue.forgetDone { map.offset(of: $0.withUnsafeBytes(map.shard(of:)), in: cursor) }
     let worst = readFailure.map { (failures: 1, last: $0) } ?? retries.worst
     if let oldest {
@@ -137,7 +135,7 @@ final class WebhookRunner: ClientProtocol {
 
   private func subscribe(_ client: Client) {
     hasCaughtUp = false
-    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end.knowing(progress.known)))
+    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end.knowing(progress.cursor.known)))
     do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { failReading(error, client) }
   }
 

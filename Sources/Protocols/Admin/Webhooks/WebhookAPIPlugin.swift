@@ -107,7 +107,7 @@ public struct WebhookAPIPlugin: Plugin {
         // The old cursor can be from before a split, and then does not list all shards that it counts for.
         let kept = Set(body.hasStart ? [] : request.edge.shardMap.shards(of: old.filters))
         var progress = request.progress(of: filters) { kept.contains($0) ? old.progress.cursor : start.cursor }
-        progress.known = start.known
+        progress.cursor.known = start.cursor.known
         var new = Webhook(
           name: name, url: body.url ?? old.url, filters: filters,
           secret: body.wantsNewSecret ? request.newSecret() : old.secret, revision: request.edge.randomNumber(),
@@ -203,7 +203,7 @@ extension JSONBuilder {
     }
     member("batch", webhook.batch)
     member("attempts", webhook.attempts)
-    member("cursor", progress.cursor.description)
+    member("cursor", progress.cursor.withoutNotes.description)
     member("created", webhook.created)
     member("updated", webhook.updated)
     member("state", progress.state(at: time).rawValue)

@@ -7,6 +7,7 @@ import Presence
 import ShardAPI
 import SharedSubscriptions
 import Streams
+import TestSupport
 import Wire
 
 @_cdecl("LLVMFuzzerInitialize")

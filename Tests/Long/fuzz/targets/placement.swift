@@ -1,6 +1,7 @@
 // max_len: 2048
 import Core
 import Placement
+import TestSupport
 
 private let definition = ClusterDefinition(
   cluster: ClusterID(7),

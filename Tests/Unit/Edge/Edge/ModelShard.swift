@@ -345,19 +345,18 @@ final class ModelShard {
     }
     switch operation {
     case .show(let name): answer(consumers[name].map { .success($0) } ?? .failure(.noSuchConsumer))
-    case .open(let name, let filters, let cursor, let known):
+    case .open(let name, let filters, let cursor):
       let consumer =
         consumers[name]
-        ?? Consumer(name: name, filters: filters, cursor: cursor, known: known, created: wall, updated: wall)
+        ?? Consumer(name: name, filters: filters, cursor: cursor, created: wall, updated: wall)
       consumers[name] = consumer
       answer(.success(consumer))
-    case .acknowledge(let name, let cursor, let reset, let known):
+    case .acknowledge(let name, let cursor, let reset):
       guard var consumer = consumers[name] else { return answer(.failure(.noSuchConsumer)) }
       if reset {
         consumer.cursor = cursor
-        consumer.known = known
       } else {
-        for position in cursor.positions { consumer.cursor.advance(to: position) }
+        consumer.cursor.acknowledge(cursor)
       }
       consumers[name] = consumer
       answer(.success(consumer))
@@ -366,7 +365,7 @@ final class ModelShard {
     }
   }
 
-  func cursor(ofConsumer name: String) -> Cursor? { consumers[name]?.cursor }
+  func cursor(ofConsumer name: String) -> Cursor? { consumers[name]?.cursor.withoutNotes }
 }
 
 extension PresenceRegistry {
