@@ -352,6 +352,11 @@ let testTargets: [Target] =
       ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),
+    // With Node, the program contains every module that has a coded type.
+    tests(
+      "Unit/Formats",
+      ["Node", "ManagedAccess", "ShardAPI", "Journal", "GroupLogs", "Raft", "Shard", "Replica"] + features,
+      exclude: ["Samples"]),
     tests("Unit/Tidy", []),
   ]
 

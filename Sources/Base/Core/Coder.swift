@@ -130,6 +130,7 @@ public final class Coder {
 
   /// A case of an enumeration with fields: its index in `blanks`, then the fields.
   public func kind<T>(_ index: UInt8, _ value: @autoclosure () -> T) -> T {
+    expect(.constant(index))
     let byte = number(index)
     require(byte == index, .unknownKind(byte))
     return value()

@@ -50,6 +50,18 @@ struct CodecTests {
     }
   }
 
+  @Test("Each form of frame and each kind of message keeps its bytes")
+  func formatSamples() throws {
+    var samples = try FormatSamples("gossip")
+    for form in (0...UInt8.max).compactMap(FrameForm.init) {
+      samples.check("\(form)", Bytes(Self.frame([], form: form)))
+    }
+    for (number, message) in Self.everyKind.enumerated() {
+      samples.check("message.\(number)", Bytes(Self.frame([message], profile: Bytes("profile"))))
+    }
+    try samples.finish()
+  }
+
   @Test("Each kind of message decodes to what was encoded, and a truncated packet is rejected")
   func codec() throws {
     let profile = SimulatedGossip.profile(3).encodedWithinLimits()

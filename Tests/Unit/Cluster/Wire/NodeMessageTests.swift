@@ -119,6 +119,25 @@ struct NodeMessageTests {
     #expect(kinds == Set(WireKind.allCases))
   }
 
+  @Test("The frames of all releases keep their meaning")
+  func formatSamples() throws {
+    var source = MessageSource(seed: 1)
+    let messages = (0..<8).flatMap { _ in source.allForms() }
+    var samples = try FormatSamples("links")
+    for kind in WireKind.allCases {
+      try samples.check("\(kind)", examples: messages.filter { $0.kind == kind }.map { Bytes(try encoded($0)) }) {
+        let message = try NodeMessage(decoding: $0)
+        var fields: Any = message
+        // Samples do not look into objects.
+        if case .request(_, let request) = message, case .publish(let batch) = request.operation {
+          fields = (message, batch.entries)
+        }
+        return (fields, Bytes(try encoded(message)))
+      }
+    }
+    try samples.finish()
+  }
+
   @Test("A truncated message is refused, and so is one with extra data", arguments: seeds)
   func cut(seed: UInt64) throws {
     print("seed \(seed)")

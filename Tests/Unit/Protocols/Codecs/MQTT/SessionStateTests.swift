@@ -1,5 +1,6 @@
 import Core
 import MQTT
+import TestSupport
 import Testing
 
 /// The two stored parts of a session: its subscriptions and its progress.
@@ -77,6 +78,22 @@ import Testing
           skipped: skipped))
     }
     return progress
+  }
+
+  @Test("The stored subscriptions and progress of all releases keep their meaning")
+  func formatSamples() throws {
+    var chance = RandomPacketGenerator(seed: 1)
+    var samples = try FormatSamples("mqtt-sessions")
+    try samples.check("subscriptions", examples: (0..<40).map { _ in Bytes(Self.encoded(Self.subscriptions(&chance))) })
+    {
+      let subscriptions = try Self.subscriptions($0.array)
+      return (subscriptions, Bytes(Self.encoded(subscriptions)))
+    }
+    try samples.check("progress", examples: (0..<40).map { _ in Bytes(Self.encoded(Self.progress(&chance))) }) {
+      let progress = try Self.progress($0.array)
+      return (progress, Bytes(Self.encoded(progress)))
+    }
+    try samples.finish()
   }
 
   @Test("A session is encoded as exactly these bytes")
