@@ -62,6 +62,8 @@ struct SampleFields {
       all.append("\(path):\(name.map { String(cString: $0) } ?? "")")
     case .set, .dictionary:
       children.sort { Self(of: $0.value).all.lexicographicallyPrecedes(Self(of: $1.value).all) }
+    // A histogram has hundreds of elements, which are all coded alike.
+    case .collection: children = Array(children.prefix(4))
     default: break
     }
     for (index, child) in children.enumerated() {
