@@ -147,7 +147,8 @@ public final class LinkPort {
   ///
   /// Readers can ask for more than any lane holds, so a page that finds no room becomes a refusal, and the peer asks
   /// again. If other answers find no room, the peer does not read, and the connection is closed; the peer resumes when
-  /// it reconnects.
+  /// it reconnects. That includes a link that this node has opened: if new settings were dropped there, entries of their
+  /// format level could arrive without them. The next hello has them.
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
@@ -156,7 +157,7 @@ public final class LinkPort {
     }
     if hasRoom(for: message, on: connection) { return enqueue(message, on: connection) }
     counts.overflows += 1
-    if connection.isAccepted, !message.isUnstored { closeSlow(connection) }
+    if !message.isUnstored { closeSlow(connection) }
     return false
   }
 

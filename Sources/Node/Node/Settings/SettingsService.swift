@@ -13,7 +13,8 @@ internal import Wire
 final class SettingsService {
   private let peers: Peers
   private(set) var announced: ClusterSettings
-  /// The highest level that another node has announced. What follows on its link can be of that level.
+  /// Entries from other nodes can be of this level. That includes what this node has announced, because a leader that
+  /// finds the new settings in its hello does not send them.
   private(set) var levelOfPeers = FormatLevel.first
   /// The links that this node has opened.
   private var dialledLinks: [ConnectionID] = []
@@ -62,6 +63,7 @@ final class SettingsService {
   func announce(_ settings: ClusterSettings) {
     guard settings.version > announced.version else { return }
     if settings.level > announced.level {
+      levelOfPeers = max(levelOfPeers, settings.level)
       plan.log.info(
         "upgrade", "The upgrade is finished. All nodes need release \(settings.level.release) or newer from now on.",
         ["format-level": LogValue(Int(settings.level.number))])

@@ -97,6 +97,18 @@ struct LaneTests {
     )
   }
 
+  @Test("Settings that find no room end the link, so that no entry of their level arrives without them")
+  func settingsWithoutRoom() throws {
+    var settings = LinkSettings()
+    settings.urgentBytes = 4000
+    let (one, two, cluster) = try Self.linked(settings)
+    let connection = try #require(one.port.link(to: two.id))
+    for _ in 0..<settings.urgentBytes { _ = one.port.send(urgent(1), to: two.id) }
+    #expect(!one.port.answer(.settings(ClusterSettings()), on: connection))
+    #expect(!one.port.send(live(2), to: two.id))
+    #expect(cluster.turn { one.isLinked(to: two) })
+  }
+
   @Test("When the bulk lane is full, pages become refusals, and other answers pass until a reserve is used up")
   func pageBound() throws {
     var settings = LinkSettings()
