@@ -33,6 +33,7 @@ final class NodeRun {
   private var unstarted: [any Poller]
   private var running: [any Poller] = []
   private var isServing = false
+  private var hasLoggedFailure = false
   private var drainEnds: Instant?
   private var closeEnds: Instant?
   private var filesCheckedAt: Instant
@@ -72,6 +73,7 @@ final class NodeRun {
     }
     if state.endedCount == plan.reactors {
       stopLoops()
+      logFailure()
       log.info("stopped", "The node has stopped.")
       return .ended(state.failure == nil ? 0 : 1)
     }
@@ -202,10 +204,8 @@ final class NodeRun {
   // MARK: Stopping
 
   private func continueStopping(_ signal: Signal?, at now: Instant) -> Outcome? {
-    if let failure = state.failure, closeEnds == nil {
-      log.error("failed", failure)
-      close(at: now)
-    }
+    logFailure()
+    if hasLoggedFailure, closeEnds == nil { close(at: now) }
     switch signal {
     case .interrupt:
       if closeEnds != nil { return abandon("it received another signal") }
@@ -227,6 +227,12 @@ final class NodeRun {
     if let ends = drainEnds, closeEnds == nil, now >= ends || state.idleCount == plan.reactors { close(at: now) }
     if let ends = closeEnds, now >= ends { return abandon("closing takes too long") }
     return nil
+  }
+
+  /// A node that is closing already can fail too, and must not exit with 1 without saying why.
+  private func logFailure() {
+    guard let failure = state.failure, !exchange(&hasLoggedFailure, with: true) else { return }
+    log.error("failed", failure)
   }
 
   private func drain(at now: Instant) {
