@@ -14,6 +14,8 @@ struct RestoreSource {
   let time: String
   /// The copies in data directories.
   var savedSettings: [ClusterSettings] = []
+  /// That of a backup. If an upgrade was finished after shard 0 was copied, its settings have a lower one.
+  var level = FormatLevel.first
 
   /// nil if all copies are lost.
   var settings: ClusterSettings? {
@@ -145,6 +147,7 @@ enum RestoreCommand {
   {
     let old = source.shardMap.completed()
     var settings = source.settings ?? .unknown
+    settings.level = max(settings.level, source.level)
     options.setRules(in: &settings)
     let restoration = try Restoration(
       source.shards, from: old, to: options.map(replacing: old), cluster: cluster, settings)
@@ -174,7 +177,7 @@ enum RestoreCommand {
         try parts.popFirst().map(read)
       }
     }
-    return RestoreSource(shards: shards, shardMap: manifest.shardMap, time: manifest.time)
+    return RestoreSource(shards: shards, shardMap: manifest.shardMap, time: manifest.time, level: manifest.level)
   }
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of
