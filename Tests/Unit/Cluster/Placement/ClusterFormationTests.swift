@@ -109,6 +109,27 @@ struct ClusterFormationTests {
     }
   }
 
+  @Test("Brokers of different format levels form no cluster, and say why", arguments: [0, 1])
+  func mixedLevels(newer: Int) throws {
+    let ids = [NodeID(1), NodeID(2)]
+    var nodes = ids.map { id in
+      var first = ClusterSettings()
+      if id == ids[newer] { first.level = FormatLevel(2, since: "99.0.0") }
+      let settings = ClusterFormationSettings(expectedBrokers: 2, first: first)
+      return ClusterFormation(id: id, settings: settings, record: .none, seed: 1, at: .zero)
+    }
+    let later = Instant.zero + .seconds(60)
+    var (proposer, other) = (ClusterFormationOutput(), ClusterFormationOutput())
+    nodes[0].updateCandidates(
+      [ClusterFormationCandidate(id: ids[1], expectedBrokers: 2, cluster: nil)], at: .zero, into: &proposer)
+    nodes[0].tick(at: later, into: &proposer)
+    nodes[1].receive(try #require(proposer.messages.first).1, from: ids[0], at: later, into: &other)
+    nodes[0].receive(try #require(other.messages.first).1, from: ids[1], at: later, into: &proposer)
+    #expect(proposer.formed == nil && other.record == nil)
+    let status = nodes[0].status.describe { "\($0)" }
+    #expect(status.hasSuffix("start all brokers of a new cluster with the same release"))
+  }
+
   @Test("A broker that expects no others forms its cluster immediately")
   func singleBroker() {
     var node = ClusterFormation(
