@@ -17,6 +17,9 @@ public protocol FeatureTable: SendableMetatype {
 
   static var feature: FeatureTag { get }
 
+  /// For a command that is newer than its feature. It is refused until the cluster has this level.
+  static func level(of command: Command) -> FormatLevel
+
   init()
 
   /// Applies a command that is in the log at `offset`. It can refuse, but not fail.
@@ -139,6 +142,7 @@ public struct FeatureTables {
 }
 
 extension FeatureTable {
+  public static func level(of command: Command) -> FormatLevel { .first }
   public mutating func limit(to memory: ShardMemory) {}
   public var memory: Int { 0 }
 

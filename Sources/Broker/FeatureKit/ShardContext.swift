@@ -76,13 +76,19 @@ public struct ShardContext<Table: FeatureTable> {
     _ command: Table.Command, for purpose: Proposal.Purpose = .client, by requester: Requester? = nil,
     then: @escaping Completion = { _ in }
   ) -> Proposal? {
-    host.propose(.value(command), of: feature, for: purpose, paidBy: requester?.payer ?? .node, then: erased(then))
+    if let refusal = host.refusal(below: Table.level(of: command)) {
+      then(.failure(refusal))
+      return nil
+    }
+    return host.propose(
+      .value(command), of: feature, for: purpose, paidBy: requester?.payer ?? .node, then: erased(then))
   }
 
   /// Replaces a proposed command by one that includes its effect, and adds a completion. Returns false if it is too
   /// late for that.
   public func amend(_ proposal: Proposal, to command: Table.Command, then: @escaping Completion) -> Bool {
-    host.amend(proposal, to: .value(command), of: feature, then: erased(then))
+    host.refusal(below: Table.level(of: command)) == nil
+      && host.amend(proposal, to: .value(command), of: feature, then: erased(then))
   }
 
   /// Appends a record without a message, whose properties are a `TopicChange`. Only during `maintenance`. Nobody is
@@ -169,6 +175,7 @@ package protocol FeatureHost: ShardContents {
   var mayPropose: Bool { get }
 
   func refusal(unless requirement: ShardRequirement) -> ShardError?
+  func refusal(below level: FormatLevel) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)
   func runJob(_ step: @escaping (_ rows: Int) -> Bool)
   func contact(with edge: EdgeIdentity, for feature: FeatureTag) -> EdgeContact

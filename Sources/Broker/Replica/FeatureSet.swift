@@ -13,8 +13,10 @@ final class FeatureSet {
   fileprivate let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
   /// The features that remember edges.
   let graces: [(tag: FeatureTag, grace: TimeSpan)]
-  /// The features that may still be waiting for their level.
-  private var locked: [(tag: FeatureTag, level: FormatLevel)]
+  /// The features that the first release does not have.
+  private let later: [(tag: FeatureTag, level: FormatLevel)]
+  /// The cluster and the data directory have at least this level. Asking the directory takes a lock.
+  private var usableLevel = FormatLevel.first
   /// The features that receive `turnEnded`.
   fileprivate var turnObservers: [FeatureTag] = []
   /// For each feature, whether it receives the next tick.
@@ -33,7 +35,7 @@ final class FeatureSet {
     self.reader = reader
     all = role.settings.features.map { ($0.tag, $0.requirement, $0.init()) }
     graces = role.settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
-    locked = role.settings.features.filter { $0.level > .first }.map { ($0.tag, $0.level) }
+    later = role.settings.features.filter { $0.level > .first }.map { ($0.tag, $0.level) }
     needsTick = all.map { _ in true }
     precondition(
       Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature, ProofRequest.feature]).count == all.count + 4,
@@ -45,11 +47,15 @@ final class FeatureSet {
 
   /// Why the feature cannot be used yet.
   fileprivate func levelRefusal(of tag: FeatureTag) -> ShardError? {
-    guard let level = locked.first(where: { $0.tag == tag })?.level else { return nil }
+    later.first { $0.tag == tag }.flatMap { refusal(below: $0.level) }
+  }
+
+  fileprivate func refusal(below level: FormatLevel) -> ShardError? {
+    guard level > usableLevel else { return nil }
     guard level <= role.store.cluster.level else { return .invalid("this feature needs \(level.requirement)") }
     // The old program would still accept this directory. That takes only a moment, and the router asks again.
     guard level <= role.settings.savedLevel() else { return .electing }
-    locked.removeAll { $0.tag == tag }
+    usableLevel = level
     return nil
   }
 
@@ -173,6 +179,8 @@ struct ReplicaFeatureHost: FeatureHost {
 
   func send(_ reply: ShardReply, to edge: EdgeReactorID?) { features.replies.append((edge, reply)) }
 
+  func refusal(below level: FormatLevel) -> ShardError? { features.refusal(below: level) }
+
   func propose(
     _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
     then: @escaping CommandCompletion
@@ -229,7 +237,11 @@ struct ReplicaFeatureHost: FeatureHost {
         problem = refusal
       } else {
         do throws(CodingError) { return try feature.receive(request.message, from: requester, on: self) } catch {
-          problem = .invalid("\(error)")
+          switch error {
+          // A newer edge has sent an operation that the feature has gained.
+          case .unknownKind: break
+          default: problem = .invalid("\(error)")
+          }
         }
       }
     }

@@ -49,6 +49,24 @@ import Testing
           )))
   }
 
+  @Test("A new command of an old feature waits for its level, in the cluster and in the data directory")
+  func newCommand() throws {
+    func send(_ name: String, cluster: FormatLevel, saved: FormatLevel) throws -> Result<UInt64, ShardError>? {
+      let harness = try Harness {
+        $0.features.append(GrownFeature.self)
+        $0.cluster.level = cluster
+        $0.savedLevel = { saved }
+      }
+      return increment(harness, name)
+    }
+    let next = GrownTable.next
+    #expect(try send("old", cluster: .first, saved: .first) == .success(1))
+    let tooEarly = ShardError.invalid("this feature needs \(next.requirement)")
+    #expect(try send("new", cluster: .first, saved: .first) == .failure(tooEarly))
+    #expect(try send("new", cluster: next, saved: .first) == .failure(.electing))
+    #expect(try send("new", cluster: next, saved: next) == .success(1))
+  }
+
   @Test("An answer from another node is decoded, or the error says why not")
   func answers() throws {
     let bytes = try Counter(name: Bytes("a"), value: 1).encoded()
@@ -85,4 +103,35 @@ import Testing
     try harness.reopen()
     #expect(old() == nil)
   }
+}
+
+private struct GrownTable: FeatureTable {
+  static let feature = Increment.feature
+  static let next = FormatLevel(2, since: "99.0.0")
+
+  static func level(of command: Increment) -> FormatLevel { command.name == Bytes("new") ? next : .first }
+
+  func apply(_ command: Increment, at offset: Offset, time: WallTime) -> Result<Counter, ShardError> {
+    .success(Counter(name: command.name, value: 1))
+  }
+
+  func snapshot() -> (count: Int, item: (Int) -> Counter) { (0, { _ in .blank }) }
+  func restore(_ item: Counter) -> Bool { false }
+  func keep(_ half: ShardHalf) {}
+  func list(into listing: inout OwnedListing) {}
+  func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
+}
+
+private final class GrownFeature: ShardFeature {
+  typealias Answer = Counter
+
+  static let requirement = ShardRequirement.leading
+  static let gauges: [FeatureGauge] = []
+
+  func handle(_ operation: Increment, from requester: Requester, _ shard: ShardContext<GrownTable>) {
+    shard.propose(operation) { shard.reply(to: requester, $0) }
+  }
+
+  func handle(_ event: ShardEvent, _ shard: ShardContext<GrownTable>) {}
+  func measure(_ shard: ShardContext<GrownTable>) -> [FeatureGauge: Int] { [:] }
 }
