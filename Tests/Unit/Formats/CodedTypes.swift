@@ -19,8 +19,8 @@ struct CodedTypes {
       }
       let metadata = unsafeBitCast((descriptor + 12).relative, to: (@convention(c) (Int) -> UnsafeRawPointer).self)
       let type = unsafeBitCast(metadata(0), to: Any.Type.self) as! any Coded.Type
-      // The modules of the tests are in the same program.
-      if !Self.name(of: type).hasPrefix("About") { concrete.append(type) }
+      // The modules of the tests and the simulator are in the same program.
+      if !["About", "World."].contains(where: Self.name(of: type).hasPrefix) { concrete.append(type) }
     }
   }
 
