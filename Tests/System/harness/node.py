@@ -149,8 +149,8 @@ class Node:
             self.group.rmdir()
 
     def collect_long_turns(self):
-        # An unoptimised build is dozens of times slower.
-        if self.log_path.exists() and "debug" not in pathlib.Path(self.program).parts:
+        # An unoptimised build is dozens of times slower, and so is that of Tests/Long/threads.
+        if self.log_path.exists() and pathlib.Path(self.program).parent.name not in ("debug", "threads"):
             long_turns.collect(self.whole_log())
 
     def whole_log(self):
