@@ -180,7 +180,7 @@ def do_tasks(browser, cluster, devices, pictures):
     picture("dashboard-devices", size=(1280, 640))
 
     with task("see why another was refused"):
-        dashboard.click("Refusals")
+        dashboard.click("Access")
         assert "sensors/boiler/temperature" in dashboard.wait_for("boiler-7", "#page tr")
     picture("dashboard-refusals", size=(1280, 480))
     picture("dashboard-phone", "dark", (390, 720))
