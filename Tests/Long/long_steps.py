@@ -87,7 +87,7 @@ CHECKS = {
         "looks for data races in real nodes", "Tests/Long/threads/run", nightly="", gate="Tests/System/process/test_{cluster,mqtt}.py", after=("sanitized",)),
     "costs": Step("searches for requests that cost a node too much", "Tests/Long/costs/run", nightly="--minutes 30", gate="--minutes 1"),
     "sizing": Step(
-        "fills a node with each kind of state that sizing.md promises", "Tests/Long/check_sizing.py", nightly="", gate="topics 'current values' consumers"),
+        "fills a node with each kind of state that sizing.md promises", "Tests/Long/check_sizing.py", nightly="", gate="'current values' consumers"),
     "crowd": Step("times the turns of a crowded cluster, during each event", "Tests/Long/check_crowd.py", nightly="100000", gate="5000"),
     "dashboard": Step(
         "daily tasks in the dashboard of a large cluster", "Tests/Long/check_dashboard.py", nightly="", gate="--clients 500 --topics 5000 --seconds 20"),
