@@ -14,6 +14,10 @@ public final class DirectoryHandle: Sendable {
   let reserve: DiskReserve?
   /// Because of these, the writer and the readers of a journal must use the same handle.
   let delayedWrites = Mutex(DelayedWrites())
+  /// The syncs of checkpoints that have begun and not succeeded. After a failure, the page cache has entries that the
+  /// file lacks until the group log is replayed, and an idle replica hears of that only with its next write. If its check
+  /// of the disk dropped those pages meanwhile, it would report damage.
+  let unconfirmedSyncs = Atomic(0)
 
   /// The temporary file that `prepare` has written last, and the header that identifies its content.
   private let prepared = Mutex<(name: String, header: Bytes)?>(nil)
@@ -136,6 +140,7 @@ public final class DirectoryHandle: Sendable {
     _ name: JournalFileName, at position: Int, count: Int, bypassingCache: Bool, into buffer: inout ByteBuffer
   ) throws(DiskError) {
     let file = try entries.open(name.text, .read)
+    let bypassingCache = bypassingCache && unconfirmedSyncs.load(ordering: .relaxed) == 0
     if bypassingCache { file.dropCache(at: position, count: count) }
     try file.read(at: position, count: count, into: &buffer)
     // Otherwise old messages would displace those that subscribers need.

@@ -106,7 +106,14 @@ public final class JournalDisk: Disk {
 
   package func startWriteback(_ name: JournalFileName) { openFiles[name]?.startWriteback() }
 
-  package func beginSync(_ name: JournalFileName) throws(DiskError) -> PendingSync { try file(name).beginSync() }
+  package func beginSync(_ name: JournalFileName) throws(DiskError) -> PendingSync {
+    directory.unconfirmedSyncs.add(1, ordering: .relaxed)
+    let sync = try file(name).beginSync()
+    return PendingSync { [directory] () throws(DiskError) in
+      try sync.wait()
+      directory.unconfirmedSyncs.subtract(1, ordering: .relaxed)
+    }
+  }
 
   private func file(_ name: JournalFileName) throws(DiskError) -> any File {
     if let lastUsed, lastUsed.name == name { return lastUsed.file }
