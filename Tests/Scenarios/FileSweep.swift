@@ -4,6 +4,7 @@ import Raft
 import Replica
 import Testing
 
+@testable import Journal
 @testable import World
 
 /// A list of the files that matter would miss the next one. So this makes a data directory that has used every feature,
@@ -200,9 +201,17 @@ private final class UsedCluster {
     // The group log keeps its content under another name. Its writes may be added to the files.
     let after = node.disk.dataFiles
     for (old, file) in before.dataFiles where old.hasSuffix(".log") && (old == path || !before.hasGroupLog) {
-      let isKept = after.contains { $0.path.hasPrefix(old) && $0.file.writtenBytes.count >= file.writtenBytes.count }
-      // Erasing can replace an intact segment by a copy without its deleted messages, but never the damaged one.
-      let isErased = after.contains { $0.path != old && $0.path.hasPrefix(old.prefix { $0 != "." }) }
+      // An intact segment loses its footer when the next one begins.
+      let least = file.writtenBytes.count - (old == path ? 0 : AppendFooter.size)
+      let isKept = after.contains { $0.path.hasPrefix(old) && $0.file.writtenBytes.count >= least }
+      // Erasing can replace an intact segment by a copy without its deleted messages, but never the damaged one. If it
+      // joins neighbours, the copy has the number of the first.
+      let number = old.prefix { $0 != "." }
+      let folder = number.dropLast(number.split(separator: "/").last?.count ?? 0)
+      let holder = after.map(\.path).last { new in
+        new.hasPrefix(folder) && new.hasSuffix(".log") && new.prefix { $0 != "." } <= number
+      }
+      let isErased = !folder.isEmpty && holder != nil && !before.dataFiles.contains { $0.path == holder }
       guard isKept || (old != path && isErased) else { throw CheckError("the node has deleted or cut \(old)") }
     }
     return true
