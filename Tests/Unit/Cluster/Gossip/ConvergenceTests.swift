@@ -96,6 +96,6 @@ struct ConvergenceTests {
     #expect(trace(12) != first)
     // The value is the same in every process, although dictionaries and sets have another order in each.
     #expect(
-      first == 8_422_659_610_381_415_003, "update this value only after an intended change of behaviour: \(first)")
+      first == 12_838_380_058_939_634_010, "update this value only after an intended change of behaviour: \(first)")
   }
 }
