@@ -16,6 +16,9 @@ final class UnstoredService: EdgeService {
   /// only the receivers of the burst must search it, and not those of other messages in the same turn.
   private static let messagesBesideBurst = 8
   private static let bytesPerMessageBesideBurst = 16 << 10
+  /// They get as many again after this many messages of the burst. If they did in each turn, filling the backlogs of 200
+  /// readers could take the whole turn. The burst would then advance by a few messages, and hold up all later ones.
+  private static let messagesPerRound: UInt64 = 1024
 
   private enum Way { case atOnce, backlog, cursor }
 
@@ -24,8 +27,9 @@ final class UnstoredService: EdgeService {
   private var lastNumber: UInt64 = 0
   /// It exists for as long as a client has a cursor into it.
   private weak var recent: RecentUnstored?
-  /// By the index of an audience, its messages since the burst became too large. For lookups only.
+  /// By the index of an audience, its messages in this round of a burst that is too large. For lookups only.
   private var besideBurst: [Int: Int] = [:]
+  private var roundStart: UInt64 = 0
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
@@ -104,7 +108,10 @@ final class UnstoredService: EdgeService {
 
   /// Call this before other work. It frees the messages that all cursors have passed, and those beyond the limit.
   func pause() {
-    if !besideBurst.isEmpty { besideBurst.removeAll() }
+    if !fanout.burst.time.isUsedUp || lastNumber - roundStart >= Self.messagesPerRound {
+      roundStart = lastNumber
+      if !besideBurst.isEmpty { besideBurst.removeAll() }
+    }
     guard let recent else { return }
     recent.trim(toBytes: settings.fanout.recentUnstoredBytes)
     var least = lastNumber + 1
