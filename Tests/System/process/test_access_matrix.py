@@ -253,7 +253,7 @@ TABLE = [
     ("change settings", REQUESTS, "admin", request("POST", "/v1/settings", allowed=400)),
     ("replace the settings", REQUESTS, "admin", request("PUT", "/v1/settings?dryRun=true", '{"retention":"2d"}')),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (
-        "show the shards", "split shards", "cancel splits", "show the settings", "change settings", "replace the settings")),
+        "show the upgrade", "finish the upgrade", "show the shards", "split shards", "cancel splits", "show the settings", "change settings", "replace the settings")),
     # A node without a cluster cannot drain.
     ("drain a node", REQUESTS, "admin", request("POST", "/v1/cluster/nodes/{node}/drain", allowed=409)),
     *((operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP) for operation in (

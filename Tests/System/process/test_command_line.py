@@ -392,7 +392,8 @@ class StandaloneTests(unittest.TestCase):
             content[1000] ^= 4
             log.write_bytes(content)
             node.start(wait=False)
-            status, _, body = until(lambda: reachable(node), 20, "a response from the node")
+            until(lambda: (answer := reachable(node)) and b"is starting" not in answer[2], 20, "the node to start")
+            status, _, body = node.get("/readyz")
             self.assertEqual((status, body), (200, b"ready\n"))
             cluster = node.json("/v1/cluster")["cluster"]
             self.assertEqual((cluster["state"], cluster["refusing"]), ("degraded", 1), cluster)
