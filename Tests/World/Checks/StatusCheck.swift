@@ -20,6 +20,7 @@ struct StatusCheck {
   let truth: FaultTruth
   /// What the shards had committed at some time after the faults began.
   let committed: (offsets: [Int], at: Instant)
+  let lag: LagWatch
 
   /// A voter that still lacks an entry after this time is far behind.
   private static let longestLag = TimeSpan.seconds(10)
@@ -61,11 +62,14 @@ struct StatusCheck {
       // Balancing can move a leader at any time, and a report from that moment truly has none. It is replaced within
       // seconds. This excuses only a status that is worse than the service, and the caller bounds the elections.
       let isAfterElection = start < cluster.lastElection + Self.newsTime
+      // Lost packets can cost a fit majority its leader. A publish that has failed before the next one was elected says
+      // nothing about the status, which was read afterwards.
+      let hasRecovered = !isServed && truth.hasFitMajority && truth.isFit(node) && start < cluster.lastElection
       let aboutService = checkService(
         claims, isServed: isServed, isReplaceable: isAnyServed && servesClients(node),
         mustSayOK: areEdgesServed && !isAfterElection)
       let problem =
-        (wasLucky ? nil : aboutService)
+        (wasLucky || hasRecovered ? nil : aboutService)
         ?? checkRedundancy(claims, isInformed: truth.isFit(node), isAfterElection: isAfterElection)
         ?? checkMetrics(claims)
       if let problem {
@@ -100,7 +104,11 @@ struct StatusCheck {
         return "says that a broker can stop, but a shard lacks a fit replica"
       }
     } else if truth.unfit.isEmpty, !isAfterElection, claims.state != "healthy" {
-      return "reports a problem that does not exist"
+      // The leader must first see a quicker write, and then report that.
+      let isTrue = lag.brokers(within: Self.newsTime + Self.newsTime).contains {
+        claims.reasons.contains("\($0) (it is far behind)")
+      }
+      if !isTrue { return "reports a problem that does not exist" }
     }
     return needed.first { isInformed && !claims.reasons.contains($0.name) }.map { "does not name \($0.name)" }
   }
@@ -143,6 +151,37 @@ struct StatusCheck {
         state: summary["state"] ?? "", publishing: summary["publishing"] ?? "", reasons: summary["why"] ?? "",
         isAlive: answers[4]?.status == 200, isReady: answers[1]?.status == 200, isSafe: answers[2]?.status == 200,
         metrics: metrics.body.text.split(separator: "\n"))
+    }
+  }
+}
+
+/// Notices the replicas whose disks lack what was committed seconds ago. With syncs of 300 ms, a few snapshots and new
+/// segments in a row do that to a broker that has no fault, and the status is right to name it.
+final class LagWatch {
+  private static let interval = TimeSpan.milliseconds(250)
+  private static let lag = TimeSpan.seconds(3)
+
+  private unowned let cluster: SimulatedCluster
+  private var seenAt: [String: Instant] = [:]
+
+  init(_ cluster: SimulatedCluster) {
+    self.cluster = cluster
+    sample()
+  }
+
+  func brokers(within span: TimeSpan) -> Set<String> { Set(seenAt.filter { cluster.now - $0.value <= span }.keys) }
+
+  private func sample() {
+    let committed = cluster.ledger.shards.map(\.entries.count)
+    cluster.after(Self.lag) { [weak self] in self?.compare(with: committed) }
+    cluster.after(Self.interval) { [weak self] in self?.sample() }
+  }
+
+  private func compare(with committed: [Int]) {
+    for (shard, offset) in committed.enumerated() {
+      for (machine, status) in cluster.replicas(of: shard) where status.raft.durable.value < offset {
+        seenAt[machine.name] = cluster.now
+      }
     }
   }
 }

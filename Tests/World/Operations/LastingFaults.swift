@@ -109,6 +109,7 @@ extension SimulatedCluster {
       inject(kind, faults.diskFault, on: victims[index % victims.count], besides: victims, &truth)
     }
     let start = now
+    let lag = LagWatch(self)
     let entrances = machines.filter { truth.isFit($0) && (!$0.isBroker || plan.brokersServeClients) }
     if truth.hasFitMajority {
       service.keepLease(through: entrances)
@@ -125,7 +126,8 @@ extension SimulatedCluster {
     try wait(max(.zero, start + faults.bound - now))
 
     let termsBefore = termSum
-    try StatusCheck(cluster: self, service: service, truth: truth, committed: committed).run(for: Self.calmTime)
+    try StatusCheck(cluster: self, service: service, truth: truth, committed: committed, lag: lag).run(
+      for: Self.calmTime)
     if truth.hasFitMajority {
       // Balancing can still move each shard once.
       let elections = termSum - termsBefore
