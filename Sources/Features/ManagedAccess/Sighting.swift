@@ -58,13 +58,18 @@ public struct Sighting: ListedRow {
     "tidings_devices_seen", "Devices with a generated secret that have signed in at least once.")
   public static let isRestriction = false
   public static let blanks = [Self(name: Bytes(), time: .blank, connection: .blank, reason: "")]
+  /// In milliseconds. Without this bound, a node whose clock was set back by a day could replace no sighting for a day.
+  private static let maximumAge: Int64 = 10_000
 
   public let name: Bytes
-  /// By the clock of the shard, which sets it.
+  /// By the clock of the node. The shard moves it into the `maximumAge` before its own time.
   public private(set) var time: WallTime
   public let connection: ConnectionFacts
   /// Why the connection has ended; empty if it had not.
   public let reason: String
+
+  /// Within one millisecond, the end of a connection counts as the last event.
+  private var order: (WallTime, Int) { (time, reason.isEmpty ? 0 : 1) }
 
   public func coded(by c: Coder) -> Self {
     Self(
@@ -83,7 +88,10 @@ public struct Sighting: ListedRow {
     case .record(let sightings):
       var result = Result<ListAnswer<Self>, ShardError>.success(.changed(nil))
       for var sighting in sightings {
-        sighting.time = time
+        sighting.time = min(max(sighting.time, WallTime(milliseconds: time.milliseconds &- maximumAge)), time)
+        // Each event loop reports at its own pace. A request that a device made on one loop can arrive after the end
+        // of its later connection on another.
+        if let known = table.rows[sighting.name], known.order > sighting.order { continue }
         if case .failure(let error) = table.store(sighting) { result = .failure(error) }
       }
       return result

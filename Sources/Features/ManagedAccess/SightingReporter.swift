@@ -60,7 +60,9 @@ final class SightingReporter {
     var connection = ConnectionFacts(client)
     // A will ends with its connection.
     connection.terms?.will = nil
-    let sighting = Sighting(name: name, time: .blank, connection: connection, reason: reason?.rawValue ?? "")
+    // This clock can be behind that of the shard, and a time before the creation would mean an earlier device.
+    let time = max(edge.wallTime, edge.accessControl?.policy.stored.devices?[name]?.created ?? edge.wallTime)
+    let sighting = Sighting(name: name, time: time, connection: connection, reason: reason?.rawValue ?? "")
     recent.insert(name)
     guard waiting.updateValue(sighting, forKey: name) == nil else { return }
     order.append(name)

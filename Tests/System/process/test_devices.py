@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import time
 import urllib.parse
 
 import pytest
@@ -123,6 +124,19 @@ def test_states(fleet):
     show(node, "clean", status=404)
     for query in ("sort=size", "state=away", "after=AAAA", "connected=true"):
         call(node, "GET", f"/v1/devices?{query}", status=400)
+
+
+def test_late_report(fleet):
+    """A request that its node reports late does not replace the end of a later connection"""
+    fleet.add("pump")
+    assert fleet.other.get("/v1/access", basic("pump", fleet.secrets["pump"]))[0] == 200
+    fleet.other.pause()
+    time.sleep(1)  # More than the clocks of two nodes differ.
+    fleet.connect("pump").send(wire.disconnect())
+    time.sleep(0.5)  # A node reports after a quarter of a second.
+    fleet.other.resume()
+    time.sleep(1)
+    fleet.wait_for("pump", state="offline", transport="mqtt", reason="client-left")
 
 
 def test_names(fleet):

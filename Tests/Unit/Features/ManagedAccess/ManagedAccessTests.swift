@@ -138,6 +138,24 @@ struct ManagedAccessTests {
     #expect(outcomes(at: 12) == [false, false, false])
   }
 
+  @Test("The latest sighting stays, in whatever order they arrive, and a wrong clock does not block later ones")
+  func sightings() throws {
+    var stored = Stored<Sighting>()
+    func reason(after reason: String, seen: Int64, arriving: Int64) throws -> String? {
+      let time = WallTime(milliseconds: seen * 1000)
+      try stored.apply(
+        .record([Sighting(name: Bytes("d"), time: time, connection: .blank, reason: reason)]), at: arriving)
+      return stored.table.rows[Bytes("d")]?.reason
+    }
+    #expect(try reason(after: "left", seen: 101, arriving: 102) == "left")
+    #expect(try reason(after: "older", seen: 100, arriving: 103) == "left")
+    #expect(try reason(after: "", seen: 101, arriving: 103) == "left")
+    #expect(try reason(after: "", seen: 102, arriving: 103) == "")
+    #expect(try reason(after: "ahead", seen: 9000, arriving: 104) == "ahead")
+    #expect(try reason(after: "correct", seen: 105, arriving: 105) == "correct")
+    #expect(try reason(after: "behind", seen: 1, arriving: 116) == "behind")
+  }
+
   @Test("The will of a device counts only while its secret and its permission do")
   func wills() throws {
     var devices = Stored<Device>()
