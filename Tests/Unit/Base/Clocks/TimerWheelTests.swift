@@ -1,4 +1,5 @@
 import Core
+import TestSupport
 import Testing
 
 @testable import Clocks
@@ -119,7 +120,7 @@ struct TimerWheelTests {
     #expect(MemoryLayout<TimerWheel.Entry>.stride == 32)
     var random = SeededGenerator(seed: 3)
     let count = 1_000_000
-    let began = ContinuousClock.now
+    let began = threadTime()
     var wheel = TimerWheel(now: .zero)
     var ids: [TimerID] = []
     ids.reserveCapacity(count)
@@ -135,9 +136,9 @@ struct TimerWheelTests {
     }
     #expect(expired == 750_000)
     #expect(wheel.count == 0 && wheel.nextDeadline == nil)
-    // This allows for a debug build on a busy machine. A release build needs a quarter of a second, and a quadratic
-    // algorithm would need hours.
-    #expect(began.duration(to: .now) < .seconds(60))
+    // This allows for a debug build. A release build needs a quarter of a second, and a quadratic algorithm would need
+    // hours.
+    #expect(threadTime() - began < 60_000_000_000)
   }
 
   @Test("A due timer that is cancelled before popDue returns it does not expire")

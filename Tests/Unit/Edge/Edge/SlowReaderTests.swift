@@ -195,7 +195,12 @@ struct SlowReaderTests {
   }
 
   @Test("Deliveries to members that keep up do not allocate memory permanently")
-  func allocations() throws {
+  func allocations() async {
+    // In a process of its own, because the allocator also counts the memory of other tests.
+    await #expect(processExitsWith: .success) { try SlowReaderTests().checkAllocations() }
+  }
+
+  private func checkAllocations() throws {
     let harness = try EdgeHarness(shards: 1)
     let members = try (0..<200).map { _ in try harness.connect(sending: request("/v1/events?topic=a", eventStream)) }
     let payload = String(repeating: "x", count: 100)
@@ -222,8 +227,8 @@ struct SlowReaderTests {
     let counted = harness.edge.report().writes
     let grown = (0..<1000).map { _ in round() }
     #expect(harness.edge.report().writes - counted >= 200_000)
-    // The sum would not work: the cache's list of pushes grows occasionally, and other tests run at the same time. If
-    // every round leaked memory, no round would leave exactly nothing.
+    // The sum would not work: the cache's list of pushes grows occasionally. If every round leaked memory, no round
+    // would leave exactly nothing.
     #expect(grown.count { $0 == 0 } >= grown.count / 100)
   }
 }

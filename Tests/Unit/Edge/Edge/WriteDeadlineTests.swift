@@ -61,7 +61,12 @@ struct WriteDeadlineTests {
   }
 
   @Test("Clients that receive the same current value share its memory, and a new value has its own")
-  func sharing() throws {
+  func sharing() async {
+    // In a process of its own, because the allocator also counts the memory of other tests.
+    await #expect(processExitsWith: .success) { try WriteDeadlineTests().checkSharing() }
+  }
+
+  private func checkSharing() throws {
     let harness = try EdgeHarness()
     harness.publish("a", Self.large, retain: true)
     let before = SystemResources.allocatedBytes()
@@ -73,7 +78,7 @@ struct WriteDeadlineTests {
       return client
     }
     #expect(harness.edge.report().clients.queuedBytes > 40 << 20)
-    // Fifty copies would need 50 MiB. Other tests allocate memory at the same time.
+    // Fifty copies would need 50 MiB.
     #expect(SystemResources.allocatedBytes() - before < 25 << 20)
     #expect(harness.edge.registry.service(TopicReads.self).sharedValueCount == 1)
     harness.publish("a", "new " + Self.large, retain: true)

@@ -40,11 +40,14 @@ struct SystemResourcesTests {
   }
 
   @Test("The number of allocated bytes includes new allocations")
-  func allocated() {
-    let before = SystemResources.allocatedBytes()
-    let block = UnsafeMutableRawPointer.allocate(byteCount: 64 << 20, alignment: 16)
-    defer { block.deallocate() }
-    #expect(SystemResources.allocatedBytes() - before > 32 << 20)
+  func allocated() async {
+    // In a process of its own, because the allocator also counts the memory of other tests.
+    await #expect(processExitsWith: .success) {
+      let before = SystemResources.allocatedBytes()
+      let block = UnsafeMutableRawPointer.allocate(byteCount: 64 << 20, alignment: 16)
+      defer { block.deallocate() }
+      #expect(SystemResources.allocatedBytes() - before > 32 << 20)
+    }
   }
 
   @Test("A blocked signal is read from SignalSource and does not end the process", .timeLimit(.minutes(1)))
