@@ -84,6 +84,12 @@ public enum ReplicaOpener {
         history.summary.snapshot = .zero
       }
     }
+    if history.damage == nil {
+      // The log has made up for these, and the next snapshot replaces them. But the disk may be failing.
+      for file in opening.replacedFiles {
+        if case .snapshot = file { output.facts.append(.snapshotDamaged("the checksum of \(file) is wrong")) }
+      }
+    }
     return start(settings, verdict, opening.hardState, opening.log, history, seed: seed, at: now, into: &output)
   }
 

@@ -116,6 +116,18 @@ import Testing
     #expect(harness.facts == [.opened(.clean, first: Offset(1), committed: Offset(10)), .becameLeader(term: 2)])
   }
 
+  @Test("A start that does without a damaged snapshot reports it")
+  func damagedSnapshot() throws {
+    let harness = try Harness()
+    for number in 0..<10 { harness.publish([Draft("a", "\(number)")]) }
+    harness.close()
+    let file = JournalFileName.snapshot(Offset(10))
+    harness.disk.files[file]!.content[60] ^= 1
+    try harness.reopen()
+    #expect(harness.facts.contains(.snapshotDamaged("the checksum of \(file) is wrong")))
+    #expect(harness.replica.committed == Offset(10))
+  }
+
   @Test("The last snapshot also contains entries that were only replayed")
   func closingAfterReplay() throws {
     let harness = try Harness()
