@@ -109,10 +109,10 @@ class Run:
         """Runs the wanted ones of these steps, and returns their part of the summary."""
         names, began = [name for name in steps if name in self.wanted], time.monotonic()
         for name in names:
-            if not steps[name].waits:
+            if not steps[name].shares:
                 self.step(name)
         with concurrent.futures.ThreadPoolExecutor(SIDE_BY_SIDE) as pool:
-            list(pool.map(self.step, [name for name in names if steps[name].waits]))
+            list(pool.map(self.step, [name for name in names if steps[name].shares]))
         return [f"{title}: {(time.monotonic() - began) / 60:.0f} min in this run", *(self.lines[name] for name in names)]
 
     def complete(self):

@@ -17,11 +17,11 @@ class Step:
     after: tuple = ("files",)  # The builds that it uses.
     packages: str = "$(grep -v '^#' Tests/System/packages)"  # From Debian.
     tools: str = ""  # From conda-forge.
-    waits: bool = False  # It leaves the processors mostly idle, so another such step runs beside it.
+    shares: bool = False  # It often leaves a processor idle. Such steps run side by side, after the others of their phase.
 
 
-def build(about, script, *, gate="", after=(), packages=""):
-    return Step(about, script, nightly="", gate=gate, after=after, packages=packages)
+def build(about, script, *, gate="", after=(), packages="", shares=True):
+    return Step(about, script, nightly="", gate=gate, after=after, packages=packages, shares=shares)
 
 
 FILES = """
@@ -51,16 +51,16 @@ UPGRADE = """
     [ ! -L "$out/previous" ] || Tests/Long/rehearsal/run "$out/previous" "$TIDINGS_BINARY"
 """
 # Decoders for clients, peers and disks that need only a few small modules. The other targets would compile the whole server once more.
-SMALL_FUZZERS = "http_request websocket_frame mqtt_packet json cursor gossip_packet raft_message journal_recovery"
+SMALL_FUZZERS = "http_request websocket_frame mqtt_packet json cursor gossip_packet journal_recovery"
 
 BUILDS = {
-    "programs": build("compiles the programs as for a release", "build_optimised --static-swift-stdlib"),
-    "files": build("packs the files of a release into the folder dist", FILES, after=("programs",)),
+    "programs": build("compiles the programs as for a release", "build_optimised --static-swift-stdlib", shares=False),
+    "files": build("packs the files of a release into the folder dist", FILES, after=("programs",), shares=False),
     "next": build("a program and an image as the next release might be", NEXT, packages="patch rsync"),
+    "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build", packages=Step.packages),
     "previous": build("the previous release, if there is one", PREVIOUS),
     "with-bugs": build("the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"),
     "fuzzers": build("the targets for libFuzzer", "Tests/Long/fuzz/run --build", gate=SMALL_FUZZERS),
-    "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build"),
 }
 
 CHECKS = {
@@ -78,7 +78,7 @@ CHECKS = {
         packages=f"{Step.packages} iproute2 nftables"),
     "seeds": Step("simulates new clusters with failures", "Tests/Long/seeds", nightly="2000", gate="20", after=("programs",), packages=""),
     "bugs": Step(
-        "finds the known bugs with the simulator", "Tests/Long/bugs/run", nightly="", gate="--unoptimised --seeds 0 cursor-one-too-far consumer-not-decodable",
+        "finds the known bugs with the simulator", "Tests/Long/bugs/run", nightly="", gate="--unoptimised --seeds 40 cursor-one-too-far consumer-not-decodable",
         after=("with-bugs",), packages=""),
     "fuzz": Step(
         "fuzzes the decoders, and a node", 'Tests/Long/fuzz/run --jobs "$(nproc)"', nightly="--seconds 600", gate=f"--seconds 10 {SMALL_FUZZERS}",
@@ -97,12 +97,12 @@ CHECKS = {
         tools="kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server"),
     "compose": Step(
         "runs the Compose pages; scales, upgrades and breaks a cluster", 'Tests/Long/check_compose.py "$out/dist" "$out/next"', nightly="", gate="upgrade",
-        after=("files", "next"), tools="caddy=2.11", waits=True),
-    "runs": Step("answers of models behind all proxies, with real pauses", "Tests/Long/runs.py", nightly="", gate="", tools="traefik", waits=True),
-    "recipes": Step("the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser", "Tests/Long/check_recipes.py", nightly="", gate="", waits=True),
+        after=("files", "next"), tools="caddy=2.11", shares=True),
+    "runs": Step("answers of models behind all proxies, with real pauses", "Tests/Long/runs.py", nightly="", gate="", tools="traefik", shares=True),
+    "recipes": Step("the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser", "Tests/Long/check_recipes.py", nightly="", gate="", shares=True),
     "databases": Step(
         "webhooks write to InfluxDB and ClickHouse", "Tests/Long/check_databases.py", nightly="", gate="",
-        packages=f"{Step.packages} influxdb clickhouse-server", waits=True),
+        packages=f"{Step.packages} influxdb clickhouse-server", shares=True),
     "install": Step(
         "installs each package in a fresh Debian", 'Tests/Long/check_install.py "$out/dist"', nightly="", gate="tarball deb wheel", packages="debootstrap"),
     "s3": Step("backs up to MinIO, and restores", "Tests/Long/backup_to_minio.py", nightly="", gate="", tools="minio-server"),
