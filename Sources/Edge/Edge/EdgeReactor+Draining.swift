@@ -11,17 +11,20 @@ extension EdgeReactor {
   /// `window`, so that the clients do not overload the other nodes.
   public func drain(over window: TimeSpan) {
     isDraining = true
-    let clients = connections.keys.compactMap { connections[$0] }
-    let busy = clients.filter { !$0.status.isIdle }
-    for (index, connection) in busy.enumerated() {
-      let delay = TimeSpan(nanoseconds: window.nanoseconds / Int64(busy.count) * Int64(index))
-      scheduledDisconnects.append((runningTime + delay, connection.key))
+    let began = runningTime
+    var (busy, idle) = ([SlotKey](), [SlotKey]())
+    jobs.forEach(clientSlots) { [unowned self] slot in
+      guard let connection = connections[slot: slot] else { return }
+      if connection.status.isIdle { idle.append(connection.key) } else { busy.append(connection.key) }
+    } then: { [unowned self] in
+      guard isDraining else { return }
+      let interval = TimeSpan(nanoseconds: window.nanoseconds / Int64(max(1, busy.count)))
+      scheduledDisconnects += [
+        DisconnectSchedule(clients: busy[...], next: began, interval: interval),
+        DisconnectSchedule(clients: idle[...], next: began + min(window, Self.idleDrainDelay), interval: .zero),
+      ]
+      disconnectDue()
     }
-    for connection in clients where connection.status.isIdle {
-      scheduledDisconnects.append((runningTime + min(window, Self.idleDrainDelay), connection.key))
-    }
-    scheduledDisconnects.sort { $0.0 < $1.0 }
-    disconnectDue()
   }
 
   /// Ends draining. Clients that have not been disconnected yet stay.
@@ -33,15 +36,16 @@ extension EdgeReactor {
   /// Disconnects the clients whose time has come.
   func disconnectDue() {
     let now = runningTime
-    let due = scheduledDisconnects.prefix { $0.0 <= now }
-    scheduledDisconnects.removeFirst(due.count)
-    jobs.forEach(due.map(\.1)) { [unowned self] key in
+    var due: [SlotKey] = []
+    for index in scheduledDisconnects.indices { scheduledDisconnects[index].moveDue(at: now, into: &due) }
+    scheduledDisconnects.removeAll { $0.clients.isEmpty }
+    jobs.forEach(due) { [unowned self] key in
       guard isDraining, let connection = connections[key], !connection.isClosed else { return }
       connection.noteDisconnect(.draining)
       connection.notify(.drain)
     }
-    if let first = scheduledDisconnects.first {
-      _ = host.schedule(TimerKey(PollToken(kind: Self.drainTimer).rawValue), at: first.0)
+    if let next = scheduledDisconnects.map(\.next).min() {
+      _ = host.schedule(TimerKey(PollToken(kind: Self.drainTimer).rawValue), at: next)
     }
   }
 
@@ -62,5 +66,19 @@ extension EdgeReactor {
     // Features treat these clients like those that were asked to reconnect to another node.
     isDraining = true
     for key in connections.keys { if let connection = connections[key] { close(connection) } }
+  }
+}
+
+/// Clients that are asked to reconnect one after the other.
+struct DisconnectSchedule {
+  var clients: ArraySlice<SlotKey>
+  var next: RunningInstant
+  let interval: TimeSpan
+
+  mutating func moveDue(at now: RunningInstant, into due: inout [SlotKey]) {
+    while next <= now, let client = clients.popFirst() {
+      due.append(client)
+      next = next + interval
+    }
   }
 }

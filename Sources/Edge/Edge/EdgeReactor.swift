@@ -53,7 +53,7 @@ public final class EdgeReactor: EdgeState {
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
   /// While draining: when to disconnect each client.
-  var scheduledDisconnects: [(RunningInstant, SlotKey)] = []
+  var scheduledDisconnects: [DisconnectSchedule] = []
 
   /// Whether a shard was asked after `flushRequests`. The node passes such a request on only in the next turn.
   var hasLateRequests = false
