@@ -28,11 +28,27 @@ public struct ReadWindow: Sendable {
 
 /// Gives the places of a `ReadWindow` to the requests of a shard, the oldest first.
 struct ReadAdmission {
+  /// The answer that a request asks for.
+  enum Kind {
+    case pageOfReader, pageOfFeed, history, list, small
+
+    init(_ request: ShardRequest) {
+      switch request.operation {
+      case .read: self = request.ticket.owner == .feed ? .pageOfFeed : .pageOfReader
+      case .history: self = .history
+      case .feature(let feature): self = feature.isBulk ? .list : .small
+      case .publish, .unstored, .interest, .owned, .awaitsEndOfEpoch: self = .small
+      }
+    }
+  }
+
   private struct Places {
     private var free: Int
     private var spare: Int
     /// Nil if there is a place for each request.
     private var holders: Set<Payer>?
+    /// Saves a lookup for each request of one payer's burst.
+    private var lastRefused: Payer?
 
     init(_ count: Int, spare: Int, requests: Int) {
       free = count
@@ -44,7 +60,10 @@ struct ReadAdmission {
       if free > 0 {
         free -= 1
       } else {
-        guard spare > 0, holders?.contains(payer) == false else { return false }
+        guard spare > 0, payer.value != lastRefused?.value, holders?.contains(payer) == false else {
+          lastRefused = payer
+          return false
+        }
         spare -= 1
       }
       holders?.insert(payer)
@@ -64,14 +83,16 @@ struct ReadAdmission {
 
   /// The pages of a feed are still admitted, because live messages wait for them.
   var admitsPagesOfReaders = true
+  var hasRefused = false
 
-  /// Takes a place for the request, if it needs one. Returns false if none is left.
-  mutating func admit(_ request: ShardRequest) -> Bool {
-    switch request.operation {
-    case .read: (admitsPagesOfReaders || request.ticket.owner == .feed) && pages.take(for: request.payer)
-    case .history: histories.take(for: request.payer)
-    case .feature(let feature): !feature.isBulk || lists.take(for: request.payer)
-    case .publish, .unstored, .interest, .owned, .awaitsEndOfEpoch: true
+  /// Takes a place for a request, if it needs one. Returns false if none is left.
+  mutating func admit(_ kind: Kind, of payer: Payer) -> Bool {
+    switch kind {
+    case .pageOfReader: admitsPagesOfReaders && pages.take(for: payer)
+    case .pageOfFeed: pages.take(for: payer)
+    case .history: histories.take(for: payer)
+    case .list: lists.take(for: payer)
+    case .small: true
     }
   }
 }

@@ -25,22 +25,34 @@ struct RequestQueue {
 
   var isEmpty: Bool { count == 0 }
   var all: [RoutedRequest] { slots.compactMap(\.routed) }
-  /// These include the empty slots, and are valid until a request is removed.
-  var slotIndices: Range<Int> { slots.indices }
 
+  /// An index is valid until a request is removed.
   subscript(index: Int) -> RoutedRequest {
     _read { yield slots[index].routed! }
     _modify { yield &slots[index].routed! }
   }
 
   func count(of payer: Payer) -> Int { counts[payer] ?? 0 }
-  func hasRequest(at index: Int) -> Bool { slots[index].routed != nil }
+  private func hasRequest(at index: Int) -> Bool { slots[index].routed != nil }
   func hasRequest(sentTo broker: NodeID?) -> Bool {
     slots.indices.contains { hasRequest(at: $0) && self[$0].sentTo == broker }
   }
 
   func firstIndex(awaiting ticket: Ticket) -> Int? {
     numbers[ticket]?.first.map { number in slots.lowerBound { $0.number < number } }
+  }
+
+  /// The next unsent request that is admitted. Those that were sent take their places too.
+  mutating func nextToSend(from start: Int, _ admission: inout ReadAdmission) -> Int? {
+    for index in start..<slots.count where hasRequest(at: index) {
+      if admission.admit(self[index].kind, of: self[index].request.payer) {
+        if self[index].sentTo == nil { return index }
+      } else {
+        admission.hasRefused = true
+        if !self[index].hasWaited { self[index].hasWaited = true }
+      }
+    }
+    return nil
   }
 
   mutating func append(_ routed: RoutedRequest) {

@@ -329,6 +329,8 @@ extension PublishBatch {
 struct RoutedRequest {
   /// Neither a publish nor an interest change. Those are stored separately.
   let request: ShardRequest
+  /// Each flush needs this of all requests. To look into their operations would cost a cache miss for each.
+  let kind: ReadAdmission.Kind
   var requestedAt: Instant
   var sentTo: NodeID?
   var sentAt = Instant.zero
@@ -336,6 +338,12 @@ struct RoutedRequest {
   var openAttempts = 0
   /// Whether other reads have delayed it.
   var hasWaited = false
+
+  init(request: ShardRequest, requestedAt: Instant) {
+    self.request = request
+    self.requestedAt = requestedAt
+    kind = ReadAdmission.Kind(request)
+  }
 
   var isAttached: Bool { request.feature?.routing == .attached }
   /// A signal waits here only to keep its place among the requests. It gets no answer.

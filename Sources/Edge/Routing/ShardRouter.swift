@@ -237,15 +237,10 @@ public struct ShardRouter: ~Copyable {
     var admission = ReadAdmission(
       isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
     admission.admitsPagesOfReaders = !arePagesPaused
-    routes[index].reads = .sent
     var hasSentSignal = false
-    for position in routes[index].requests.slotIndices where routes[index].requests.hasRequest(at: position) {
-      guard admission.admit(routes[index].requests[position].request) else {
-        routes[index].requests[position].hasWaited = true
-        routes[index].reads = isPaced ? .paced : .waiting
-        continue
-      }
-      guard routes[index].requests[position].sentTo == nil else { continue }
+    var start = 0
+    while let position = routes[index].requests.nextToSend(from: start, &admission) {
+      start = position + 1
       if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
       var request = routes[index].requests[position].request
       if routes[index].requests[position].isAttached {
@@ -259,6 +254,7 @@ public struct ShardRouter: ~Copyable {
       routes[index].requests[position].openAttempts += 1
       output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: request))
     }
+    routes[index].reads = !admission.hasRefused ? .sent : isPaced ? .paced : .waiting
     if hasSentSignal { routes[index].requests.removeAll { $0.isSignal } }
   }
 
