@@ -57,6 +57,7 @@ public final class EdgeReactor: EdgeState {
 
   /// Whether a shard was asked after `flushRequests`. The node passes such a request on only in the next turn.
   var hasLateRequests = false
+  private var costlyEvents = 0
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
   var visits = VisitSchedule()
@@ -68,6 +69,8 @@ public final class EdgeReactor: EdgeState {
   static let readBufferSize = 128 << 10
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
   static let readsPerTurn = 8
+  /// A turn can bring the events of thousands of sockets. Their input waits in `turns`, but writes and ends do not.
+  private static let costlyEventsPerTurn = 512
 
   public init(
     edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost,
@@ -181,6 +184,22 @@ public final class EdgeReactor: EdgeState {
 
   public func socketReady(of client: SlotKey, _ events: SocketEvents) {
     guard let connection = connections[client] else { return }
+    let isCostly = (connection.isBlocked && events.contains(.writable)) || !events.isDisjoint(with: [.hangup, .error])
+    if isCostly, !connection.socket.isCarried {
+      costlyEvents += 1
+      if costlyEvents > Self.costlyEventsPerTurn { return postpone(events, of: client) }
+    }
+    handle(events, of: connection)
+  }
+
+  private func postpone(_ events: SocketEvents, of client: SlotKey) {
+    jobs.start { [unowned self] in
+      if let connection = connections[client] { handle(events, of: connection) }
+      return false
+    }
+  }
+
+  @inline(__always) private func handle(_ events: SocketEvents, of connection: Connection) {
     if events.contains(.writable), connection.isBlocked {
       connection.isBlocked = false
       write(connection)
@@ -328,6 +347,7 @@ public final class EdgeReactor: EdgeState {
     visitIfOverdue()
     runJobs()
     reading.pushes.endTurn()
+    costlyEvents = 0
     let hasInput = turns.waitingCount > 0 || !reading.pushes.isEmpty
     let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
     if hasInput || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }

@@ -13,8 +13,9 @@ struct iovec;
 
 // Polling ---------------------------------------------------------------------------------------------
 
-/// The maximum number of events that one wait returns.
-enum { TIDINGS_POLL_EVENTS = 512 };
+/// The maximum number of events that one wait returns. The kernel reports sockets in the order in which they became ready.
+/// So when 17,000 clients leave at once, the message of another one waits a turn for each such batch.
+enum { TIDINGS_POLL_EVENTS = 2048 };
 
 /// Requests edge-triggered instead of level-triggered events.
 extern const uint32_t tidings_poll_edge;
