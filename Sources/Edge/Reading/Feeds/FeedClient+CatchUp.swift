@@ -86,7 +86,9 @@ extension FeedClient {
     switch reply.result {
     case .failure: return .failed
     case .success(let page):
-      return page.gap == nil ? .page(FeedPush(shard: shard, pieces: page.pieces, upTo: page.upTo)) : .expired
+      // The page can have passed expired messages whose gap is beyond the target, where the feed no longer reads.
+      guard page.gap == nil, page.lossAhead == .zero else { return .expired }
+      return .page(FeedPush(shard: shard, pieces: page.pieces, upTo: page.upTo))
     }
   }
 

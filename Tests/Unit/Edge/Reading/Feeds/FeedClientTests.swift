@@ -171,6 +171,22 @@ struct FeedClientTests {
     #expect(client.liveFrom(a) == Offset(1) && client.liveFrom(b) == Offset(6))
   }
 
+  @Test("A feed does not catch up with a page that has passed expired messages, even if their gap comes later")
+  func lossBeyondCatchUp() throws {
+    var client = FeedClient(shard: shard)
+    client.hold(try filter("#"))
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
+    client.reopen()
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(4)))
+    let asked = client.nextRead()
+    let read = try #require(asked)
+    var page = ReadReply.Page(pieces: [Pushes.record(4, "a")], upTo: Offset(4), committed: Offset(9))
+    page.lossAhead = Offset(7)
+    let step = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
+    if case .expired = step { return }
+    Issue.record("the subscribers would not be told")
+  }
+
   @Test("A topic counts as closed when everything before its end was read, until its name is used again")
   func closedTopics() throws {
     var client = FeedClient(shard: shard)
