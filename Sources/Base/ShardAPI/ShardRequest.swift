@@ -153,7 +153,8 @@ public struct ReadRequest: Sendable {
   /// Where the log ended when the reader began. Messages that were already gone then are not reported as a gap; see
   /// `Cursor.known`.
   public var known: Offset
-  /// A `lossAhead` of an earlier page; see `Cursor.due`.
+  /// A `lossAhead` of an earlier page; see `Cursor.due`. Without one, it is the start itself if reading other topics
+  /// can have moved the cursor there. The reader may then lack the message at that offset.
   public var due: Offset
 
   public init(filters: [Filter], start: ReadStart, maximumBytes: Int, known: Offset = .zero, due: Offset = .zero) {

@@ -65,12 +65,13 @@ extension ReplicaReader {
       gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
     }
     guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
+    if scan.due > gap.from { return gap }
     if previous == .zero { return store.state.mayHaveForgotten(after: gap.from) ? gap : nil }
     // A reader can have passed `previous` without getting it, while it read the topics of another rule, or of the other
-    // half of a split. Then only a cursor that is the position of that message shows that it has arrived.
-    if scan.due > gap.from { return gap }
+    // half of a split. Then only a cursor that is the position of that message shows that it has arrived, and
+    // only if nothing else moves that cursor: a page of other topics can end exactly there.
     guard isContiguous, gap.from > store.state.visibility.sharedUpTo || gap.from == .zero else {
-      return previous == gap.from ? nil : gap
+      return previous == gap.from && scan.due < gap.from ? nil : gap
     }
     if previous == gap.from.next { gap.skipped = 1 }
     return previous <= gap.from ? nil : gap

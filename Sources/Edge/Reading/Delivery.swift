@@ -165,7 +165,7 @@ struct Delivery {
       guard !client.isFull, !reader.isReplaced else { return false }
       switch item {
       case .gap(let gap):
-        report(merge.joinCopies(of: gap, in: client.feeds.shardMap, &reader.cursors), aligned, from: gap.from)
+        report(merge.joinCopies(of: gap, in: client.feeds.shardMap, &reader.cursors), aligned)
       case .record(let record): guard offer(record, aligned, filters) else { return false }
       }
       merge.pass(&reader.cursors)
@@ -177,14 +177,20 @@ struct Delivery {
 
   /// Moves the cursors past a gap, and reports the gap to each subscription that it concerns. The number of skipped
   /// messages is only known for all their filters together.
-  ///
-  /// `start` is where the gap begins, if the cursors have already moved into it.
-  func report(_ gap: ReadGap, _ aligned: AlignedCursors, from start: Offset? = nil) {
+  func report(_ gap: ReadGap, _ aligned: AlignedCursors) {
     let shard = aligned.shard
+    var gap = aligned.reduce(gap) { reader.cursors[$1].whole($0) }
+    // An earlier connection can have ended within this gap, beyond the last loss of some filters. An index needs the
+    // names, or it would tell all its subscriptions.
+    if gap.reason == .expired, reader.cursors.index(of: aligned) == nil,
+      reader.cursors.mayHaveMerged(upTo: gap.from, aligned, client.feeds)
+    {
+      gap.filters = []
+    }
     let subscriptions = aligned.flatMap { reader.cursors[$0.cursor].subscriptions(concernedBy: gap, in: shard) }
     reader.cursors.move(aligned, to: gap.to)
     for (name, positions) in subscriptions {
-      let before = positions.map { $0.shard == shard ? Position(shard, start ?? $0.offset) : $0 }
+      let before = positions.map { $0.shard == shard ? Position(shard, gap.from) : $0 }
       let after = positions.map { $0.shard == shard ? Position(shard, gap.to) : $0 }
       client.report(
         SubscriptionGap(

@@ -112,6 +112,7 @@ struct InheritedPages {
       let slot = source.aligned.first
       let shard = source.aligned.shard
       // The cursors have moved into a gap that they were not told of yet, and its page may have to be read again.
+      if let gap = source.gap { for each in source.aligned { cursors[each].enteredGap = cursors[each].whole(gap) } }
       if let gap = source.gap, gap.reason == .expired {
         cursors[slot].due = gap.to
       } else if let page = pages[shard], page.gap?.reason == .expired {

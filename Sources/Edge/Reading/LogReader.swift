@@ -309,11 +309,15 @@ open class LogReader {
     let offset = cursors.offset(of: aligned)
     // A loss that is old news for one subscription can be a gap for another that began earlier.
     let known = aligned.reduce(Offset(.max)) { min($0, cursors[$1].known) }
-    let due = cursors[aligned.first].due
+    var due = cursors[aligned.first].due
+    if due <= offset {
+      let isMovedByOthers = hasSubscriptions || cursors.mayHaveMerged(upTo: offset, aligned, client.feeds)
+      due = isMovedByOthers ? offset : .zero
+    }
     let read = Read(
       shard: aligned.shard, start: start, filters: filters,
       maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: purpose == .probe,
-      known: start == .after(offset) && known > offset ? known : .zero, due: due > offset ? due : .zero)
+      known: start == .after(offset) && known > offset ? known : .zero, due: due)
     let number = client.send(read)
     pendingReads.add(number, aligned, purpose)
   }

@@ -51,6 +51,8 @@ extension LogReader.SubscriptionCursor {
         startOffsets.insert(.zero, at: at)
       }
       assert(shardCursors[at].offset == part.offset, "joining at another offset would skip or repeat messages")
+      if shardCursors[at].due <= part.offset { shardCursors[at].due = part.due }
+      if let gap = part.enteredGap, gap.to > part.offset { shardCursors[at].enteredGap = gap }
       if !keepingName { startOffsets[at] = part.offset }
     }
   }

@@ -32,6 +32,8 @@ extension LogReader.ShardCursor {
       var part = Self(
         shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase, known: known)
       part.due = due
+      part.enteredGap = enteredGap
+      part.enteredGap?.skipped = nil
       part.heldPage = heldPage
       part.heldPage?.pieces.keep(half)
       part.values = values

@@ -155,24 +155,42 @@ extension LogReader {
     public var isAtEnd = false
     /// Whether nothing can follow the last page, because its topics are closed.
     public private(set) var isLast = false
-    /// An edge has a cursor for each subscription, and few have either of these. So they share one pointer.
-    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?)?
+    /// An edge has a cursor for each subscription, and few have any of these. So they share one pointer.
+    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?, gap: ReadGap?)?
 
     /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages
     /// are being merged.
     public internal(set) var heldPage: ReadReply.Page? {
       get { held?.page }
-      set { hold(newValue, values) }
+      set { hold(newValue, values, enteredGap) }
     }
 
     /// The current values that the client has yet to receive. They come before all messages after `offset`.
     public var values: PendingValues? {
       get { held?.values }
-      set { hold(heldPage, newValue) }
+      set { hold(heldPage, newValue, enteredGap) }
     }
 
-    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?) {
-      held = page == nil && values == nil ? nil : (page, values)
+    /// A gap into which an `InheritedMerge` has moved the cursor before the client was told. A page that is read from
+    /// there has only the rest of it.
+    var enteredGap: ReadGap? {
+      get { held?.gap }
+      set { hold(heldPage, values, newValue) }
+    }
+
+    /// Adds the part of the gap that the cursor had passed when its page was read.
+    func whole(_ rest: ReadGap) -> ReadGap {
+      guard let entered = enteredGap, entered.reason == rest.reason, entered.from < rest.from, rest.from < entered.to
+      else { return rest }
+      let named = (entered.filters + rest.filters).distinct
+      let isForAll = entered.filters.isEmpty || rest.filters.isEmpty || named.count > ReadGap.maximumFilters
+      return ReadGap(
+        reason: rest.reason, from: entered.from, to: rest.to, skipped: entered.to == rest.to ? entered.skipped : nil,
+        filters: isForAll ? [] : named)
+    }
+
+    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?, _ gap: ReadGap?) {
+      held = page == nil && values == nil && gap == nil ? nil : (page, values, gap)
       let valueBytes = values?.byteCount ?? 0
       heldBytes = UInt32(clamping: valueBytes + (page?.byteCount ?? 0))
     }

@@ -84,6 +84,8 @@ struct RuleTests {
     harness.run(seconds: 1)
     #expect(try harness.read(["brief/value"], after: offsets[0]).gaps.isEmpty)
     #expect(try harness.read(["brief/value"], after: offsets[1]).gaps.count == 1)
+    // A page of the connection has ended exactly on the lost message.
+    #expect(try harness.read(["brief/value"], after: offsets[0], due: offsets[0]).gaps.count == 1)
   }
 
   @Test("What has expired does not return, however often the rules change")
@@ -166,14 +168,17 @@ extension Harness {
   }
 
   /// Reads to the end in small pages.
-  fileprivate func read(_ filters: [String], after start: Offset, known: Offset = .zero) throws -> (
-    messages: [Seen], gaps: [ReadGap]
-  ) {
+  fileprivate func read(_ filters: [String], after start: Offset, known: Offset = .zero, due: Offset = .zero) throws
+    -> (
+      messages: [Seen], gaps: [ReadGap]
+    )
+  {
     var found: (messages: [Seen], gaps: [ReadGap]) = ([], [])
     var position = start
     while position < replica.committed {
       let request = ReadRequest(
-        filters: try filters.map { try Filter($0) }, start: .after(position), maximumBytes: 1000, known: known)
+        filters: try filters.map { try Filter($0) }, start: .after(position), maximumBytes: 1000, known: known, due: due
+      )
       let ticket = ticket()
       receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .read(request)))
       finishWork()

@@ -114,6 +114,39 @@ struct SplittingTests {
     #expect(world.finish())
     #expect(world.gaps.count == 1)
     #expect(world.delivered.map(\.description) == ["0.1", "1.5"])
+    #expect(try world.gaps.map { try Cursor(parsing: $0.from)[ShardID(1)] } == [.zero])
+  }
+
+  @Test("A gap leaves out no filter whose loss the reader has passed while the gap waited", arguments: [false, true])
+  func gapOfTwoFilters(reconnects: Bool) throws {
+    let filters = try ["a", "b/1", "b/2", "b/3"].map { try Filter($0) }
+    let world = SplittingWorld(seed: 1, filters: filters)
+    for topic in ["b/1", "a", "b/2"] { world.publish(topic) }
+    try world.split(ShardID(0), by: .filter(Filter("b/#")))
+    world.expired[ShardID(1)] = Offset(3)
+    world.losses = [filters[1]: Offset(1), filters[2]: Offset(3)]
+    world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
+    world.space = 1
+    for _ in 0..<10 { world.step() }
+    #expect(world.delivered.count == 1 && world.gaps.isEmpty)
+    world.dropPages()
+    if reconnects { world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))]) }
+    #expect(world.finish())
+    #expect(world.gaps.map(\.filters) == [reconnects ? [] : [filters[1], filters[2]]])
+  }
+
+  @Test(
+    "A read says whether other topics can have moved its cursor onto a lost message",
+    arguments: [([["a"]], false), ([["a", "b"]], true), ([["a"], ["c"]], true)])
+  func cursorMovedByOthers(subscriptions: [[String]], isMoved: Bool) throws {
+    let world = SplittingWorld(seed: 1, filters: [])
+    for topic in ["a", "b"] { world.publish(topic) }
+    try world.split(ShardID(0), by: .filter(Filter("b")))
+    let cursor = Cursor(cluster: world.cluster, positions: [Position(ShardID(0), Offset(1))])
+    let queries = try subscriptions.map { ReadQuery(filters: try $0.map { try Filter($0) }, start: .cursor(cursor)) }
+    world.connect(queries, followsFeeds: false)
+    world.step()
+    #expect(world.reads.first?.read.due == Offset(isMoved ? 1 : 0))
   }
 
   @Test("A gap in one half skips nothing in the other", arguments: [0, 1])

@@ -18,9 +18,11 @@ final class SplittingWorld: ReaderClient {
   private(set) var messages: [Message] = []
   private var committed = [Offset.zero]
   var expired: [ShardID: Offset] = [:]
+  /// The last lost message of the filters that gaps name.
+  var losses: [Filter: Offset] = [:]
 
   private var reader = LogReader(cursors: [])
-  private var reads: [(number: UInt32, read: LogReader.Read)] = []
+  private(set) var reads: [(number: UInt32, read: LogReader.Read)] = []
   private var readCount: UInt32 = 0
   /// How many more messages the client accepts.
   var space = Int.max
@@ -116,6 +118,7 @@ final class SplittingWorld: ReaderClient {
     switch read.start {
     case .after(let offset):
       if offset < start { gap = ReadGap(reason: .expired, from: offset, to: start) } else { start = offset }
+      gap?.filters = read.filters.filter { losses[$0, default: .zero] > offset }
     case .last(1):
       let last = own.filter { message in own.last { $0.topic == message.topic }?.position == message.position }
       return ReadReply.Page(pieces: last.map(\.record), upTo: end, committed: end)
