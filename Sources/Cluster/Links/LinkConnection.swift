@@ -38,6 +38,8 @@ final class LinkConnection {
 
   /// Received bytes of an incomplete frame.
   var incompleteInput = ByteBuffer()
+  /// Complete messages for which the turn had no time left. Nothing more is read until they are handled.
+  var waiting: [Bytes] = []
   /// Frames. The bytes from `sent` on were not passed to the stream yet.
   var outgoing = ByteBuffer()
   var sent = 0

@@ -7,8 +7,10 @@ extension LinkPort {
   func read(_ connection: LinkConnection) {
     // The connection has reached its limit for this turn and continues in the next one.
     guard !connection.isReadDeferred else { return }
-    let receivedBefore = counts.messagesReceived
-    for _ in 0..<LinkBounds.readsPerTurn where counts.messagesReceived - receivedBefore < LinkBounds.messagesPerTurn {
+    reading = (0, nil)
+    dispatchWaiting(on: connection)
+    for _ in 0..<LinkBounds.readsPerTurn {
+      if connection.isClosed || connection.isReadDeferred { return }
       let isUnauthenticated = connection.phase == .handshake
       let limit = isUnauthenticated ? LinkBounds.unauthenticatedReadBytes : LinkBounds.readBytes
       input.removeAll()
@@ -29,8 +31,12 @@ extension LinkPort {
       }
       if connection.isClosed || !mayHaveMore { return }
     }
-    // Let other connections continue first.
-    connection.isReadDeferred = true
+    deferReading(connection)
+  }
+
+  /// Lets other connections continue first.
+  private func deferReading(_ connection: LinkConnection) {
+    guard !exchange(&connection.isReadDeferred, with: true) else { return }
     _ = loop.schedule(TimerKey(PollToken(kind: Self.deferredReadTimer, connection.key).rawValue), at: now)
   }
 
@@ -72,13 +78,34 @@ extension LinkPort {
       handleInvalidData(connection, error)
       return nil
     }
-    if let messages { dispatch(messages, on: connection) }
+    if let messages { connection.waiting.append(messages) }
+    dispatchWaiting(on: connection)
     return taken
+  }
+
+  private func dispatchWaiting(on connection: LinkConnection) {
+    while !connection.waiting.isEmpty, !connection.isReadDeferred {
+      dispatch(connection.waiting.removeFirst(), on: connection)
+    }
+  }
+
+  /// Call this before each message. Most reads bring only a few, and need no look at the clock.
+  private func hasTimeForMessage() -> Bool {
+    reading.messages += 1
+    guard reading.messages % LinkBounds.messagesPerLook == 0 else { return true }
+    let time = host.uptime
+    let began = reading.began ?? time
+    reading.began = began
+    return time - began < LinkBounds.readTimePerTurn
   }
 
   private func dispatch(_ messages: Bytes, on connection: LinkConnection) {
     var at = 0
     while at < messages.count, !connection.isClosed, connection.phase != .finishing {
+      guard hasTimeForMessage() else {
+        connection.waiting.insert(messages.slice(at..<messages.count), at: 0)
+        return deferReading(connection)
+      }
       guard
         case .frame(let frame) = WireFrame.next(
           in: messages.bytes.extracting(at..<messages.count), limit: settings.maximumFrame)

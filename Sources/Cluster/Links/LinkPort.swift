@@ -46,6 +46,8 @@ public final class LinkPort {
   var generator: SeededGenerator
   /// The received bytes. Valid only within one call.
   var input = ByteBuffer(capacity: LinkBounds.readBytes)
+  /// How many messages the current `read` has handled, and its first look at the clock.
+  var reading: (messages: Int, began: Instant?) = (0, nil)
 
   /// Creates the port. `seed` decides the delays of retries.
   public init(

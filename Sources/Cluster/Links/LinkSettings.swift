@@ -72,8 +72,11 @@ enum LinkBounds {
   static let unauthenticatedReadBytes = 1024
   /// The maximum number of receive calls per connection and turn.
   static let readsPerTurn = 8
-  /// After this many messages, there is no further call in the turn. A megabyte of small ones would take 200 ms.
-  static let messagesPerTurn = 1000
+  /// How long the messages of a connection may take in a turn. After an election, a single call can bring thousands of
+  /// small ones, which need 50 ms.
+  static let readTimePerTurn = TimeSpan.milliseconds(4)
+  /// How many messages are handled between two looks at the clock.
+  static let messagesPerLook = 16
   /// How much is sent per connection and turn.
   static let writeBytesPerTurn = 4 << 20
   /// The maximum length of the first message, which can be a gossip request.

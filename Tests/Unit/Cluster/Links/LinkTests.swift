@@ -29,6 +29,25 @@ struct LinkTests {
     #expect(one.issues.isEmpty && two.issues.isEmpty)
   }
 
+  @Test("A burst of costly messages is spread over many turns, and arrives completely and in order")
+  func costlyMessages() throws {
+    let one = try TestNode(1)
+    let two = try TestNode(2)
+    let cluster = TestCluster(one, two)
+    one.connect(to: two)
+    try #require(cluster.turn { one.isLinked(to: two) })
+    var messagesOfTurns: [Int: Int] = [:]
+    two.onMessage = { _, _ in
+      two.pausedTime.nanoseconds += 200_000
+      messagesOfTurns[two.loop.turns, default: 0] += 1
+    }
+    let sent = (1...900).map { live($0) }
+    for message in sent { #expect(one.port.send(message, to: two.id)) }
+    #expect(cluster.turn { two.received.count == sent.count })
+    #expect(two.received.map(\.message.number) == sent.map(\.number))
+    #expect(messagesOfTurns.values.allSatisfy { $0 <= 100 }, "no turn takes more than 20 ms")
+  }
+
   @Test("A pong has the clocks of its node, and its round trip includes a pause of the node that has asked")
   func clocks() throws {
     let one = try TestNode(1)

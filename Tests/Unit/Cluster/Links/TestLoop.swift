@@ -8,6 +8,7 @@ import Core
 final class TestLoop: LoopControl {
   private(set) var runningTime = RunningInstant.zero + .seconds(1000)
   let wallTime = WallTime(milliseconds: 1_760_000_000_000)
+  private(set) var turns = 0
   private let poller: EPoller
   private var timers: TimerWheel
   private var mustNotSleep = false
@@ -32,6 +33,7 @@ final class TestLoop: LoopControl {
 
   /// Runs one turn: events from the kernel, then expired timers. Returns false if there were none.
   func events(ready: (PollToken, Readiness) -> Void, expired: (TimerKey) -> Void) -> Bool {
+    turns += 1
     let wasAsked = mustNotSleep
     mustNotSleep = false
     poller.wait(milliseconds: 0)
