@@ -119,6 +119,10 @@ extension EdgeReactor {
     connectionsToWrite.append(connection)
   }
 
+  /// Call this between two clients of a loop that has a time limit. Sending can take ten times as long as producing the
+  /// output. If all of it were left for the end of the turn, the limit would cover only the smaller part.
+  func flushWritesIfMany() { if connectionsToWrite.count >= Jobs.rowsPerStep { measured(flushWrites) } }
+
   func flushWrites() {
     var index = 0
     while index < connectionsToWrite.count {

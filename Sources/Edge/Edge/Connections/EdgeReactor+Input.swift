@@ -56,6 +56,7 @@ extension EdgeReactor {
     for _ in 0..<turns.waitingCount {
       if let key = turns.next(), let connection = connections[key], !turns.holdsBack(connection) {
         takeTurn(connection)
+        flushWritesIfMany()
       }
       if turns.isUsedUp { break }
     }

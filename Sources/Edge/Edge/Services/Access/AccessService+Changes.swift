@@ -49,7 +49,10 @@ extension AccessService {
     unchecked.count = unchecked.slotCount
     edge.jobs.start(for: self) { [self] in
       // Clients must lose their access within two seconds, so a step is not limited to a few of them.
-      repeat { checkNextClient() } while unchecked.count > 0 && !edge.jobs.slice.isUsedUp
+      repeat {
+        checkNextClient()
+        edge.flushWritesIfMany()
+      } while unchecked.count > 0 && !edge.jobs.slice.isUsedUp
       return unchecked.count > 0
     }
   }

@@ -89,6 +89,7 @@ extension ReadingService {
       if let connection = connections[readersToAdvance[index]] {
         hasTime = hasTime && !edge.turns.isUsedUp
         if hasTime { advanceReader(of: connection) } else { postponeReader(of: connection) }
+        edge.flushWritesIfMany()
       }
       index += 1
     }
