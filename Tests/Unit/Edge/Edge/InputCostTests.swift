@@ -64,6 +64,20 @@ struct InputCostTests {
     #expect(harness.loop.clientCounts[.heldBytes] == 0)
   }
 
+  @Test("After very many hangups in one turn, the next end of a connection waits for a job")
+  func manyEnds() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let client = try harness.connect(speaking: LinePlugin.listener)
+    harness.settle()
+    let key = harness.edge.connections.keys[0]
+    // This protocol ignores them, so one connection can stand for a crowd.
+    for _ in 0..<1000 { harness.edge.socketReady(of: key, .hangup) }
+    harness.edge.socketReady(of: key, .error)
+    #expect(harness.edge.connectionCount == 1)
+    harness.settle()
+    #expect(client.hasEnded && harness.edge.connectionCount == 0)
+  }
+
   @Test("Input that waits for its turn is handled before the end of its connection")
   func endOfInput() throws {
     let harness = try EdgeHarness(shards: 1) { $0.inputTime = .zero }
