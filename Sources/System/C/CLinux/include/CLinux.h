@@ -13,7 +13,7 @@ struct iovec;
 
 // Polling ---------------------------------------------------------------------------------------------
 
-/// The maximum number of events that one wait returns. The kernel reports sockets in the order in which they became ready.
+/// The maximum number of events that one wait returns. The kernel reports sockets as they became ready.
 /// So when 17,000 clients leave at once, the message of another one waits a turn for each such batch.
 enum { TIDINGS_POLL_EVENTS = 2048 };
 
