@@ -125,9 +125,12 @@ class TLSTest(unittest.TestCase):
         """A response is complete when the node closes a slow connection"""
         with SecureNode(self.folder) as node:
             # For some sizes, the last bytes fit into the node's memory for the connection, but not into the socket.
-            connections = {}
-            for size in range(50_000, 400_000, 10_000):
+            sizes = range(50_000, 400_000, 10_000)
+            # These come first, because they can be slow, and the node gives up on a closing connection that reads nothing for ten seconds.
+            for size in sizes:
                 node.publish(f"values/{size}", "x" * size, method="PUT")
+            connections = {}
+            for size in sizes:
                 stream = socket.socket()
                 self.addCleanup(stream.close)
                 stream.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 4096)
