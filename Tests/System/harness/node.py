@@ -160,7 +160,12 @@ class Node:
         return self.whole_log()[-4000:]
 
     def __enter__(self):
-        return self.start()
+        try:
+            return self.start()
+        except BaseException:
+            # A node that is not ready in time would otherwise keep running, and slow down all later tests.
+            self.stop()
+            raise
 
     def __exit__(self, kind, error, trace):
         if error is not None and self.log_path.exists():
