@@ -49,9 +49,11 @@ func changeBetweenReleases() {
 }
 
 func changeWhileOtherWaits() {
+  let futex = withUnsafePointer(to: shared.guarded) { UnsafeRawPointer($0).assumingMemoryBound(to: Atomic<Int32>.self) }
   shared.guarded.withLock {
     hasRun.store(true, ordering: .relaxed)
-    usleep(100_000)
+    // A Mutex begins with its futex, in which the kernel sets the highest bit when a thread waits.
+    while futex.pointee.load(ordering: .relaxed) >= 0 { usleep(1000) }
     $0.append([])
   }
 }
