@@ -84,7 +84,10 @@ CHECKS = {
         "fuzzes the decoders, and a node", 'Tests/Long/fuzz/run --jobs "$(nproc)"', nightly="--seconds 600", gate=f"--seconds 10 {SMALL_FUZZERS}",
         after=("fuzzers",), packages=""),
     "threads": Step(
-        "looks for data races in real nodes", "Tests/Long/threads/run", nightly="", gate="Tests/System/process/test_{cluster,mqtt}.py", after=("sanitized",)),
+        "looks for data races in real nodes", "Tests/Long/threads/run", nightly="", after=("sanitized",),
+        # Nearly all of these have one node, and so pass on a busy machine too.
+        gate="Tests/System/process/test_{access.py,access_application.py,unstored.py,link_tls.py::test_pre_shared_key,webhooks.py::test_only_stored_messages} "
+        "Tests/System/conformance/test_{mqtt_publishing,mqtt_sharing,publishing,socket_protocol}.py"),
     "costs": Step("searches for requests that cost a node too much", "Tests/Long/costs/run", nightly="--minutes 30", gate="--minutes 1"),
     "sizing": Step(
         "fills a node with each kind of state that sizing.md promises", "Tests/Long/check_sizing.py", nightly="", gate="'current values' consumers"),

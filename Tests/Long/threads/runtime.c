@@ -55,6 +55,9 @@ size_t swift_retainCount(void *object);
 void __real_swift_release_n(void *object, uint32_t count);
 void __wrap_swift_release_n(void *object, uint32_t count) {
   if ((intptr_t)object <= 0) return;  // Nil, or a string without storage.
+  // Objects in the program's own image are never freed and never unique. All empty arrays are one of them, so all threads would queue for its lock.
+  extern char __executable_start[], _end[];
+  if ((char *)object >= __executable_start && (char *)object < _end) return __real_swift_release_n(object, count);
   // Without a lock, two threads could both see a count of two, and neither would know that it is the last.
   enum { LOCKS = 4093 };
   static atomic_flag locks[LOCKS];
