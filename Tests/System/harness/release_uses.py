@@ -467,6 +467,8 @@ class Devices(Use):
         self.node.call("PUT", f"/v1/devices/{self.name}/permissions", permissions=f"subscribe {self.topic}")
         second = self.node.call("POST", f"/v1/devices/{self.name}/secret?grace=24h")["secret"]
         until(lambda: self.status(basic(self.name, second)) == 200, PATIENCE, "the node to know the secret")
+        # Times decide which sighting stays, and an edge can correct its clock by more than a few milliseconds.
+        until(lambda: "lastSeen" in self.node.json(f"/v1/devices/{self.name}"), PATIENCE, "the request to be reported")
         with self.connect(user=self.name, password=second, session_expiry=0) as client:
             leave(client)
         shown = until(lambda: "reason" in (shown := self.node.json(f"/v1/devices/{self.name}")) and shown, PATIENCE, "the device to be offline")
