@@ -131,11 +131,12 @@ class RoundTrips(threading.Thread):
         except Exception as error:
             self.failure = error
 
-    def wait_for_all_topics(self):
-        goal = self.count + 9
-        until(lambda: self.failure or self.count >= goal, PATIENCE, f"messages {self.name}")
-        if self.failure:
-            raise self.failure
+
+def wait_for_all_topics(trips):
+    for each, goal in [(each, each.count + 9) for each in trips]:
+        until(lambda: each.failure or each.count >= goal, PATIENCE, f"messages {each.name}")
+        if each.failure:
+            raise each.failure
 
 
 Step = collections.namedtuple("Step", "name seconds pause")
@@ -163,8 +164,7 @@ def grow_under_load(folder, kills, fill=lambda edge: None):
             wait_for_splits(near)
             seconds = time.monotonic() - began
             workload.wait_for_publishes(PATIENCE)
-            for each in trips:
-                each.wait_for_all_topics()
+            wait_for_all_topics(trips)
             cluster.wait_healthy(5 * PATIENCE)
             pauses = [later - earlier for each in workload.publishers for earlier, later in itertools.pairwise(each.acknowledged_at[:]) if later > began]
             steps.append(Step(json.dumps(fields), seconds, max(pauses)))

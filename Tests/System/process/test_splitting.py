@@ -9,7 +9,7 @@ import pytest
 from harness import mqtt_packets
 from harness.node import Node, free_port, until
 from harness.resp import RedisConnection
-from harness.splitting import PROTOCOLS, SHARDS, RoundTrips, applications, grow_under_load, set_rules, split
+from harness.splitting import PROTOCOLS, SHARDS, RoundTrips, applications, grow_under_load, set_rules, split, wait_for_all_topics
 from harness.sse import SSEStream, offsets_of
 from harness.stored import by_topic, consume, read, run, succeed
 from harness.webhook_load import receiver
@@ -63,9 +63,9 @@ def test_clients_notice_nothing(start, stack, tmp_path, protocol):
     node = start(*applications(tmp_path))
     trips = RoundTrips(protocol, node, node, stack)
     for fields in ({"to": 4}, {"topics": "@redis/#"}, {"topics": "#"}):
-        trips.wait_for_all_topics()
+        wait_for_all_topics([trips])
         split(node, **fields)
-    trips.wait_for_all_topics()
+    wait_for_all_topics([trips])
 
 
 def test_no_publish_fails_and_subscribers_stay_connected(node):
