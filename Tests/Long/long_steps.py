@@ -78,7 +78,7 @@ CHECKS = {
         packages=f"{Step.packages} iproute2 nftables"),
     "seeds": Step("simulates new clusters with failures", "Tests/Long/seeds", nightly="2000", gate="20", after=("programs",), packages=""),
     "bugs": Step(
-        "finds the known bugs with the simulator", "Tests/Long/bugs/run", nightly="", gate="--unoptimised --seeds 40 cursor-one-too-far consumer-not-decodable",
+        "finds the known bugs with the simulator", "Tests/Long/bugs/run", nightly="", gate="--unoptimised --seeds 40 cursor-one-too-far resumed-one-too-high",
         after=("with-bugs",), packages=""),
     "fuzz": Step(
         "fuzzes the decoders, and a node", 'Tests/Long/fuzz/run --jobs "$(nproc)"', nightly="--seconds 600", gate=f"--seconds 10 {SMALL_FUZZERS}",
