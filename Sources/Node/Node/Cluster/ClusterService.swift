@@ -124,8 +124,10 @@ final class ClusterService: LinkHost, GossipHost {
     plan.log.info(
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
-    settings.linked(hello, dialled: dialled, connection: connection)
+    // The link must be listed first. Handling its hello can announce a map that another event loop has learned, and
+    // each map is announced only once.
     if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
+    settings.linked(hello, dialled: dialled, connection: connection)
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
     guard hello.cluster == plan.cluster else { return }
