@@ -5,7 +5,7 @@ import Testing
 @Suite("Format")
 struct FormatTests {
   @Test("Swift files have the format that .swift-format describes")
-  func swiftFormat() throws {
+  func swiftFormatInChildProcess() throws {
     let process = Process()
     process.executableURL = URL(filePath: "/usr/bin/env")
     process.currentDirectoryURL = SourceTree.here.root
@@ -21,6 +21,18 @@ struct FormatTests {
     #expect(
       process.terminationStatus == 0,
       "run 'swift format --in-place --recursive Package.swift Sources Tests':\n\(text.prefix(2000))")
+  }
+
+  @Test("A test that starts a process says so in its name, so that Tests/run keeps it apart from the others")
+  func childProcesses() {
+    for file in SourceTree.here.files where file.path.hasPrefix("Tests/") && file.path.hasSuffix("Tests.swift") {
+      var isNamed = false
+      for (index, line) in file.lines.enumerated() {
+        if line.contains(" func ") { isNamed = line.contains("InChildProcess(") }
+        let startsProcess = line.hasSuffix(" Process()") || line.contains("(process" + "ExitsWith:")
+        #expect(isNamed || !startsProcess, "\(file.path):\(index + 1): end the test's name with InChildProcess")
+      }
+    }
   }
 
   @Test("Text files have the indentation, line ends and final newline that .editorconfig describes")

@@ -195,7 +195,7 @@ struct SlowReaderTests {
   }
 
   @Test("Deliveries to members that keep up do not allocate memory permanently")
-  func allocations() async {
+  func allocationsInChildProcess() async {
     // In a process of its own, because the allocator also counts the memory of other tests.
     await #expect(processExitsWith: .success) { try SlowReaderTests().checkAllocations() }
   }

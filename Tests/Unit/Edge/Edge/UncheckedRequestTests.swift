@@ -259,7 +259,7 @@ struct UncheckedRequestTests {
   }
 
   @Test("A service cannot read without a client")
-  func service() async {
+  func serviceInChildProcess() async {
     await #expect(processExitsWith: .failure) {
       let harness = try EdgeHarness()
       let read = ReadRequest(filters: [try Filter("a")], start: .after(.zero), maximumBytes: 4096)

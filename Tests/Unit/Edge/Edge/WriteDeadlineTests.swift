@@ -61,7 +61,7 @@ struct WriteDeadlineTests {
   }
 
   @Test("Clients that receive the same current value share its memory, and a new value has its own")
-  func sharing() async {
+  func sharingInChildProcess() async {
     // In a process of its own, because the allocator also counts the memory of other tests.
     await #expect(processExitsWith: .success) { try WriteDeadlineTests().checkSharing() }
   }

@@ -40,7 +40,7 @@ struct SystemResourcesTests {
   }
 
   @Test("The number of allocated bytes includes new allocations")
-  func allocated() async {
+  func allocatedInChildProcess() async {
     // In a process of its own, because the allocator also counts the memory of other tests.
     await #expect(processExitsWith: .success) {
       let before = SystemResources.allocatedBytes()
