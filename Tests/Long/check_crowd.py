@@ -15,10 +15,11 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.crowd import EVENTS, Crowd
 from harness.long_turns import LIMIT_MS
 
-# Events that are known to exceed the limit, with the work of their longest turn.
+# Where the limit is known to be exceeded, and why.
 EXPECTED_FAILURES = {
-    Crowd.a_burst_for_everybody: "an edge sends all that its readers have rendered; only the rendering is timed",
-    Crowd.a_split: "an edge moves all its subscriptions to the new shards",
+    (Crowd.clients_arrive, "broker"): "the first batch of new topics during a snapshot copies a page of the table for each of them",
+    (Crowd.a_split, "broker"): "a new replica applies all that its shard has committed during its birth",
+    (Crowd.a_split, "edge"): "an edge moves all its subscriptions to the new shards",
 }
 
 
@@ -27,11 +28,12 @@ def check(count=100_000):
     with tempfile.TemporaryDirectory() as folder, Crowd(folder, count) as crowd:
         for event in EVENTS:
             began = time.monotonic()
-            turn, deposed = crowd.watch(event)
-            is_long = turn is not None and turn[0] > LIMIT_MS
-            verdict = "FAILED" if deposed or (is_long and event not in EXPECTED_FAILURES) else "expected" if is_long else "ok"
+            turns, deposed = crowd.watch(event)
+            long = [turn for turn in turns if turn[0] > LIMIT_MS]
+            unexpected = [turn for turn in long if (event, turn[2].partition("-")[0]) not in EXPECTED_FAILURES]
+            verdict = "FAILED" if deposed or unexpected else "expected" if long else "ok"
             failed += verdict == "FAILED"
-            longest = "{} ms for {} on {}".format(*turn) if turn else "no turn of 10 ms"
+            longest = "{} ms for {} on {}".format(*(unexpected or turns)[0]) if turns else "no turn of 10 ms"
             print(f"{verdict:9}{event.__name__.replace('_', ' '):35}{time.monotonic() - began:4.0f} s  {longest}", *(f"({name} stepped down)" for name in deposed), flush=True)
     return failed
 

@@ -108,7 +108,7 @@ class Crowd:
         self.cluster.__exit__(*error)
 
     def watch(self, event):
-        """Lets an event happen. Returns the longest turn as (milliseconds, work, node), and the leaders that have lost their office."""
+        """Lets an event happen. Returns its turns as (milliseconds, work, node), the longest first, and the leaders that have lost their office."""
         before = [len(node.whole_log()) for node in self.cluster.nodes]
         event(self)
         self.cluster.wait_healthy(PATIENCE)
@@ -117,7 +117,7 @@ class Crowd:
         deposed = [name for name, log in logs.items() for _ in range(log.count("leads-no-more"))]
         # After a split one broker leads both halves, and is told to hand one over. That can be during the next event.
         is_planned = len(deposed) == 1 and any("transferLeadership" in log for log in logs.values())
-        return max(turns, default=None), [] if is_planned else deposed
+        return sorted(turns, reverse=True), [] if is_planned else deposed
 
     def call(self, method, path, fields=None):
         status, _, body = self.quiet.request(method, path, fields and json.dumps(fields), bearer("app") | JSON, PATIENCE)
