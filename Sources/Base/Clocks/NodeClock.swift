@@ -4,8 +4,8 @@ public import Core
 ///
 /// A time that is ahead does damage that cannot be undone. If a leader's system clock jumps by a day for one second,
 /// it deletes a day of messages, ends sessions, and stamps entries with a time that its shard can never go back from.
-/// A time that is behind only keeps things longer. So no single clock can move the time, a jump must last before it
-/// is adopted, and in doubt the earliest clock counts.
+/// A time that is behind only ages what is written meanwhile. So no single clock can move the time, a jump must last
+/// before it is adopted, and in doubt the earliest clock counts.
 ///
 /// ```
 ///   monotonic time ──────────────▶ + offset ─▶ time
@@ -114,9 +114,13 @@ public struct NodeClock: Sendable {
       adjust(toward: middle, at: now)
     } else {
       settle(own, peers, among: brokers, isBroker, at: now)
-      let known = peers.count + (isBroker ? 1 : 0)
-      isUsable =
-        isUsable || isSettled || (brokers > 0 && known * 2 >= brokers) || now - startedAt >= NodeClock.jumpDelay
+      let known = peers.map(\.clock) + (isBroker ? [own] : [])
+      // If the first clock that a broker hears of is a day behind, its messages would look a day old to all other
+      // nodes. The link to a broker that can decide is usually only a moment away.
+      let timeForLinks = TimeSpan.seconds(5)
+      let awaitsOthers = now - startedAt < timeForLinks && known.contains { $0 - offset > NodeClock.tolerance }
+      let knowsEnough = brokers > 0 && known.count * 2 >= brokers && !awaitsOthers
+      isUsable = isUsable || isSettled || knowsEnough || now - startedAt >= NodeClock.jumpDelay
     }
     finding = currentFinding(own, peers)
   }

@@ -202,6 +202,20 @@ private struct ClockScenario {
     #expect(world.error == 0)
   }
 
+  @Test("A broker that first hears of a clock that is behind waits a moment for a third", arguments: [true, false])
+  func awaitsThird(comes: Bool) {
+    var world = ClockScenario(0, -hour, brokers: 3)
+    world.run(2)
+    #expect(!world.clock.isUsable)
+    if comes {
+      world.others.append(0)
+      world.settled.append(nil)
+    }
+    world.run(comes ? 1 : 4)
+    #expect(world.clock.isUsable)
+    #expect(world.error == (comes ? 0 : -hour))
+  }
+
   @Test("If most brokers stay away for a minute, the time is used without them")
   func usableAlone() {
     var world = ClockScenario(0, brokers: 3)
