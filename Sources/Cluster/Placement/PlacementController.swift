@@ -55,17 +55,22 @@ public struct PlacementController: Sendable {
 
   /// Returns the orders that are due, each with the node that must receive it.
   public mutating func nextOrders(
-    brokers: [BrokerObservation], reports: [ReplicaView], at now: Instant
+    brokers: [BrokerObservation], reports: [ReplicaView], transfers: inout TransferWatch, at now: Instant
   ) -> [(to: NodeID, shard: ShardID, order: PlacementOrder)] {
-    let leaders = newestLeaders(reports)
+    let leaders = Self.newestLeaders(reports)
     var shards = judge(leaders.values.compactMap(\.leaderStatus), brokers: brokers, reports: reports)
     findLostVoters(in: &shards, at: now)
     findOverfilledBrokers(in: shards, at: now)
     let brokerStatuses = statuses(of: brokers, holding: shards, at: now)
     var orders: [(to: NodeID, shard: ShardID, order: PlacementOrder)] = []
     for step in PlacementPlanner.steps(brokers: brokerStatuses, shards: shards, policy: policy, at: now) {
-      guard let leader = leaders[step.shard]?.node else { continue }
-      orders.append((leader, step.shard, .step(step)))
+      guard let leader = leaders[step.shard] else { continue }
+      if case .transferLeadership(_, let node) = step, mayKeepLeading(leader, among: brokers) {
+        guard let target = brokers.first(where: { $0.id == node }),
+          transfers.admitTransfer(from: leader, to: target, at: now)
+        else { continue }
+      }
+      orders.append((leader.node, step.shard, .step(step)))
     }
     for report in reports where report.leaderStatus == nil {
       guard let leader = leaders[report.shard], let shard = leader.leaderStatus, !shard.isChanging,
@@ -75,6 +80,12 @@ public struct PlacementController: Sendable {
       orders.append((leader.node, report.shard, .dismiss(report.node)))
     }
     return orders
+  }
+
+  /// Whether a transfer would only serve the balance. A drain, or the removal of a voter, must not wait.
+  private func mayKeepLeading(_ leader: ReplicaView, among brokers: [BrokerObservation]) -> Bool {
+    guard let shard = leader.leaderStatus, shard.voters.count <= policy.replicas else { return false }
+    return brokers.contains { $0.id == leader.node && !$0.isDraining && !$0.isLeaving }
   }
 
   private func judge(_ shards: [ShardStatus], brokers: [BrokerObservation], reports: [ReplicaView]) -> [ShardStatus] {
@@ -121,7 +132,7 @@ public struct PlacementController: Sendable {
   public mutating func brokersWithoutReplicas(
     among leaving: [NodeID], reports: [ReplicaView], shards: Int, at now: Instant
   ) -> [NodeID] {
-    let shardStatuses = leaving.isEmpty ? [] : newestLeaders(reports).values.compactMap(\.leaderStatus)
+    let shardStatuses = leaving.isEmpty ? [] : Self.newestLeaders(reports).values.compactMap(\.leaderStatus)
     var empty: [NodeID: Instant] = [:]
     if shardStatuses.count == shards, !shardStatuses.contains(where: \.isChanging) {
       var holders = Set(reports.map(\.node))
@@ -133,7 +144,7 @@ public struct PlacementController: Sendable {
   }
 
   /// If two brokers claim to lead a shard, the one with the newer term counts.
-  private func newestLeaders(_ reports: [ReplicaView]) -> [ShardID: ReplicaView] {
+  static func newestLeaders(_ reports: [ReplicaView]) -> [ShardID: ReplicaView] {
     var leaders: [ShardID: ReplicaView] = [:]
     for report in reports where report.leaderStatus != nil {
       if let known = leaders[report.shard], known.term >= report.term { continue }

@@ -13,6 +13,8 @@ final class PlacementService {
   private let membership: MembershipService
   /// nil while another broker controls placement. If this one takes over again, all its timers must start from zero.
   private var control: (since: Instant, controller: PlacementController)?
+  /// Outlives `control`, because a transfer of shard 0 ends that even if it fails.
+  private var transfers = TransferWatch()
 
   init(_ peers: Peers, _ membership: MembershipService) {
     self.peers = peers
@@ -23,6 +25,7 @@ final class PlacementService {
 
   func update(from own: NodeReport) {
     let now = peers.now
+    if transfers.awaitsOutcome { transfers.observe(peers.reports.fresh(at: now).flatMap(\.replicas), at: now) }
     guard own.shards.contains(where: { $0.id == MembershipService.shard && $0.isLeader }) else { return control = nil }
     let settings = plan.settings.current
     guard settings != .unknown else { return }
@@ -41,7 +44,8 @@ final class PlacementService {
     {
       membership.submit(.remove(node), for: nil)
     }
-    for (node, shard, order) in controller.nextOrders(brokers: brokerObservations, reports: replicas, at: now) {
+    let orders = controller.nextOrders(brokers: brokerObservations, reports: replicas, transfers: &transfers, at: now)
+    for (node, shard, order) in orders {
       plan.log.debug(
         "placement", nil, ["shard": LogValue(Int(shard.value)), "order": LogValue("\(order)"), "to": LogValue(node)])
       if node == plan.node {

@@ -25,7 +25,9 @@ import Testing
   private func orders(
     _ controller: inout PlacementController, _ brokers: [BrokerObservation], _ reports: [ReplicaView], at seconds: Int
   ) -> [String] {
-    controller.nextOrders(brokers: brokers, reports: reports, at: Instant.zero + .seconds(seconds)).map {
+    var transfers = TransferWatch()
+    let now = Instant.zero + .seconds(seconds)
+    return controller.nextOrders(brokers: brokers, reports: reports, transfers: &transfers, at: now).map {
       "\($0.to) \($0.order)"
     }
   }
