@@ -99,8 +99,15 @@ extension Recovery {
       report(.badEntry(segment.file, at: segment.end, expected: next))
       return false
     }
+    var beginsInHole = segment.end > 0 && !rest.isEmpty && rest[0] == 0
+    if beginsInHole {
+      var sector = ByteBuffer()
+      let start = segment.end - segment.end % TailCheck.sector
+      try disk.read(segment.file, at: start, count: TailCheck.sector, into: &sector)
+      beginsInHole = sector.withUnsafeBytes { $0.countWithoutTrailingZeroes == 0 }
+    }
     let judgement = rest.withUnsafeBytes {
-      TailCheck(rest: $0, position: segment.end, expected: next, witness: provenDurable)
+      TailCheck(rest: $0, position: segment.end, beginsInHole: beginsInHole, expected: next, witness: provenDurable)
     }
     switch judgement {
     case .clean: return true

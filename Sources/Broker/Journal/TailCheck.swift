@@ -13,8 +13,11 @@ enum TailCheck: Equatable {
   case unfinished(bytes: Int)
   case damaged
 
+  static let sector = 512
+
   /// Checks `rest`, the bytes from the end of the last intact entry at `position` to the end of the file.
-  init(rest: UnsafeRawBufferPointer, position: Int, expected: Offset, witness: Offset) {
+  /// `beginsInHole` is whether the whole sector of `position` is zeroes.
+  init(rest: UnsafeRawBufferPointer, position: Int, beginsInHole: Bool, expected: Offset, witness: Offset) {
     let end = rest.countWithoutTrailingZeroes
     let footer = AppendFooter(rest, position: position)
     guard expected > witness else {
@@ -28,7 +31,7 @@ enum TailCheck: Equatable {
     } else {
       // A footer can itself end with zeroes.
       let examined = UnsafeRawBufferPointer(rebasing: rest.prefix(end + AppendFooter.size))
-      let tail = UncleanTail(bytes: examined, position: position, expected: expected)
+      let tail = UncleanTail(bytes: examined, position: position, beginsInHole: beginsInHole, expected: expected)
       self = tail.isDamaged ? .damaged : .unfinished(bytes: end)
     }
   }
@@ -36,10 +39,9 @@ enum TailCheck: Equatable {
 
 /// The bytes of an end that is not clean.
 private struct UncleanTail {
-  static let sector = 512
-
   let bytes: UnsafeRawBufferPointer
   let position: Int
+  let beginsInHole: Bool
   let expected: Offset
 
   var isDamaged: Bool {
@@ -81,7 +83,7 @@ private struct UncleanTail {
   private func hasHole(before proof: Int) -> Bool {
     var start = 0
     while true {
-      let next = ((position + start) / Self.sector + 1) * Self.sector - position
+      let next = ((position + start) / TailCheck.sector + 1) * TailCheck.sector - position
       guard next <= proof else { return false }
       if isUnwritten(start..<next) { return true }
       start = next
@@ -91,12 +93,12 @@ private struct UncleanTail {
   /// Returns whether nothing of the write reached this sector, so that it has its previous content.
   ///
   /// The first sector begins with the old footer, except at the start of a file. The footer can extend into the second
-  /// sector. The rest is zeroes. If `position` is at the start of a sector, the write can have arrived up to there and
-  /// replaced the old footer. The whole sector is zeroes then.
+  /// sector. The rest is zeroes. But the write can also have begun earlier, and arrived up to this sector. The entry
+  /// before `position` is then intact if it ends with the previous sector, or has only zeroes in this one.
   private func isUnwritten(_ range: Range<Int>) -> Bool {
     var start = range.lowerBound
     if position > 0, start == 0 {
-      if position.isMultiple(of: Self.sector), bytes[range].allSatisfy({ $0 == 0 }) { return true }
+      if beginsInHole { return true }
       guard beginsWithOldFooter(range.upperBound) else { return false }
     }
     if position > 0 { start = min(max(start, AppendFooter.size), range.upperBound) }

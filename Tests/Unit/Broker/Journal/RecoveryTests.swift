@@ -253,6 +253,22 @@ import Testing
     #expect(bench.log.durable == Offset(2))
   }
 
+  @Test("An incomplete write is truncated wherever its missing sector is, also within the zeroes that end an entry")
+  func tornWithinZeroes() throws {
+    for size in 300..<560 {
+      var bench = try JournalHarness()
+      bench.append(count: 1)
+      bench.runUntilIdle()
+      let payload = [UInt8](repeating: 9, count: size - 40) + [UInt8](repeating: 0, count: 40)
+      bench.append([payload, payload, payload, payload])
+      bench.run()
+      bench.disk.files[Self.log]!.bytes.replaceSubrange(512..<1024, with: [UInt8](repeating: 0, count: 512))
+      try bench.reopen()
+      if case .tornTail = bench.verdict { continue }
+      Issue.record("payloads of \(size) bytes: \(bench.verdict)")
+    }
+  }
+
   @Test("A payload that contains an entry does not turn an incomplete write into corruption")
   func spoofedEntry() throws {
     var spoof = ByteBuffer()
