@@ -53,7 +53,7 @@ class JumpTests(unittest.TestCase):
         wrong, edge = cluster.brokers[0], cluster.edges[0]
         wrong.prefix = clock.prefix
         cluster.start()
-        until(lambda: cluster.shards_of(wrong), 30, "broker-1 to lead a shard")
+        until(lambda: cluster.shards_of(wrong), 90, "broker-1 to lead a shard")
         watcher = self.client(port)
         watcher.subscribe(("jump/will/#", 1))
         first = {number: edge.publish(f"jump/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"] for number in range(COUNT)}

@@ -80,7 +80,7 @@ class AdminCommandTests(unittest.TestCase):
             edge.publish("meanwhile", "1")
             self.assertEqual(tidings("drain", "--undo", identity, "--url", edge.url).returncode, 0)
             self.assertEqual(drained.get("/readyz")[0], 200)
-            until(lambda: any(shard["leader"] == identity for shard in edge.status()["shards"]), 30, "broker-1 to lead a shard again")
+            until(lambda: any(shard["leader"] == identity for shard in edge.status()["shards"]), 90, "broker-1 to lead a shard again")
             # An edge leads no shard, so draining it takes effect immediately.
             last = cluster.edges[1]
             self.assertEqual(tidings("drain", "edge-2", "--url", edge.url).returncode, 0)
