@@ -74,6 +74,13 @@ struct SubscriptionProgress {
     for (index, offset) in offsets(of: cursor.positions, ledger) { progress[index].seen?.skip(to: offset) }
   }
 
+  /// The offsets are in the order of the topics.
+  mutating func needsNoGap(upTo offsets: [Offset]) {
+    for (index, each) in progress.enumerated() where each.topic < offsets.count {
+      progress[index].seen?.told = offsets[each.topic]
+    }
+  }
+
   /// How far these positions cover the elements of `progress`.
   private func offsets(of positions: [Position], _ ledger: Ledger) -> [(index: Int, offset: Offset)] {
     progress.indices.compactMap { index in

@@ -8,6 +8,8 @@ final class SimulatedConsumer: SimulatedClient {
   /// The state that a backup saves and restores.
   struct Progress {
     var isOpen = false
+    /// How far each topic had expired when the consumer was created. It begins at `earliest`, so that is no gap.
+    var expiredAtStart: [Offset] = []
     /// The stored cursor is at or after `low`, and at or before `high`.
     var low = Cursor(cluster: ClusterID(0))
     var high = Cursor(cluster: ClusterID(0))
@@ -104,7 +106,9 @@ final class SimulatedConsumer: SimulatedClient {
     let members = try ReceivedJSON.members(of: body)
     let cursor = try ReceivedJSON.cursor(members["cursor"] ?? "")
     switch request {
-    case .create: progress.isOpen = true
+    case .create:
+      progress.isOpen = true
+      progress.expiredAtStart = cluster.ledger.topics.map(\.deleted)
     case .show, .acknowledge: try checkStored(cursor, cluster.ledger)
     case .poll:
       guard let stored = progress.stored else { return }
@@ -119,6 +123,7 @@ final class SimulatedConsumer: SimulatedClient {
     do {
       var subscription = SubscriptionProgress(
         topics: topics, startingAt: start, cluster.ledger)
+      subscription.needsNoGap(upTo: progress.expiredAtStart)
       try subscription.receiveResponse(body, cluster, by: description)
     } catch {
       guard var next = others.first else { throw error }
