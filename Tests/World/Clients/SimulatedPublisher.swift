@@ -140,6 +140,7 @@ final class SimulatedPublisher: SimulatedClient {
       isPublishing = false
     case 503, 507:
       cluster.log("publisher \(index): message \(message) is refused: \(members["detail"] ?? "")")
+      if members["outcome"] == "unknown" { cluster.lastUnconfirmedPublish = cluster.now }
       // The publisher will not send this message again, so it must never appear.
       if members["outcome"] == "refused", !setsIdempotencyKeys { cluster.ledger.forbid(message) }
       publishFailed()
