@@ -73,7 +73,7 @@ struct StatusCheck {
         mustSayOK: areEdgesServed && !isAfterElection)
       let problem =
         (wasLucky || hasRecovered ? nil : aboutService)
-        ?? checkRedundancy(claims, isInformed: truth.isFit(node), isAfterElection: isAfterElection)
+        ?? checkRedundancy(claims, isInformed: truth.isFit(node), hadTrouble: isAfterElection || hasOtherFailed)
         ?? checkMetrics(claims)
       if let problem {
         return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))"
@@ -97,7 +97,7 @@ struct StatusCheck {
   }
 
   /// `isInformed`: the node hears enough of the others to name the cause.
-  private func checkRedundancy(_ claims: Claims, isInformed: Bool, isAfterElection: Bool) -> String? {
+  private func checkRedundancy(_ claims: Claims, isInformed: Bool, hadTrouble: Bool) -> String? {
     let memberships = cluster.shards.map { cluster.leader(of: $0)?.status.raft.membership.voters ?? [] }
     let needed = truth.suspects.filter { suspect in
       memberships.contains { voters in voters.contains { $0 == suspect.disk.nodeID } }
@@ -106,7 +106,7 @@ struct StatusCheck {
       if claims.state == "healthy" || claims.isSafe {
         return "says that a broker can stop, but a shard lacks a fit replica"
       }
-    } else if truth.unfit.isEmpty, !isAfterElection, claims.state != "healthy" {
+    } else if truth.unfit.isEmpty, !hadTrouble, claims.state != "healthy" {
       // The leader must first see a quicker write, and then report that.
       let isTrue = lag.brokers(within: Self.newsTime + Self.newsTime).contains {
         claims.reasons.contains("\($0) (it is far behind)")
