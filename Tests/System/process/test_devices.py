@@ -1,6 +1,7 @@
 """One list says which devices are online, and one page says everything about a device."""
 
 import contextlib
+import http.client
 import json
 import time
 import urllib.parse
@@ -128,15 +129,24 @@ def test_states(fleet):
 
 def test_late_report(fleet):
     """A request that its node reports late does not replace the end of a later connection"""
-    fleet.add("pump")
-    assert fleet.other.get("/v1/access", basic("pump", fleet.secrets["pump"]))[0] == 200
-    fleet.other.pause()
-    time.sleep(1)  # More than the clocks of two nodes differ.
-    fleet.connect("pump").send(wire.disconnect())
-    time.sleep(0.5)  # A node reports after a quarter of a second.
-    fleet.other.resume()
-    time.sleep(1)
-    fleet.wait_for("pump", state="offline", transport="mqtt", reason="client-left")
+    fleet.add("pump", "witness")
+    ended = {"state": "offline", "transport": "mqtt", "reason": "client-left"}
+    # One connection stays on one event loop, which reports in order. So the witness is stored after the late report.
+    with contextlib.closing(http.client.HTTPConnection(fleet.other.host, fleet.other.port, timeout=30)) as connection:
+        def sign_in(name):
+            connection.request("GET", "/v1/access", headers=basic(name, fleet.secrets[name]))
+            response = connection.getresponse()
+            assert response.read() and response.status == 200
+
+        sign_in("pump")
+        fleet.other.pause()  # It would report after a quarter of a second.
+        time.sleep(1)  # More than the clocks of two nodes differ.
+        fleet.connect("pump").send(wire.disconnect())
+        until(lambda: having(show(fleet.edge, "pump"), **ended), 30, "the end of the connection to be stored")
+        fleet.other.resume()
+        sign_in("witness")
+    fleet.wait_for("witness", transport="http")
+    assert having(page := show(fleet.other, "pump"), **ended), page
 
 
 def test_names(fleet):
