@@ -21,7 +21,7 @@ def archive(folder, file):
 
 
 def copy_sources(source, target):
-    """Copies a folder of the repository without what builds have left in it."""
+    """Copies a folder of the repository without what builds have left in it, and adds the licence."""
     shutil.copytree(source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", "__pycache__"))
     write(target / "LICENSE", ROOT / "LICENSE")
     return target
@@ -60,7 +60,8 @@ def deb(program, out):
 def library_wheel(program):
     """Builds the wheel that contains only the Python library."""
     folder = program.new_folder()
-    run("/usr/bin/python3", "-B", "-m", "build", "--wheel", "--no-isolation", "--outdir", folder, CLIENTS / "Python")
+    sources = copy_sources(CLIENTS / "Python", program.new_folder() / "tidings")
+    run("/usr/bin/python3", "-B", "-m", "build", "--wheel", "--no-isolation", "--outdir", folder, sources)
     return next(folder.iterdir())
 
 

@@ -122,6 +122,9 @@ class Program:
             if not notice.exists():
                 raise ReleaseError(f"the licence of {package} must be shipped with it, but {notice} is missing; reinstall the package")
             write(prefix / "share/doc/tidings/licenses" / package, notice)
+        if is_self_contained:
+            # Debian's notices only point to these texts. The LGPL requires a copy, and other systems have none.
+            shutil.copytree("/usr/share/common-licenses", prefix / "share/doc/tidings/licenses/common-licenses")
         write(prefix / "share/doc/tidings/copyright", ROOT / "LICENSE")
         for path, text in self.completions.items():
             write(prefix / path, text)

@@ -63,6 +63,15 @@ def test_modes(release):
     assert [file.name for file in release.iterdir() if file.stat().st_mode & 0o777 != 0o644] == []
 
 
+def test_licences(release, prefix):
+    """Both wheels have the licence, and the tarball has the texts to which the notices of its libraries point"""
+    for wheel in release.glob("*.whl"):
+        assert ".dist-info/LICENSE" in run("/usr/bin/python3", "-m", "zipfile", "--list", wheel)
+    folder = prefix / "share/doc/tidings/licenses"
+    texts = run("grep", "-rohE", "common-licenses/[[:alnum:].-]*[[:alnum:]]", folder).split()
+    assert texts and [text for text in texts if not (folder / text).exists()] == []
+
+
 def test_wheel_tag(release, prefix):
     """The wheel asks for the glibc that its symbols need, so pip takes it wherever it runs"""
     symbols = run("nm", "--dynamic", "--undefined-only", prefix / "bin/tidings", *(prefix / "lib/tidings").iterdir())
