@@ -11,7 +11,6 @@ import tempfile
 import urllib.request
 
 from .node import BINARY, ROOT, Node, free_port, until
-from .postgres import Postgres
 from .websocket import WebSocket
 
 ADDRESS = "127.0.0.1:8080"  # as written in the documentation; replaced by the address of the test's node
@@ -106,6 +105,7 @@ class Document:
         needs_node = bool(console) or any(block.kind == "websocket" for block in self.blocks)
         listeners = []
         if any("$PGDATABASE" in line for line in console):
+            from .postgres import Postgres  # The checks of the chart and the packages run without psycopg.
             self.postgres = Postgres().__enter__()
             self.variables |= self.postgres.variables
         if needs_node and not starts_own_node:
