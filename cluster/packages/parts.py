@@ -107,6 +107,7 @@ def image(program, out):
     run("docker", "run", "--rm", name, "--version")
     saved = out / f"tidings-{program.version}-image-{program.architecture}.tar"
     run("docker", "save", "--output", saved, name)
+    saved.chmod(0o644)  # Docker lets only the owner read it, and the workflow uploads it as another user.
     run("gzip", saved)
 
 
