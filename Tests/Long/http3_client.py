@@ -10,7 +10,7 @@ import sys
 
 from aioquic.asyncio import QuicConnectionProtocol, connect
 from aioquic.h3.connection import H3_ALPN, H3Connection
-from aioquic.h3.events import HeadersReceived
+from aioquic.h3.events import DataReceived, HeadersReceived
 from aioquic.quic.configuration import QuicConfiguration
 
 PORT, AUTHORITY, TOKEN = sys.argv[1:]
@@ -43,8 +43,10 @@ class Client(QuicConnectionProtocol):
             response = self.responses[part.stream_id]
             if isinstance(part, HeadersReceived):
                 response.status.set_result(int(dict(part.headers)[b":status"]))
-            else:
+            elif isinstance(part, DataReceived):
                 response.body.feed_data(part.data)
+            else:
+                continue  # After an early refusal, the server asks to stop sending.
             if part.stream_ended:
                 response.body.feed_eof()
 
@@ -90,7 +92,7 @@ async def main():
             events = await subscriber.subscribe({"last-event-id": first["id"]})
             assert (await events.event())["data"] == "missed"
             # Each line must arrive before the request ends.
-            stream = publisher.begin("POST", f"/v1/topics/{TOPIC}", {"tidings-split": "lines"})
+            stream = publisher.begin("POST", f"/v1/topics/{TOPIC}", {"tidings-split": "lines", "tidings-close": "false"})
             for word in ("streamed", "slowly"):
                 publisher.send(stream, f"{word}\n", is_last=False)
                 assert (await events.event())["data"] == word
