@@ -16,31 +16,43 @@ enum Kind {
   case program
 }
 
+/// How much time a node spends in a module. Four fifths of the compiler's time go into optimising, so each build
+/// optimises only the modules that it needs to be fast.
+enum Heat {
+  /// Every message passes through it. All builds optimise it.
+  case hot
+  /// The long tests spend their time in it. The quick build does not optimise it.
+  case warm
+  /// Only a release optimises it.
+  case cold
+}
+
 struct Module {
   let path: String
   let kind: Kind
+  var heat = Heat.warm
   let imports: [String]
 
   var name: String { String(path.split(separator: "/").last!) }
 }
 
 let modules: [Module] = [
-  Module(path: "Sources/Base/Core", kind: .pure, imports: ["CChecksum"]),
-  Module(path: "Sources/Base/Clocks", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Base/Hosting", kind: .pure, imports: ["Core", "Clocks"]),
+  Module(path: "Sources/Base/Core", kind: .pure, heat: .hot, imports: ["CChecksum"]),
+  Module(path: "Sources/Base/Clocks", kind: .pure, heat: .hot, imports: ["Core"]),
+  Module(path: "Sources/Base/Hosting", kind: .pure, heat: .hot, imports: ["Core", "Clocks"]),
   Module(path: "Sources/Base/JSON", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Protocols/Codecs/HTTP", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Protocols/Codecs/HTTP", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Protocols/Codecs/HTTP2", kind: .pure, imports: ["Core", "CNGHTTP2"]),
-  Module(path: "Sources/Protocols/Codecs/SSE", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Protocols/Codecs/SSE", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Protocols/Codecs/WebSocket", kind: .pure, imports: ["Core", "HTTP", "CZlib", "COpenSSL"]),
   Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
-  Module(path: "Sources/Base/ShardAPI", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Edge/Routing", kind: .pure, imports: ["Core", "ShardAPI"]),
-  Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "ShardAPI"]),
+  Module(path: "Sources/Base/ShardAPI", kind: .pure, heat: .hot, imports: ["Core"]),
+  Module(path: "Sources/Edge/Routing", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI"]),
+  Module(path: "Sources/Edge/Reading", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI"]),
   Module(
-    path: "Sources/Edge/EdgeKit", kind: .pure,
+    path: "Sources/Edge/EdgeKit", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "ShardAPI", "Reading"]),
   Module(path: "Sources/Broker/FeatureKit", kind: .pure, imports: ["Core", "ShardAPI"]),
   Module(
@@ -57,7 +69,7 @@ let modules: [Module] = [
     path: "Sources/Protocols/MQTTSessions", kind: .plugin,
     imports: ["Core", "ShardAPI", "FeatureKit", "MQTT", "SharedSubscriptions"]),
   Module(
-    path: "Sources/Features/Inspection", kind: .plugin,
+    path: "Sources/Features/Inspection", kind: .plugin, heat: .cold,
     imports: ["Core", "Clocks", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "ShardAPI", "FeatureKit"]),
   Module(
@@ -70,15 +82,15 @@ let modules: [Module] = [
   Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Broker/Journal", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
-  Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Broker/Shard", kind: .pure, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
+  Module(path: "Sources/Cluster/Raft", kind: .pure, heat: .hot, imports: ["Core"]),
+  Module(path: "Sources/Broker/Shard", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
   Module(
-    path: "Sources/Edge/Edge", kind: .pure,
+    path: "Sources/Edge/Edge", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Security", "Access", "ShardAPI", "Reading", "EdgeKit"]),
   Module(
-    path: "Sources/Protocols/HTTPServer", kind: .plugin,
+    path: "Sources/Protocols/HTTPServer", kind: .plugin, heat: .hot,
     imports: [
       "Core", "Clocks", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket",
     ]),
@@ -119,7 +131,7 @@ let modules: [Module] = [
       "COpenSSL",
     ]),
   Module(
-    path: "Sources/Protocols/Admin", kind: .plugin,
+    path: "Sources/Protocols/Admin", kind: .plugin, heat: .cold,
     imports: [
       "Core", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "Consumers", "MQTTSessions", "SharedSubscriptions",
       "HTTP",
@@ -127,17 +139,17 @@ let modules: [Module] = [
       "Webhooks", "Failures", "CZlib",
     ]),
   Module(
-    path: "Sources/Broker/Replica", kind: .pure,
+    path: "Sources/Broker/Replica", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Journal", "Shard", "ShardAPI", "Raft", "FeatureKit", "Placement"]),
   Module(
-    path: "Sources/Programs/Restore", kind: .pure,
+    path: "Sources/Programs/Restore", kind: .pure, heat: .cold,
     imports: [
       "Core", "ShardAPI", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "MQTTSessions",
       "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Presence",
     ]),
-  Module(path: "Sources/Cluster/Wire", kind: .pure, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
+  Module(path: "Sources/Cluster/Wire", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
   Module(
-    path: "Sources/Cluster/Links", kind: .pure, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
+    path: "Sources/Cluster/Links", kind: .pure, heat: .hot, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(
     path: "Sources/Broker/Broker", kind: .pure,
@@ -147,7 +159,7 @@ let modules: [Module] = [
     ]),
   Module(path: "Sources/Node/Logging", kind: .pure, imports: ["Core", "Hosting", "JSON"]),
   Module(
-    path: "Sources/Node/Configuration", kind: .pure,
+    path: "Sources/Node/Configuration", kind: .pure, heat: .cold,
     imports: [
       "Core", "Routing", "Hosting", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit", "Consumers",
       "Presence",
@@ -173,9 +185,9 @@ let modules: [Module] = [
       "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL", "FeatureKit", "HTTPServer",
       "Security",
     ]),
-  Module(path: "Sources/System/Linux", kind: .shell, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
+  Module(path: "Sources/System/Linux", kind: .shell, heat: .hot, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
-  Module(path: "Sources/System/Client", kind: .shell, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
+  Module(path: "Sources/System/Client", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
   Module(
     path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(
@@ -185,17 +197,17 @@ let modules: [Module] = [
       "Node", "Linux", "TLS",
       "Client", "SecureLinks", "CPostgres",
     ]),
-  Module(path: "Sources/Programs/Bench", kind: .shell, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
-  Module(path: "Sources/Programs/Terminal", kind: .shell, imports: ["Core", "Configuration"]),
+  Module(path: "Sources/Programs/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+  Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration"]),
   Module(
-    path: "Sources/Programs/tidings", kind: .program,
+    path: "Sources/Programs/tidings", kind: .program, heat: .cold,
     imports: [
       "CLinux", "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
       "Security", "Logging", "Configuration", "Node", "Client", "Terminal",
       "Restore", "EdgeKit", "COpenSSL", "CWeb",
     ]),
   Module(
-    path: "Sources/Programs/tidings-lab", kind: .program,
+    path: "Sources/Programs/tidings-lab", kind: .program, heat: .cold,
     imports: ["Core", "Linux", "Configuration", "Terminal", "Bench", "World"]),
 ]
 
@@ -206,22 +218,43 @@ let strict: [SwiftSetting] = [
   .enableExperimentalFeature("Lifetimes"),
 ]
 
-/// Release builds omit assertions and the checks of exclusive access, which cost time. With `WITH_CHECKS=1` they keep
-/// them, and the unit tests can use the same optimised modules as the programs. `Tests/run` builds this way, so it
-/// compiles everything once.
-let hasChecks = Context.environment["WITH_CHECKS"] != nil
-let checks = hasChecks ? ["-assert-config", "Debug", "-enable-testing"] : ["-enforce-exclusivity=unchecked"]
-let release: [SwiftSetting] = [.unsafeFlags(checks + ["-cross-module-optimization"], .when(configuration: .release))]
+/// The three builds. Each has its own folder, see cluster/lib.sh, and `TIDINGS_BUILD` chooses one.
+enum Build: String {
+  /// What `cluster/up` and `Tests/run` use. It has assertions.
+  case quick
+  /// What `Tests/run all` and the searches for new seeds use. It has assertions.
+  case checked
+  /// What is shipped and measured. It omits assertions and the checks of exclusive access, which cost time.
+  case release
+
+  func optimises(_ heat: Heat) -> Bool {
+    switch self {
+    case .quick: heat == .hot
+    case .checked: heat != .cold
+    case .release: true
+    }
+  }
+
+  /// With `-enable-testing`, the unit tests use the same compiled modules as the programs.
+  var checks: [String] {
+    switch self {
+    case .quick: ["-assert-config", "Debug", "-enable-testing", "-enforce-exclusivity=unchecked"]
+    case .checked: ["-assert-config", "Debug", "-enable-testing"]
+    case .release: ["-enforce-exclusivity=unchecked"]
+    }
+  }
+}
+
+guard let build = Build(rawValue: Context.environment["TIDINGS_BUILD"] ?? "release") else {
+  fatalError("TIDINGS_BUILD must be quick, checked or release")
+}
+let release: [SwiftSetting] = [
+  .unsafeFlags(build.checks + ["-cross-module-optimization"], .when(configuration: .release))
+]
 
 /// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the
 /// work.
 let unoptimised = ["-Onone", "-no-emit-module-separately-wmo"]
-
-/// Four fifths of the compiler's time go into optimising. The tests spend almost none of theirs in these modules, so
-/// the build with checks leaves them as they are. A release optimises everything.
-let rarelyRun: Set = [
-  "Configuration", "Terminal", "tidings", "tidings-lab", "Bench", "Client", "Restore", "Admin", "Inspection",
-]
 
 func dependencies(_ names: [String]) -> [Target.Dependency] {
   names.map { .byName(name: $0) }
@@ -256,8 +289,7 @@ func closure(of name: String) -> Set<String> {
 let otherFiles = ["Admin": ["Clients/README.md", "Webhooks/README.md", "Web"], "Postgres": ["schema.sql"]]
 
 let moduleTargets: [Target] = modules.map { module in
-  let skipsOptimiser = hasChecks && rarelyRun.contains(module.name)
-  let settings = strict + release + (skipsOptimiser ? [.unsafeFlags(unoptimised)] : [])
+  let settings = strict + release + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
   if module.kind == .program {
     return .executableTarget(
       name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
@@ -288,7 +320,7 @@ func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOpti
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
-    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(unoptimised)]))
+    swiftSettings: strict + (isOptimised && build != .quick ? [] : [.unsafeFlags(unoptimised)]))
 }
 
 let testTargets: [Target] =

@@ -3,8 +3,12 @@
 # The Debian packages that a build needs.
 build_packages=(zlib1g-dev libssl-dev libnghttp2-dev libcurl4-openssl-dev libpq-dev pkg-config libmimalloc2.0)
 
-# The build with checks (see Package.swift) has its own folder, so that switching between the two compiles nothing.
-scratch="$root/.build${WITH_CHECKS:+/checked}"
+# Chooses one of the builds of Package.swift. Each has its own folder, so that switching between them compiles nothing.
+choose_build() { # quick | checked | release
+  export TIDINGS_BUILD="$1"
+  if [[ "$1" == release ]]; then scratch="$root/.build"; else scratch="$root/.build/$1"; fi
+}
+choose_build "${TIDINGS_BUILD:-release}"
 
 # Prints an error and exits.
 fail() {

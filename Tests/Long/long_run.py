@@ -68,7 +68,7 @@ class Run:
     def execute(self, name):
         """Returns whether the step has passed."""
         # These would select another build.
-        variables = {key: value for key, value in os.environ.items() if key not in ("TIDINGS_MODULE", "WITH_CHECKS")}
+        variables = {key: value for key, value in os.environ.items() if key not in ("TIDINGS_MODULE", "TIDINGS_BUILD")}
         worker, log = self.workers.get(), self.out / f"{name}.log"
         if name in CHECKS:
             variables |= {"TIDINGS_BINARY": str(self.out / "unpacked/bin/tidings"), "PYTEST_XDIST_WORKER": worker}

@@ -19,7 +19,7 @@ from . import long_turns
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 # TIDINGS_BINARY selects another build, for example .build/debug/tidings, which compiles much faster.
-BINARY = pathlib.Path(os.environ.get("TIDINGS_BINARY") or ROOT / ".build" / ("checked" if "WITH_CHECKS" in os.environ else "") / "release" / "tidings")
+BINARY = pathlib.Path(os.environ.get("TIDINGS_BINARY") or ROOT / ".build" / os.environ.get("TIDINGS_BUILD", "").removeprefix("release") / "release" / "tidings")
 LAB = BINARY.with_name("tidings-lab")
 
 
