@@ -133,7 +133,10 @@ def chart_values():
 
 def javascript():
     for path in ROOT.glob("Sources/Clients/JavaScript/*.d.ts"):
-        for name, body in re.findall(r"^export \w+ (\w+)(?:.*\{\n((?:  .*\n|\n)*))?", path.read_text(), re.MULTILINE):
+        # The parameters of a long signature have a line each, so the fields of its options are indented twice.
+        declaration = r"^export \w+ (\w+)(?:.*\(\n((?:  .*\n)*))?(?:.*\{\n((?:  .*\n|\n)*))?"
+        for name, parameters, body in re.findall(declaration, path.read_text(), re.MULTILINE):
+            body += re.sub(r"^  ", "", parameters, flags=re.MULTILINE)
             place = f"{path.name.removesuffix('.d.ts')} {name}"
             yield place
             yield from (f"{place} .{member}" for member in re.findall(r"^  (?:readonly |static )*(\w+)", body, re.MULTILINE))
