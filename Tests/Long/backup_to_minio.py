@@ -4,6 +4,7 @@
 Unlike the store in the system tests, MinIO checks the signatures. It is taken from PATH, or installed from conda-forge with micromamba. A publisher
 runs during the backup, and its longest wait is printed.
 """
+
 import os
 import pathlib
 import shutil
@@ -23,7 +24,9 @@ PLACE = "s3://backups/tidings/2026-01-31T12:00 a+b"
 def find_minio():
     prefix = ROOT / ".build" / "minio"
     if not (found := shutil.which("minio", path=f"{os.environ['PATH']}:{prefix}/bin")):
-        subprocess.run(["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", "minio-server"], check=True)
+        subprocess.run(
+            ["micromamba", "create", "-y", "-q", "-p", prefix, "-c", "conda-forge", "minio-server"], check=True
+        )
     return found or prefix / "bin" / "minio"
 
 
@@ -74,9 +77,28 @@ def main():
         shutil.copy(folder / "node.pem", folder / "public.crt")
         shutil.copy(folder / "node-key.pem", folder / "private.key")
         variables = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")} | {
-            "MINIO_ROOT_USER": KEY, "MINIO_ROOT_PASSWORD": SECRET, "MINIO_BROWSER": "off", "MINIO_UPDATE": "off", "AWS_ACCESS_KEY_ID": KEY,
-            "AWS_SECRET_ACCESS_KEY": SECRET, "AWS_ENDPOINT_URL": f"https://localhost:{port}", "AWS_CA_BUNDLE": f"{folder}/ca.pem"}
-        minio = subprocess.Popen([find_minio(), "server", "--quiet", "--certs-dir", folder, "--address", f"127.0.0.1:{port}", folder / "store"], env=variables)
+            "MINIO_ROOT_USER": KEY,
+            "MINIO_ROOT_PASSWORD": SECRET,
+            "MINIO_BROWSER": "off",
+            "MINIO_UPDATE": "off",
+            "AWS_ACCESS_KEY_ID": KEY,
+            "AWS_SECRET_ACCESS_KEY": SECRET,
+            "AWS_ENDPOINT_URL": f"https://localhost:{port}",
+            "AWS_CA_BUNDLE": f"{folder}/ca.pem",
+        }
+        minio = subprocess.Popen(
+            [
+                find_minio(),
+                "server",
+                "--quiet",
+                "--certs-dir",
+                folder,
+                "--address",
+                f"127.0.0.1:{port}",
+                folder / "store",
+            ],
+            env=variables,
+        )
         try:
             until(lambda: is_listening(port), 60, "MinIO to start")
             check(folder, variables, int(sys.argv[1]) if len(sys.argv) > 1 else 40)

@@ -18,10 +18,17 @@ PROXY = {"name": "HTTPS_PROXY", "value": "http://proxy:3128"}
 MOUNT = {"name": "keys", "mountPath": "/etc/keys"}
 APPLICATION = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
 EVERYTHING = {
-    "tls": {"secret": "tls"}, "ingress": {"host": "events.example.com", "tlsSecret": "public"}, "restore": {"from": "s3://old/monday", "secret": "s3"},
-    "backup": {"schedule": "0 3 * * *", "to": "s3://backups/nightly", "secret": "s3"}, "networkPolicy": {"from": [APPLICATION]},
-    "serviceMonitor": {"enabled": True, "tokenSecret": "token"}, "prometheusRule": {"enabled": True},
-    "extraEnv": [PROXY], "extraVolumes": [{"name": "keys", "configMap": {"name": "keys"}}], "extraVolumeMounts": [MOUNT]}
+    "tls": {"secret": "tls"},
+    "ingress": {"host": "events.example.com", "tlsSecret": "public"},
+    "restore": {"from": "s3://old/monday", "secret": "s3"},
+    "backup": {"schedule": "0 3 * * *", "to": "s3://backups/nightly", "secret": "s3"},
+    "networkPolicy": {"from": [APPLICATION]},
+    "serviceMonitor": {"enabled": True, "tokenSecret": "token"},
+    "prometheusRule": {"enabled": True},
+    "extraEnv": [PROXY],
+    "extraVolumes": [{"name": "keys", "configMap": {"name": "keys"}}],
+    "extraVolumeMounts": [MOUNT],
+}
 MISTAKES = {
     "access.enabled": {"access": {"enabled": False, "applications": True}},
     "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
@@ -34,11 +41,14 @@ MISTAKES = {
     "retension": {"settings": {"retension": "7d"}},
     "lower settings.replicas": {"settings": {"replicas": 5}},
     "confirmDeletion": {"confirmDeletion": True},
-    "sets the option 'auth' itself": {"extraEnv": [{"name": "TIDINGS_AUTH", "value": "none"}]}}
+    "sets the option 'auth' itself": {"extraEnv": [{"name": "TIDINGS_AUTH", "value": "none"}]},
+}
 
 
 def helm(values):
-    return subprocess.run(["helm", "template", "shop", CHART, "--values", "-"], input=yaml.dump(values), capture_output=True, text=True)
+    return subprocess.run(
+        ["helm", "template", "shop", CHART, "--values", "-"], input=yaml.dump(values), capture_output=True, text=True
+    )
 
 
 def render(values):
@@ -66,7 +76,9 @@ def run_on_file(content, *command):
 
 def check_schemas(objects):
     program = installed("kubernetes-validate", "kubernetes-validate==1.37.0") / "bin/kubernetes-validate"
-    run_on_file(yaml.dump_all(each for each in objects if not each["apiVersion"].startswith("monitoring.")), program, "--strict")
+    run_on_file(
+        yaml.dump_all(each for each in objects if not each["apiVersion"].startswith("monitoring.")), program, "--strict"
+    )
 
 
 def check_mounts(objects):
@@ -80,10 +92,14 @@ def check_network(objects, peers):
     """Clients reach every port that the nodes have for them, and only nodes reach the cluster port."""
     policy = only(objects, "NetworkPolicy")
     nodes, _, clients = policy["ingress"]
-    declared = {port["containerPort"] for pod in pods(objects) for port in pod["spec"]["containers"][0].get("ports", [])}
+    declared = {
+        port["containerPort"] for pod in pods(objects) for port in pod["spec"]["containers"][0].get("ports", [])
+    }
     assert {port["port"] for port in clients["ports"]} == declared - {7400} and clients.get("from") == peers, clients
     assert nodes["from"] == [{"podSelector": policy["podSelector"]}], nodes
-    assert all(policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items() for pod in pods(objects))
+    assert all(
+        policy["podSelector"]["matchLabels"].items() <= pod["metadata"]["labels"].items() for pod in pods(objects)
+    )
 
 
 def check_extras(objects):
@@ -98,7 +114,9 @@ def check_alerts(objects):
         return {rule["alert"] for group in rules["groups"] for rule in group["rules"]}
 
     rules = only(objects, "PrometheusRule")
-    assert names(yaml.safe_load((ROOT / "docker/observability/alerts.yaml").read_text())) - names(rules) == {"TidingsNodesMissing"}
+    assert names(yaml.safe_load((ROOT / "docker/observability/alerts.yaml").read_text())) - names(rules) == {
+        "TidingsNodesMissing"
+    }
     expressions = " ".join(rule["expr"] for group in rules["groups"] for rule in group["rules"])
     assert 'job="shop"' in expressions and '"tidings"' not in expressions
     run_on_file(yaml.dump(rules), "promtool", "check", "rules")
@@ -106,11 +124,24 @@ def check_alerts(objects):
 
 def check_settings():
     """Other settings restart no pod, and a new cluster starts with them."""
-    before, after = render({}), render({"brokers": {"replicas": 5}, "settings": {"replicas": 5, "max-message": 2000000, "unstored": "a/#,b/+", "retention": None}})
+    before, after = (
+        render({}),
+        render(
+            {
+                "brokers": {"replicas": 5},
+                "settings": {"replicas": 5, "max-message": 2000000, "unstored": "a/#,b/+", "retention": None},
+            }
+        ),
+    )
     for kind in ("StatefulSet", "Deployment"):
         assert only(before, kind)["template"] == only(after, kind)["template"], kind
     [first] = [each["data"] for each in after if each["kind"] == "ConfigMap"]
-    assert first == {"TIDINGS_BOOTSTRAP_EXPECT": "5", "TIDINGS_REPLICAS": "5", "TIDINGS_MAX_MESSAGE": "2000000", "TIDINGS_UNSTORED": "a/#,b/+"}, first
+    assert first == {
+        "TIDINGS_BOOTSTRAP_EXPECT": "5",
+        "TIDINGS_REPLICAS": "5",
+        "TIDINGS_MAX_MESSAGE": "2000000",
+        "TIDINGS_UNSTORED": "a/#,b/+",
+    }, first
 
 
 def check_applications():
@@ -123,7 +154,11 @@ def check_applications():
 
 def main():
     run("helm", "lint", "--strict", CHART)
-    for values, peers in (({}, None), (EVERYTHING | {"access": {"enabled": False}}, [APPLICATION]), (EVERYTHING, [APPLICATION])):
+    for values, peers in (
+        ({}, None),
+        (EVERYTHING | {"access": {"enabled": False}}, [APPLICATION]),
+        (EVERYTHING, [APPLICATION]),
+    ):
         objects = render(values)
         check_schemas(objects)
         check_mounts(objects)

@@ -60,7 +60,9 @@ def build(name, dockerfile, *files):
 
 def build_caddy():
     program = shutil.which("caddy")
-    assert program and run(program, "version").startswith("v2.11."), "put Caddy 2.11 first on the PATH: micromamba create -p DIR -c conda-forge caddy=2.11"
+    assert program and run(program, "version").startswith("v2.11."), (
+        "put Caddy 2.11 first on the PATH: micromamba create -p DIR -c conda-forge caddy=2.11"
+    )
     return build("tidings-check-caddy", CADDY, program)
 
 
@@ -83,13 +85,27 @@ def release_copy(release):
         try:
             yield pathlib.Path(folder)
         except AssertionError:
-            for container in run("docker", "ps", "--all", "--format", "{{.Names}}", "--filter", f"label=com.docker.compose.project={PROJECT}").split():
+            for container in run(
+                "docker",
+                "ps",
+                "--all",
+                "--format",
+                "{{.Names}}",
+                "--filter",
+                f"label=com.docker.compose.project={PROJECT}",
+            ).split():
                 log(f"the end of the log of {container}:")
                 subprocess.run(["docker", "logs", "--tail", "40", container])
             raise
         finally:
-            for kind, listing, removal in (("container", ["--all"], ["--force"]), ("volume", [], []), ("network", [], [])):
-                if found := run("docker", kind, "ls", "--quiet", *listing, "--filter", f"label=com.docker.compose.project={PROJECT}").split():
+            for kind, listing, removal in (
+                ("container", ["--all"], ["--force"]),
+                ("volume", [], []),
+                ("network", [], []),
+            ):
+                if found := run(
+                    "docker", kind, "ls", "--quiet", *listing, "--filter", f"label=com.docker.compose.project={PROJECT}"
+                ).split():
                     run("docker", kind, "rm", *removal, *found)
 
 
@@ -107,7 +123,11 @@ def unpack(folder):
 
 
 def published(balancer, mqtt):
-    return {"TIDINGS_PUBLISH": balancer.address, "TIDINGS_PUBLISH_MQTT": mqtt.address, "TIDINGS_PUBLISH_REDIS": Port().address}
+    return {
+        "TIDINGS_PUBLISH": balancer.address,
+        "TIDINGS_PUBLISH_MQTT": mqtt.address,
+        "TIDINGS_PUBLISH_REDIS": Port().address,
+    }
 
 
 # -- The pages
@@ -118,8 +138,17 @@ def check_readme(release, _):
     balancer, image = Port(), "tidings-check-compiled"
     run("docker", "image", "rm", "--force", image, "tidings-balancer")
     with release_copy(release) as folder:
-        replacements = {"cd docker": f"cd {shlex.quote(str(ROOT))}/docker", "docker compose": COMPOSE, "127.0.0.1:8080": balancer.address}
-        page = Page(ROOT / "README.md", folder, replacements, PROJECT_VARIABLES | published(balancer, Port()) | {"TIDINGS_IMAGE": image})
+        replacements = {
+            "cd docker": f"cd {shlex.quote(str(ROOT))}/docker",
+            "docker compose": COMPOSE,
+            "127.0.0.1:8080": balancer.address,
+        }
+        page = Page(
+            ROOT / "README.md",
+            folder,
+            replacements,
+            PROJECT_VARIABLES | published(balancer, Port()) | {"TIDINGS_IMAGE": image},
+        )
         for block in page.blocks:
             page.run_console(block)
         assert page.groups, "the README has no commands for Compose"
@@ -129,16 +158,23 @@ def check_readme(release, _):
 def check_monitoring(page, prometheus):
     def is_scraped():
         with contextlib.suppress(OSError, AssertionError):
-            return [target["health"] for target in prometheus.json("/api/v1/targets")["data"]["activeTargets"]] == ["up"] * 6
+            return [target["health"] for target in prometheus.json("/api/v1/targets")["data"]["activeTargets"]] == [
+                "up"
+            ] * 6
 
     def alerts():
-        return [alert["labels"] for alert in prometheus.json("/api/v1/alerts")["data"]["alerts"] if alert["labels"]["alertname"] == "TidingsCertificateExpires"]
+        return [
+            alert["labels"]
+            for alert in prometheus.json("/api/v1/alerts")["data"]["alerts"]
+            if alert["labels"]["alertname"] == "TidingsCertificateExpires"
+        ]
 
     until(is_scraped, 120, "Prometheus to scrape five nodes and the load balancer")
     assert not alerts()
     page.output_of(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 5 -subj /CN=a -addext subjectAltName=DNS:a.example -keyout - 2>/dev/null"
-        " | docker compose run --rm -T setup sh -c 'cat >balancer.pem' && docker compose restart balancer")
+        " | docker compose run --rm -T setup sh -c 'cat >balancer.pem' && docker compose restart balancer"
+    )
     until(alerts, 120, "the alert for the certificate")
     assert [labels["names"] for labels in alerts()] == ["a.example"]
     log("Prometheus scrapes all nodes, and alerts when the load balancer's certificate expires soon")
@@ -146,7 +182,9 @@ def check_monitoring(page, prometheus):
 
 def refused_addresses(page, ports, search):
     """Returns the transport and the address, as the nodes see it, of each refusal."""
-    found = page.output_of(f"curl -sf --insecure -u \"admin:$password\" 'https://localhost:{ports['8443']}/v1/refusals?search={search}'")
+    found = page.output_of(
+        f"curl -sf --insecure -u \"admin:$password\" 'https://localhost:{ports['8443']}/v1/refusals?search={search}'"
+    )
     return {(item["transport"], item["address"].partition(":")[0]) for item in json.loads(found)["items"]}
 
 
@@ -160,8 +198,23 @@ def check_addresses(page, ports):
         printf '\x10\x12\x00\x04MQTT\x04\x82\x00\x3c\x00\x01a\x00\x03ann' | send 1883
         printf 'AUTH ann wrong\r\nQUIT\r\n' | send 6379
         exec 3<>/dev/tcp/edge/8080 && printf '{request}' past-balancer >&3 && cat <&3"""
-    run("docker", "run", "--rm", "--network", f"{PROJECT}_default", "--ip", address, "--entrypoint", "bash", "tidings-balancer", "-c", f"({script}) >/dev/null")
-    assert (found := refused_addresses(page, ports, address)) == {(transport, address) for transport in ("http", "mqtt", "redis")}, found
+    run(
+        "docker",
+        "run",
+        "--rm",
+        "--network",
+        f"{PROJECT}_default",
+        "--ip",
+        address,
+        "--entrypoint",
+        "bash",
+        "tidings-balancer",
+        "-c",
+        f"({script}) >/dev/null",
+    )
+    assert (found := refused_addresses(page, ports, address)) == {
+        (transport, address) for transport in ("http", "mqtt", "redis")
+    }, found
     assert (found := refused_addresses(page, ports, "past-balancer")) == {("http", address)}, found
     log("the edges see the addresses of HTTP, MQTT and Redis clients, and believe no other container")
 
@@ -184,7 +237,15 @@ def check_http3(page, ports):
 
 
 def check_agreement(page):
-    until(lambda: not json.loads(page.output_of("docker compose run --rm -T cli status --json 2>/dev/null"))["cluster"]["differences"], 60, "all nodes to agree")
+    until(
+        lambda: (
+            not json.loads(page.output_of("docker compose run --rm -T cli status --json 2>/dev/null"))["cluster"][
+                "differences"
+            ]
+        ),
+        60,
+        "all nodes to agree",
+    )
     log("five brokers and the edges of the secured cluster do not differ")
 
 
@@ -195,15 +256,29 @@ def check_page(release, other):
         unpack(folder)
         run("tar", "-xzf", next(folder.glob("tidings-*-linux-*.tar.gz")), "-C", folder, "--strip-components=1")
         variables = PROJECT_VARIABLES | {
-            "PATH": f"{folder}/bin:{os.environ['PATH']}", "PROMETHEUS_PUBLISH": prometheus.address, "GRAFANA_PUBLISH": Port().address,
-            "CADDY_IMAGE": build_caddy(), "CADDY_PUBLISH_HTTP": Port().address,
-            **{name: build(f"tidings-check-{name.split('_')[0].lower()}", dockerfile) for name, dockerfile in STAND_INS.items()}}
+            "PATH": f"{folder}/bin:{os.environ['PATH']}",
+            "PROMETHEUS_PUBLISH": prometheus.address,
+            "GRAFANA_PUBLISH": Port().address,
+            "CADDY_IMAGE": build_caddy(),
+            "CADDY_PUBLISH_HTTP": Port().address,
+            **{
+                name: build(f"tidings-check-{name.split('_')[0].lower()}", dockerfile)
+                for name, dockerfile in STAND_INS.items()
+            },
+        }
         replacements = {
-            "docker compose": COMPOSE, "tidings:NEW": other, "127.0.0.1:8080": f"127.0.0.1:{ports['8080']}", "-p 1883": f"-p {ports['1883']}",
-            "localhost:8443": f"localhost:{ports['8443']}", "localhost:443": f"localhost:{ports['443']}", "-p 8883": f"-p {ports['8883']}",
+            "docker compose": COMPOSE,
+            "tidings:NEW": other,
+            "127.0.0.1:8080": f"127.0.0.1:{ports['8080']}",
+            "-p 1883": f"-p {ports['1883']}",
+            "localhost:8443": f"localhost:{ports['8443']}",
+            "localhost:443": f"localhost:{ports['443']}",
+            "-p 8883": f"-p {ports['8883']}",
             # The files get the free ports too.
-            "cd tidings-compose": "cd tidings-compose && sed -i " + " ".join(
-                f"-e 's/127.0.0.1:{written}/127.0.0.1:{port}/'" for written, port in ports.items()) + " compose*.yaml */env"}
+            "cd tidings-compose": "cd tidings-compose && sed -i "
+            + " ".join(f"-e 's/127.0.0.1:{written}/127.0.0.1:{port}/'" for written, port in ports.items())
+            + " compose*.yaml */env",
+        }
         page = Page(ROOT / "docs/install/docker.md", folder, replacements, variables)
         # Each check follows the block that contains its text.
         checks = {
@@ -211,7 +286,8 @@ def check_page(release, other):
             "shop-key": lambda: check_application(page, ports),
             "COMPOSE_PROFILES": lambda: check_agreement(page),
             "caddy/env": lambda: check_http3(page, ports),
-            "observability": lambda: check_monitoring(page, prometheus)}
+            "observability": lambda: check_monitoring(page, prometheus),
+        }
         for block in page.blocks:
             page.run_console(block)
             for text in [text for text in checks if text in "\n".join(block.lines)]:
@@ -239,12 +315,20 @@ class Containers:
     def nodes(self):
         with contextlib.suppress(OSError, AssertionError):
             status = self.balancer.json("/v1/cluster")
-            return [node for node in status["nodes"] if node["state"] == "alive"] if status["cluster"]["state"] == "healthy" else []
+            return (
+                [node for node in status["nodes"] if node["state"] == "alive"]
+                if status["cluster"]["state"] == "healthy"
+                else []
+            )
         return []
 
     def up(self, edges):
         self.compose("up", "-d", "--scale", f"edge={edges}")
-        until(lambda: sorted(node["role"] for node in self.nodes()) == ["broker"] * 3 + ["edge"] * edges, 120, "a healthy cluster")
+        until(
+            lambda: sorted(node["role"] for node in self.nodes()) == ["broker"] * 3 + ["edge"] * edges,
+            120,
+            "a healthy cluster",
+        )
         self.await_agreement()
 
     def settings(self):
@@ -252,7 +336,10 @@ class Containers:
 
     def await_agreement(self):
         def agrees():
-            return {node["settings"] for node in self.nodes()} == {self.settings()["version"]} and not self.balancer.json("/v1/cluster")["cluster"]["differences"]
+            return {node["settings"] for node in self.nodes()} == {
+                self.settings()["version"]
+            } and not self.balancer.json("/v1/cluster")["cluster"]["differences"]
+
         until(agrees, 60, "all nodes to have the same settings and options")
 
     def processes(self):
@@ -266,7 +353,13 @@ class Containers:
         (self.folder / name).write_text(text.replace(old, new))
 
     def upgrade(self, *words):
-        return subprocess.run([self.folder / "upgrade", *words], env=self.variables, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
+        return subprocess.run(
+            [self.folder / "upgrade", *words],
+            env=self.variables,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+        )
 
 
 @contextlib.contextmanager
@@ -300,7 +393,9 @@ def no_request_fails(balancer, workload, what):
         stopped.set()
         for thread in threads:
             thread.join()
-    assert set(results) == {200} and http_errors() == errors, f"{what}: requests failed: {results}, {http_errors() - errors}"
+    assert set(results) == {200} and http_errors() == errors, (
+        f"{what}: requests failed: {results}, {http_errors() - errors}"
+    )
     log(f"{what}: none of {results[200]} requests without retries failed")
 
 
@@ -309,20 +404,36 @@ def upgrade(containers, workload, image, edges):
     with no_request_fails(containers.balancer, workload, f"upgrade to {version}"):
         done = containers.upgrade(image)
         assert done.returncode == 0, done.stdout
-    until(lambda: [node["version"] for node in containers.nodes()] == [version] * (3 + edges), 30, f"{3 + edges} nodes of version {version}")
+    until(
+        lambda: [node["version"] for node in containers.nodes()] == [version] * (3 + edges),
+        30,
+        f"{3 + edges} nodes of version {version}",
+    )
     nodes = containers.of("broker-1", "broker-2", "broker-3", "edge", "balancer")
     containers.up(edges)
-    assert nodes == containers.of("broker-1", "broker-2", "broker-3", "edge", "balancer"), "the next 'up' has replaced containers"
+    assert nodes == containers.of("broker-1", "broker-2", "broker-3", "edge", "balancer"), (
+        "the next 'up' has replaced containers"
+    )
 
 
 def check_bad_images(containers, own):
     settings = (containers.folder / ".env").read_text()
-    done = containers.upgrade(build("tidings-check-refusing", f'FROM {own}\nENV TIDINGS_RETENTION=nonsense\n'))
-    assert done.returncode == 1 and "Nothing was changed" in done.stdout and (containers.folder / ".env").read_text() == settings, done.stdout
+    done = containers.upgrade(build("tidings-check-refusing", f"FROM {own}\nENV TIDINGS_RETENTION=nonsense\n"))
+    assert (
+        done.returncode == 1
+        and "Nothing was changed" in done.stdout
+        and (containers.folder / ".env").read_text() == settings
+    ), done.stdout
     others = containers.of("broker-2", "broker-3", "edge")
     done = containers.upgrade(build("tidings-check-failing", f'FROM {own}\nCMD ["no-such-command"]\n'))
-    assert done.returncode == 1 and "broker-1 did not become ready" in done.stdout and containers.of("broker-2", "broker-3", "edge") == others, done.stdout
-    log("an image that refuses the configuration changes nothing; one that does not start stops the upgrade at the first broker")
+    assert (
+        done.returncode == 1
+        and "broker-1 did not become ready" in done.stdout
+        and containers.of("broker-2", "broker-3", "edge") == others
+    ), done.stdout
+    log(
+        "an image that refuses the configuration changes nothing; one that does not start stops the upgrade at the first broker"
+    )
 
 
 @contextlib.contextmanager
@@ -335,9 +446,13 @@ def under_load(release, edges, afterwards=lambda containers: None):
         addresses = {node["http"] for node in containers.nodes()}
         assert len(addresses) == 3 + edges, f"the nodes do not show their own addresses: {addresses}"
         devices = [MQTTPublisher([containers.mqtt], f"load/device-{number}", 2, number) for number in range(6)]
-        devices += [MQTTPublisher([balancer], f"load/page-{number}", 2, number, over_websocket=True) for number in range(2)]
+        devices += [
+            MQTTPublisher([balancer], f"load/page-{number}", 2, number, over_websocket=True) for number in range(2)
+        ]
         topics = [f"load/{number}" for number in range(12)]
-        with Workload(None, topics, rate=3, subscribers=6, separate_process=True, edges=[balancer], more_publishers=devices) as workload:
+        with Workload(
+            None, topics, rate=3, subscribers=6, separate_process=True, edges=[balancer], more_publishers=devices
+        ) as workload:
             workload.wait_for_publishes()
             yield containers, workload
             workload.wait_for_publishes()
@@ -350,14 +465,34 @@ def under_load(release, edges, afterwards=lambda containers: None):
 
 def add_unready_edge(containers):
     """An edge that cannot join is like a new edge in its first moment. This one stays until the load balancer has checked it."""
+
     def is_down():
-        stats = run("docker", "exec", *containers.of("balancer"), "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/9999 && echo 'show stat' >&3 && cat <&3")
+        stats = run(
+            "docker",
+            "exec",
+            *containers.of("balancer"),
+            "bash",
+            "-c",
+            "exec 3<>/dev/tcp/127.0.0.1/9999 && echo 'show stat' >&3 && cat <&3",
+        )
         return any(line.startswith("edges,") and ",DOWN," in line for line in stats.splitlines())
 
     # It listens before it gets the name of the edges, so it answers 503 instead of refusing connections.
     edge = run(
-        "docker", "run", "--detach", "--label", f"com.docker.compose.project={PROJECT}", containers.image,
-        "serve", "--auth", "none", "--role", "edge", "--join", "127.0.0.1:1")
+        "docker",
+        "run",
+        "--detach",
+        "--label",
+        f"com.docker.compose.project={PROJECT}",
+        containers.image,
+        "serve",
+        "--auth",
+        "none",
+        "--role",
+        "edge",
+        "--join",
+        "127.0.0.1:1",
+    )
     until(lambda: "not in a cluster yet" in subprocess.getoutput(f"docker logs {edge}"), 60, "the edge to listen")
     run("docker", "network", "connect", "--alias", "edge", f"{PROJECT}_default", edge)
     until(is_down, 60, "the load balancer to check the edge")
@@ -372,7 +507,14 @@ def check_scaling(release, _):
         for edges in (6, 2, 3):
             with no_request_fails(balancer, workload, f"scaling to {edges} edges"):
                 containers.up(edges)
-        until(lambda: sum(node["connections"]["sse"] + node["connections"]["websocket"] > 0 for node in containers.nodes()) == 3, 120, "subscribers on all edges")
+        until(
+            lambda: (
+                sum(node["connections"]["sse"] + node["connections"]["websocket"] > 0 for node in containers.nodes())
+                == 3
+            ),
+            120,
+            "subscribers on all edges",
+        )
         edge = max(containers.nodes(), key=lambda node: node["connections"]["mqtt"])
         with no_request_fails(balancer, workload, "killing a broker"):
             run("docker", "kill", *containers.of("broker-2"))
@@ -387,7 +529,9 @@ def check_scaling(release, _):
 def check_upgrades(release, other):
     with under_load(release, 3) as (containers, workload):
         own = containers.image
-        assert run("docker", "run", "--rm", own, "--version") != run("docker", "run", "--rm", other, "--version"), "the images have the same version"
+        assert run("docker", "run", "--rm", own, "--version") != run("docker", "run", "--rm", other, "--version"), (
+            "the images have the same version"
+        )
         upgrade(containers, workload, other, 3)
         check_bad_images(containers, own)
         upgrade(containers, workload, own, 3)
@@ -403,17 +547,20 @@ def check_refusal(containers, name, old, new, reason):
     before = containers.settings(), containers.processes()
     containers.edit(name, old, new)
     done = containers.upgrade()
-    assert done.returncode == 1 and reason in done.stdout and (containers.settings(), containers.processes()) == before, done.stdout
+    assert (
+        done.returncode == 1 and reason in done.stdout and (containers.settings(), containers.processes()) == before
+    ), done.stdout
     containers.edit(name, new, old)
 
 
 def check_mistakes(containers):
     for mistake in (
-            ("settings.json5", "24h,16GiB", "soon", "soon"),
-            ("settings.json5", "retention:", "retension:", "retension"),
-            ("settings.json5", "replicas: 3", "replicas: 5", "need 5 brokers"),
-            ("compose.yaml", "TIDINGS_DRAIN_WINDOW: 15s", "TIDINGS_RETENTION: 7d", "Move it"),
-            ("compose.yaml", 'EXPECT: "3"', "EXPECT: many", "configuration of broker-1")):
+        ("settings.json5", "24h,16GiB", "soon", "soon"),
+        ("settings.json5", "retention:", "retension:", "retension"),
+        ("settings.json5", "replicas: 3", "replicas: 5", "need 5 brokers"),
+        ("compose.yaml", "TIDINGS_DRAIN_WINDOW: 15s", "TIDINGS_RETENTION: 7d", "Move it"),
+        ("compose.yaml", 'EXPECT: "3"', "EXPECT: many", "configuration of broker-1"),
+    ):
         check_refusal(containers, *mistake)
 
 
@@ -475,8 +622,18 @@ def check_settings(release, _):
 
 
 def main():
-    checks = {"readme": check_readme, "page": check_page, "scale": check_scaling, "settings": check_settings, "upgrade": check_upgrades}
-    if len(sys.argv) < 3 or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists() or not set(sys.argv[3:]) <= set(checks):
+    checks = {
+        "readme": check_readme,
+        "page": check_page,
+        "scale": check_scaling,
+        "settings": check_settings,
+        "upgrade": check_upgrades,
+    }
+    if (
+        len(sys.argv) < 3
+        or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists()
+        or not set(sys.argv[3:]) <= set(checks)
+    ):
         sys.exit(__doc__.strip())
     other = load_image(pathlib.Path(sys.argv[2]))
     for name in sys.argv[3:] or checks:

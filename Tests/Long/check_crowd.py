@@ -17,7 +17,10 @@ from harness.long_turns import LIMIT_MS
 
 # Where the limit is known to be exceeded, and why.
 EXPECTED_FAILURES = {
-    (Crowd.clients_arrive, "broker"): "the first batch of new topics during a snapshot copies a page of the table for each of them",
+    (
+        Crowd.clients_arrive,
+        "broker",
+    ): "the first batch of new topics during a snapshot copies a page of the table for each of them",
     (Crowd.a_split, "broker"): "a new replica applies all that its shard has committed during its birth",
     (Crowd.a_split, "edge"): "an edge moves all its subscriptions to the new shards",
 }
@@ -34,7 +37,11 @@ def check(count=100_000):
             verdict = "FAILED" if deposed or unexpected else "expected" if long else "ok"
             failed += verdict == "FAILED"
             longest = "{} ms for {} on {}".format(*(unexpected or turns)[0]) if turns else "no turn of 10 ms"
-            print(f"{verdict:9}{event.__name__.replace('_', ' '):35}{time.monotonic() - began:4.0f} s  {longest}", *(f"({name} stepped down)" for name in deposed), flush=True)
+            print(
+                f"{verdict:9}{event.__name__.replace('_', ' '):35}{time.monotonic() - began:4.0f} s  {longest}",
+                *(f"({name} stepped down)" for name in deposed),
+                flush=True,
+            )
     return failed
 
 

@@ -28,7 +28,13 @@ RULES = "anyone status\nuser ann admin, publish #, subscribe #\nusers publish se
 ANN = basic("ann")
 JSON = {"Content-Type": "application/json"}
 # Messages in each fifth of a second.
-TRAFFIC = {"plant/press-2/vibration": 24, "plant/press-1/vibration": 9, "orders/new": 4, "plant/oven/temperature": 2, "alarms/gate": 1}
+TRAFFIC = {
+    "plant/press-2/vibration": 24,
+    "plant/press-1/vibration": 9,
+    "orders/new": 4,
+    "plant/oven/temperature": 2,
+    "alarms/gate": 1,
+}
 SIZE = (1280, 720)
 
 
@@ -37,7 +43,7 @@ def name_of(number):
 
 
 def batches(count, size):
-    return (range(count)[start:start + size] for start in range(0, count, size))
+    return (range(count)[start : start + size] for start in range(0, count, size))
 
 
 def call(node, method, path, body=None):
@@ -55,26 +61,42 @@ def connect_devices(cluster, ports, count):
     """Adds devices and returns their sockets. Each has its own address, and some leave again."""
     sockets, passwords = [], {}
     for numbers in batches(count, 1000):
-        passwords |= {item["name"]: item["secret"] for item in call(cluster.edges[0], "POST", "/v1/devices", {"names": list(map(name_of, numbers))})["items"]}
+        passwords |= {
+            item["name"]: item["secret"]
+            for item in call(cluster.edges[0], "POST", "/v1/devices", {"names": list(map(name_of, numbers))})["items"]
+        }
     for edge in cluster.edges:
-        until(lambda: edge.get("/v1/access", basic(name_of(count - 1), passwords[name_of(count - 1)]))[0] == 200, 30, "the new devices")
+        until(
+            lambda: edge.get("/v1/access", basic(name_of(count - 1), passwords[name_of(count - 1)]))[0] == 200,
+            30,
+            "the new devices",
+        )
     for numbers in batches(count, 200):
         for number in numbers:
             name = name_of(number)
-            device = socket.create_connection(("127.0.0.1", ports[number % len(ports)]), 60, (f"127.1.{number // 250}.{1 + number % 250}", 0))
+            device = socket.create_connection(
+                ("127.0.0.1", ports[number % len(ports)]), 60, (f"127.1.{number // 250}.{1 + number % 250}", 0)
+            )
             will = (f"sensors/{name}/status", b"offline", 1, True)
             device.sendall(
-                wire.connect(name, wire.V311, clean=False, keep_alive=3600, will=will, user=name, password=passwords[name])
-                + wire.subscribe(1, (f"commands/{name}", 0), version=wire.V311))
+                wire.connect(
+                    name, wire.V311, clean=False, keep_alive=3600, will=will, user=name, password=passwords[name]
+                )
+                + wire.subscribe(1, (f"commands/{name}", 0), version=wire.V311)
+            )
             sockets.append(device)
         expected = wire.connack(version=wire.V311) + wire.suback(1, 0, version=wire.V311)
-        for device in sockets[-len(numbers):]:
+        for device in sockets[-len(numbers) :]:
             with device.makefile("rb") as answers:
                 assert answers.read(len(expected)) == expected
     for device in sockets[7::10]:
         device.close()
     call(cluster.edges[0], "POST", "/v1/revocations", {"user": name_of(count // 2 + 4), "reason": "stolen"})
-    for path in ("/v1/devices?limit=50&sort=newest", f"/v1/devices?search={name_of(1)}", f"/v1/devices/{name_of(1)}") * 2:
+    for path in (
+        "/v1/devices?limit=50&sort=newest",
+        f"/v1/devices?search={name_of(1)}",
+        f"/v1/devices/{name_of(1)}",
+    ) * 2:
         began = time.monotonic()
         call(cluster.edges[0], "GET", path)
         print(f"{path}: {time.monotonic() - began:.2f} s", flush=True)
@@ -83,17 +105,35 @@ def connect_devices(cluster, ports, count):
 
 def create_topics(node, count, devices):
     for numbers in batches(count, 2000):
-        publish(node, [{"topic": f"sensors/{name_of(number % devices)}/channel-{number // devices}", "data": {"value": 21.5}} for number in numbers])
+        publish(
+            node,
+            [
+                {"topic": f"sensors/{name_of(number % devices)}/channel-{number // devices}", "data": {"value": 21.5}}
+                for number in numbers
+            ],
+        )
 
 
 @contextlib.contextmanager
 def traffic(node):
     """Publishes to some topics, and keeps all consumers but `billing` up to date."""
-    consumers = {"billing": "orders/%23", "shipping": "orders/%23", "pager": "alarms/%23", "oven-control": "plant/oven/%23"}
+    consumers = {
+        "billing": "orders/%23",
+        "shipping": "orders/%23",
+        "pager": "alarms/%23",
+        "oven-control": "plant/oven/%23",
+    }
     stop = threading.Event()
 
     def step(number):
-        publish(node, [{"topic": topic, "data": {"sequence": number, "value": 40 + (number * 7 + each) % 23}} for topic, count in TRAFFIC.items() for each in range(count)])
+        publish(
+            node,
+            [
+                {"topic": topic, "data": {"sequence": number, "value": 40 + (number * 7 + each) % 23}}
+                for topic, count in TRAFFIC.items()
+                for each in range(count)
+            ],
+        )
         for name, filter in consumers.items():
             if number == 0 or (name != "billing" and number % 5 == 0):
                 call(node, "GET", f"/v1/events?consumer={name}&topic={filter}&since=earliest")
@@ -116,13 +156,21 @@ def traffic(node):
 
 def watch_plant(port, secret):
     """Subscribes, so that the pictures show deliveries. It ends with the cluster."""
-    client = wire.Client(port, "control-room", user="control-room", password=create_token(secret, "control-room", 7200), keep_alive=0, timeout=None)
+    client = wire.Client(
+        port,
+        "control-room",
+        user="control-room",
+        password=create_token(secret, "control-room", 7200),
+        keep_alive=0,
+        timeout=None,
+    )
     client.subscribe(("plant/#", 0))
 
     def read():
         with contextlib.suppress(ConnectionError):
             while client.socket.recv(1 << 16):
                 pass
+
     threading.Thread(target=read, daemon=True).start()
 
 
@@ -147,10 +195,18 @@ def do_tasks(browser, cluster, devices, pictures):
         if not pictures:
             return
         page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
-        page.call("Emulation.setDeviceMetricsOverride", width=size[0], height=size[1], deviceScaleFactor=1, mobile=size[0] < 600)
+        page.call(
+            "Emulation.setDeviceMetricsOverride",
+            width=size[0],
+            height=size[1],
+            deviceScaleFactor=1,
+            mobile=size[0] < 600,
+        )
         page.until("!document.querySelector('[aria-busy=true], #done:not(:empty)')", 60)
         page.screenshot(pictures / f"{name}.png")
-        page.call("Emulation.setDeviceMetricsOverride", width=SIZE[0], height=SIZE[1], deviceScaleFactor=1, mobile=False)
+        page.call(
+            "Emulation.setDeviceMetricsOverride", width=SIZE[0], height=SIZE[1], deviceScaleFactor=1, mobile=False
+        )
 
     @contextlib.contextmanager
     def task(what):
@@ -226,7 +282,14 @@ def main():
     folder, secret = pathlib.Path(tempfile.mkdtemp(prefix="tidings-dashboard-")), secrets.token_hex(32).encode()
     for name, content in {"rules": RULES.encode(), "users": f"ann:{HASH}\n".encode(), "secret": secret}.items():
         (folder / name).write_bytes(content)
-    access = ("--access", f"{folder}/rules", "--password-file", f"{folder}/users", "--jwt-secret-file", f"{folder}/secret")
+    access = (
+        "--access",
+        f"{folder}/rules",
+        "--password-file",
+        f"{folder}/users",
+        "--jwt-secret-file",
+        f"{folder}/secret",
+    )
     cluster = Cluster(options=access, folder=folder, shards=options.shards)
     ports = cluster.serve_mqtt()
     with cluster:

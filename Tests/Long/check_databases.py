@@ -3,6 +3,7 @@
 
 200 devices report, and one reading is garbage. All others must arrive once, and the bad one after its repair.
 """
+
 import contextlib
 import json
 import pathlib
@@ -78,7 +79,10 @@ def running(database, folder, port):
         with contextlib.suppress(OSError):
             return get(port, "/ping") is not None
 
-    with open(folder / "log", "wb") as log, subprocess.Popen(database.command(folder, port), cwd=folder, stdout=log, stderr=log) as process:
+    with (
+        open(folder / "log", "wb") as log,
+        subprocess.Popen(database.command(folder, port), cwd=folder, stdout=log, stderr=log) as process,
+    ):
         try:
             until(is_ready, 60, "the database")
             yield
@@ -93,7 +97,11 @@ def check(database):
         node = guide.node
         guide.ports[database.written_port] = str(port)
         guide.run_console(recipe)
-        until(lambda: node.json(f"/v1/webhooks/{database.webhook}")["delivered"] == database.count(port) == 1, 30, "the reading of the guide")
+        until(
+            lambda: node.json(f"/v1/webhooks/{database.webhook}")["delivered"] == database.count(port) == 1,
+            30,
+            "the reading of the guide",
+        )
         assert node.request("PUT", f"/v1/webhooks/{database.webhook}", json.dumps({"attempts": 3}))[0] == 200
 
         # The devices go on reporting. This ClickHouse answers 500 to a bad row, so only their readings show that it is up.
@@ -101,8 +109,13 @@ def check(database):
         while not (failures := node.json("/v1/history?topic=$tidings/failures")["events"]):
             assert rounds < 300, "the bad reading was not given up"
             readings = [
-                {"topic": f"{database.prefix}/d{device}", "datacontenttype": "text/plain",
-                 "data": database.reading(device, START + rounds, "warm" if (rounds, device) == (0, BAD) else 20)} for device in range(DEVICES)]
+                {
+                    "topic": f"{database.prefix}/d{device}",
+                    "datacontenttype": "text/plain",
+                    "data": database.reading(device, START + rounds, "warm" if (rounds, device) == (0, BAD) else 20),
+                }
+                for device in range(DEVICES)
+            ]
             assert node.request("POST", "/v1/publish", json.dumps(readings))[0] == 200
             rounds += 1
             until(lambda: database.count(port) > rounds * (DEVICES - 1), 30, "the readings of the other devices")
@@ -113,7 +126,9 @@ def check(database):
         status, _, body = node.request("POST", f"/v1/failures/{failure['position']}", database.reading(BAD, START, 30))
         assert status == 204 and database.count(port) == 1 + rounds * DEVICES, body
         requests = node.metric('tidings_webhook_attempts_total{result="accepted"}')
-        print(f"{database.webhook}: {rounds * DEVICES} readings in {requests:.0f} requests. {failure['properties']['failed-reason']}")
+        print(
+            f"{database.webhook}: {rounds * DEVICES} readings in {requests:.0f} requests. {failure['properties']['failed-reason']}"
+        )
 
 
 if __name__ == "__main__":

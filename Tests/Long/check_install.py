@@ -28,10 +28,22 @@ PREPARATIONS = {
 }
 # PyPI may be reached through a proxy whose authority only this machine knows.
 AUTHORITIES = "/etc/ssl/certs/ca-certificates.crt"
-VARIABLES = ["PIP_CERT=/authorities.pem", "SSL_CERT_FILE=/authorities.pem", "PIPX_BIN_DIR=/usr/local/bin", "DEBIAN_FRONTEND=noninteractive", "container=docker"]
+VARIABLES = [
+    "PIP_CERT=/authorities.pem",
+    "SSL_CERT_FILE=/authorities.pem",
+    "PIPX_BIN_DIR=/usr/local/bin",
+    "DEBIAN_FRONTEND=noninteractive",
+    "container=docker",
+]
 BOOT = "umount --recursive /sys/fs/cgroup && exec /lib/systemd/systemd"
 FOR_SYSTEMD = [
-    "--cap-add=SYS_ADMIN", "--cap-add=SYS_PTRACE", "--cgroupns=private", "--security-opt=seccomp=unconfined", "--security-opt=apparmor=unconfined", "--tmpfs=/run"]
+    "--cap-add=SYS_ADMIN",
+    "--cap-add=SYS_PTRACE",
+    "--cgroupns=private",
+    "--security-opt=seccomp=unconfined",
+    "--security-opt=apparmor=unconfined",
+    "--tmpfs=/run",
+]
 
 
 class PageInContainer(Page):
@@ -56,13 +68,19 @@ def create_debian():
 def machine(way, folder):
     """Yields a running container in which `folder` is mounted."""
     shutil.copy(AUTHORITIES, folder / "authorities.pem")
-    (folder / "Dockerfile").write_text(f"FROM {FRESH}\nCOPY authorities.pem /\nENV {' '.join(VARIABLES)}\nRUN {PREPARATIONS[way]}\n")
+    (folder / "Dockerfile").write_text(
+        f"FROM {FRESH}\nCOPY authorities.pem /\nENV {' '.join(VARIABLES)}\nRUN {PREPARATIONS[way]}\n"
+    )
     run("docker", "build", "--tag", f"{FRESH}:{way}", folder)
     options, command = (FOR_SYSTEMD, BOOT) if way == "deb" else ([], "sleep infinity")
-    container = run("docker", "run", "--detach", "--volume", f"{folder}:{folder}", *options, f"{FRESH}:{way}", "sh", "-c", command)
+    container = run(
+        "docker", "run", "--detach", "--volume", f"{folder}:{folder}", *options, f"{FRESH}:{way}", "sh", "-c", command
+    )
     try:
         if way == "deb":
-            until(lambda: succeeds("docker", "exec", container, "systemctl", "is-active", "basic.target"), 60, "systemd")
+            until(
+                lambda: succeeds("docker", "exec", container, "systemctl", "is-active", "basic.target"), 60, "systemd"
+            )
         yield container
     finally:
         run("docker", "rm", "--force", container)
@@ -93,7 +111,11 @@ def check_source():
 
 def main():
     ways = sys.argv[2:] or [*PREPARATIONS, "source"]
-    if len(sys.argv) < 2 or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists() or not set(ways) <= {*PREPARATIONS, "source"}:
+    if (
+        len(sys.argv) < 2
+        or not pathlib.Path(sys.argv[1], "SHA256SUMS").exists()
+        or not set(ways) <= {*PREPARATIONS, "source"}
+    ):
         sys.exit(__doc__.strip())
     create_debian()
     for way in ways:

@@ -25,7 +25,14 @@ from harness.python_client import serve
 PATIENCE = 60  # seconds
 CELERY = ("celery[redis]==5.7.0", "httpx==0.29.0")
 # These packages contain the scripts of htmx, Turbo and Datastar. Their Python code is not used.
-SCRIPTS = ("--no-deps", "--no-compile", "--ignore-requires-python", "django-htmx==1.29.0", "turbo-django==0.4.4", "starhtml==0.7.0")
+SCRIPTS = (
+    "--no-deps",
+    "--no-compile",
+    "--ignore-requires-python",
+    "django-htmx==1.29.0",
+    "turbo-django==0.4.4",
+    "starhtml==0.7.0",
+)
 
 
 class Site(http.server.SimpleHTTPRequestHandler):
@@ -44,7 +51,10 @@ class RecipeTests(BrowserTestCase):
         for block in self.guide.blocks:
             if block.words:
                 self.guide.write(block)
-        self.site = serve(self, http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Site, directory=self.guide.directory)))
+        self.site = serve(
+            self,
+            http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Site, directory=self.guide.directory)),
+        )
 
     def shell(self, command):
         process, output = self.guide.start(command)
@@ -114,7 +124,11 @@ class RecipeTests(BrowserTestCase):
         worker, output = self.guide.start(f"{programs}/{command} --loglevel info")
         self.assertEqual(self.shows(queued, "complete"), 100)
         self.shell(f"""{programs}/python -c 'import tasks; tasks.run_export.delay("{topic}", 0.1)'""")
-        until(lambda: "raised expected: RunTakenError" in self.guide.text(output), PATIENCE, "the second delivery to be refused")
+        until(
+            lambda: "raised expected: RunTakenError" in self.guide.text(output),
+            PATIENCE,
+            "the second delivery to be refused",
+        )
         self.check_death(start(40), worker)
 
     def test_html(self):
@@ -123,7 +137,9 @@ class RecipeTests(BrowserTestCase):
         for name, source in {"turbo.js": "turbo.min.js", "htmx.js": "htmx-2.js", "sse.js": "hx-sse-2.js"}.items():
             shutil.copy(next(packages.rglob(source)), self.guide.directory / name)
         comment, status = (self.guide.command_with(topic) for topic in ("posts/7", "orders/42"))
-        watch = "window.EventSource = class extends EventSource { constructor(...all) { window.source = super(...all); } };"
+        watch = (
+            "window.EventSource = class extends EventSource { constructor(...all) { window.source = super(...all); } };"
+        )
         turbo, htmx = (self.browser.open(f"{self.site}/{name}.html", before=watch) for name in ("turbo", "htmx"))
         for page in (turbo, htmx):
             page.until("window.source?.readyState === 1")

@@ -58,28 +58,50 @@ def successes(node, requests):
 
 
 def topics(node, stack, most):
-    return fill(lambda numbers: len(publish(node, [{"topic": f"sensors/{number:022}", "data": 1} for number in numbers])), 1000, most)
+    return fill(
+        lambda numbers: len(publish(node, [{"topic": f"sensors/{number:022}", "data": 1} for number in numbers])),
+        1000,
+        most,
+    )
 
 
 def values(node, stack, most):
-    return fill(lambda numbers: len(publish(node, [{"topic": f"pages/{number}", "data": "x" * 10_000, "retain": True} for number in numbers])), 50, most)
+    return fill(
+        lambda numbers: len(
+            publish(node, [{"topic": f"pages/{number}", "data": "x" * 10_000, "retain": True} for number in numbers])
+        ),
+        50,
+        most,
+    )
 
 
 def sessions(node, stack, most):
     def add(numbers):
         with contextlib.ExitStack() as batch:
-            devices = [batch.enter_context(mqtt.RawConnection(node.ports["mqtt"], timeout=60, source=next(SOURCES))) for _ in numbers]
+            devices = [
+                batch.enter_context(mqtt.RawConnection(node.ports["mqtt"], timeout=60, source=next(SOURCES)))
+                for _ in numbers
+            ]
             for name, device in zip((f"device-{number}" for number in numbers), devices):
-                device.send(mqtt.connect(name, clean=False, session_expiry=86_400, user="", password=token(name)) + mqtt.subscribe(1, (f"commands/{name}", 1)))
+                device.send(
+                    mqtt.connect(name, clean=False, session_expiry=86_400, user="", password=token(name))
+                    + mqtt.subscribe(1, (f"commands/{name}", 1))
+                )
             return sum(device.packet().code == 0 and device.packet().codes == [1] for device in devices)
+
     return fill(add, 100, most)
 
 
 def keys(node, stack, most):
     """Counts the newest keys that are still known."""
+
     def duplicates(first):
         events = [{"topic": "orders", "data": 1, "key": f"{number:036}"} for number in range(first, first + 500)]
-        return sum(result["duplicate"] for result in publish(node, events, bearer(f"service-{first // 500 % 20}", **PERMISSIONS)))
+        return sum(
+            result["duplicate"]
+            for result in publish(node, events, bearer(f"service-{first // 500 % 20}", **PERMISSIONS))
+        )
+
     batches = range(0, most, 500)
     assert sum(map(duplicates, batches)) == 0
     return sum(itertools.takewhile(lambda count: count == 500, map(duplicates, reversed(batches))))
@@ -95,12 +117,21 @@ def members(node, stack, most):
 
     def add(numbers):
         """Many users enter at once, because a confirmation takes a moment."""
-        return sum(socket.message()["op"] == "entered" for socket in list(map(enter, numbers[::ROOMS])) for _ in range(ROOMS))
+        return sum(
+            socket.message()["op"] == "entered" for socket in list(map(enter, numbers[::ROOMS])) for _ in range(ROOMS)
+        )
+
     return fill(add, 25 * ROOMS, most)
 
 
 def consumers(node, stack, most):
-    return fill(lambda numbers: successes(node, [request("GET", f"/v1/events?topic=orders&consumer=service-{number}", SERVER) for number in numbers]), 100, most)
+    return fill(
+        lambda numbers: successes(
+            node, [request("GET", f"/v1/events?topic=orders&consumer=service-{number}", SERVER) for number in numbers]
+        ),
+        100,
+        most,
+    )
 
 
 def producers(node, stack, most):
@@ -108,14 +139,20 @@ def producers(node, stack, most):
         path = f"/v1/streams/runs/{numbers[0]}"
         first = {"Producer-Epoch": "0", "Producer-Seq": "0"} | SERVER | TEXT
         return successes(node, [request("PUT", path, SERVER | TEXT, "")]) and successes(
-            node, [request("POST", path, first | {"Producer-Id": f"worker-{number}"}, "x") for number in numbers])
+            node, [request("POST", path, first | {"Producer-Id": f"worker-{number}"}, "x") for number in numbers]
+        )
+
     return fill(add, 50, most)
 
 
 def connections(node, stack, most):
     def add(numbers):
         wire = stack.enter_context(Wire(node.port, 60, source=next(SOURCES)))
-        return wire.send(request("GET", "/v1/events?topic=rooms/1", bearer(f"user-{numbers[0]}") | SSE)).head().status == 200
+        return (
+            wire.send(request("GET", "/v1/events?topic=rooms/1", bearer(f"user-{numbers[0]}") | SSE)).head().status
+            == 200
+        )
+
     return fill(add, 1, most)
 
 
@@ -126,22 +163,40 @@ def pusher(node, stack, most, members_per_channel):
     def add(numbers):
         with contextlib.suppress(ConnectionError):
             page, user = stack.enter_context(contextlib.closing(Page(node))), numbers[0] // ROOMS
-            channels = pusher_members.join(page, str(user), [f"presence-room-{user // members_per_channel}-{number}" for number in range(ROOMS)])
+            channels = pusher_members.join(
+                page, str(user), [f"presence-room-{user // members_per_channel}-{number}" for number in range(ROOMS)]
+            )
             if not node.metric("tidings_presence_rows_dropped_total"):
                 joined.extend((channel, str(user)) for channel in channels)
                 return len(channels)
         return 0
+
     with pusher_members.webhook(node) as events:
         count = fill(add, ROOMS, most)
         until(lambda: len(events["member_added"]) >= count, 600, "the webhooks of all members")
-        until(lambda: events["member_added"] >= set(joined) and events["channel_occupied"] >= {(channel, None) for channel, _ in joined}, 600, "all webhooks")
+        until(
+            lambda: (
+                events["member_added"] >= set(joined)
+                and events["channel_occupied"] >= {(channel, None) for channel, _ in joined}
+            ),
+            600,
+            "all webhooks",
+        )
     return count
 
 
 ROWS = {
-    "topics": topics, "current values": values, "MQTT sessions": sessions, "idempotency keys": keys, "members of presence": members,
-    "consumers": consumers, "producers": producers, "connections": connections,
-    "members of Pusher": lambda *arguments: pusher(*arguments, 20), "channels of Pusher": lambda *arguments: pusher(*arguments, 1)}
+    "topics": topics,
+    "current values": values,
+    "MQTT sessions": sessions,
+    "idempotency keys": keys,
+    "members of presence": members,
+    "consumers": consumers,
+    "producers": producers,
+    "connections": connections,
+    "members of Pusher": lambda *arguments: pusher(*arguments, 20),
+    "channels of Pusher": lambda *arguments: pusher(*arguments, 1),
+}
 
 
 def promises():
@@ -156,21 +211,39 @@ def promises():
 
 
 def main():
-    parser = argparse.ArgumentParser(prog="Tests/Long/check_sizing.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--memory", type=int, default=1024, metavar="MIB", help="measure a smaller node, and scale the results (default: 1024)")
+    parser = argparse.ArgumentParser(
+        prog="Tests/Long/check_sizing.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
+    parser.add_argument(
+        "--memory",
+        type=int,
+        default=1024,
+        metavar="MIB",
+        help="measure a smaller node, and scale the results (default: 1024)",
+    )
     parser.add_argument("rows", nargs="*", metavar="ROW", help=f"measure only these of: {', '.join(ROWS)}")
     arguments = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     promised, scale, failures = promises(), 1024 / arguments.memory, 0
     for name in arguments.rows or ROWS:
         with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
-            node = stack.enter_context(GuardedNode(
-                folder, "--memory", f"{arguments.memory}MiB", rules="users subscribe rooms/#, subscribe commands/{user}", applications={"shop": SHOP}))
+            node = stack.enter_context(
+                GuardedNode(
+                    folder,
+                    "--memory",
+                    f"{arguments.memory}MiB",
+                    rules="users subscribe rooms/#, subscribe commands/{user}",
+                    applications={"shop": SHOP},
+                )
+            )
             held = int(scale * ROWS[name](node, stack, int(1.25 * promised[name] / scale)))
             peak = node.peak_memory() // MiB
         has_passed = held >= promised[name] and peak < arguments.memory
         failures += not has_passed
-        print(f"{name:20} {held:9,} of {promised[name]:9,} in 1 GiB; peak {peak} of {arguments.memory} MiB  {'passed' if has_passed else 'FAILED'}", flush=True)
+        print(
+            f"{name:20} {held:9,} of {promised[name]:9,} in 1 GiB; peak {peak} of {arguments.memory} MiB  {'passed' if has_passed else 'FAILED'}",
+            flush=True,
+        )
     return failures > 0
 
 

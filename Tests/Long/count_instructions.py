@@ -27,7 +27,9 @@ class CountedNode(Node):
         self.profile = pathlib.Path(folder) / "profile"
         self.profile.parent.mkdir(parents=True, exist_ok=True)
         self.profiles = 0
-        super().__init__("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
+        super().__init__(
+            "--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}"
+        )
 
     def command(self):
         # Valgrind 3.19 cannot read the debug information of Swift 6.
@@ -51,7 +53,12 @@ class CountedNode(Node):
         print(f"{total // (BURST * BURSTS):7,} instructions per publish: {name}")
 
     def control(self, command):
-        subprocess.run(["vgdb", f"--pid={self.process.pid}", "--max-invoke-ms=0", command], check=True, capture_output=True, timeout=60)
+        subprocess.run(
+            ["vgdb", f"--pid={self.process.pid}", "--max-invoke-ms=0", command],
+            check=True,
+            capture_output=True,
+            timeout=60,
+        )
 
 
 def main(folder):
@@ -60,7 +67,10 @@ def main(folder):
         node.count("HTTP, one topic, in a batch", batch(node, ["one"] * BURST))
         node.count("MQTT with QoS 1, one topic", mqtt(node))
         topics = [f"each/{number}" for number in range(BURST)]
-        node.count(f"HTTP, {BURST} topics with one SSE subscriber each", http(node, topics, [subscribe(node, topic) for topic in topics]))
+        node.count(
+            f"HTTP, {BURST} topics with one SSE subscriber each",
+            http(node, topics, [subscribe(node, topic) for topic in topics]),
+        )
 
 
 if __name__ == "__main__":

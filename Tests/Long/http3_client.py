@@ -53,8 +53,16 @@ class Client(QuicConnectionProtocol):
     def begin(self, method, path, headers):
         """Sends the head of a request, without Content-Length. Returns its stream."""
         stream = self._quic.get_next_available_stream_id()
-        head = {":method": method, ":scheme": "https", ":authority": "localhost", ":path": path, "authorization": f"Bearer {TOKEN}"} | headers
-        self.http.send_headers(stream, [(name.encode(), value.encode()) for name, value in head.items()], end_stream=method == "GET")
+        head = {
+            ":method": method,
+            ":scheme": "https",
+            ":authority": "localhost",
+            ":path": path,
+            "authorization": f"Bearer {TOKEN}",
+        } | headers
+        self.http.send_headers(
+            stream, [(name.encode(), value.encode()) for name, value in head.items()], end_stream=method == "GET"
+        )
         self.transmit()
         return stream
 
@@ -68,7 +76,9 @@ class Client(QuicConnectionProtocol):
         return await self.responses[stream].status
 
     async def subscribe(self, headers):
-        response = self.responses[self.begin("GET", f"/v1/events?topic={TOPIC}", {"accept": "text/event-stream"} | headers)]
+        response = self.responses[
+            self.begin("GET", f"/v1/events?topic={TOPIC}", {"accept": "text/event-stream"} | headers)
+        ]
         assert await response.status == 200
         return response
 
@@ -92,7 +102,9 @@ async def main():
             events = await subscriber.subscribe({"last-event-id": first["id"]})
             assert (await events.event())["data"] == "missed"
             # Each line must arrive before the request ends.
-            stream = publisher.begin("POST", f"/v1/topics/{TOPIC}", {"tidings-split": "lines", "tidings-close": "false"})
+            stream = publisher.begin(
+                "POST", f"/v1/topics/{TOPIC}", {"tidings-split": "lines", "tidings-close": "false"}
+            )
             for word in ("streamed", "slowly"):
                 publisher.send(stream, f"{word}\n", is_last=False)
                 assert (await events.event())["data"] == word

@@ -62,7 +62,9 @@ class Run:
             prefix = f'"$root/.build/tools/{"_".join(step.tools.replace("=", "-").split())}"'
             lines += [
                 f"[ -e {prefix}/complete ] || micromamba create --yes --quiet --prefix {prefix} --channel conda-forge {step.tools}",
-                f"touch {prefix}/complete", f'PATH={prefix}/bin:"$PATH"']
+                f"touch {prefix}/complete",
+                f'PATH={prefix}/bin:"$PATH"',
+            ]
         return "\n".join([*lines, "exec 9>&-", f"{step.script} {getattr(step, self.mode)}"])
 
     def execute(self, name):
@@ -73,7 +75,14 @@ class Run:
         if name in CHECKS:
             variables |= {"TIDINGS_BINARY": str(self.out / "unpacked/bin/tidings"), "PYTEST_XDIST_WORKER": worker}
         with open(log, "w") as output:
-            done = subprocess.run(["bash", "-c", self.script(STEPS[name]), name], cwd=ROOT, env=variables, stdin=subprocess.DEVNULL, stdout=output, stderr=output)
+            done = subprocess.run(
+                ["bash", "-c", self.script(STEPS[name]), name],
+                cwd=ROOT,
+                env=variables,
+                stdin=subprocess.DEVNULL,
+                stdout=output,
+                stderr=output,
+            )
         self.workers.put(worker)
         if done.returncode:
             print(*log.read_text(errors="replace").splitlines()[-20:], sep="\n")
@@ -113,7 +122,10 @@ class Run:
                 self.step(name)
         with concurrent.futures.ThreadPoolExecutor(SIDE_BY_SIDE) as pool:
             list(pool.map(self.step, [name for name in names if steps[name].shares]))
-        return [f"{title}: {(time.monotonic() - began) / 60:.0f} min in this run", *(self.lines[name] for name in names)]
+        return [
+            f"{title}: {(time.monotonic() - began) / 60:.0f} min in this run",
+            *(self.lines[name] for name in names),
+        ]
 
     def complete(self):
         """Returns the summary."""
@@ -121,18 +133,29 @@ class Run:
         subject = f"commit {self.commit}" if self.commit else "no commit, because files have changed"
         counts = (
             f"{len(self.wanted - self.failed)} passed ({len(self.resumed)} in earlier runs), {len(self.failed)} failed, "
-            f"{len(STEPS) - len(self.wanted)} left out")
+            f"{len(STEPS) - len(self.wanted)} left out"
+        )
         return "\n".join([f"The {self.mode} of {subject}", *lines, counts]) + "\n"
 
 
 def main(mode, description):
-    listed = [f"{title}:\n" + "".join(f"  {name:12}{step.about}\n" for name, step in steps.items()) for title, steps in (("builds", BUILDS), ("checks", CHECKS))]
+    listed = [
+        f"{title}:\n" + "".join(f"  {name:12}{step.about}\n" for name, step in steps.items())
+        for title, steps in (("builds", BUILDS), ("checks", CHECKS))
+    ]
     parser = argparse.ArgumentParser(
-        prog=f"Tests/Long/{mode}", description=f"{description}\n{HELP.format(mode=mode)}", epilog="\n".join(listed),
-        formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("steps", nargs="*", metavar="STEP", help="run only these, and the builds that they need (default: all)")
+        prog=f"Tests/Long/{mode}",
+        description=f"{description}\n{HELP.format(mode=mode)}",
+        epilog="\n".join(listed),
+        formatter_class=argparse.RawDescriptionHelpFormatter,
+    )
+    parser.add_argument(
+        "steps", nargs="*", metavar="STEP", help="run only these, and the builds that they need (default: all)"
+    )
     parser.add_argument("--again", action="store_true", help="run these also if they have passed on this commit")
-    parser.add_argument("--alone", action="store_true", help="use the builds that earlier runs have left, also those of other commits")
+    parser.add_argument(
+        "--alone", action="store_true", help="use the builds that earlier runs have left, also those of other commits"
+    )
     arguments = parser.parse_args()
     chosen = set(arguments.steps or STEPS)
     if unknown := chosen - set(STEPS):

@@ -17,7 +17,9 @@ class Step:
     after: tuple = ("files",)  # The builds that it uses.
     packages: str = "$(grep -v '^#' Tests/System/packages)"  # From Debian.
     tools: str = ""  # From conda-forge.
-    shares: bool = False  # It often leaves a processor idle. Such steps run side by side, after the others of their phase.
+    shares: bool = (
+        False  # It often leaves a processor idle. Such steps run side by side, after the others of their phase.
+    )
 
 
 def build(about, script, *, gate="", after=(), packages="", shares=True):
@@ -59,58 +61,152 @@ BUILDS = {
     "next": build("a program and an image as the next release might be", NEXT, packages="patch rsync"),
     "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build", packages=Step.packages),
     "previous": build("the previous release, if there is one", PREVIOUS),
-    "with-bugs": build("the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"),
+    "with-bugs": build(
+        "the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"
+    ),
     "fuzzers": build("the targets for libFuzzer", "Tests/Long/fuzz/run --build", gate=SMALL_FUZZERS),
 }
 
 CHECKS = {
     "upgrade": Step(
-        "upgrades a cluster under load: to the next release, and from the previous one", UPGRADE, nightly="", gate="", after=("files", "next", "previous")),
+        "upgrades a cluster under load: to the next release, and from the previous one",
+        UPGRADE,
+        nightly="",
+        gate="",
+        after=("files", "next", "previous"),
+    ),
     "system": Step(
-        "the tests with real processes", "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
+        "the tests with real processes",
+        "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
         # These need the modules of Tests/run, compile a program of their own, or would pack the packed one again.
         nightly="--ignore=process/test_{long_tests,up}.py -k 'not test_releases.py or test_data_directories'",
         # Each protocol, each library that the tarball carries, and the data of all releases.
         gate="process/test_{backup,http2,link_tls,mqtt,postgres,pusher}.py process/test_releases.py::test_data_directories "
-        "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py"),
+        "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
+    ),
     "scenarios": Step(
-        "breaks real clusters under load", "cluster/scenarios/all", nightly="", gate="all-power-lost broker-cut-off",
-        packages=f"{Step.packages} iproute2 nftables"),
-    "seeds": Step("simulates new clusters with failures", "Tests/Long/seeds", nightly="2000", gate="20", after=("programs",), packages=""),
+        "breaks real clusters under load",
+        "cluster/scenarios/all",
+        nightly="",
+        gate="all-power-lost broker-cut-off",
+        packages=f"{Step.packages} iproute2 nftables",
+    ),
+    "seeds": Step(
+        "simulates new clusters with failures",
+        "Tests/Long/seeds",
+        nightly="2000",
+        gate="20",
+        after=("programs",),
+        packages="",
+    ),
     "bugs": Step(
-        "finds the known bugs with the simulator", "Tests/Long/bugs/run", nightly="", gate="--unoptimised --seeds 40 cursor-one-too-far resumed-one-too-high",
-        after=("with-bugs",), packages=""),
+        "finds the known bugs with the simulator",
+        "Tests/Long/bugs/run",
+        nightly="",
+        gate="--unoptimised --seeds 40 cursor-one-too-far resumed-one-too-high",
+        after=("with-bugs",),
+        packages="",
+    ),
     "fuzz": Step(
-        "fuzzes the decoders, and a node", 'Tests/Long/fuzz/run --jobs "$(nproc)"', nightly="--seconds 600", gate=f"--seconds 10 {SMALL_FUZZERS}",
-        after=("fuzzers",), packages=""),
+        "fuzzes the decoders, and a node",
+        'Tests/Long/fuzz/run --jobs "$(nproc)"',
+        nightly="--seconds 600",
+        gate=f"--seconds 10 {SMALL_FUZZERS}",
+        after=("fuzzers",),
+        packages="",
+    ),
     "threads": Step(
-        "looks for data races in real nodes", "Tests/Long/threads/run", nightly="", after=("sanitized",),
+        "looks for data races in real nodes",
+        "Tests/Long/threads/run",
+        nightly="",
+        after=("sanitized",),
         # Nearly all of these have one node, and so pass on a busy machine too.
         gate="Tests/System/process/test_{access.py,access_application.py,unstored.py,link_tls.py::test_pre_shared_key,webhooks.py::test_only_stored_messages} "
-        "Tests/System/conformance/test_{mqtt_publishing,mqtt_sharing,publishing,socket_protocol}.py"),
-    "costs": Step("searches for requests that cost a node too much", "Tests/Long/costs/run", nightly="--minutes 30", gate="--minutes 1"),
+        "Tests/System/conformance/test_{mqtt_publishing,mqtt_sharing,publishing,socket_protocol}.py",
+    ),
+    "costs": Step(
+        "searches for requests that cost a node too much",
+        "Tests/Long/costs/run",
+        nightly="--minutes 30",
+        gate="--minutes 1",
+    ),
     "sizing": Step(
-        "fills a node with each kind of state that sizing.md promises", "Tests/Long/check_sizing.py", nightly="", gate="'current values' consumers"),
-    "crowd": Step("times the turns of a crowded cluster, during each event", "Tests/Long/check_crowd.py", nightly="100000", gate="5000"),
+        "fills a node with each kind of state that sizing.md promises",
+        "Tests/Long/check_sizing.py",
+        nightly="",
+        gate="'current values' consumers",
+    ),
+    "crowd": Step(
+        "times the turns of a crowded cluster, during each event",
+        "Tests/Long/check_crowd.py",
+        nightly="100000",
+        gate="5000",
+    ),
     "dashboard": Step(
-        "daily tasks in the dashboard of a large cluster", "Tests/Long/check_dashboard.py", nightly="", gate="--clients 500 --topics 5000 --seconds 20"),
+        "daily tasks in the dashboard of a large cluster",
+        "Tests/Long/check_dashboard.py",
+        nightly="",
+        gate="--clients 500 --topics 5000 --seconds 20",
+    ),
     "kubernetes": Step(
-        "runs the chart and the image on a real Kubernetes", 'Tests/Long/kubernetes/run "$out/dist" "$out/next"', nightly="", gate="install upgrade",
-        after=("files", "next"), packages="containerd runc containernetworking-plugins nftables iproute2 openssl python3-websockets",
-        tools="kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server"),
+        "runs the chart and the image on a real Kubernetes",
+        'Tests/Long/kubernetes/run "$out/dist" "$out/next"',
+        nightly="",
+        gate="install upgrade",
+        after=("files", "next"),
+        packages="containerd runc containernetworking-plugins nftables iproute2 openssl python3-websockets",
+        tools="kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server",
+    ),
     "compose": Step(
-        "runs the Compose pages; scales, upgrades and breaks a cluster", 'Tests/Long/check_compose.py "$out/dist" "$out/next"', nightly="", gate="upgrade",
-        after=("files", "next"), tools="caddy=2.11", shares=True),
-    "runs": Step("answers of models behind all proxies, with real pauses", "Tests/Long/runs.py", nightly="", gate="", tools="traefik", shares=True),
-    "recipes": Step("the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser", "Tests/Long/check_recipes.py", nightly="", gate="", shares=True),
+        "runs the Compose pages; scales, upgrades and breaks a cluster",
+        'Tests/Long/check_compose.py "$out/dist" "$out/next"',
+        nightly="",
+        gate="upgrade",
+        after=("files", "next"),
+        tools="caddy=2.11",
+        shares=True,
+    ),
+    "runs": Step(
+        "answers of models behind all proxies, with real pauses",
+        "Tests/Long/runs.py",
+        nightly="",
+        gate="",
+        tools="traefik",
+        shares=True,
+    ),
+    "recipes": Step(
+        "the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser",
+        "Tests/Long/check_recipes.py",
+        nightly="",
+        gate="",
+        shares=True,
+    ),
     "databases": Step(
-        "webhooks write to InfluxDB and ClickHouse", "Tests/Long/check_databases.py", nightly="", gate="",
-        packages=f"{Step.packages} influxdb clickhouse-server", shares=True),
+        "webhooks write to InfluxDB and ClickHouse",
+        "Tests/Long/check_databases.py",
+        nightly="",
+        gate="",
+        packages=f"{Step.packages} influxdb clickhouse-server",
+        shares=True,
+    ),
     "install": Step(
-        "installs each package in a fresh Debian", 'Tests/Long/check_install.py "$out/dist"', nightly="", gate="tarball deb wheel", packages="debootstrap"),
-    "s3": Step("backs up to MinIO, and restores", "Tests/Long/backup_to_minio.py", nightly="", gate="", tools="minio-server"),
+        "installs each package in a fresh Debian",
+        'Tests/Long/check_install.py "$out/dist"',
+        nightly="",
+        gate="tarball deb wheel",
+        packages="debootstrap",
+    ),
+    "s3": Step(
+        "backs up to MinIO, and restores", "Tests/Long/backup_to_minio.py", nightly="", gate="", tools="minio-server"
+    ),
     "chart": Step(
-        "renders the Helm chart", "Tests/Long/check_chart.py", nightly="", gate="", after=(), packages="prometheus python3-pip python3-venv python3-yaml",
-        tools="kubernetes-helm"),
+        "renders the Helm chart",
+        "Tests/Long/check_chart.py",
+        nightly="",
+        gate="",
+        after=(),
+        packages="prometheus python3-pip python3-venv python3-yaml",
+        tools="kubernetes-helm",
+    ),
 }
 STEPS = BUILDS | CHECKS

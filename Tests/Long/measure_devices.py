@@ -43,7 +43,9 @@ async def measure(node, port, count, admin):
     began, devices = time.monotonic(), []
     for start in range(0, count, PER_REQUEST):
         names = [f"sensor-{number}" for number in range(start, min(count, start + PER_REQUEST))]
-        devices += post("/v1/devices", {"names": names, "permissions": "publish devices/{user}/#, subscribe commands/{user}"})["items"]
+        devices += post(
+            "/v1/devices", {"names": names, "permissions": "publish devices/{user}/#, subscribe commands/{user}"}
+        )["items"]
     print(f"created {count:,} devices in {time.monotonic() - began:.2f} s")
 
     node.terminate()

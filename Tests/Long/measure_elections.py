@@ -31,12 +31,17 @@ def main():
         cluster = stack.enter_context(Cluster(edges=1, options=("--shards", "1", "--event-loops", "1")))
         edge = cluster.edges[0]
         for first in range(0, TOPICS, 2000):
-            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True} for number in range(first, first + 2000)]
+            events = [
+                {"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True}
+                for number in range(first, first + 2000)
+            ]
             assert post(edge, "/v1/publish", events) == 200
         for broker in cluster.brokers:
             for number in range(100):
                 reader = stack.enter_context(socket.create_connection(("127.0.0.1", broker.port)))
-                reader.sendall(f"GET /v1/events?topic=all&topic={number} HTTP/1.1\r\nHost: localhost\r\nAccept: application/x-ndjson\r\n\r\n".encode())
+                reader.sendall(
+                    f"GET /v1/events?topic=all&topic={number} HTTP/1.1\r\nHost: localhost\r\nAccept: application/x-ndjson\r\n\r\n".encode()
+                )
                 reader.recv(4096)
 
         def term():
@@ -46,7 +51,9 @@ def main():
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor(12))
         attacks = []
         for broker in cluster.brokers:
-            attacks.append(pool.submit(post, broker, "/v1/publish", [{"topic": "all", "data": 1, "stored": False}] * 10_000))
+            attacks.append(
+                pool.submit(post, broker, "/v1/publish", [{"topic": "all", "data": 1, "stored": False}] * 10_000)
+            )
             attacks += [pool.submit(post, broker, "/v1/events", {"topics": FILTERS, "last": 1}) for _ in range(3)]
         delays = []
         while not all(attack.done() for attack in attacks):
@@ -56,8 +63,12 @@ def main():
             time.sleep(0.02)
         elections = term() - before
         delays.sort()
-        print(f"the attacks were answered with {sorted({attack.result() for attack in attacks})}; {elections} elections")
-        print(f"{len(delays)} publishes: median {delays[len(delays) // 2] * 1000:.0f} ms, longest {delays[-1] * 1000:.0f} ms")
+        print(
+            f"the attacks were answered with {sorted({attack.result() for attack in attacks})}; {elections} elections"
+        )
+        print(
+            f"{len(delays)} publishes: median {delays[len(delays) // 2] * 1000:.0f} ms, longest {delays[-1] * 1000:.0f} ms"
+        )
         assert elections == 0
 
 

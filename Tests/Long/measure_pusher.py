@@ -36,7 +36,10 @@ def pusher(node):
 
 def measure(subscribe, subscribers=1000, messages=300):
     """Returns the microseconds of processor time for each delivery."""
-    with tempfile.TemporaryDirectory() as folder, Node("--event-loops", "1", "--shards", "1", *configure(pathlib.Path(folder))) as node:
+    with (
+        tempfile.TemporaryDirectory() as folder,
+        Node("--event-loops", "1", "--shards", "1", *configure(pathlib.Path(folder))) as node,
+    ):
         sockets, api = [subscribe(node) for _ in range(subscribers)], server(node)
         node.wait_for_write_ahead_log()
         before = node.processor_time()

@@ -33,9 +33,13 @@ def measure(seconds=90, megabytes=20):
             if number % 50 == 0:
                 largest = max(largest, leader.metric("tidings_journal_bytes"))
         published = rounds * 200 * 1000
-        print(f"{published / 1e6:.0f} MB in {time.monotonic() - began:.0f} s; the log had at most {largest / 1e6:.0f} MB, for {KEPT_SECONDS * megabytes} MB that are kept")
+        print(
+            f"{published / 1e6:.0f} MB in {time.monotonic() - began:.0f} s; the log had at most {largest / 1e6:.0f} MB, for {KEPT_SECONDS * megabytes} MB that are kept"
+        )
         waits.sort()
-        print(f"a publish to the chat took {waits[len(waits) // 2]:.1f} ms, one in a hundred {waits[len(waits) * 99 // 100]:.0f} ms, and at most {waits[-1]:.0f} ms")
+        print(
+            f"a publish to the chat took {waits[len(waits) // 2]:.1f} ms, one in a hundred {waits[len(waits) * 99 // 100]:.0f} ms, and at most {waits[-1]:.0f} ms"
+        )
         print(f"the leader has written {leader.written_bytes() / published:.2f} bytes for each byte of payload")
         sent = time.monotonic()
         page = leader.json(f"/v1/history?topic=chat/0&before={early}&limit=50")["events"]

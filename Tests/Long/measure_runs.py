@@ -53,7 +53,9 @@ class Producer(Connection):
 
 def start(node, name, texts):
     topics = [f"{name}/{number}" for number in range(texts)]
-    producers = [Producer(node, topics[first:first + TEXTS_PER_CONNECTION]) for first in range(0, texts, TEXTS_PER_CONNECTION)]
+    producers = [
+        Producer(node, topics[first : first + TEXTS_PER_CONNECTION]) for first in range(0, texts, TEXTS_PER_CONNECTION)
+    ]
     for producer in producers:
         producer.send_words()
     return producers
@@ -77,13 +79,17 @@ def main(texts=10_000, rate=20, seconds=10):
         words = texts * rate * seconds
         until(lambda: node.metric("tidings_journal_committed_offset") >= words + texts, 60, "all words to be stored")
         elapsed, busy = time.monotonic() - began, node.processor_time() - used
-        print(f"{texts} texts: {words / elapsed:,.0f} words per second, {busy / words * 1e6:.1f} µs of CPU time each, {busy / elapsed:.0%} of a core")
+        print(
+            f"{texts} texts: {words / elapsed:,.0f} words per second, {busy / words * 1e6:.1f} µs of CPU time each, {busy / elapsed:.0%} of a core"
+        )
         print(f"memory of a text that is being written: {(node.memory() - empty) / texts:,.0f} bytes")
         for producer in producers:
             producer.finish(rate * seconds + 1)
         full, ended = log_size(node), time.monotonic()
         until(lambda: log_size(node) < full / 100, RETENTION + 120, "the disk space to be free")
-        print(f"logs: {full / 1e6:.0f} MB, and {log_size(node) / 1e6:.1f} MB {time.monotonic() - ended - RETENTION:.0f} s after the end of the retention")
+        print(
+            f"logs: {full / 1e6:.0f} MB, and {log_size(node) / 1e6:.1f} MB {time.monotonic() - ended - RETENTION:.0f} s after the end of the retention"
+        )
     with Node("--event-loops", "1") as node:
         # The first texts fill the caches of recent messages. What still grows then belongs to the finished texts.
         for number in range(10):

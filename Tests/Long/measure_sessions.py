@@ -116,7 +116,23 @@ def restart(node):
 def publish_cost(node):
     """Returns the node's CPU time in µs for a message that is published over HTTP and has no subscribers, measured with `tidings-lab bench`."""
     report = subprocess.run(
-        [LAB, "bench", "publish", "--url", node.url, "--server-pid", str(node.process.pid), "--window", "16", "--topics", "64", "--json"], capture_output=True, text=True)
+        [
+            LAB,
+            "bench",
+            "publish",
+            "--url",
+            node.url,
+            "--server-pid",
+            str(node.process.pid),
+            "--window",
+            "16",
+            "--topics",
+            "64",
+            "--json",
+        ],
+        capture_output=True,
+        text=True,
+    )
     if report.returncode:
         sys.exit(report.stderr)
     return json.loads(report.stdout)["serverMicrosecondsPerPublish"]
@@ -140,7 +156,9 @@ def main():
         with Node() as empty:
             pairs = [(publish_cost(empty), publish_cost(node)) for _ in range(COMPARISONS)]
         for name, values in zip(("without sessions", "with the sessions"), zip(*pairs)):
-            log(f"publishing, µs of CPU time per message, {name}: {sum(values) / COMPARISONS:.2f} ({min(values):.2f} to {max(values):.2f})")
+            log(
+                f"publishing, µs of CPU time per message, {name}: {sum(values) / COMPARISONS:.2f} ({min(values):.2f} to {max(values):.2f})"
+            )
         for number in range(returning):
             node.publish(f"fleet/{number}/set", "own")
         for site in range(100):
@@ -149,7 +167,9 @@ def main():
         began, used = time.monotonic(), node.processor_time()
         failures = asyncio.run(reconnect_sessions(mqtt, returning))
         took, used = time.monotonic() - began, node.processor_time() - used
-        log(f"{returning} clients reconnected in {took:.0f} s, {used / returning * 1e6:.0f} µs of CPU time each; {len(failures)} did not receive each message once")
+        log(
+            f"{returning} clients reconnected in {took:.0f} s, {used / returning * 1e6:.0f} µs of CPU time each; {len(failures)} did not receive each message once"
+        )
         for each in failures[:5]:
             log("  ", each)
 

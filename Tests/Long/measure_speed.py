@@ -39,7 +39,10 @@ def bench(node, words):
 
 def print_latency(name, node, seconds=10):
     times = bench(node, f"fanout --subs 1 --rate 1000 --duration {seconds}s")["deliveryMicroseconds"]
-    print(f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999", "max")), flush=True)
+    print(
+        f"{name}: " + ", ".join(f"{key} {times[key] / 1000:.2f} ms" for key in ("p50", "p99", "p999", "max")),
+        flush=True,
+    )
 
 
 def terms(cluster):
@@ -52,21 +55,36 @@ def wait_balanced(cluster):
 
     def is_quiet():
         return time.monotonic() - first_seen.setdefault(terms(cluster), time.monotonic()) > 3
+
     until(is_quiet, 60, "balanced leaders")
 
 
 def readme():
     """Prints the rows of the table in README.md: the median of three runs, each with a new node."""
-    delivery, publish, memory = ("serverMicrosecondsPerDelivery", "µs"), ("serverMicrosecondsPerPublish", "µs"), ("bytesPerConnection", "bytes")
+    delivery, publish, memory = (
+        ("serverMicrosecondsPerDelivery", "µs"),
+        ("serverMicrosecondsPerPublish", "µs"),
+        ("bytesPerConnection", "bytes"),
+    )
     for name, words, (field, unit) in (
-        ("CPU time per delivery to 1,000 SSE subscribers, one message at a time", "fanout --pubs 1 --window 1", delivery),
+        (
+            "CPU time per delivery to 1,000 SSE subscribers, one message at a time",
+            "fanout --pubs 1 --window 1",
+            delivery,
+        ),
         ("the same, with up to 1,024 messages in flight", "fanout --pubs 32 --pipeline 32 --window 1024", delivery),
         ("CPU time per publish, from 16 HTTP connections", "publish --pubs 16", publish),
         ("the same, with 16 pipelined requests each", "publish --pubs 16 --window 16", publish),
-        ("memory of the process per idle SSE subscriber with its own topic, without TLS", "idle --subs 15000 --topics 15000", memory),
+        (
+            "memory of the process per idle SSE subscriber with its own topic, without TLS",
+            "idle --subs 15000 --topics 15000",
+            memory,
+        ),
     ):
         command = [LAB, "bench", *words.split(), "--pin", "--duration", "3s", "--json"]
-        median = statistics.median(json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)[field] for _ in range(3))
+        median = statistics.median(
+            json.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE).stdout)[field] for _ in range(3)
+        )
         print(f"| {name} | {float(f'{median:.2g}'):,g} {unit} |", flush=True)
 
 
@@ -96,7 +114,9 @@ def kilobytes():
     """The bytes per second that three nodes store, with messages of 1 kB."""
     with Cluster(edges=0, shards=1) as cluster:
         wait_balanced(cluster)
-        rate = bench(cluster.brokers[0], "publish --topics 1000 --pubs 16 --window 64 --size 1024 --duration 5s")["publishesPerSecond"]
+        rate = bench(cluster.brokers[0], "publish --topics 1000 --pubs 16 --window 64 --size 1024 --duration 5s")[
+            "publishesPerSecond"
+        ]
         print(f"three nodes: {rate * 1024 / 1e6:.0f} MB per second")
 
     def write(megabytes):
@@ -106,6 +126,7 @@ def kilobytes():
                 file.write(block)
                 os.fdatasync(file.fileno())
             return megabytes / (time.monotonic() - began)
+
     with concurrent.futures.ThreadPoolExecutor() as pool:
         print(f"three bare writers that sync each MB: {min(pool.map(write, [400] * 3)):.0f} MB per second each")
 
@@ -127,10 +148,22 @@ def idle():
     """The latency of one subscriber among 18,000 idle clients, which need heartbeats, or whose sessions are saved once a minute."""
     for name, seconds in (("SSE subscribers", 20), ("persistent MQTT sessions", 65)):
         port = free_port()
-        with Node("--event-loops", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}", "--cluster", f"127.0.0.1:{free_port()}") as node:
+        with Node(
+            "--event-loops",
+            "1",
+            "--durability",
+            "memory",
+            "--mqtt",
+            f"127.0.0.1:{port}",
+            "--cluster",
+            f"127.0.0.1:{free_port()}",
+        ) as node:
             clients = [
-                subscribe_mqtt(connect_mqtt(port, number, persistent=True), f"{number:05}") if "MQTT" in name else subscribe(node, f"idle/{number}")
-                for number in range(18_000)]
+                subscribe_mqtt(connect_mqtt(port, number, persistent=True), f"{number:05}")
+                if "MQTT" in name
+                else subscribe(node, f"idle/{number}")
+                for number in range(18_000)
+            ]
             print_latency(name, node, seconds)
             for client in clients:
                 client.close()
@@ -138,12 +171,15 @@ def idle():
 
 def start_application(claims):
     """Starts an application for --access-url, and returns its address. It accepts each token for 20 s, with the result of `claims`."""
+
     async def answer(reader, writer):
         with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
             while True:
                 await reader.readuntil(b'{"token":"')
                 body = json.dumps(claims((await reader.readuntil(b'"}'))[:-2].decode())).encode()
-                writer.write(b"HTTP/1.1 200 OK\r\nCache-Control: max-age=20\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body))
+                writer.write(
+                    b"HTTP/1.1 200 OK\r\nCache-Control: max-age=20\r\nContent-Length: %d\r\n\r\n%s" % (len(body), body)
+                )
 
     loop, port = asyncio.new_event_loop(), free_port()
     loop.run_until_complete(asyncio.start_server(answer, "127.0.0.1", port))
@@ -153,24 +189,33 @@ def start_application(claims):
 
 def access():
     """The latency of one subscriber among 18,000 idle users, whose tokens expire in an hour, or about whom the application is asked again."""
+
     def expiring(user):
         return {"sub": user, "exp": int(time.time()) + 3600}
 
     def signed(user):
         def encoded(data):
             return base64.urlsafe_b64encode(data).rstrip(b"=")
+
         text = encoded(b'{"alg":"HS256"}') + b"." + encoded(json.dumps(expiring(user)).encode())
         return (text + b"." + encoded(hmac.digest(secret.read_bytes(), text, "sha256"))).decode()
 
     with tempfile.TemporaryDirectory() as folder:
         rules, secret = pathlib.Path(folder, "rules"), pathlib.Path(folder, "secret")
-        rules.write_text("anyone status, publish bench/#, subscribe bench/#, writes unlimited\nusers subscribe idle/{user}\n")
+        rules.write_text(
+            "anyone status, publish bench/#, subscribe bench/#, writes unlimited\nusers subscribe idle/{user}\n"
+        )
         secret.write_text(os.urandom(32).hex())
         secret.chmod(0o600)
         for name, token, option in (
-                ("tokens", signed, ("--jwt-secret-file", secret)),
-                ("the application repeats its answers", str, ("--access-url", start_application(lambda user: {"sub": user}))),
-                ("the application changes its answers", str, ("--access-url", start_application(expiring)))):
+            ("tokens", signed, ("--jwt-secret-file", secret)),
+            (
+                "the application repeats its answers",
+                str,
+                ("--access-url", start_application(lambda user: {"sub": user})),
+            ),
+            ("the application changes its answers", str, ("--access-url", start_application(expiring))),
+        ):
             with Node("--event-loops", "1", "--durability", "memory", "--access", rules, *option) as node:
                 clients = [subscribe(node, f"idle/u{number}", token(f"u{number}")) for number in range(18_000)]
                 print_latency(name, node, 25)
@@ -183,6 +228,7 @@ def access():
 
 def subscribing():
     """The node's CPU time for one MQTT subscription, and for one message to a client with many subscriptions."""
+
     def measure(name, count, action):
         before = node.processor_time()
         results = [action(number) for number in range(count)]
@@ -191,22 +237,43 @@ def subscribing():
 
     port = free_port()
     with Node("--event-loops", "1", "--durability", "memory", "--mqtt", f"127.0.0.1:{port}") as node:
-        measure("one of 4,000 members of a group", 4000, lambda number: subscribe_mqtt(connect_mqtt(port, number), "$share/workers/jobs/#"))
+        measure(
+            "one of 4,000 members of a group",
+            4000,
+            lambda number: subscribe_mqtt(connect_mqtt(port, number), "$share/workers/jobs/#"),
+        )
         gateway = connect_mqtt(port, 0)
-        measure("one of 2,000 subscriptions of a client", 2000, lambda number: subscribe_mqtt(gateway, f"sensor/{number}"))
-        until(lambda: node.metric("tidings_audiences") < 100, 60, "the node to remove the audiences of the earlier subscriptions")
+        measure(
+            "one of 2,000 subscriptions of a client", 2000, lambda number: subscribe_mqtt(gateway, f"sensor/{number}")
+        )
+        until(
+            lambda: node.metric("tidings_audiences") < 100,
+            60,
+            "the node to remove the audiences of the earlier subscriptions",
+        )
         measure("a message to this client", 1000, lambda number: node.publish(f"sensor/{number}", "x"))
         for first in range(0, 1_000_000, 1000):
-            batch = json.dumps([{"topic": f"device/{number}/settings", "data": "on", "retain": True} for number in range(first, first + 1000)])
+            batch = json.dumps(
+                [
+                    {"topic": f"device/{number}/settings", "data": "on", "retain": True}
+                    for number in range(first, first + 1000)
+                ]
+            )
             assert node.request("POST", "/v1/publish", batch)[0] == 200
-        measure("device/N/# among a million current values", 200, lambda number: subscribe_mqtt(connect_mqtt(port, number), f"device/{number}/#"))
+        measure(
+            "device/N/# among a million current values",
+            200,
+            lambda number: subscribe_mqtt(connect_mqtt(port, number), f"device/{number}/#"),
+        )
 
 
 def snapshots():
     """The latency while a node writes a snapshot of a million topics, and then removes these. The short retention makes both due after 20 s."""
     with Node("--event-loops", "1", "--retention", "20s,10GiB") as node:
         for first in range(0, 1_000_000, 1000):
-            batch = json.dumps([{"topic": f"device/{number}/state", "data": "on"} for number in range(first, first + 1000)])
+            batch = json.dumps(
+                [{"topic": f"device/{number}/state", "data": "on"} for number in range(first, first + 1000)]
+            )
             assert node.request("POST", "/v1/publish", batch)[0] == 200
         print_latency("a million topics", node, 25)
 
@@ -241,7 +308,12 @@ def loops():
             with Node("--event-loops", count, "--durability", "memory") as node:
                 publishers = {connect(node.port): b"" for _ in range(1 if subscribers else 32)}
                 clients = [*publishers, *(subscribe(node, "t0") for _ in range(subscribers))]
-                began, used, buffer, turn = time.monotonic(), node.processor_time(), bytearray(4 << 20), itertools.cycle(clients)
+                began, used, buffer, turn = (
+                    time.monotonic(),
+                    node.processor_time(),
+                    bytearray(4 << 20),
+                    itertools.cycle(clients),
+                )
                 own = time.process_time()
                 for client in clients:
                     client.setblocking(False)
@@ -250,14 +322,16 @@ def loops():
                     for publisher, rest in publishers.items():
                         with contextlib.suppress(BlockingIOError):
                             rest = rest or memoryview(requests)
-                            publishers[publisher] = rest[publisher.send(rest):]
+                            publishers[publisher] = rest[publisher.send(rest) :]
                     for client in itertools.islice(turn, 32):
                         with contextlib.suppress(BlockingIOError):
                             client.recv_into(buffer, 0, socket.MSG_TRUNC)
                 total, unit = node.metric(metric), "writes to subscribers" if subscribers else "messages"
                 seconds, used, own = time.monotonic() - began, node.processor_time() - used, time.process_time() - own
-                print(f"{name}, {count} event loops: {total / seconds:,.0f} {unit} per second, {used / total * 1e6:.2f} µs each; "
-                      f"cores: node {used / seconds:.2f}, clients {own / seconds:.2f}")
+                print(
+                    f"{name}, {count} event loops: {total / seconds:,.0f} {unit} per second, {used / total * 1e6:.2f} µs each; "
+                    f"cores: node {used / seconds:.2f}, clients {own / seconds:.2f}"
+                )
                 for client in clients:
                     client.close()
 
@@ -266,11 +340,13 @@ def read_all(node):
     """Returns the bytes per second with which a subscriber receives all stored messages of one shard."""
     with socket.create_connection((node.host, node.port), timeout=60) as stream:
         began, total, end, buffer = time.monotonic(), 0, b"", bytearray(1 << 20)
-        stream.sendall(b"GET /v1/events?topic=old&since=earliest HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+        stream.sendall(
+            b"GET /v1/events?topic=old&since=earliest HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n"
+        )
         while b"the last" not in end:
             count = stream.recv_into(buffer)
             assert count, "the node has closed the connection"
-            total, end = total + count, end[-500:] + buffer[max(0, count - 500):count]
+            total, end = total + count, end[-500:] + buffer[max(0, count - 500) : count]
         return total / (time.monotonic() - began)
 
 
@@ -290,12 +366,18 @@ def replay():
             for _ in range(1000):
                 assert node.request("POST", "/v1/publish", batch)[0] == 200
             node.publish("old", "the last")
-            print(f"messages of {size} bytes, MB per second: " + " ".join(f"{read_all(node) / 1e6:,.0f}" for _ in range(5)))
+            print(
+                f"messages of {size} bytes, MB per second: "
+                + " ".join(f"{read_all(node) / 1e6:,.0f}" for _ in range(5))
+            )
             print_latency("  live subscriber alone", node, 4)
             # The other node replays nothing. It shows the delay that comes from the busy machine.
             for name, target in (("this", node), ("another", other)):
                 with concurrent.futures.ThreadPoolExecutor() as pool:
-                    live, speeds = pool.submit(print_latency, f"  live subscriber of {name} node during the replay", target, 4), []
+                    live, speeds = (
+                        pool.submit(print_latency, f"  live subscriber of {name} node during the replay", target, 4),
+                        [],
+                    )
                     while not live.done():
                         speeds.append(read_all(node))
                     live.result()
@@ -303,7 +385,10 @@ def replay():
 
 
 if __name__ == "__main__":
-    measurements = {each.__name__: each for each in (readme, latency, kilobytes, idle, access, subscribing, snapshots, silence, loops, replay)}
+    measurements = {
+        each.__name__: each
+        for each in (readme, latency, kilobytes, idle, access, subscribing, snapshots, silence, loops, replay)
+    }
     if len(sys.argv) != 2 or sys.argv[1] not in measurements:
         sys.exit(__doc__)
     _, limit = resource.getrlimit(resource.RLIMIT_NOFILE)

@@ -21,16 +21,23 @@ BATCH = 500
 def measure(megabytes=1000, topics=10_000):
     def fill(edge):
         for first in range(0, megabytes * 1000, BATCH):
-            batch = [{"topic": f"stored/{number % topics}", "data": "x" * 1000} for number in range(first, first + BATCH)]
+            batch = [
+                {"topic": f"stored/{number % topics}", "data": "x" * 1000} for number in range(first, first + BATCH)
+            ]
             status, _, body = edge.request("POST", "/v1/publish", json.dumps(batch), JSON, PATIENCE)
             assert status == 200 and not json.loads(body)["failed"], body[:500]
 
     for kills in (False, True):
-        print(f"{megabytes} MB in {topics} topics, {'a leader is killed in each step' if kills else 'no failure'}:", flush=True)
+        print(
+            f"{megabytes} MB in {topics} topics, {'a leader is killed in each step' if kills else 'no failure'}:",
+            flush=True,
+        )
         with tempfile.TemporaryDirectory() as folder:
             steps, report = grow_under_load(pathlib.Path(folder), kills, fill)
         for step in steps:
-            print(f"  {step.name}: done after {step.seconds:.1f} s; the longest pause of a publisher was {step.pause:.2f} s")
+            print(
+                f"  {step.name}: done after {step.seconds:.1f} s; the longest pause of a publisher was {step.pause:.2f} s"
+            )
         print(report)
 
 

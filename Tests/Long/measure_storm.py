@@ -50,6 +50,7 @@ def stay(node, stopped, results):
 
 def arrive(port, context, sessions):
     """All clients connect at once, and subscribe. Returns their connections."""
+
     def steps(number, connection):
         while True:
             with contextlib.suppress(ssl.SSLWantReadError):
@@ -57,7 +58,9 @@ def arrive(port, context, sessions):
                 break
             yield
         token = create_token(SECRET, f"u{number}", 3600)
-        connection.sendall(request("GET", f"/v1/events?topic=users/u{number}", SSE | {"Authorization": f"Bearer {token}"}))
+        connection.sendall(
+            request("GET", f"/v1/events?topic=users/u{number}", SSE | {"Authorization": f"Bearer {token}"})
+        )
         received = b""
         while b"id: " not in received:
             try:
@@ -69,6 +72,7 @@ def arrive(port, context, sessions):
 
     connections, waiting = [], {}
     with select.epoll() as poller:
+
         def advance(descriptor):
             if next(waiting[descriptor], "done"):
                 poller.unregister(descriptor)
@@ -77,7 +81,9 @@ def arrive(port, context, sessions):
         for number, session in enumerate(sessions):
             plain = socket.create_connection(("127.0.0.1", port))
             plain.setblocking(False)
-            connections.append(context.wrap_socket(plain, server_hostname="localhost", session=session, do_handshake_on_connect=False))
+            connections.append(
+                context.wrap_socket(plain, server_hostname="localhost", session=session, do_handshake_on_connect=False)
+            )
             waiting[connections[-1].fileno()] = steps(number, connections[-1])
             poller.register(connections[-1], select.EPOLLIN)
             advance(connections[-1].fileno())
@@ -97,8 +103,19 @@ def main(count=5000):
         (folder / "secret").write_bytes(SECRET)
         context = ssl.create_default_context(cafile=folder / "ca.pem")
         options = (
-            "--event-loops", "1", "--https", f"127.0.0.1:{port}", "--certificate", folder / "node.pem", "--key", folder / "node-key.pem",
-            "--access", folder / "rules", "--jwt-secret-file", folder / "secret")
+            "--event-loops",
+            "1",
+            "--https",
+            f"127.0.0.1:{port}",
+            "--certificate",
+            folder / "node.pem",
+            "--key",
+            folder / "node-key.pem",
+            "--access",
+            folder / "rules",
+            "--jwt-secret-file",
+            folder / "secret",
+        )
         with Node(*options) as node:
             sessions = [None] * count
             for kind in ("full handshakes", "resumed handshakes"):
@@ -113,7 +130,9 @@ def main(count=5000):
                 stayer.join()
                 print(
                     f"{kind}: {count} clients in {seconds:.1f} s, {used / count * 1000:.2f} ms of CPU time each; a subscriber that stays waits",
-                    f"{times[len(times) // 2]:.1f} ms (p50), {times[len(times) * 99 // 100]:.1f} ms (p99), {times[-1]:.1f} ms (max)", flush=True)
+                    f"{times[len(times) // 2]:.1f} ms (p50), {times[len(times) * 99 // 100]:.1f} ms (p99), {times[-1]:.1f} ms (max)",
+                    flush=True,
+                )
                 sessions = [connection.session for connection in connections]
                 for connection in connections:
                     connection.close()

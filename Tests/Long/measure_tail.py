@@ -29,7 +29,13 @@ ClusterNode.heartbeat = ()
 
 Load = collections.namedtuple("Load", "rate size subscribers added_sync_ms")
 # Large messages fill segments and cause checkpoints, while the processors have room.
-LOADS = [Load(300, 16384, 1, 0), Load(300, 16384, 1, 2), Load(300, 16384, 1, 5), Load(1000, 100, 1, 0), Load(25, 100, 1000, 0)]
+LOADS = [
+    Load(300, 16384, 1, 0),
+    Load(300, 16384, 1, 2),
+    Load(300, 16384, 1, 5),
+    Load(1000, 100, 1, 0),
+    Load(25, 100, 1000, 0),
+]
 # The last byte of each payload. Nothing else that a subscriber receives contains it.
 END = b"^"
 
@@ -73,13 +79,16 @@ def measure(load, seconds, publisher, encode, subscribers):
     sent, synced = (multiprocessing.RawArray("d", len(schedule)) for _ in range(2))
     publisher.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     with tempfile.TemporaryFile(buffering=0) as file:
+
         def append(count):
             file.write(payload * count)
             time.sleep(load.added_sync_ms / 1000)
             os.fdatasync(file.fileno())
 
         tasks = [(schedule, lambda count: publisher.sendall(message * count), sent), (between, append, synced)]
-        processes = [multiprocessing.get_context("fork").Process(target=keep_schedule, args=task, daemon=True) for task in tasks]
+        processes = [
+            multiprocessing.get_context("fork").Process(target=keep_schedule, args=task, daemon=True) for task in tasks
+        ]
         for process in processes:
             process.start()
         arrivals = read_all(subscribers, publisher, len(schedule))
@@ -87,9 +96,18 @@ def measure(load, seconds, publisher, encode, subscribers):
             process.join()
     print(load)
     # A late publisher shows how long this machine lets a process wait for a core.
-    for name, ends, starts in (("delivered", arrivals, schedule), ("bare writer", synced, between), ("sent", sent, schedule)):
+    for name, ends, starts in (
+        ("delivered", arrivals, schedule),
+        ("bare writer", synced, between),
+        ("sent", sent, schedule),
+    ):
         times = sorted((end - due) * 1000 for end, due in zip(ends, starts))
-        print(f"  {name:12}", *(f"p{share * 100:g} {times[int(share * (len(times) - 1))]:.1f}" for share in (0.5, 0.99, 0.999, 1)), "ms", sep="  ")
+        print(
+            f"  {name:12}",
+            *(f"p{share * 100:g} {times[int(share * (len(times) - 1))]:.1f}" for share in (0.5, 0.99, 0.999, 1)),
+            "ms",
+            sep="  ",
+        )
 
 
 def measure_cluster(load, seconds):
@@ -102,7 +120,13 @@ def measure_cluster(load, seconds):
         leader = cluster.leader_of(0)
         first, second = (broker for broker in cluster.brokers if broker is not leader)
         subscribers = [subscribe(second, "tail") for _ in range(load.subscribers)]
-        measure(load, seconds, connect(first.port), lambda payload: request("POST", "/v1/topics/tail", {}, payload), subscribers)
+        measure(
+            load,
+            seconds,
+            connect(first.port),
+            lambda payload: request("POST", "/v1/topics/tail", {}, payload),
+            subscribers,
+        )
         turns = [turn for node in cluster.nodes for turn in long_turns.find(node.whole_log())]
         print(f"  {len(turns)} turns of 10 ms or more:", *sorted(turns)[-3:], flush=True)
 

@@ -65,7 +65,14 @@ class Server:
     """`publish` and `subscribe` are paths."""
 
     def __init__(self, name, process, plain, tls, publish, subscribe):
-        self.name, self.process, self.plain, self.tls, self.publish, self.subscribe = name, process, plain, tls, publish, subscribe
+        self.name, self.process, self.plain, self.tls, self.publish, self.subscribe = (
+            name,
+            process,
+            plain,
+            tls,
+            publish,
+            subscribe,
+        )
 
     def processor_time(self):
         """Returns the CPU time of the server and its workers in microseconds."""
@@ -81,7 +88,10 @@ class Server:
 
 
 def request(path, method="GET", body=b"", accept="*/*"):
-    return f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAccept: {accept}\r\nContent-Length: {len(body)}\r\n\r\n".encode() + body
+    return (
+        f"{method} {path} HTTP/1.1\r\nHost: localhost\r\nAccept: {accept}\r\nContent-Length: {len(body)}\r\n\r\n".encode()
+        + body
+    )
 
 
 class Client:
@@ -143,6 +153,7 @@ def requests(server, port, context, path, method="GET", body=b""):
     def send(count):
         for _ in range(count):
             client.exchange(request(path, method, body), b"\r\n\r\n")
+
     return server.measure(send, REQUESTS)
 
 
@@ -157,6 +168,7 @@ def handshakes(server, context, resumes):
             client.exchange(request("/healthz"), b"alive")
             assert client.socket.session_reused == resumes
             client.socket.close()
+
     return server.measure(connect, HANDSHAKES)
 
 

@@ -22,9 +22,15 @@ KILL_EVERY = 15  # seconds
 
 def main(rate=1000, topics=500, seconds=60):
     count = rate * seconds
-    with SlowReceiver(0.02) as receiver, Cluster(edges=1, shards=1) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
+    with (
+        SlowReceiver(0.02) as receiver,
+        Cluster(edges=1, shards=1) as cluster,
+        concurrent.futures.ThreadPoolExecutor() as pool,
+    ):
         edge = cluster.edges[0]
-        assert edge.request("POST", "/v1/webhooks/load", json.dumps({"url": receiver.url, "topics": ["load/#"]}))[0] == 201
+        assert (
+            edge.request("POST", "/v1/webhooks/load", json.dumps({"url": receiver.url, "topics": ["load/#"]}))[0] == 201
+        )
         publishing = pool.submit(publish_steadily, edge, topics, rate, count)
         kills = range(rate * KILL_EVERY, count, rate * KILL_EVERY)
         for accepted in kills:
@@ -35,8 +41,12 @@ def main(rate=1000, topics=500, seconds=60):
         late = publishing.result()
         until(lambda: len(receiver.lags) == count, 60, "all messages")
         lags = receiver.lags
-        print(f"{count:,} messages on {topics} topics, {len(kills)} brokers killed: {len(receiver.too_early)} out of order, {receiver.requests - count} repeated")
-        print(f"lag: median {statistics.median(lags):.2f} s, longest {max(lags):.1f} s, at the end {lags[-1]:.2f} s; up to {receiver.most_running} requests at once")
+        print(
+            f"{count:,} messages on {topics} topics, {len(kills)} brokers killed: {len(receiver.too_early)} out of order, {receiver.requests - count} repeated"
+        )
+        print(
+            f"lag: median {statistics.median(lags):.2f} s, longest {max(lags):.1f} s, at the end {lags[-1]:.2f} s; up to {receiver.most_running} requests at once"
+        )
         print(f"at the end, the publisher itself was {late:.2f} s late")
         assert not receiver.too_early and lags[-1] < 5
 

@@ -26,7 +26,9 @@ def log(text):
 def run(*command, input="", **options):
     """Runs a command and returns its standard output."""
     done = subprocess.run(command, input=input, capture_output=True, text=True, timeout=documents.TIMEOUT, **options)
-    assert done.returncode == 0, f"'{' '.join(map(str, command))}' exited with code {done.returncode}:\n{(done.stdout + done.stderr)[-3000:]}"
+    assert done.returncode == 0, (
+        f"'{' '.join(map(str, command))}' exited with code {done.returncode}:\n{(done.stdout + done.stderr)[-3000:]}"
+    )
     return done.stdout.strip()
 
 
@@ -41,7 +43,11 @@ class Page(documents.Document):
         super().__init__(path)
         self.blocks = [block for block in documents.blocks(path) if "long" in block.words]
         self.directory = self.folder = folder
-        self.replacements = {"amd64": run("dpkg", "--print-architecture"), "x86_64": platform.machine(), **(replacements or {})}
+        self.replacements = {
+            "amd64": run("dpkg", "--print-architecture"),
+            "x86_64": platform.machine(),
+            **(replacements or {}),
+        }
         self.variables = variables or {}
 
     def localize(self, text):
@@ -71,6 +77,12 @@ class Page(documents.Document):
         plain = {name: value for name, value in os.environ.items() if not name.startswith(("TIDINGS_", "COMPOSE_"))}
         with open(output, "wb") as sink:
             process = subprocess.Popen(
-                [*self.shell(), script], stdin=subprocess.DEVNULL, stdout=sink, stderr=subprocess.STDOUT, cwd=self.folder, env=plain | self.variables)
+                [*self.shell(), script],
+                stdin=subprocess.DEVNULL,
+                stdout=sink,
+                stderr=subprocess.STDOUT,
+                cwd=self.folder,
+                env=plain | self.variables,
+            )
         self.groups.append(process.pid)
         return process, output

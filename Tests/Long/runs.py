@@ -30,7 +30,11 @@ class Traefik(proxies.Proxy):
     def command(self):
         # The file begins with the static configuration, as a comment.
         text = "\n".join(line[6:] for line in self.path.read_text().splitlines() if line.startswith("#     "))
-        for shown, put in {":80": self.address, ":1883": f"127.0.0.1:{self.mqtt}", "/etc/traefik/tidings.yaml": str(self.path)}.items():
+        for shown, put in {
+            ":80": self.address,
+            ":1883": f"127.0.0.1:{self.mqtt}",
+            "/etc/traefik/tidings.yaml": str(self.path),
+        }.items():
             text = text.replace(shown, put)
         (self.folder / "static.yaml").write_text(text)
         return ["traefik", f"--configFile={self.folder}/static.yaml"]
@@ -65,10 +69,19 @@ def main():
         edge.mqtt = port
     with cluster, contextlib.ExitStack() as stack, concurrent.futures.ThreadPoolExecutor(8) as pool:
         stack.enter_context(Upload(cluster.edges[2].port, "node", "chunks")).piece("half")
-        command = stack.enter_context(subprocess.Popen([BINARY, "pub", "command", "--close", "--url", cluster.edges[0].url], stdin=subprocess.PIPE, bufsize=0))
+        command = stack.enter_context(
+            subprocess.Popen(
+                [BINARY, "pub", "command", "--close", "--url", cluster.edges[0].url], stdin=subprocess.PIPE, bufsize=0
+            )
+        )
         command.stdin.write(b"half")
-        checks = [pool.submit(check_ending, cluster, "node", cluster.edges[2].kill), pool.submit(check_ending, cluster, "command", command.kill)]
-        checks += [pool.submit(check_proxy, kind, cluster) for kind in (proxies.Nginx, proxies.HAProxy, proxies.Caddy, Traefik)]
+        checks = [
+            pool.submit(check_ending, cluster, "node", cluster.edges[2].kill),
+            pool.submit(check_ending, cluster, "command", command.kill),
+        ]
+        checks += [
+            pool.submit(check_proxy, kind, cluster) for kind in (proxies.Nginx, proxies.HAProxy, proxies.Caddy, Traefik)
+        ]
         for check in checks:
             print(check.result(), flush=True)
     with Browser() as browser:

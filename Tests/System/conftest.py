@@ -12,17 +12,26 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 
 # The files with the longest classes, and those that install or compile programs in a new clone.
 LONGEST = [
-    "process/test_docs.py", "process/test_tls.py", "process/test_neighbours.py", "conformance/test_clients.py", "conformance/test_openapi.py",
-    "conformance/test_models.py", "conformance/test_python_package.py", "conformance/test_client_libraries.py", "conformance/test_python_relay.py",
+    "process/test_docs.py",
+    "process/test_tls.py",
+    "process/test_neighbours.py",
+    "conformance/test_clients.py",
+    "conformance/test_openapi.py",
+    "conformance/test_models.py",
+    "conformance/test_python_package.py",
+    "conformance/test_client_libraries.py",
+    "conformance/test_python_relay.py",
 ]
 
 
 def pytest_collection_modifyitems(items):
     """Long tests begin first. Otherwise the run would end with them alone."""
+
     def rank(item):
         folder = item.path.parent.name
         file = f"{folder}/{item.path.name}"
         return LONGEST.index(file) if file in LONGEST else len(LONGEST) + (folder == "conformance")
+
     items.sort(key=rank)
 
 

@@ -12,12 +12,36 @@ from .program import ROOT, UNIT, ReleaseError, run, write
 CLIENTS = ROOT / "Sources/Clients"
 DEBIAN = ROOT / "cluster/packages/debian"
 COMPOSE_FILES = [
-    ".env", "compose*.yaml", "settings.json5", "setup", "upgrade", "balancer/Dockerfile", "balancer/*.cfg", "balancer/*.lua", "balancer/start",
-    "caddy/Caddyfile", "caddy/env", "observability/**/*", "secure/env", "secure/rules"]
+    ".env",
+    "compose*.yaml",
+    "settings.json5",
+    "setup",
+    "upgrade",
+    "balancer/Dockerfile",
+    "balancer/*.cfg",
+    "balancer/*.lua",
+    "balancer/start",
+    "caddy/Caddyfile",
+    "caddy/env",
+    "observability/**/*",
+    "secure/env",
+    "secure/rules",
+]
 
 
 def archive(folder, file):
-    run("tar", "--sort=name", "--owner=0", "--group=0", "--numeric-owner", "-czf", file, "-C", folder.parent, folder.name)
+    run(
+        "tar",
+        "--sort=name",
+        "--owner=0",
+        "--group=0",
+        "--numeric-owner",
+        "-czf",
+        file,
+        "-C",
+        folder.parent,
+        folder.name,
+    )
 
 
 def copy_sources(source, target):
@@ -49,12 +73,29 @@ def deb(program, out):
     write(root / "lib/systemd/system/tidings.service", UNIT.read_text().replace("/usr/local/bin/", "/usr/bin/"))
     write(root / "etc/tidings/tidings.env", DEBIAN / "tidings.env")
     size = sum(file.stat().st_size for file in root.rglob("*")) // 1024
-    write(root / "DEBIAN/control", (DEBIAN / "control").read_text().format(
-        version=program.version, architecture=program.architecture, size=size, depends=", ".join([*dependencies(program), "passwd"])))
+    write(
+        root / "DEBIAN/control",
+        (DEBIAN / "control")
+        .read_text()
+        .format(
+            version=program.version,
+            architecture=program.architecture,
+            size=size,
+            depends=", ".join([*dependencies(program), "passwd"]),
+        ),
+    )
     write(root / "DEBIAN/conffiles", "/etc/tidings/tidings.env\n")
     for script in ("postinst", "prerm", "postrm"):
         write(root / "DEBIAN" / script, DEBIAN / script, 0o755)
-    run("dpkg-deb", "--root-owner-group", "-Zgzip", "-z6", "--build", root, out / f"tidings_{program.version}_{program.architecture}.deb")
+    run(
+        "dpkg-deb",
+        "--root-owner-group",
+        "-Zgzip",
+        "-z6",
+        "--build",
+        root,
+        out / f"tidings_{program.version}_{program.architecture}.deb",
+    )
 
 
 def library_wheel(program):
@@ -76,12 +117,17 @@ def wheel(program, out):
     (data / "bin").rename(data.with_name("scripts"))
     major, minor = program.glibc
     tag = f"py3-none-manylinux_{major}_{minor}_{platform.machine()}"
-    write(root / f"{name}.dist-info/WHEEL", f"Wheel-Version: 1.0\nGenerator: tidings\nRoot-Is-Purelib: false\nTag: {tag}\n")
+    write(
+        root / f"{name}.dist-info/WHEEL",
+        f"Wheel-Version: 1.0\nGenerator: tidings\nRoot-Is-Purelib: false\nTag: {tag}\n",
+    )
     record = f"{name}.dist-info/RECORD"
     (root / record).unlink()
     lines = []
     with zipfile.ZipFile(out / f"{name}-{tag}.whl", "w", zipfile.ZIP_DEFLATED) as result:
-        for file in sorted(filter(os.path.isfile, root.rglob("*")), key=lambda file: (".dist-info" in file.parent.name, file)):
+        for file in sorted(
+            filter(os.path.isfile, root.rglob("*")), key=lambda file: (".dist-info" in file.parent.name, file)
+        ):
             result.write(file, file.relative_to(root))
             digest = base64.urlsafe_b64encode(hashlib.sha256(file.read_bytes()).digest()).decode().rstrip("=")
             lines.append(f"{file.relative_to(root)},sha256={digest},{file.stat().st_size}\n")
@@ -101,8 +147,17 @@ def image(program, out):
     program.install(context / "program", is_self_contained=False)
     write(context / "Dockerfile", ROOT / "docker/Dockerfile")
     run(
-        "docker", "build", "--build-arg", "PROGRAM=packed", "--label", f"org.opencontainers.image.version={program.version}", "--tag", name, context,
-        env=os.environ | {"DOCKER_BUILDKIT": "1"})
+        "docker",
+        "build",
+        "--build-arg",
+        "PROGRAM=packed",
+        "--label",
+        f"org.opencontainers.image.version={program.version}",
+        "--tag",
+        name,
+        context,
+        env=os.environ | {"DOCKER_BUILDKIT": "1"},
+    )
     # Fails if the Dockerfile lacks a library.
     run("docker", "run", "--rm", name, "--version")
     saved = out / f"tidings-{program.version}-image-{program.architecture}.tar"
@@ -116,7 +171,10 @@ def clients(program, out):
     write(out / library.name, library)
     run(CLIENTS / "JavaScript/pack", out)
     # The package manager identifies a package by the name of its folder.
-    archive(copy_sources(CLIENTS / "Swift", program.new_folder() / "tidings-swift"), out / f"tidings-{program.version}-swift.tar.gz")
+    archive(
+        copy_sources(CLIENTS / "Swift", program.new_folder() / "tidings-swift"),
+        out / f"tidings-{program.version}-swift.tar.gz",
+    )
 
 
 def compose(program, out):
@@ -130,4 +188,7 @@ def compose(program, out):
 
 def chart(program, out):
     # `helm package` would name it like the JavaScript package.
-    archive(copy_sources(ROOT / "cluster/chart", program.new_folder() / "tidings"), out / f"tidings-{program.version}-chart.tgz")
+    archive(
+        copy_sources(ROOT / "cluster/chart", program.new_folder() / "tidings"),
+        out / f"tidings-{program.version}-chart.tgz",
+    )

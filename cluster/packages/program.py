@@ -14,10 +14,17 @@ UNIT = ROOT / "docs/systemd/tidings.service"
 # Every Linux with glibc has these libraries (PEP 600), and they must match the system's loader.
 SYSTEM_PACKAGES = {"libc6", "libgcc-s1", "libstdc++6"}
 # The newest symbols in Debian 12's runtimes of GCC, and the glibc of the first systems that have them. RHEL 9 has GCC 11.
-COMPILER_RUNTIMES = {"GLIBCXX_3.4.29": (2, 34), "CXXABI_1.3.13": (2, 34), "GLIBCXX_3.4.30": (2, 35), "GCC_12.0.0": (2, 35)}
+COMPILER_RUNTIMES = {
+    "GLIBCXX_3.4.29": (2, 34),
+    "CXXABI_1.3.13": (2, 34),
+    "GLIBCXX_3.4.30": (2, 35),
+    "GCC_12.0.0": (2, 35),
+}
 # Where the shells find their completions below a prefix.
 COMPLETIONS = {
-    "bash": "share/bash-completion/completions/tidings", "zsh": "share/zsh/site-functions/_tidings", "fish": "share/fish/vendor_completions.d/tidings.fish",
+    "bash": "share/bash-completion/completions/tidings",
+    "zsh": "share/zsh/site-functions/_tidings",
+    "fish": "share/fish/vendor_completions.d/tidings.fish",
 }
 
 
@@ -32,7 +39,9 @@ def run(*command, **options):
     except OSError as error:
         raise ReleaseError(f"cannot run {command[0]}: {error.strerror}") from None
     if done.returncode:
-        raise ReleaseError("\n".join([f"'{' '.join(map(str, command))}' failed:", *(done.stdout + done.stderr).splitlines()[-20:]]))
+        raise ReleaseError(
+            "\n".join([f"'{' '.join(map(str, command))}' failed:", *(done.stdout + done.stderr).splitlines()[-20:]])
+        )
     return done.stdout
 
 
@@ -66,7 +75,9 @@ def libraries(binary):
         found.append(pathlib.Path(path))
     # /lib is a link to /usr/lib, and packages use either. dpkg fails for the names that it does not know.
     names = {path: (str(path).removeprefix("/usr"), "/usr" + str(path).removeprefix("/usr")) for path in found}
-    listed = subprocess.run(["dpkg-query", "--search", *(name for both in names.values() for name in both)], capture_output=True, text=True).stdout
+    listed = subprocess.run(
+        ["dpkg-query", "--search", *(name for both in names.values() for name in both)], capture_output=True, text=True
+    ).stdout
     owners = {name: package for package, name in re.findall(r"^([^\s:]+)(?::\w+)?: (/.*)$", listed, re.MULTILINE)}
     return [Library(path, owners.get(short) or owners.get(long)) for path, (short, long) in sorted(names.items())]
 
@@ -111,16 +122,26 @@ class Program:
 
     def install(self, prefix, *, is_self_contained):
         """Writes bin, lib and share into `prefix`. Unless it is self-contained, the program uses the system's Debian packages."""
-        carried = self.bundled_libraries if is_self_contained else [library for library in self.libraries if library.package is None]
+        carried = (
+            self.bundled_libraries
+            if is_self_contained
+            else [library for library in self.libraries if library.package is None]
+        )
         write(prefix / "bin/tidings", self.binary, 0o755)
         # RPATH, unlike RUNPATH, also applies to the libraries that these libraries load.
-        run("patchelf", *(["--force-rpath", "--set-rpath", "$ORIGIN/../lib/tidings"] if carried else ["--remove-rpath"]), prefix / "bin/tidings")
+        run(
+            "patchelf",
+            *(["--force-rpath", "--set-rpath", "$ORIGIN/../lib/tidings"] if carried else ["--remove-rpath"]),
+            prefix / "bin/tidings",
+        )
         for library in carried:
             write(prefix / "lib/tidings" / library.path.name, library.path)
         for package in {library.package for library in carried} - {None}:
             notice = pathlib.Path("/usr/share/doc", package, "copyright")
             if not notice.exists():
-                raise ReleaseError(f"the licence of {package} must be shipped with it, but {notice} is missing; reinstall the package")
+                raise ReleaseError(
+                    f"the licence of {package} must be shipped with it, but {notice} is missing; reinstall the package"
+                )
             write(prefix / "share/doc/tidings/licenses" / package, notice)
         if is_self_contained:
             # Debian's notices only point to these texts. The LGPL requires a copy, and other systems have none.

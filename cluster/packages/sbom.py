@@ -22,17 +22,39 @@ def debian_components(listing):
 
 def write(program, parts, out):
     version = re.search(r"Swift version (\S+)", run("swift", "--version"))[1]
-    swift = {"type": "library", "name": "swift-runtime", "version": version, "licenses": [{"expression": "Apache-2.0 WITH Swift-exception"}]}
-    packages = sorted({f"{library.package}:{program.architecture}" for library in program.bundled_libraries if library.package})
+    swift = {
+        "type": "library",
+        "name": "swift-runtime",
+        "version": version,
+        "licenses": [{"expression": "Apache-2.0 WITH Swift-exception"}],
+    }
+    packages = sorted(
+        {f"{library.package}:{program.architecture}" for library in program.bundled_libraries if library.package}
+    )
     bundled = debian_components(run("dpkg-query", *LIST_PACKAGES, *packages))
     contents = {"tarball": bundled, "deb": [], "wheel": bundled}
     if "image" in parts:
-        contents["image"] = debian_components(run("docker", "run", "--rm", "--entrypoint", "dpkg-query", f"tidings:{program.version}", *LIST_PACKAGES))
+        contents["image"] = debian_components(
+            run("docker", "run", "--rm", "--entrypoint", "dpkg-query", f"tidings:{program.version}", *LIST_PACKAGES)
+        )
     document = {
-        "bomFormat": "CycloneDX", "specVersion": "1.5", "version": 1,
-        "metadata": {"component": {"type": "application", "name": "tidings", "version": program.version, "licenses": APACHE}},
+        "bomFormat": "CycloneDX",
+        "specVersion": "1.5",
+        "version": 1,
+        "metadata": {
+            "component": {"type": "application", "name": "tidings", "version": program.version, "licenses": APACHE}
+        },
         "components": [
-            {"type": "container" if part == "image" else "application", "name": f"tidings-{part}", "version": program.version, "components": [swift, *inside]}
-            for part, inside in contents.items() if part in parts],
+            {
+                "type": "container" if part == "image" else "application",
+                "name": f"tidings-{part}",
+                "version": program.version,
+                "components": [swift, *inside],
+            }
+            for part, inside in contents.items()
+            if part in parts
+        ],
     }
-    (out / f"tidings-{program.version}-{program.architecture}.cdx.json").write_text(json.dumps(document, indent=2) + "\n")
+    (out / f"tidings-{program.version}-{program.architecture}.cdx.json").write_text(
+        json.dumps(document, indent=2) + "\n"
+    )

@@ -28,7 +28,9 @@ def current():
 def check(version):
     for name in FILES:
         if {found for _, found in pattern(name).findall((ROOT / name).read_text())} != {version}:
-            raise ReleaseError(f"the program has version {version}, but {name} does not; build the program again, or run 'cluster/version {version}'")
+            raise ReleaseError(
+                f"the program has version {version}, but {name} does not; build the program again, or run 'cluster/version {version}'"
+            )
 
 
 def write(version):

@@ -29,7 +29,10 @@ def enter_namespaces(network=False):
     if os.geteuid():
         sys.exit("this scenario creates namespaces and mounts file systems: run it as root")
     libc = ctypes.CDLL(None, use_errno=True)
-    for failed in (libc.unshare(CLONE_NEWNS | (CLONE_NEWNET if network else 0)), libc.mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None)):
+    for failed in (
+        libc.unshare(CLONE_NEWNS | (CLONE_NEWNET if network else 0)),
+        libc.mount(b"none", b"/", None, MS_REC | MS_PRIVATE, None),
+    ):
         if failed:
             sys.exit(f"cannot create a namespace: {os.strerror(ctypes.get_errno())}")
     if network:

@@ -42,8 +42,16 @@ def conclude(report, *failures):
     is_good = report.is_good and not failures
     print("no message was lost or duplicated" if is_good else "FAILED", flush=True)
     note(
-        acknowledged=report.acknowledged, delivered=report.delivered, lost=report.lost, duplicated=report.duplicated, reordered=report.reordered,
-        publish_pause=report.longest_publish_pause, delivery_pause=report.longest_delivery_pause, errors=report.errors, result="passed" if is_good else "FAILED: " + "; ".join(problems[:2]))
+        acknowledged=report.acknowledged,
+        delivered=report.delivered,
+        lost=report.lost,
+        duplicated=report.duplicated,
+        reordered=report.reordered,
+        publish_pause=report.longest_publish_pause,
+        delivery_pause=report.longest_delivery_pause,
+        errors=report.errors,
+        result="passed" if is_good else "FAILED: " + "; ".join(problems[:2]),
+    )
     return 0 if is_good else 1
 
 

@@ -47,7 +47,13 @@ def navigation():
 
 
 def on_files(files, config):
-    return Files([file for file in files if DOCS not in pathlib.Path(file.abs_src_path).parents or file.src_uri.endswith(PUBLISHED)])
+    return Files(
+        [
+            file
+            for file in files
+            if DOCS not in pathlib.Path(file.abs_src_path).parents or file.src_uri.endswith(PUBLISHED)
+        ]
+    )
 
 
 def on_page_markdown(markdown, page, **_):
@@ -84,7 +90,11 @@ def mark_source(link, page):
 def on_page_content(content, page, **_):
     # In a table, GitHub needs a backslash before a bar, also in code.
     content = re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), content)
-    return re.sub(r'href="source:([^"#]+)[^"]*"', lambda link: f'href="{get_relative_url(source_page(link[1]), page.url)}"', content)
+    return re.sub(
+        r'href="source:([^"#]+)[^"]*"',
+        lambda link: f'href="{get_relative_url(source_page(link[1]), page.url)}"',
+        content,
+    )
 
 
 def source_page(path):
@@ -104,4 +114,5 @@ def on_post_build(config):
         output.write_text(
             f'<!doctype html><meta charset="utf-8"><title>{html.escape(name)}</title>'
             f"<style>{formatter.get_style_defs()} span.linenos {{ color: gray; user-select: none; }}</style>"
-            f"<h3>{html.escape(name)}</h3>{pygments.highlight(text, lexer(), formatter)}")
+            f"<h3>{html.escape(name)}</h3>{pygments.highlight(text, lexer(), formatter)}"
+        )

@@ -1,4 +1,15 @@
-import type { Client, Filters, Gap, LoadContext, Member, Run, RunOptions, Start, TidingsError, TidingsEvent } from "./tidings.js";
+import type {
+  Client,
+  Filters,
+  Gap,
+  LoadContext,
+  Member,
+  Run,
+  RunOptions,
+  Start,
+  TidingsError,
+  TidingsEvent,
+} from "./tidings.js";
 
 export interface Live {
   /** Why the hook receives nothing more, or nothing more of `error.topics`. */
@@ -16,18 +27,28 @@ export interface SubscriptionHookOptions<Data> extends Start {
 
 /** Returns the events of these filters, oldest first. Like the other hooks, it does nothing while the client or the topic is null. */
 export function useSubscription<Data = unknown>(
-  client: Client | null, filters: Filters | null, options?: SubscriptionHookOptions<Data>,
+  client: Client | null,
+  filters: Filters | null,
+  options?: SubscriptionHookOptions<Data>,
 ): Live & { events: readonly TidingsEvent<Data>[]; ended: boolean };
 
 /** Returns the data of `load`, with all later events applied to it. It loads again after a gap, and when `key` changes. */
-export function useLoaded<State, Data = unknown>(client: Client | null, filters: Filters | null, options: {
-  load(context: LoadContext & { signal: AbortSignal }): Promise<{ data: State; cursor: string }>;
-  apply(data: State, event: TidingsEvent<Data>): State;
-  key?: unknown;
-}): Live & { data?: State };
+export function useLoaded<State, Data = unknown>(
+  client: Client | null,
+  filters: Filters | null,
+  options: {
+    load(context: LoadContext & { signal: AbortSignal }): Promise<{ data: State; cursor: string }>;
+    apply(data: State, event: TidingsEvent<Data>): State;
+    key?: unknown;
+  },
+): Live & { data?: State };
 
 /** Returns the latest events of one topic and all that follow, oldest first, without those that were removed. `loadOlder` puts the previous page before them. */
-export function useHistory<Data = unknown>(client: Client | null, topic: string | null, options?: { pageSize?: number }): Live & {
+export function useHistory<Data = unknown>(
+  client: Client | null,
+  topic: string | null,
+  options?: { pageSize?: number },
+): Live & {
   events: readonly TidingsEvent<Data>[];
   hasOlder: boolean;
   isLoading: boolean;
@@ -38,8 +59,14 @@ export function useHistory<Data = unknown>(client: Client | null, topic: string 
 
 /** Returns the members of a topic. With `enter`, the client's `member` is one of them while the component is mounted. */
 export function usePresence<Data = unknown>(
-  client: Client | null, topic: string | null, options?: { enter?: boolean },
+  client: Client | null,
+  topic: string | null,
+  options?: { enter?: boolean },
 ): Live & { members: readonly Member<Data>[]; count: number };
 
 /** Returns what a producer writes to a topic, from its beginning. It fails if nothing arrives for `timeout` milliseconds. */
-export function useRun(client: Client | null, topic: string | null, options?: Omit<RunOptions, "signal">): Live & Run & { stop(): Promise<void> };
+export function useRun(
+  client: Client | null,
+  topic: string | null,
+  options?: Omit<RunOptions, "signal">,
+): Live & Run & { stop(): Promise<void> };

@@ -41,16 +41,24 @@ export function useSubscription(client, filters, options = {}) {
   const latest = useRef(options);
   useEffect(() => void (latest.current = options));
   return useLive(client, filters && [filters, cursor, since, last, retained], NO_EVENTS, (update, signal) => {
-    client.subscribe(filters, (event) => {
-      const { keep = KEEP, onEvent } = latest.current;
-      if (keep > 0) update(({ events }) => ({ events: [...events, event].slice(-keep) }));
-      onEvent?.(event);
-    }, {
-      cursor, since, last, retained, signal,
-      onGap: (gap) => latest.current.onGap?.(gap),
-      onClose: (_, { ended }) => update({ ended }),
-      onError: ifRefused((error) => update({ error })),
-    });
+    client.subscribe(
+      filters,
+      (event) => {
+        const { keep = KEEP, onEvent } = latest.current;
+        if (keep > 0) update(({ events }) => ({ events: [...events, event].slice(-keep) }));
+        onEvent?.(event);
+      },
+      {
+        cursor,
+        since,
+        last,
+        retained,
+        signal,
+        onGap: (gap) => latest.current.onGap?.(gap),
+        onClose: (_, { ended }) => update({ ended }),
+        onError: ifRefused((error) => update({ error })),
+      },
+    );
   });
 }
 
@@ -72,7 +80,9 @@ export function useLoaded(client, filters, options) {
 
 /** The notices stay in the list, because a page that is on its way can still have their messages. */
 function withoutRemoved(events) {
-  const removed = new Set(events.flatMap(({ type, properties }) => (type === "tidings.removed" && properties?.removed) || []));
+  const removed = new Set(
+    events.flatMap(({ type, properties }) => (type === "tidings.removed" && properties?.removed) || []),
+  );
   return events.filter(({ position }) => !removed.has(position));
 }
 
@@ -90,7 +100,11 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
         if (oldest !== before) return;
         const page = found.length > count ? found.slice(1) : found;
         oldest = page[0]?.position ?? before;
-        update(({ events }) => ({ events: withoutRemoved([...page, ...events]), hasOlder: found.length > count, loadError: undefined }));
+        update(({ events }) => ({
+          events: withoutRemoved([...page, ...events]),
+          hasOlder: found.length > count,
+          loadError: undefined,
+        }));
       } catch (loadError) {
         update({ hasOlder: loadError.name !== "PositionGoneError", loadError });
       } finally {
@@ -99,21 +113,25 @@ export function useHistory(client, topic, { pageSize = 50 } = {}) {
     };
     const loadOnce = (count) => (loading ??= load(count).finally(() => (loading = null)));
     update({ loadOlder: async () => void (oldest && (await loadOnce(pageSize))) });
-    client.subscribe(topic, (event) => {
-      update(({ events }) => ({ events: withoutRemoved([...events, event]) }));
-      if (oldest || !event.position) return;
-      oldest = event.position;
-      loadOnce(0);
-    }, {
-      last: pageSize,
-      signal,
-      // The list must have no hole, and what was before a gap is gone.
-      onGap: () => {
-        oldest = null;
-        update({ events: [], hasOlder: false });
+    client.subscribe(
+      topic,
+      (event) => {
+        update(({ events }) => ({ events: withoutRemoved([...events, event]) }));
+        if (oldest || !event.position) return;
+        oldest = event.position;
+        loadOnce(0);
       },
-      onError: ifRefused((error) => update({ error })),
-    });
+      {
+        last: pageSize,
+        signal,
+        // The list must have no hole, and what was before a gap is gone.
+        onGap: () => {
+          oldest = null;
+          update({ events: [], hasOlder: false });
+        },
+        onError: ifRefused((error) => update({ error })),
+      },
+    );
   });
 }
 
@@ -126,7 +144,10 @@ export function usePresence(client, topic, { enter = false } = {}) {
     let room = client.rooms.get(topic);
     if (!usersOfRoom.has(room)) {
       const tellAll = (change) => usersOfRoom.get(room).forEach((user) => user.update(change));
-      room = client.presence(topic, () => tellAll(list(room)), { enter, onError: ifRefused((error) => tellAll({ ...NO_MEMBERS, error })) });
+      room = client.presence(topic, () => tellAll(list(room)), {
+        enter,
+        onError: ifRefused((error) => tellAll({ ...NO_MEMBERS, error })),
+      });
       usersOfRoom.set(room, new Set());
     } else {
       if (enter && !room.isEntered) room.enter();
@@ -147,13 +168,18 @@ export function usePresence(client, topic, { enter = false } = {}) {
 }
 
 export function useRun(client, topic, { timeout, startWithin } = {}) {
-  const run = useLive(client, topic && [topic, String(timeout), String(startWithin)], NO_RUN, async (update, signal) => {
-    try {
-      for await (const each of client.readRun(topic, { timeout, startWithin, signal })) update(each);
-    } catch (error) {
-      update({ state: "failed", reason: error.message, error });
-    }
-  });
+  const run = useLive(
+    client,
+    topic && [topic, String(timeout), String(startWithin)],
+    NO_RUN,
+    async (update, signal) => {
+      try {
+        for await (const each of client.readRun(topic, { timeout, startWithin, signal })) update(each);
+      } catch (error) {
+        update({ state: "failed", reason: error.message, error });
+      }
+    },
+  );
   const stop = useCallback(async () => void (topic && (await client?.stop(topic))), [client, topic]);
   return { ...run, stop };
 }

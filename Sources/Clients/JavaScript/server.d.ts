@@ -39,9 +39,17 @@ export interface ServerClient extends Client {
    * Publishes what the source yields as a run, and then closes the topic. It throws if the node refuses the run, before it reads the source, and if
    * the source throws. No other trouble with publishing ends the source; see `error` of the result. It needs `manage`.
    */
-  relay(topic: string, source: Source | ((signal: AbortSignal) => Source | Promise<Source>), options?: RelayOptions): Promise<Relayed>;
+  relay(
+    topic: string,
+    source: Source | ((signal: AbortSignal) => Source | Promise<Source>),
+    options?: RelayOptions,
+  ): Promise<Relayed>;
   /** Calls the job, and shows what it reports as a run, which ends with the job. It throws like `relay`, and `value` is what the job has returned. */
-  writeRun<Value>(topic: string, job: (run: RunWriter) => Value | Promise<Value>, options?: RelayOptions): Promise<Relayed & { value: Value }>;
+  writeRun<Value>(
+    topic: string,
+    job: (run: RunWriter) => Value | Promise<Value>,
+    options?: RelayOptions,
+  ): Promise<Relayed & { value: Value }>;
   /** Returns the number of members that are present in a topic, and the first 1,000. */
   members<Data = unknown>(topic: string, options?: Abortable): Promise<{ count: number; members: Member<Data>[] }>;
   /**
@@ -92,6 +100,10 @@ export class Piece<Data = unknown> {
 }
 
 /** A source throws this to tell the readers why its run has failed. */
-export class RunError extends Error { name: "RunError"; }
+export class RunError extends Error {
+  name: "RunError";
+}
 /** The run has another writer, or has ended. This happens when a queue delivers a job twice. */
-export class RunTakenError extends RefusedError { name: "RunTakenError"; }
+export class RunTakenError extends RefusedError {
+  name: "RunTakenError";
+}

@@ -7,7 +7,14 @@
 //
 // It needs only `fetch` and Web Crypto. Pages load tidings.js alone.
 
-import { Client, InvalidRequestError, PositionGoneError, RefusedError, TopicClosedError, UnavailableError } from "./tidings.js";
+import {
+  Client,
+  InvalidRequestError,
+  PositionGoneError,
+  RefusedError,
+  TopicClosedError,
+  UnavailableError,
+} from "./tidings.js";
 
 const TOKEN_LIFE = 600; // s
 const GRANT_LIFE = 3_600; // s
@@ -33,15 +40,20 @@ export function connect(url, options) {
 }
 
 /** A source throws this to tell the readers why its run has failed. Of other errors they only learn the name, because a message can hold secrets. */
-export class RunError extends Error { name = "RunError"; }
+export class RunError extends Error {
+  name = "RunError";
+}
 
 /** The run has another writer, or has ended. This happens when a queue delivers a job twice. */
-export class RunTakenError extends RefusedError { name = "RunTakenError"; }
+export class RunTakenError extends RefusedError {
+  name = "RunTakenError";
+}
 
 /** A part of a run. The usual types are "text", "reasoning", "tool-call" and "tool-result". */
 export class Piece {
   constructor(type, data) {
-    if (["started", "stopped", "failed"].includes(type)) throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
+    if (["started", "stopped", "failed"].includes(type))
+      throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
     this.type = type;
     this.data = data;
   }
@@ -51,20 +63,45 @@ export class Piece {
 
 /** Signs a token (a JWT with HS256) that allows `user` to use these filters. `secret` is the content of the node's `--jwt-secret-file`. */
 export async function createToken(secret, user, options = {}) {
-  const { publish = [], subscribe = [], manage = [], stamp = [], server = false, admin = false, expiresInSeconds = TOKEN_LIFE, claims } = options;
+  const {
+    publish = [],
+    subscribe = [],
+    manage = [],
+    stamp = [],
+    server = false,
+    admin = false,
+    expiresInSeconds = TOKEN_LIFE,
+    claims,
+  } = options;
   const sign = await signer(secret, user, expiresInSeconds);
-  const tidings = { publish: [publish].flat(), subscribe: [subscribe].flat(), manage: [manage].flat(), stamp: [stamp].flat(), server, admin };
+  const tidings = {
+    publish: [publish].flat(),
+    subscribe: [subscribe].flat(),
+    manage: [manage].flat(),
+    stamp: [stamp].flat(),
+    server,
+    admin,
+  };
   return sign({ jti: (await webCrypto()).randomUUID(), tidings, ...claims });
 }
 
 /** Signs a grant for each topic, and returns them by topic, as the option `grants` of a page expects them. A grant to publish also allows subscribing. */
-export async function createGrants(secret, user, { subscribe = [], publish = [], expiresInSeconds = GRANT_LIFE, claims } = {}) {
+export async function createGrants(
+  secret,
+  user,
+  { subscribe = [], publish = [], expiresInSeconds = GRANT_LIFE, claims } = {},
+) {
   const sign = await signer(secret, user, expiresInSeconds);
   const writable = new Set([publish].flat());
-  return Object.fromEntries(await Promise.all([...new Set([subscribe, ...writable].flat())].map(async (topic) => {
-    if (typeof topic !== "string" || !/^[^+#]+$/.test(topic)) throw new TypeError(`A grant is for one topic, which '${topic}' is not. Put filters into the token.`);
-    return [topic, await sign({ tidings: { topic, publish: writable.has(topic) }, ...claims })];
-  })));
+  return Object.fromEntries(
+    await Promise.all(
+      [...new Set([subscribe, ...writable].flat())].map(async (topic) => {
+        if (typeof topic !== "string" || !/^[^+#]+$/.test(topic))
+          throw new TypeError(`A grant is for one topic, which '${topic}' is not. Put filters into the token.`);
+        return [topic, await sign({ tidings: { topic, publish: writable.has(topic) }, ...claims })];
+      }),
+    ),
+  );
 }
 
 /** Returns a function that signs claims for this user. */
@@ -75,7 +112,10 @@ async function signer(secret, user, seconds) {
   const key = await subtle.importKey("raw", keyOf(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
   return async (claims) => {
     const now = Date.now() / 1000;
-    const parts = [{ alg: "HS256", typ: "JWT" }, { sub, iat: Math.floor(now), exp: Math.ceil(now + seconds), ...claims }];
+    const parts = [
+      { alg: "HS256", typ: "JWT" },
+      { sub, iat: Math.floor(now), exp: Math.ceil(now + seconds), ...claims },
+    ];
     const signed = parts.map((part) => base64URL(utf8(JSON.stringify(part)))).join(".");
     return `${signed}.${base64URL(new Uint8Array(await subtle.sign("HMAC", key, utf8(signed))))}`;
   };
@@ -86,13 +126,15 @@ function keyOf(secret) {
   const bytes = ArrayBuffer.isView(secret) ? secret : utf8(typeof secret === "string" ? secret : "");
   const text = new TextDecoder().decode(bytes);
   const key = /^[ -~\r\n]*$/.test(text) ? utf8(/[^\r\n]+/.exec(text)?.[0] ?? "") : bytes;
-  if (key.byteLength === 0) throw new TypeError("The secret is missing. Pass the content of the node's --jwt-secret-file.");
+  if (key.byteLength === 0)
+    throw new TypeError("The secret is missing. Pass the content of the node's --jwt-secret-file.");
   return key;
 }
 
 /** Without this check, all visitors who are not logged in would be the user "undefined". */
 function nameOf(user) {
-  if ((typeof user === "string" && user !== "") || Number.isSafeInteger(user) || typeof user === "bigint") return String(user);
+  if ((typeof user === "string" && user !== "") || Number.isSafeInteger(user) || typeof user === "bigint")
+    return String(user);
   throw new TypeError("The user must be a name or an integer. Check that the visitor is logged in, and pass its ID.");
 }
 
@@ -111,7 +153,10 @@ function utf8(text) {
 }
 
 function base64URL(bytes) {
-  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join("")).replaceAll("+", "-").replaceAll("/", "_").replaceAll("=", "");
+  return btoa(Array.from(bytes, (byte) => String.fromCharCode(byte)).join(""))
+    .replaceAll("+", "-")
+    .replaceAll("/", "_")
+    .replaceAll("=", "");
 }
 
 // -- The client. server.d.ts describes its methods.
@@ -130,7 +175,8 @@ class ServerClient extends Client {
   }
 
   async writeRun(topic, job, options) {
-    if (typeof job !== "function") throw new TypeError("The job must be a function. It gets the run, to which it reports.");
+    if (typeof job !== "function")
+      throw new TypeError("The job must be a function. It gets the run, to which it reports.");
     return new RunWriter(this, this.#standIn, topic, options).perform(job);
   }
 
@@ -149,10 +195,17 @@ class ServerClient extends Client {
 
   /** Returns whether there was something to delete. */
   #delete(path, parameters, signal) {
-    return this.call("DELETE", path, parameters, null, signal).then(() => true, (error) => {
-      if (error instanceof PositionGoneError || (error instanceof InvalidRequestError && error.problem.status === 404)) return false;
-      throw error;
-    });
+    return this.call("DELETE", path, parameters, null, signal).then(
+      () => true,
+      (error) => {
+        if (
+          error instanceof PositionGoneError ||
+          (error instanceof InvalidRequestError && error.problem.status === 404)
+        )
+          return false;
+        throw error;
+      },
+    );
   }
 
   async removeFromRoom(user, topic, { signal } = {}) {
@@ -164,14 +217,21 @@ class ServerClient extends Client {
   }
 
   async disconnect(user, { signal } = {}) {
-    const { disconnected, missing = [] } = await this.call("DELETE", "v1/clients", { user: nameOf(user) }, "disconnected", signal);
+    const { disconnected, missing = [] } = await this.call(
+      "DELETE",
+      "v1/clients",
+      { user: nameOf(user) },
+      "disconnected",
+      signal,
+    );
     return { connections: disconnected, missing };
   }
 }
 
 /** Without a topic, a revocation would ban the user from everything, and a deletion would go to the topic "undefined". */
 function checkedTopic(topic) {
-  if (typeof topic !== "string" || topic === "") throw new TypeError("The topic is missing. Pass one, such as 'rooms/7'.");
+  if (typeof topic !== "string" || topic === "")
+    throw new TypeError("The topic is missing. Pass one, such as 'rooms/7'.");
   return topic;
 }
 
@@ -202,7 +262,10 @@ class RunWriter {
     const isStopped = () => this.#stop.signal.aborted;
     try {
       // After a request to stop, it is normal that the source fails.
-      return await this.#run(() => this.#read(source).catch((error) => isStopped() || Promise.reject(error)), isStopped);
+      return await this.#run(
+        () => this.#read(source).catch((error) => isStopped() || Promise.reject(error)),
+        isStopped,
+      );
     } finally {
       if (!this.#hasBegun && typeof source !== "function") release(iteratorOf(source));
     }
@@ -210,13 +273,17 @@ class RunWriter {
 
   async perform(job) {
     // A job that has not heard of a request to stop has done all its work.
-    let value, hasSeenStop = false;
+    let value,
+      hasSeenStop = false;
     const run = {
       progress: (report) => this.#report(report),
       write: (piece) => this.#add(piece),
       shouldStop: () => (hasSeenStop = this.#stop.signal.aborted),
     };
-    const result = await this.#run(async () => (value = await job(run)), () => hasSeenStop);
+    const result = await this.#run(
+      async () => (value = await job(run)),
+      () => hasSeenStop,
+    );
     return { ...result, value };
   }
 
@@ -238,12 +305,21 @@ class RunWriter {
       this.signal?.removeEventListener("abort", stop);
     }
     const stopped = isStopped();
-    this.#ending = failure ? { type: "failed", reason: reasonOf(failure.error) } : stopped ? { type: "stopped", reason: "" } : {};
+    this.#ending = failure
+      ? { type: "failed", reason: reasonOf(failure.error) }
+      : stopped
+        ? { type: "stopped", reason: "" }
+        : {};
     this.#sendingSince = Date.now();
     this.#notify();
     await this.#waitForNode(() => this.#state === "done");
     if (failure) throw failure.error;
-    const error = this.#error ?? (this.#state !== "done" && new UnavailableError(`No node has stored the end of ${this.topic} yet. If this process exits first, the run fails.`));
+    const error =
+      this.#error ??
+      (this.#state !== "done" &&
+        new UnavailableError(
+          `No node has stored the end of ${this.topic} yet. If this process exits first, the run fails.`,
+        ));
     return { messages: this.#messages, stopped, ...(error && { error }) };
   }
 
@@ -261,7 +337,9 @@ class RunWriter {
       const { done, value } = await next;
       if (done) return;
       this.#add(value);
-      await this.#waitForNode(() => signal.aborted || (this.#pieces.length < MOST_PIECES && this.#size < LARGEST_BUFFER / 2));
+      await this.#waitForNode(
+        () => signal.aborted || (this.#pieces.length < MOST_PIECES && this.#size < LARGEST_BUFFER / 2),
+      );
     }
     release(steps);
   }
@@ -286,7 +364,12 @@ class RunWriter {
       this.#pieces.push(copy);
       this.#size += copy.size;
     }
-    if (this.#size > LARGEST_BUFFER) this.#giveUp(new UnavailableError(`More than ${LARGEST_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less.`));
+    if (this.#size > LARGEST_BUFFER)
+      this.#giveUp(
+        new UnavailableError(
+          `More than ${LARGEST_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less.`,
+        ),
+      );
     this.#notify();
   }
 
@@ -294,10 +377,13 @@ class RunWriter {
   #copy({ type, data }) {
     const sized = (value, length) => ({ type, data: value, size: length + PIECE_OVERHEAD });
     if (typeof data === "string") return sized(data, data.length);
-    if (data instanceof ArrayBuffer || ArrayBuffer.isView(data)) return sized(new Uint8Array(data.buffer ?? data, data.byteOffset, data.byteLength).slice(), data.byteLength);
+    if (data instanceof ArrayBuffer || ArrayBuffer.isView(data))
+      return sized(new Uint8Array(data.buffer ?? data, data.byteOffset, data.byteLength).slice(), data.byteLength);
     try {
       const json = JSON.stringify(data) ?? "null";
-      return json.length > LARGEST_BUFFER / 2 ? this.#omit(type, "It is too large for a message.") : sized(JSON.parse(json), json.length);
+      return json.length > LARGEST_BUFFER / 2
+        ? this.#omit(type, "It is too large for a message.")
+        : sized(JSON.parse(json), json.length);
     } catch (error) {
       return this.#omit(type, error.message);
     }
@@ -305,7 +391,9 @@ class RunWriter {
 
   /** Returns what the readers get in place of a piece. */
   #omit(type, reason) {
-    this.client.warn(new InvalidRequestError({ detail: `The run ${this.topic} omits a piece of the type '${type}'. ${reason}` }));
+    this.client.warn(
+      new InvalidRequestError({ detail: `The run ${this.topic} omits a piece of the type '${type}'. ${reason}` }),
+    );
     return { type: "omitted", data: { type }, size: PIECE_OVERHEAD };
   }
 
@@ -322,7 +410,10 @@ class RunWriter {
       this.#enter("closing");
       const { type, reason } = this.#error ? { type: "failed", reason: INCOMPLETE } : this.#ending;
       // With this property, readers notice if the beginning of a complete run has expired.
-      await this.#publish(reason, { close: true, ...(type ? { type, ttl: this.ttl } : { properties: { "first-event": "started" } }) });
+      await this.#publish(reason, {
+        close: true,
+        ...(type ? { type, ttl: this.ttl } : { properties: { "first-event": "started" } }),
+      });
     } catch (error) {
       this.#giveUp(error);
     }
@@ -340,10 +431,13 @@ class RunWriter {
         return await this.#publish("", { type: "started", ttl: this.ttl, lease: this.lease, ifMatch });
       } catch (error) {
         const { problem } = error;
-        if (error instanceof TopicClosedError) throw taken(problem, "has already ended. Use a new topic for another attempt.");
+        if (error instanceof TopicClosedError)
+          throw taken(problem, "has already ended. Use a new topic for another attempt.");
         if (problem?.status !== 412 && problem?.code !== "precondition-failed") throw error;
-        const [newest] = ifMatch === "0" ? await this.#persist(() => this.client.history(this.topic, { limit: 1 })) : [];
-        if (newest?.type !== "queued") throw taken(problem, "already has a writer. Leave the work to it, or use a new topic.");
+        const [newest] =
+          ifMatch === "0" ? await this.#persist(() => this.client.history(this.topic, { limit: 1 })) : [];
+        if (newest?.type !== "queued")
+          throw taken(problem, "already has a writer. Leave the work to it, or use a new topic.");
         ifMatch = newest.position;
       }
     }
@@ -379,16 +473,21 @@ class RunWriter {
       if (!(error instanceof InvalidRequestError) || type === "omitted") throw error;
       // Only the node knows how large a message may be.
       const isDivisible = isText(piece) && error.problem.status === 413 && data.length > 2;
-      for (const part of isDivisible ? halves(data).map((half) => ({ type, data: half })) : [this.#omit(type, error.message)]) await this.#store(part);
+      for (const part of isDivisible
+        ? halves(data).map((half) => ({ type, data: half }))
+        : [this.#omit(type, error.message)])
+        await this.#store(part);
     }
   }
 
   #publish(data, options) {
     let key;
-    return this.#persist(() => this.client.publish(this.topic, data, { ...options, key }).catch((error) => {
-      key = error.key;
-      throw error;
-    }));
+    return this.#persist(() =>
+      this.client.publish(this.topic, data, { ...options, key }).catch((error) => {
+        key = error.key;
+        throw error;
+      }),
+    );
   }
 
   /** Repeats a request while no node answers. Each round lasts for the client's `retryFor`. */
@@ -516,7 +615,10 @@ class StandIn {
 
   renewal(topic, lease) {
     if (Date.now() - this.#loadedAt > STAND_IN_TOKEN_AGE) this.loadToken().catch((error) => this.client.warn(error));
-    const headers = { "Content-Type": "application/json", ...(this.#token && { Authorization: `Bearer ${String(this.#token).trim()}` }) };
+    const headers = {
+      "Content-Type": "application/json",
+      ...(this.#token && { Authorization: `Bearer ${String(this.#token).trim()}` }),
+    };
     const request = { method: "POST", headers, body: JSON.stringify({ topic, lease: `${Math.ceil(lease)}ms` }) };
     return { ...this.cancellation(topic), request, interval: lease / 3 };
   }
@@ -545,11 +647,20 @@ let startedThread;
 
 /** Resolves with the one thread of this process, or with `null` if the runtime has no threads or does not allow them. */
 function renewingThread() {
-  return (startedThread ??= importFromNode("worker_threads").then(({ Worker }) => {
-    // Without `execArgv`, the thread would also load what the application preloads.
-    const thread = new Worker(new URL(`data:text/javascript,${encodeURIComponent(RENEWING_PROGRAM)}`), { execArgv: [] });
-    thread.on("error", (error) => console.error("Tidings: from now on, runs fail if the event loop is blocked for longer than their lease.", error));
-    thread.unref();
-    return thread;
-  }).catch(() => null));
+  return (startedThread ??= importFromNode("worker_threads")
+    .then(({ Worker }) => {
+      // Without `execArgv`, the thread would also load what the application preloads.
+      const thread = new Worker(new URL(`data:text/javascript,${encodeURIComponent(RENEWING_PROGRAM)}`), {
+        execArgv: [],
+      });
+      thread.on("error", (error) =>
+        console.error(
+          "Tidings: from now on, runs fail if the event loop is blocked for longer than their lease.",
+          error,
+        ),
+      );
+      thread.unref();
+      return thread;
+    })
+    .catch(() => null));
 }

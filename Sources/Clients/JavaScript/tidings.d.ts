@@ -45,9 +45,16 @@ export class Client {
   constructor(url?: string | URL, options?: ClientOptions);
   readonly status: Status;
   /** Calls the handler for every message, once and in order. `Data` is your claim about the messages; nothing checks it. */
-  subscribe<Data = unknown>(filters: Filters, handler: (event: TidingsEvent<Data>, subscription: Subscription) => void, options?: SubscribeOptions): Subscription;
+  subscribe<Data = unknown>(
+    filters: Filters,
+    handler: (event: TidingsEvent<Data>, subscription: Subscription) => void,
+    options?: SubscribeOptions,
+  ): Subscription;
   /** Returns the same events for `for await`. The loop ends when all topics are closed. */
-  events<Data = unknown>(filters: Filters, options?: EventsOptions): AsyncGenerator<TidingsEvent<Data>, void, undefined>;
+  events<Data = unknown>(
+    filters: Filters,
+    options?: EventsOptions,
+  ): AsyncGenerator<TidingsEvent<Data>, void, undefined>;
   /** Returns the newest events of a topic, or those before a position, oldest first. There are fewer than `limit` only at the beginning. */
   history<Data = unknown>(topic: string, options?: HistoryOptions): Promise<TidingsEvent<Data>[]>;
   /** Reads a run from its beginning, and yields all that has arrived after each message. The last value has the ending. */
@@ -58,7 +65,9 @@ export class Client {
   stop(topic: string, options?: Abortable): Promise<Published>;
   /** Watches the members of a topic. A client can watch each topic once. */
   presence<Data = unknown>(
-    topic: string, handler?: (room: Room<Data>, changes: { joined: Member<Data>[]; left: { id: string }[] }) => void, options?: PresenceOptions,
+    topic: string,
+    handler?: (room: Room<Data>, changes: { joined: Member<Data>[]; left: { id: string }[] }) => void,
+    options?: PresenceOptions,
   ): Room<Data>;
   /** Changes the data of this client's member. */
   describe(data: unknown): void;
@@ -251,23 +260,39 @@ export class TidingsError extends Error {
   topics?: string[];
 }
 /** The node or the token is not available now. A later attempt can succeed. */
-export class UnavailableError extends TidingsError { name: "UnavailableError"; }
+export class UnavailableError extends TidingsError {
+  name: "UnavailableError";
+}
 /** `events` has waited too long for the next event. */
-export class TimeoutError extends TidingsError { name: "TimeoutError"; }
+export class TimeoutError extends TidingsError {
+  name: "TimeoutError";
+}
 /** The base of the errors that a retry would cause again. */
 export class RefusedError extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
   problem: { status?: number; code?: string; title?: string; detail?: string };
 }
 /** The address is not that of a node. */
-export class AddressError extends RefusedError { name: "AddressError"; }
+export class AddressError extends RefusedError {
+  name: "AddressError";
+}
 /** The token is missing or not valid. */
-export class AuthenticationError extends RefusedError { name: "AuthenticationError"; }
+export class AuthenticationError extends RefusedError {
+  name: "AuthenticationError";
+}
 /** Neither the token nor a rule allows the request. */
-export class ForbiddenError extends RefusedError { name: "ForbiddenError"; }
+export class ForbiddenError extends RefusedError {
+  name: "ForbiddenError";
+}
 /** A topic, filter, cursor or option is not valid, or exceeds a limit. */
-export class InvalidRequestError extends RefusedError { name: "InvalidRequestError"; }
+export class InvalidRequestError extends RefusedError {
+  name: "InvalidRequestError";
+}
 /** The event at `before` and all older ones have been removed. */
-export class PositionGoneError extends RefusedError { name: "PositionGoneError"; }
+export class PositionGoneError extends RefusedError {
+  name: "PositionGoneError";
+}
 /** The topic accepts no more messages. */
-export class TopicClosedError extends RefusedError { name: "TopicClosedError"; }
+export class TopicClosedError extends RefusedError {
+  name: "TopicClosedError";
+}

@@ -35,7 +35,17 @@ const LONGEST_GRANT = 86_400; // s that a node accepts a grant
 const UNUSED_GRANTS = 1_000; // that the client keeps for topics that it has only read or published to
 const FEW = 8; // grants that fit into a header; suspects that are examined one by one
 // The HTTP status for WebSocket error codes. All others count as 400.
-const STATUS = { unauthorized: 401, forbidden: 403, "grant-refused": 403, overloaded: 429, "too-many-connections": 429, "disk-full": 507, "memory-full": 507, "user-full": 507, unavailable: 503 };
+const STATUS = {
+  unauthorized: 401,
+  forbidden: 403,
+  "grant-refused": 403,
+  overloaded: 429,
+  "too-many-connections": 429,
+  "disk-full": 507,
+  "memory-full": 507,
+  "user-full": 507,
+  unavailable: 503,
+};
 const CLOSED = "tidings.closed"; // the type of the notice that no message follows on a topic
 const REVERTED = "tidings.reverted"; // the type of the notice that a database has lost transactions of a topic
 const JOINED = ["text", "reasoning"]; // the types whose consecutive pieces are one text
@@ -70,13 +80,19 @@ export function matches(filter, topic) {
 }
 
 /** The base of all errors of this module. Each has a `name` of its own, because minifiers rename classes. */
-export class TidingsError extends Error { name = "TidingsError"; }
+export class TidingsError extends Error {
+  name = "TidingsError";
+}
 
 /** The node or the token is not available now. A later attempt can succeed. */
-export class UnavailableError extends TidingsError { name = "UnavailableError"; }
+export class UnavailableError extends TidingsError {
+  name = "UnavailableError";
+}
 
 /** `events` has waited too long for the next event. */
-export class TimeoutError extends TidingsError { name = "TimeoutError"; }
+export class TimeoutError extends TidingsError {
+  name = "TimeoutError";
+}
 
 /** The server rejected a request, and would reject it again. `problem` contains the reason. */
 export class RefusedError extends TidingsError {
@@ -88,12 +104,24 @@ export class RefusedError extends TidingsError {
   }
 }
 
-export class AddressError extends RefusedError { name = "AddressError"; }
-export class AuthenticationError extends RefusedError { name = "AuthenticationError"; }
-export class ForbiddenError extends RefusedError { name = "ForbiddenError"; }
-export class InvalidRequestError extends RefusedError { name = "InvalidRequestError"; }
-export class PositionGoneError extends RefusedError { name = "PositionGoneError"; }
-export class TopicClosedError extends RefusedError { name = "TopicClosedError"; }
+export class AddressError extends RefusedError {
+  name = "AddressError";
+}
+export class AuthenticationError extends RefusedError {
+  name = "AuthenticationError";
+}
+export class ForbiddenError extends RefusedError {
+  name = "ForbiddenError";
+}
+export class InvalidRequestError extends RefusedError {
+  name = "InvalidRequestError";
+}
+export class PositionGoneError extends RefusedError {
+  name = "PositionGoneError";
+}
+export class TopicClosedError extends RefusedError {
+  name = "TopicClosedError";
+}
 
 /**
  * The offsets in all shards, written as `v1~CLUSTER~SHARD.OFFSET~…`. Offsets have 64 bits, which is more than a
@@ -104,7 +132,9 @@ export class Cursor {
     const [version, cluster, ...places] = text.split("~known")[0].split("~"); // Only the next poll needs the rest.
     if (version !== "v1" || !cluster) throw new TypeError(`not a valid cursor: ${text}`);
     this.cluster = cluster;
-    const pairs = places.filter((place) => !place.startsWith("db-")).flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));
+    const pairs = places
+      .filter((place) => !place.startsWith("db-"))
+      .flatMap((place) => (place.includes(".") ? [place.split(".")] : Cursor.#unpack(place)));
     this.places = new Map(pairs.map(([shard, offset]) => [Number(shard), BigInt(offset)]));
   }
 
@@ -121,8 +151,12 @@ export class Cursor {
   static #unpack(part) {
     const [, first, width, digits] = /^(\d+)-([1-9])([\w-]+)$/.exec(part) ?? [];
     if (!digits || digits.length % width) throw new TypeError(`not a valid part of a cursor: ${part}`);
-    return digits.match(new RegExp(`.{${width}}`, "g"))
-      .map((number, index) => [Number(first) + index, [...number].reduce((sum, digit) => sum * 64n + BigInt(Cursor.#digits.indexOf(digit)), 0n) - 1n])
+    return digits
+      .match(new RegExp(`.{${width}}`, "g"))
+      .map((number, index) => [
+        Number(first) + index,
+        [...number].reduce((sum, digit) => sum * 64n + BigInt(Cursor.#digits.indexOf(digit)), 0n) - 1n,
+      ])
       .filter(([, offset]) => offset >= 0n);
   }
 
@@ -130,7 +164,8 @@ export class Cursor {
     const numbers = [];
     for (let shard = first; shard <= last; shard++) {
       let text = "";
-      for (let rest = (this.places.get(shard) ?? -1n) + 1n; rest > 0n; rest /= 64n) text = Cursor.#digits[rest % 64n] + text;
+      for (let rest = (this.places.get(shard) ?? -1n) + 1n; rest > 0n; rest /= 64n)
+        text = Cursor.#digits[rest % 64n] + text;
       numbers.push(text);
     }
     const width = Math.max(...numbers.map((number) => number.length));
@@ -171,7 +206,13 @@ class Snapshot {
 
   has({ properties }) {
     const [source, transaction, row] = properties?.["tidings-commit"]?.split("-").map(BigInt) ?? [];
-    return source === this.source && row <= this.lastRow && transaction > 0n && transaction < this.end && !this.open.includes(this.end - transaction);
+    return (
+      source === this.source &&
+      row <= this.lastRow &&
+      transaction > 0n &&
+      transaction < this.end &&
+      !this.open.includes(this.end - transaction)
+    );
   }
 }
 
@@ -204,7 +245,7 @@ class Subscription {
 
   /** The current cursor. Pass it as `cursor` to resume from here, on any page, any node and any transport. */
   get cursor() {
-    return this.received ? `${this.received}${this.seen?.text ?? ""}` : this.start.cursor ?? null;
+    return this.received ? `${this.received}${this.seen?.text ?? ""}` : (this.start.cursor ?? null);
   }
 
   get beginsNow() {
@@ -237,7 +278,8 @@ class Subscription {
   /** A split has created this shard. At offset 0, a node continues it where the cursor is in its parent. */
   expect(shard) {
     if (shard <= this.lastShard) return;
-    for (const cursor of [this.received, this.joining?.target]) if (cursor && !cursor.places.has(shard)) cursor.places.set(shard, 0n);
+    for (const cursor of [this.received, this.joining?.target])
+      if (cursor && !cursor.places.has(shard)) cursor.places.set(shard, 0n);
   }
 
   /** Handles an event of the client's stream, which contains each shard in order. */
@@ -353,10 +395,13 @@ class Room {
     if (members && !partial) {
       const ids = new Set(members.map(({ id }) => id));
       // The list does not say whether those after its end are still there.
-      if (truncated) for (const id of this.members.keys()) if (!ids.has(id) && id > members.at(-1).id) this.members.delete(id);
+      if (truncated)
+        for (const id of this.members.keys()) if (!ids.has(id) && id > members.at(-1).id) this.members.delete(id);
       left = [...this.members.values()].filter(({ id }) => !ids.has(id));
     }
-    joined = joined.filter(({ id, data }) => !this.members.has(id) || JSON.stringify(this.members.get(id).data) !== JSON.stringify(data));
+    joined = joined.filter(
+      ({ id, data }) => !this.members.has(id) || JSON.stringify(this.members.get(id).data) !== JSON.stringify(data),
+    );
     for (const { id } of left) this.members.delete(id);
     for (const member of joined) this.members.set(member.id, member);
     if (members) this.#isPartial = partial;
@@ -383,10 +428,12 @@ class Token {
   }
 
   async renew() {
-    this.#pending ??= this.#load().catch((cause) => {
-      this.onFailure(failureOf("token", cause));
-      throw cause;
-    }).finally(() => (this.#pending = null));
+    this.#pending ??= this.#load()
+      .catch((cause) => {
+        this.onFailure(failureOf("token", cause));
+        throw cause;
+      })
+      .finally(() => (this.#pending = null));
     // Each caller gets an error of its own, because a publish adds its key.
     return this.#pending.catch((cause) => Promise.reject(failureOf("token", cause)));
   }
@@ -394,7 +441,10 @@ class Token {
   /** Whether the token itself lets its user "subscribe" or "publish" to a topic. Only the node knows what its rules allow. */
   allows(action, topic) {
     const lists = [this.#allowed[action], action === "publish" && this.#allowed.manage];
-    return lists.filter(Array.isArray).flat().some((filter) => matches(String(filter), topic));
+    return lists
+      .filter(Array.isArray)
+      .flat()
+      .some((filter) => matches(String(filter), topic));
   }
 
   /** Returns a newer token than the refused one. Another request may have fetched it already. */
@@ -430,16 +480,23 @@ class Grants {
 
   /** A filter with wildcards has no grant, and a topic that the user's token allows needs none. */
   #needing(filters, action = "subscribe") {
-    return this.source ? filters.filter((filter) => !hasWildcard(filter) && !this.userToken.allows(action, filter)) : [];
+    return this.source
+      ? filters.filter((filter) => !hasWildcard(filter) && !this.userToken.allows(action, filter))
+      : [];
   }
 
   tokens(topics, action) {
-    return this.#needing([...new Set(topics)], action).map((topic) => this.#known.get(topic)?.token).filter(Boolean);
+    return this.#needing([...new Set(topics)], action)
+      .map((topic) => this.#known.get(topic)?.token)
+      .filter(Boolean);
   }
 
   /** When the first of these grants must be renewed. */
   dueAt(topics) {
-    return this.#needing(topics).reduce((first, topic) => Math.min(first, this.#known.get(topic)?.dueAt ?? Infinity), Infinity);
+    return this.#needing(topics).reduce(
+      (first, topic) => Math.min(first, this.#known.get(topic)?.dueAt ?? Infinity),
+      Infinity,
+    );
   }
 
   /** The topics about which the application must be asked. */
@@ -453,10 +510,14 @@ class Grants {
     await this.userToken.get();
     const withoutGrant = new Set();
     let cause;
-    await Promise.all(this.#needing(topics, action).map((topic) => (this.#loading.get(topic) ?? this.#enqueue(topic)).catch((error) => {
-      cause = error;
-      withoutGrant.add(topic);
-    })));
+    await Promise.all(
+      this.#needing(topics, action).map((topic) =>
+        (this.#loading.get(topic) ?? this.#enqueue(topic)).catch((error) => {
+          cause = error;
+          withoutGrant.add(topic);
+        }),
+      ),
+    );
     if (withoutGrant.size > 0) throw Object.assign(failureOf("grants", cause), { withoutGrant });
   }
 
@@ -476,7 +537,9 @@ class Grants {
       const call = { topics: [] };
       const stopCollecting = () => this.#next === call && (this.#next = null);
       // A call that follows a full one waits for it and fails with it. Otherwise an application that is down would get them all.
-      call.done = Promise.resolve(this.#next?.done).finally(stopCollecting).then(() => this.#ask(call.topics))
+      call.done = Promise.resolve(this.#next?.done)
+        .finally(stopCollecting)
+        .then(() => this.#ask(call.topics))
         .finally(() => call.topics.forEach((each) => this.#loading.delete(each)));
       this.#next = call;
     }
@@ -490,7 +553,9 @@ class Grants {
     try {
       const answer = (await abortable(source([...topics]), AbortSignal.timeout(OPENING))) ?? {};
       const tokens = topics.map((topic) => String((Object.hasOwn(answer, topic) && answer[topic]) || "").trim());
-      const isValid = Object.prototype.toString.call(answer) === "[object Object]" && tokens.every((token) => /^[\w.-]*$/.test(token));
+      const isValid =
+        Object.prototype.toString.call(answer) === "[object Object]" &&
+        tokens.every((token) => /^[\w.-]*$/.test(token));
       if (!isValid) throw new TypeError('it must return an object such as {"rooms/7": GRANT}, or null');
       if (this.#known.size >= this.#room) this.#forgetUnused();
       topics.forEach((topic, index) => this.#keep(topic, tokens[index]));
@@ -511,7 +576,8 @@ class Grants {
   #forgetUnused() {
     const used = new Set(this.topicsInUse());
     // The newest ones may be for requests that are about to be sent.
-    for (const topic of [...this.#known.keys()].filter((each) => !used.has(each)).slice(0, -UNUSED_GRANTS / 2)) this.#known.delete(topic);
+    for (const topic of [...this.#known.keys()].filter((each) => !used.has(each)).slice(0, -UNUSED_GRANTS / 2))
+      this.#known.delete(topic);
     this.#room = this.#known.size + UNUSED_GRANTS / 2;
   }
 }
@@ -539,7 +605,10 @@ class Stream {
   /** Many subscriptions can need long to find their starts, so only the time without any answer counts. */
   #awaitOpening() {
     this.isStarting = false;
-    this.afterTimeout(OPENING, () => this.opened || (this.isStarting ? this.#awaitOpening() : this.end("the server did not respond")));
+    this.afterTimeout(
+      OPENING,
+      () => this.opened || (this.isStarting ? this.#awaitOpening() : this.end("the server did not respond")),
+    );
   }
 
   /** This counts checks instead of time: after a page was suspended, the elapsed time says nothing about the server. */
@@ -643,14 +712,22 @@ export class Client {
     globalThis.addEventListener?.("online", () => this.#wake?.(), { signal });
     // The browser can keep a page that the user has left, and show it again later. Meanwhile it does not receive
     // messages and is not present.
-    globalThis.addEventListener?.("pagehide", ({ persisted }) => {
-      this.#isAway = persisted;
-      if (persisted) this.#stream?.end("away");
-    }, { signal });
-    globalThis.addEventListener?.("pageshow", ({ persisted }) => {
-      this.#isAway = false;
-      if (persisted) this.#wake?.();
-    }, { signal });
+    globalThis.addEventListener?.(
+      "pagehide",
+      ({ persisted }) => {
+        this.#isAway = persisted;
+        if (persisted) this.#stream?.end("away");
+      },
+      { signal },
+    );
+    globalThis.addEventListener?.(
+      "pageshow",
+      ({ persisted }) => {
+        this.#isAway = false;
+        if (persisted) this.#wake?.();
+      },
+      { signal },
+    );
   }
 
   /**
@@ -677,7 +754,10 @@ export class Client {
   async reload(subscription) {
     const before = subscription.loading;
     // A gap right after a load would otherwise cause an endless row of requests.
-    const loading = (subscription.loading = { attempt: before && Date.now() - before.at < BACKOFF.most ? before.attempt + 1 : 0, at: Date.now() });
+    const loading = (subscription.loading = {
+      attempt: before && Date.now() - before.at < BACKOFF.most ? before.attempt + 1 : 0,
+      at: Date.now(),
+    });
     const wasActive = this.subscriptions.has(subscription);
     if (before && !wasActive) return; // `onGap` has unsubscribed.
     this.#suspend(subscription);
@@ -689,14 +769,20 @@ export class Client {
       if (!this.#waiting.has(subscription)) return;
       try {
         const cursor = await subscription.options.load({ now });
-        if (typeof cursor !== "string") throw new TypeError("'load' must return a cursor: that of tidings.cursor(), or that of now() before it loads");
+        if (typeof cursor !== "string")
+          throw new TypeError(
+            "'load' must return a cursor: that of tidings.cursor(), or that of now() before it loads",
+          );
         new Cursor(cursor);
         Object.assign(subscription, { start: { cursor }, seen: Snapshot.of(cursor) });
         break;
       } catch (error) {
         if (!this.#waiting.has(subscription)) return;
         if (error instanceof RefusedError) return this.#endRefused(subscription, error);
-        const failure = Object.assign(new UnavailableError(`'load' has failed, and is tried again: ${error?.message}`), { cause: error });
+        const failure = Object.assign(
+          new UnavailableError(`'load' has failed, and is tried again: ${error?.message}`),
+          { cause: error },
+        );
         callSafely(subscription.options.onError ?? this.options.onError ?? logError, failure, subscription);
       }
     }
@@ -715,14 +801,25 @@ export class Client {
     let failure, timer;
     let isPaused = false;
     const fail = (error) => ((failure = error), wake());
-    const subscribe = (start) => this.subscribe(filters, (event, each) => {
-      waiting.push(event);
-      wake();
-      // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
-      if (waiting.length < BUFFERING || !each.received) return;
-      isPaused = true;
-      each.unsubscribe();
-    }, { ...options, ...start, signal, onClose: (topic, each) => (options.onClose?.(topic, each), wake()), onError: (error) => error instanceof RefusedError && fail(error) });
+    const subscribe = (start) =>
+      this.subscribe(
+        filters,
+        (event, each) => {
+          waiting.push(event);
+          wake();
+          // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
+          if (waiting.length < BUFFERING || !each.received) return;
+          isPaused = true;
+          each.unsubscribe();
+        },
+        {
+          ...options,
+          ...start,
+          signal,
+          onClose: (topic, each) => (options.onClose?.(topic, each), wake()),
+          onError: (error) => error instanceof RefusedError && fail(error),
+        },
+      );
     let subscription = subscribe();
     const detach = onAbort(signal, () => wake());
     try {
@@ -733,7 +830,11 @@ export class Client {
         else if (subscription.ended) return;
         else if (isPaused) [subscription, isPaused] = [subscribe({ cursor: subscription.cursor }), false];
         else {
-          if (timeout <= LONGEST_TIMER) timer = setTimeout(() => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`)), timeout);
+          if (timeout <= LONGEST_TIMER)
+            timer = setTimeout(
+              () => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`)),
+              timeout,
+            );
           await new Promise((resolve) => (wake = resolve));
           clearTimeout(timer);
         }
@@ -753,13 +854,22 @@ export class Client {
     const control = new AbortController();
     const detach = onAbort(signal, () => control.abort(signal.reason));
     const expired = Symbol("expired");
-    this.#whileStored(topic, startWithin, control.signal).then(() => control.abort(expired), (error) => control.abort(error));
+    this.#whileStored(topic, startWithin, control.signal).then(
+      () => control.abort(expired),
+      (error) => control.abort(error),
+    );
     let run = null;
     let hasStarted = false;
     let needsStart = false;
     const onClose = (_, { closing }) => (needsStart = closing?.properties?.[FIRST_EVENT] === "started");
     try {
-      for await (const event of this.events(topic, { since: "earliest", timeout, signal: control.signal, onClose, onGap: () => control.abort(expired) })) {
+      for await (const event of this.events(topic, {
+        since: "earliest",
+        timeout,
+        signal: control.signal,
+        onClose,
+        onGap: () => control.abort(expired),
+      })) {
         hasStarted ||= event.type === "started";
         run = withEvent(run ?? NO_RUN, event);
         yield run;
@@ -781,7 +891,11 @@ export class Client {
   async #whileStored(topic, firstDelay, signal) {
     for (let delay = firstDelay; ; delay = CHECKING) {
       await pause(Math.min(delay, LONGEST_TIMER), signal);
-      const { events, isBehind } = await this.#retry((each) => this.#callOnce("GET", "v1/history", { topic, limit: 1 }, "events", each), signal, Infinity);
+      const { events, isBehind } = await this.#retry(
+        (each) => this.#callOnce("GET", "v1/history", { topic, limit: 1 }, "events", each),
+        signal,
+        Infinity,
+      );
       if (events.length === 0 && !isBehind) return;
     }
   }
@@ -815,7 +929,10 @@ export class Client {
     const url = new URL(path, this.base);
     const init = { method, signal, cache: "no-store" };
     if (method === "POST") Object.assign(init, { json: parameters, headers: { "Content-Type": "application/json" } });
-    else url.search = Object.entries(parameters).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
+    else
+      url.search = Object.entries(parameters)
+        .map(([name, value]) => `${name}=${encodeURIComponent(value)}`)
+        .join("&");
     const response = await this.#fetch(url, init, method === "GET" ? [parameters.topic] : [], { mayBeMissing: !field });
     if (!field && response.status === 204) return {};
     return { ...(await this.#read(response, field)), isBehind: response.headers.has("Tidings-Behind") };
@@ -972,7 +1089,13 @@ export class Client {
     const { id, data } = this.options.member ?? {};
     return {
       ...(isStream && rooms.length > 0 ? { presence: rooms.map((room) => room.topic) } : {}),
-      ...(entered.length > 0 ? { enter: entered, ...(id === undefined ? {} : { member: id }), ...(data === undefined ? {} : { memberData: data }) } : {}),
+      ...(entered.length > 0
+        ? {
+            enter: entered,
+            ...(id === undefined ? {} : { member: id }),
+            ...(data === undefined ? {} : { memberData: data }),
+          }
+        : {}),
     };
   }
 
@@ -1004,10 +1127,12 @@ export class Client {
 
   /** Queries the members, for transports without notifications. */
   async askRooms(part) {
-    await Promise.all(part.rooms.map(async (room) => {
-      const state = await this.#askRoom(room, part);
-      if (this.rooms.get(room.topic) === room) room.take(state);
-    }));
+    await Promise.all(
+      part.rooms.map(async (room) => {
+        const state = await this.#askRoom(room, part);
+        if (this.rooms.get(room.topic) === room) room.take(state);
+      }),
+    );
   }
 
   #askRoom({ topic }, { signal }) {
@@ -1086,18 +1211,24 @@ export class Client {
     }
     // The better transport was blocked, or the server was just starting. It is tried again, in increasing intervals.
     const settling = this.#lesser.settling;
-    this.#lesser = { index: stream.index, until: Date.now() + settling, settling: Math.min(SETTLING.most, settling * 2) };
+    this.#lesser = {
+      index: stream.index,
+      until: Date.now() + settling,
+      settling: Math.min(SETTLING.most, settling * 2),
+    };
     stream.after(settling, () => this.#replace());
   }
 
   /** Reads the start of every subscription that has none. */
   async begin(stream, without = () => false) {
     const waiting = [...this.subscriptions].filter((subscription) => !subscription.received && !without(subscription));
-    await Promise.all(waiting.map(async (subscription) => {
-      await this.#begin(subscription, stream);
-      stream.hear();
-      stream.isStarting ||= waiting.length > FEW;
-    }));
+    await Promise.all(
+      waiting.map(async (subscription) => {
+        await this.#begin(subscription, stream);
+        stream.hear();
+        stream.isStarting ||= waiting.length > FEW;
+      }),
+    );
     if (this.#isIdle) this.#replace();
   }
 
@@ -1106,7 +1237,8 @@ export class Client {
     let question = subscription.start;
     // More current values follow while there is no plain cursor.
     const { loading } = subscription;
-    while (!subscription.received && this.subscriptions.has(subscription) && subscription.loading === loading) question = { cursor: await this.#poll(subscription, question, stream) };
+    while (!subscription.received && this.subscriptions.has(subscription) && subscription.loading === loading)
+      question = { cursor: await this.#poll(subscription, question, stream) };
   }
 
   /** Delivers one response to one subscription, and returns its cursor. */
@@ -1155,11 +1287,14 @@ export class Client {
 
   /** The filters and the lowest cursor of the subscriptions that have started. */
   union(part) {
-    const started = [...this.#subscriptionsOf(part)].filter((subscription) => subscription.received && !subscription.joining);
+    const started = [...this.#subscriptionsOf(part)].filter(
+      (subscription) => subscription.received && !subscription.joining,
+    );
     return {
       started,
       filters: [...new Set(started.flatMap((subscription) => subscription.filters))],
-      cursor: started.length > 0 ? Cursor.smallest(started.map((subscription) => subscription.received)).toString() : null,
+      cursor:
+        started.length > 0 ? Cursor.smallest(started.map((subscription) => subscription.received)).toString() : null,
     };
   }
 
@@ -1250,8 +1385,9 @@ export class Client {
     const question = { ...parameters, ...this.#common };
     const headers = { Accept: accept };
     const { memberData, ...plain } = question;
-    const pairs = [...filters.map((filter) => ["topic", filter]), ...Object.entries(plain)]
-      .flatMap(([name, value]) => [value].flat().map((each) => [name, each]));
+    const pairs = [...filters.map((filter) => ["topic", filter]), ...Object.entries(plain)].flatMap(([name, value]) =>
+      [value].flat().map((each) => [name, each]),
+    );
     if (memberData !== undefined) pairs.push(["memberData", JSON.stringify(memberData)]);
     const url = new URL("v1/events", this.base);
     // URLSearchParams would encode a space as '+', which is a wildcard in filters.
@@ -1277,11 +1413,14 @@ export class Client {
       onAbort(stream.signal, () => reject(stream.signal.reason));
       stream.addPart = (part) => {
         stream.parts.add(part);
-        follow(part).then(() => part.replaced || resolve(), (error) => {
-          if (part.replaced) return;
-          stream.suspects ??= part.users;
-          reject(error);
-        });
+        follow(part).then(
+          () => part.replaced || resolve(),
+          (error) => {
+            if (part.replaced) return;
+            stream.suspects ??= part.users;
+            reject(error);
+          },
+        );
       };
       this.#arrange(stream);
     });
@@ -1342,20 +1481,28 @@ export class Client {
       if (!json && grants.length > 0) headers["Tidings-Grant"] = grants.join(",");
       const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
       // The error of `fetch` would show the token.
-      if (/[^ -~]/.test(token)) throw new AuthenticationError({ detail: "The token contains a line break or another character that a header cannot have." });
+      if (/[^ -~]/.test(token))
+        throw new AuthenticationError({
+          detail: "The token contains a line break or another character that a header cannot have.",
+        });
       return exchange(url, { ...init, headers, body }).catch((error) => {
         if (mayBeMissing && error.problem?.detail) throw error;
         // All routes that this module uses exist on every node.
         if ([404, 405].includes(error.problem?.status)) throw this.#wrongAddress(NOT_A_NODE, error.problem.status);
         // Only Node.js says why TLS has failed.
-        if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
+        if (/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code))
+          throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
         throw error;
       });
     };
     const missing = this.#grants.missing(topics, { action });
     // As with the token, the old grants may still be valid while the application does not answer.
     const hasOld = (topic) => this.#grants.tokens([topic], action).length > 0;
-    if (missing.length > 0) await abortable(this.#grants.load(missing, action).catch((error) => missing.every(hasOld) || Promise.reject(error)), init.signal);
+    if (missing.length > 0)
+      await abortable(
+        this.#grants.load(missing, action).catch((error) => missing.every(hasOld) || Promise.reject(error)),
+        init.signal,
+      );
     const token = await abortable(this.#token.get(), init.signal);
     try {
       return await send(token);
@@ -1407,7 +1554,8 @@ export class Client {
   }
 
   #startAdmitted() {
-    for (const [subscription, isReady] of this.#waiting) if (isReady && this.#waiting.delete(subscription)) this.subscriptions.add(subscription);
+    for (const [subscription, isReady] of this.#waiting)
+      if (isReady && this.#waiting.delete(subscription)) this.subscriptions.add(subscription);
     this.#scheduleChanges();
   }
 
@@ -1478,7 +1626,9 @@ export class Client {
   /** Also renews the grants that are due a little later, because an event stream needs a new request for them. */
   async #renewGrants(stream) {
     const before = this.#grants.changes;
-    await this.#grants.load(this.#grants.missing(this.#topics, { limit: "staleAt" })).catch((error) => (this.#tell({ error }), pause(backoff(3), stream.signal)));
+    await this.#grants
+      .load(this.#grants.missing(this.#topics, { limit: "staleAt" }))
+      .catch((error) => (this.#tell({ error }), pause(backoff(3), stream.signal)));
     if (stream.signal.aborted) return;
     stream.renewalAt = Infinity;
     if (this.#socket) this.#sendGrants(this.#topics);
@@ -1491,7 +1641,9 @@ export class Client {
     const lost = new Set(topics);
     const affected = [...this.subscriptions].filter(({ filters }) => filters.some((filter) => lost.has(filter)));
     // In the middle of a change, it is unknown what the node has ended.
-    const isChanging = affected.some(({ received, joining, wire }) => !received || joining || this.#wires.get(wire)?.successor);
+    const isChanging = affected.some(
+      ({ received, joining, wire }) => !received || joining || this.#wires.get(wire)?.successor,
+    );
     if (!this.#socket || isChanging) return this.#replace();
     for (const topic of lost) this.#socketGrants.delete(topic);
     for (const [id, wire] of this.#wires) {
@@ -1518,7 +1670,8 @@ export class Client {
     this.#sendToken();
     // One request has no room for more. The others catch up one by one.
     let count = 0;
-    for (const each of this.subscriptions) if (each.received && (count += each.filters.length) > MOST_FILTERS) this.#join(each, this.#stream);
+    for (const each of this.subscriptions)
+      if (each.received && (count += each.filters.length) > MOST_FILTERS) this.#join(each, this.#stream);
     const { started, filters, cursor } = this.union();
     if (started.length > 0) {
       // All existing subscriptions share one: a connection reads each shard once, and a second subscription would be
@@ -1560,7 +1713,8 @@ export class Client {
   async #join(subscription, stream) {
     const joining = (subscription.joining = { target: null, events: [], isClosed: false });
     await this.#persist((attempt) => this.#begin(subscription, attempt), stream);
-    if (!stream.signal.aborted && this.subscriptions.has(subscription) && subscription.joining === joining) subscription.wire = this.#openWire(subscription.filters);
+    if (!stream.signal.aborted && this.subscriptions.has(subscription) && subscription.joining === joining)
+      subscription.wire = this.#openWire(subscription.filters);
   }
 
   async #catchUp(subscription, target, stream) {
@@ -1652,18 +1806,31 @@ export class Client {
   receive(message, stream) {
     if (["subscribed", "unsubscribed", "error"].includes(message.op)) this.#changeAnswered(message.id);
     switch (message.op) {
-      case "event": return this.deliver(message);
-      case "subscribed": return this.#subscribed(message, stream);
-      case "closed": return this.#closed(message);
-      case "gap": return this.skip(message);
-      case "presence": return this.takePresence(message);
-      case "cursor": return this.reached(message.cursor);
-      case "drain": return void (stream.delay = message.reconnectAfter);
+      case "event":
+        return this.deliver(message);
+      case "subscribed":
+        return this.#subscribed(message, stream);
+      case "closed":
+        return this.#closed(message);
+      case "gap":
+        return this.skip(message);
+      case "presence":
+        return this.takePresence(message);
+      case "cursor":
+        return this.reached(message.cursor);
+      case "drain":
+        return void (stream.delay = message.reconnectAfter);
       // The application may issue tokens that expire within a minute. Each of them is announced at once.
-      case "auth-expires": return stream.after(Math.min(RENEWING, (Date.parse(message.at) - Date.now()) / 2), () => this.#renew(message, stream));
-      case "revoked": return this.#revoked(message, stream);
-      case "published": return this.#answered(message.ref)?.resolve(message);
-      case "error": return message.ref ? this.#answered(message.ref)?.reject(refusal(message)) : this.#handleError(message, stream);
+      case "auth-expires":
+        return stream.after(Math.min(RENEWING, (Date.parse(message.at) - Date.now()) / 2), () =>
+          this.#renew(message, stream),
+        );
+      case "revoked":
+        return this.#revoked(message, stream);
+      case "published":
+        return this.#answered(message.ref)?.resolve(message);
+      case "error":
+        return message.ref ? this.#answered(message.ref)?.reject(refusal(message)) : this.#handleError(message, stream);
     }
   }
 
@@ -1675,7 +1842,8 @@ export class Client {
   #handleError(message, stream) {
     const error = refusal(message);
     // The operation that needs the grant is refused next, but only this error says why.
-    if (message.id?.startsWith("g")) return void this.#socketGrants.forEach((sent) => sent.id === message.id && (sent.error = error));
+    if (message.id?.startsWith("g"))
+      return void this.#socketGrants.forEach((sent) => sent.id === message.id && (sent.error = error));
     const senders = this.#senders(message.id);
     const [first] = senders;
     // The node has no room for both. A new connection needs only the successor.
@@ -1687,7 +1855,13 @@ export class Client {
       stream.suspects = senders;
       stream.end(error);
     } else if (error instanceof ForbiddenError && !message.id.endsWith("-again")) this.#repeat(message.id, stream);
-    else this.#refuse(first, topicsOf(first).map((topic) => this.#socketGrants.get(topic)?.error).find((each) => each instanceof RefusedError) ?? error);
+    else
+      this.#refuse(
+        first,
+        topicsOf(first)
+          .map((topic) => this.#socketGrants.get(topic)?.error)
+          .find((each) => each instanceof RefusedError) ?? error,
+      );
   }
 
   /** Repeats a forbidden request once with a new token and new grants. The connection stays, so the client does not leave other rooms. */
@@ -1715,7 +1889,12 @@ export class Client {
     try {
       await this.#token.renew();
       // The response sets a cookie, which must not outlive this client.
-      if (number) await this.#fetch(new URL(`v1/session?stream=${number}`, this.base), { method: "POST", signal, credentials: "omit" });
+      if (number)
+        await this.#fetch(new URL(`v1/session?stream=${number}`, this.base), {
+          method: "POST",
+          signal,
+          credentials: "omit",
+        });
     } catch {
       // The node closes the connection when the token expires, and the client signs in again.
     }
@@ -1741,16 +1920,43 @@ export class Client {
    * `correlationData` (text or bytes).
    */
   async publish(topic, data, options = {}) {
-    const { type, retain, ttl, contentType, ifMatch, close, lease, stored, properties, responseTopic, correlationData, key = randomKey(), signal } = options;
+    const {
+      type,
+      retain,
+      ttl,
+      contentType,
+      ifMatch,
+      close,
+      lease,
+      stored,
+      properties,
+      responseTopic,
+      correlationData,
+      key = randomKey(),
+      signal,
+    } = options;
     signal?.throwIfAborted();
-    const message = { topic, type, retain, ttl, key, ifMatch, close, stored, ...((close || lease) && data === undefined ? {} : encoded(data, contentType)) };
+    const message = {
+      topic,
+      type,
+      retain,
+      ttl,
+      key,
+      ifMatch,
+      close,
+      stored,
+      ...((close || lease) && data === undefined ? {} : encoded(data, contentType)),
+    };
     if (lease !== undefined) message.lease = `${Math.ceil(lease)}ms`;
     Object.assign(message, { properties, responseTopic });
     if (isBytes(correlationData)) message.correlationData_base64 = toBase64(correlationData);
     else message.correlationData = correlationData;
     JSON.stringify(message); // Data that cannot be encoded must fail now, and not look like a failure of the network.
     const attempts = new AbortController();
-    const timer = setTimeout(() => attempts.abort(new Error("no response in time")), Math.min(this.options.retryFor ?? RETRYING, LONGEST_TIMER));
+    const timer = setTimeout(
+      () => attempts.abort(new Error("no response in time")),
+      Math.min(this.options.retryFor ?? RETRYING, LONGEST_TIMER),
+    );
     const detach = onAbort(signal, () => attempts.abort());
     let outcome = "refused";
     let error;
@@ -1805,8 +2011,19 @@ export class Client {
   }
 
   async #publishByRequest(message, signal) {
-    const init = { method: "POST", headers: { "Content-Type": "application/json" }, body: JSON.stringify([message]), signal };
-    const send = async () => (await this.#read(await this.#fetch(new URL("v1/publish", this.base), init, [message.topic], { action: "publish" }), "results")).results[0];
+    const init = {
+      method: "POST",
+      headers: { "Content-Type": "application/json" },
+      body: JSON.stringify([message]),
+      signal,
+    };
+    const send = async () =>
+      (
+        await this.#read(
+          await this.#fetch(new URL("v1/publish", this.base), init, [message.topic], { action: "publish" }),
+          "results",
+        )
+      ).results[0];
     const token = await this.#token.get();
     let result = await send();
     // The refusal of one message is part of a successful response.
@@ -1859,7 +2076,9 @@ export class Client {
     const isWanted = () => this.#waiting.has(subscription);
     let lost;
     for (let attempt = 0; !lost && isWanted(); attempt += 1) {
-      lost = await this.#refusedAmong(filters, isWanted).catch((problem) => (this.#tell({ error: this.#typed(problem) }), pause(backoff(attempt))));
+      lost = await this.#refusedAmong(filters, isWanted).catch(
+        (problem) => (this.#tell({ error: this.#typed(problem) }), pause(backoff(attempt))),
+      );
     }
     if (!isWanted()) return;
     const kept = filters.filter((filter) => !lost.includes(filter));
@@ -1874,11 +2093,24 @@ export class Client {
   /** Returns which of these filters are to blame for their refusal. Those without a grant are the likely ones; otherwise halving finds them. */
   async #refusedAmong(filters, isWanted) {
     if (filters.length === 1 || !isWanted()) return filters;
-    const likely = new Set(filters.filter((filter) => !this.#token.allows("subscribe", filter) && this.#grants.tokens([filter]).length === 0));
-    const isFirst = likely.size > 0 && likely.size < filters.length ? (filter) => likely.has(filter) : (_, index) => index < filters.length / 2;
+    const likely = new Set(
+      filters.filter(
+        (filter) => !this.#token.allows("subscribe", filter) && this.#grants.tokens([filter]).length === 0,
+      ),
+    );
+    const isFirst =
+      likely.size > 0 && likely.size < filters.length
+        ? (filter) => likely.has(filter)
+        : (_, index) => index < filters.length / 2;
     const parts = [filters.filter(isFirst), filters.filter((filter, index) => !isFirst(filter, index))];
-    const refused = await Promise.all(parts.map((part) => this.ask(part, { limit: 1 }, { signal: AbortSignal.timeout(LISTENING), keepsGrants: true })
-      .then(() => [], (problem) => (problem instanceof RefusedError ? this.#refusedAmong(part, isWanted) : Promise.reject(problem)))));
+    const refused = await Promise.all(
+      parts.map((part) =>
+        this.ask(part, { limit: 1 }, { signal: AbortSignal.timeout(LISTENING), keepsGrants: true }).then(
+          () => [],
+          (problem) => (problem instanceof RefusedError ? this.#refusedAmong(part, isWanted) : Promise.reject(problem)),
+        ),
+      ),
+    );
     return refused.flat();
   }
 
@@ -1891,7 +2123,8 @@ export class Client {
   /** The function `token` or `grants` has failed. The client's handler is told once, however many subscriptions need the answer. */
   #reportFailure(error) {
     const topics = error.topics && new Set(error.topics);
-    for (const each of this.#users) if (!topics || topicsOf(each).some((topic) => topics.has(topic))) callSafely(each.options.onError, error, each);
+    for (const each of this.#users)
+      if (!topics || topicsOf(each).some((topic) => topics.has(topic))) callSafely(each.options.onError, error, each);
     this.warn(error);
   }
 
@@ -1912,7 +2145,8 @@ export class Client {
     const problems = await this.#examine(suspects, probe);
     probe.end("over");
     if (probe.replaced) return undefined;
-    for (const [index, problem] of problems.entries()) if (problem instanceof RefusedError) this.#refuse(suspects[index], problem);
+    for (const [index, problem] of problems.entries())
+      if (problem instanceof RefusedError) this.#refuse(suspects[index], problem);
     if (problems.some((problem) => problem instanceof RefusedError)) return undefined;
     const temporary = problems.find((problem) => problem !== null);
     if (temporary) return this.#typed(temporary);
@@ -1927,17 +2161,36 @@ export class Client {
 
   /** Returns the problem of each subscription or room, or null. A request for one of them renews the token and its grants if it is refused. */
   async #examine(suspects, { signal }, isWhole = true) {
-    const problemOf = (request) => request.then(() => null, (problem) => problem);
+    const problemOf = (request) =>
+      request.then(
+        () => null,
+        (problem) => problem,
+      );
     if (suspects.length <= FEW) {
-      return Promise.all(suspects.map((each) => problemOf(each instanceof Room ? this.#askRoom(each, { signal }) : this.ask(each.filters, { limit: 1 }, { signal }))));
+      return Promise.all(
+        suspects.map((each) =>
+          problemOf(
+            each instanceof Room ? this.#askRoom(each, { signal }) : this.ask(each.filters, { limit: 1 }, { signal }),
+          ),
+        ),
+      );
     }
     // Usually one of many is to blame, and halving finds it with few requests.
     const halves = [suspects.slice(0, suspects.length >> 1), suspects.slice(suspects.length >> 1)];
-    const problems = await Promise.all(halves.map((half) => problemOf(this.ask(half.flatMap(topicsOf), { limit: 1 }, { signal, keepsGrants: true }))));
+    const problems = await Promise.all(
+      halves.map((half) => problemOf(this.ask(half.flatMap(topicsOf), { limit: 1 }, { signal, keepsGrants: true }))),
+    );
     // If both are refused, probably all grants are, because the user has signed out everywhere.
-    const failure = isWhole && problems.every(isAboutAccess) && (await problemOf(abortable(this.#grants.replace(suspects.flatMap(topicsOf)), signal)));
+    const failure =
+      isWhole &&
+      problems.every(isAboutAccess) &&
+      (await problemOf(abortable(this.#grants.replace(suspects.flatMap(topicsOf)), signal)));
     if (failure) return suspects.map(() => failure);
-    const results = halves.map((half, index) => (problems[index] instanceof RefusedError ? this.#examine(half, { signal }, false) : half.map(() => problems[index])));
+    const results = halves.map((half, index) =>
+      problems[index] instanceof RefusedError
+        ? this.#examine(half, { signal }, false)
+        : half.map(() => problems[index]),
+    );
     return (await Promise.all(results)).flat();
   }
 
@@ -1945,7 +2198,10 @@ export class Client {
   #typed(cause) {
     if (cause instanceof TidingsError) return cause;
     const advice = `Check the address${globalThis.document ? ", and that --origins allows this page" : ""}.`;
-    return new UnavailableError(`Cannot reach a node at ${this.base.origin}: ${cause.cause?.message || cause.message}. ${advice}`, { cause });
+    return new UnavailableError(
+      `Cannot reach a node at ${this.base.origin}: ${cause.cause?.message || cause.message}. ${advice}`,
+      { cause },
+    );
   }
 
   #tell(news) {
@@ -2001,49 +2257,58 @@ const TRANSPORT = {
     }
   },
 
-  sse: (client, stream) => client.spread(stream, async (part) => {
-    // The node ends the response of a member regularly. The next request shows that the client is still there.
-    for (let cancelTimeout; ; ) {
-      let continues = false;
-      const [filters, question] = client.streamQuestion(part, true);
-      // EventSource receives only event types that are known in advance, and does not return the body of an error.
-      const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", part);
-      cancelTimeout?.();
-      if (response.status === 204) return client.union(part).started.forEach((subscription) => subscription.endAll());
-      for await (const { event, data, id, retry } of serverSentEvents(response.body, part.signal, () => client.heard(part, stream))) {
-        if (part.signal.aborted) return;
-        if (retry) stream.delay = retry;
-        if (event === "tidings.gap") client.skip(JSON.parse(data), part);
-        else if (event === "tidings.reconnect") continues = true;
-        else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
-        else if (event === "tidings.revoked" || event === "tidings.auth-expires") client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, part);
-        else if (data) client.deliver(JSON.parse(data), part);
-        if (id) client.reached(id, part);
+  sse: (client, stream) =>
+    client.spread(stream, async (part) => {
+      // The node ends the response of a member regularly. The next request shows that the client is still there.
+      for (let cancelTimeout; ; ) {
+        let continues = false;
+        const [filters, question] = client.streamQuestion(part, true);
+        // EventSource receives only event types that are known in advance, and does not return the body of an error.
+        const response = await client.request(filters, { ...question, format: "json" }, "text/event-stream", part);
+        cancelTimeout?.();
+        if (response.status === 204) return client.union(part).started.forEach((subscription) => subscription.endAll());
+        for await (const { event, data, id, retry } of serverSentEvents(response.body, part.signal, () =>
+          client.heard(part, stream),
+        )) {
+          if (part.signal.aborted) return;
+          if (retry) stream.delay = retry;
+          if (event === "tidings.gap") client.skip(JSON.parse(data), part);
+          else if (event === "tidings.reconnect") continues = true;
+          else if (event === "tidings.presence") client.takePresence(JSON.parse(data));
+          else if (event === "tidings.revoked" || event === "tidings.auth-expires")
+            client.receive({ ...JSON.parse(data), op: event.split(".")[1] }, part);
+          else if (data) client.deliver(JSON.parse(data), part);
+          if (id) client.reached(id, part);
+        }
+        if (!continues) return;
+        stream.delay = null;
+        cancelTimeout = part.afterTimeout(OPENING / 2, () => part.end("the server did not respond"));
       }
-      if (!continues) return;
-      stream.delay = null;
-      cancelTimeout = part.afterTimeout(OPENING / 2, () => part.end("the server did not respond"));
-    }
-  }),
+    }),
 
-  longpoll: (client, stream) => client.spread(stream, async (part) => {
-    const [filters, { cursor: start, ...options }] = client.streamQuestion(part, false);
-    let cursor = start;
-    // With `round`, no URL is repeated, so a cache may answer. Clients that get the same message have the same next URL.
-    let round = 0;
-    // The first request does not wait, to find out quickly whether responses arrive.
-    for (let wait = 0; ; wait = part.rooms.length > 0 ? ASKING : WAITING) {
-      const answer = await client.ask(filters, { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? { round, ...options } : {}) }, part);
-      client.heard(part, stream);
-      await client.askRooms(part);
-      if (answer.gap) client.skip(answer.gap, part);
-      for (const event of answer.events) client.deliver(event, part);
-      round = wait > 0 && (answer.cursor ?? cursor) === cursor ? round + 1 : 0;
-      cursor = answer.cursor ?? cursor;
-      client.reached(cursor, part);
-      if (answer.closed) client.union(part).started.forEach((subscription) => subscription.endAll());
-    }
-  }),
+  longpoll: (client, stream) =>
+    client.spread(stream, async (part) => {
+      const [filters, { cursor: start, ...options }] = client.streamQuestion(part, false);
+      let cursor = start;
+      // With `round`, no URL is repeated, so a cache may answer. Clients that get the same message have the same next URL.
+      let round = 0;
+      // The first request does not wait, to find out quickly whether responses arrive.
+      for (let wait = 0; ; wait = part.rooms.length > 0 ? ASKING : WAITING) {
+        const answer = await client.ask(
+          filters,
+          { ...(cursor ? { cursor } : {}), wait, ...(wait > 0 ? { round, ...options } : {}) },
+          part,
+        );
+        client.heard(part, stream);
+        await client.askRooms(part);
+        if (answer.gap) client.skip(answer.gap, part);
+        for (const event of answer.events) client.deliver(event, part);
+        round = wait > 0 && (answer.cursor ?? cursor) === cursor ? round + 1 : 0;
+        cursor = answer.cursor ?? cursor;
+        client.reached(cursor, part);
+        if (answer.closed) client.union(part).started.forEach((subscription) => subscription.endAll());
+      }
+    }),
 };
 
 /** Divides subscriptions and rooms into groups whose topics fit into one request. */
@@ -2102,12 +2367,18 @@ const isText = ({ type, data }) => JOINED.includes(type) && typeof data === "str
 function withEvent(run, { type, data }) {
   if (type === "stopped") return { ...run, state: type };
   // The node writes no reason when a lease runs out.
-  if (type === "failed") return { ...run, state: type, reason: (typeof data === "string" ? data : JSON.stringify(data)) || "The producer has disappeared." };
+  if (type === "failed")
+    return {
+      ...run,
+      state: type,
+      reason: (typeof data === "string" ? data : JSON.stringify(data)) || "The producer has disappeared.",
+    };
   const piece = { type: type ?? (typeof data === "string" ? "text" : "data"), data };
   if (type === "started" || piece.type.startsWith("tidings.") || (isText(piece) && data === "")) return run;
   const text = piece.type === "text" && isText(piece) ? run.text + data : run.text;
   const last = run.pieces.at(-1);
-  if (last?.type !== piece.type || !isText(last) || !isText(piece)) return { ...run, text, pieces: [...run.pieces, piece] };
+  if (last?.type !== piece.type || !isText(last) || !isText(piece))
+    return { ...run, text, pieces: [...run.pieces, piece] };
   return { ...run, text, pieces: [...run.pieces.slice(0, -1), { type: piece.type, data: last.data + data }] };
 }
 
@@ -2122,7 +2393,10 @@ function baseOf(url) {
   } catch {
     // The error below says more.
   }
-  throw new AddressError({ detail: "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'." });
+  throw new AddressError({
+    detail:
+      "The address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in the option 'token'.",
+  });
 }
 
 /** Returns the shard and the offset of a position, `SHARD.OFFSET`. */
@@ -2165,7 +2439,10 @@ function logError({ topics, message }) {
 }
 
 function failureOf(name, cause) {
-  return Object.assign(new UnavailableError(`The function '${name}' has failed: ${cause?.message ?? cause}`, { cause }), { outcome: "refused" });
+  return Object.assign(
+    new UnavailableError(`The function '${name}' has failed: ${cause?.message ?? cause}`, { cause }),
+    { outcome: "refused" },
+  );
 }
 
 function hasWildcard(filter) {
@@ -2193,7 +2470,8 @@ function encoded(data, contentType) {
   if (typeof data === "string" && !/^application\/(.*\+)?json\b/.test(contentType ?? "")) {
     return { data, datacontenttype: contentType ?? "text/plain; charset=utf-8" };
   }
-  if (!isBytes(data) && typeof data !== "string") return { data: data ?? null, datacontenttype: contentType ?? "application/json" };
+  if (!isBytes(data) && typeof data !== "string")
+    return { data: data ?? null, datacontenttype: contentType ?? "application/json" };
   const bytes = typeof data === "string" ? new TextEncoder().encode(data) : data;
   return { data_base64: toBase64(bytes), datacontenttype: contentType ?? "application/octet-stream" };
 }
@@ -2205,14 +2483,19 @@ function backoff(attempt) {
 
 function randomKey() {
   // Node.js 18 has no global `crypto`. A key must be unique, but need not be secret.
-  const bytes = globalThis.crypto?.getRandomValues(new Uint8Array(16)) ?? Uint8Array.from({ length: 16 }, () => Math.random() * 256);
+  const bytes =
+    globalThis.crypto?.getRandomValues(new Uint8Array(16)) ??
+    Uint8Array.from({ length: 16 }, () => Math.random() * 256);
   return Array.from(bytes, (byte) => byte.toString(16).padStart(2, "0")).join("");
 }
 
 /** Returns the claims of a JWT. Any other token has none. */
 function claimsOf(token) {
   try {
-    return JSON.parse(new TextDecoder().decode(fromBase64(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/")))) ?? {};
+    return (
+      JSON.parse(new TextDecoder().decode(fromBase64(token.split(".")[1].replaceAll("-", "+").replaceAll("_", "/")))) ??
+      {}
+    );
   } catch {
     return {};
   }
@@ -2247,7 +2530,9 @@ function abortable(promise, signal) {
 /** Waits until the time has passed or `signal` is aborted. */
 function pause(milliseconds, signal) {
   let timer;
-  return abortable(new Promise((resolve) => (timer = setTimeout(resolve, milliseconds))), signal).catch(() => clearTimeout(timer));
+  return abortable(new Promise((resolve) => (timer = setTimeout(resolve, milliseconds))), signal).catch(() =>
+    clearTimeout(timer),
+  );
 }
 
 /**
@@ -2257,11 +2542,13 @@ function pause(milliseconds, signal) {
 function exchange(url, { signal, ...init }) {
   const control = new AbortController();
   const detach = onAbort(signal, () => control.abort());
-  const result = fetch(url, { ...init, signal: control.signal }).then(checked).then(async (response) => {
-    if (signal.aborted) return response.body?.cancel();
-    const isReady = response.status === 204 || init.headers.Accept === "text/event-stream";
-    return isReady ? response : new Response(await response.arrayBuffer(), response);
-  });
+  const result = fetch(url, { ...init, signal: control.signal })
+    .then(checked)
+    .then(async (response) => {
+      if (signal.aborted) return response.body?.cancel();
+      const isReady = response.status === 204 || init.headers.Accept === "text/event-stream";
+      return isReady ? response : new Response(await response.arrayBuffer(), response);
+    });
   return abortable(result, signal).finally(detach);
 }
 
@@ -2280,8 +2567,12 @@ function refusal(problem) {
   const status = problem.status ?? STATUS[problem.code] ?? 400;
   const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
   const isClosed = problem.code === "topic-closed" || status === 409;
-  const Kind = isClosed ? TopicClosedError : { 401: AuthenticationError, 403: ForbiddenError, 410: PositionGoneError }[status] ?? InvalidRequestError;
-  const error = isFinal ? new Kind(problem) : new UnavailableError(problem.detail || problem.title || `status ${status}`);
+  const Kind = isClosed
+    ? TopicClosedError
+    : ({ 401: AuthenticationError, 403: ForbiddenError, 410: PositionGoneError }[status] ?? InvalidRequestError);
+  const error = isFinal
+    ? new Kind(problem)
+    : new UnavailableError(problem.detail || problem.title || `status ${status}`);
   return Object.assign(error, { outcome: problem.outcome });
 }
 

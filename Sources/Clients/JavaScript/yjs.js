@@ -40,8 +40,10 @@ export class TidingsProvider {
   #announcing = null; // `{isOutdated}` while an awareness state is on its way
 
   constructor(client, topic, doc, { pieceSize = PIECE_SIZE, ...options } = {}) {
-    if (typeof topic !== "string" || !/^[^+#]+$/.test(topic)) throw new TypeError("The topic of a document must be a name without wildcards, such as 'docs/42'.");
-    if (!Number.isInteger(pieceSize) || pieceSize < TAIL_SIZE) throw new TypeError(`'pieceSize' must be a number of bytes, at least ${TAIL_SIZE}.`);
+    if (typeof topic !== "string" || !/^[^+#]+$/.test(topic))
+      throw new TypeError("The topic of a document must be a name without wildcards, such as 'docs/42'.");
+    if (!Number.isInteger(pieceSize) || pieceSize < TAIL_SIZE)
+      throw new TypeError(`'pieceSize' must be a number of bytes, at least ${TAIL_SIZE}.`);
     this.#client = client;
     this.#topic = topic;
     this.#options = { pieceSize, ...options };
@@ -83,21 +85,26 @@ export class TidingsProvider {
     this.#subscription?.unsubscribe();
     this.#values = new Map();
     // A subscription that has ended still delivers the rest of a response.
-    const whileCurrent = (action) => (argument) => this.#subscription === subscription && !this.#ending && action(argument);
+    const whileCurrent = (action) => (argument) =>
+      this.#subscription === subscription && !this.#ending && action(argument);
     const filters = [`${this.#topic}/updates/#`, `${this.#topic}/awareness/+`];
-    const subscription = (this.#subscription = this.#client.subscribe(filters, whileCurrent((event) => this.#receive(event)), {
-      retained: true,
-      onStart: whileCurrent(() => this.#finishLoading()),
-      // The values contain all that the missing messages did.
-      onGap: whileCurrent(() => this.#load()),
-      onError: whileCurrent((error) => {
-        // If `token` fails, the client tries again, and tells its own `onError`.
-        if (error.name === "UnavailableError") return;
-        // The client would continue with the filter that is not refused.
-        subscription.unsubscribe();
-        this.#fail((this.#ending = error));
-      }),
-    }));
+    const subscription = (this.#subscription = this.#client.subscribe(
+      filters,
+      whileCurrent((event) => this.#receive(event)),
+      {
+        retained: true,
+        onStart: whileCurrent(() => this.#finishLoading()),
+        // The values contain all that the missing messages did.
+        onGap: whileCurrent(() => this.#load()),
+        onError: whileCurrent((error) => {
+          // If `token` fails, the client tries again, and tells its own `onError`.
+          if (error.name === "UnavailableError") return;
+          // The client would continue with the filter that is not refused.
+          subscription.unsubscribe();
+          this.#fail((this.#ending = error));
+        }),
+      },
+    ));
     this.#setStatus({ isLoaded: false });
   }
 
@@ -133,7 +140,11 @@ export class TidingsProvider {
       // Yjs would apply the beginning of a broken update before it notices the rest.
       Y.decodeUpdate((update = value.update));
     } catch (cause) {
-      return this.#report(new Error(`The value of '${this.#topicOf(value.id)}' is not a Yjs update, and is ignored. Clear it.`, { cause }));
+      return this.#report(
+        new Error(`The value of '${this.#topicOf(value.id)}' is not a Yjs update, and is ignored. Clear it.`, {
+          cause,
+        }),
+      );
     }
     try {
       Y.applyUpdate(this.doc, update, this);
@@ -142,7 +153,12 @@ export class TidingsProvider {
     } catch (cause) {
       // The document may now lack parts of other updates, so it must not replace them.
       this.#isDamaged = true;
-      this.#report(new Error(`Yjs or an observer has failed on the value of '${this.#topicOf(value.id)}'. This editor writes no more snapshots.`, { cause }));
+      this.#report(
+        new Error(
+          `Yjs or an observer has failed on the value of '${this.#topicOf(value.id)}'. This editor writes no more snapshots.`,
+          { cause },
+        ),
+      );
     }
   }
 
@@ -189,7 +205,8 @@ export class TidingsProvider {
   /** The page cannot wait for its turn any longer. An update that is stored twice does no harm. */
   #onPageHide = () => {
     const report = (error) => this.#report(error);
-    if (this.#saving && this.#queue.length > 0) this.#create(Y.mergeUpdates([this.#saving, ...this.#queue])).catch(report);
+    if (this.#saving && this.#queue.length > 0)
+      this.#create(Y.mergeUpdates([this.#saving, ...this.#queue])).catch(report);
     // The local state stays, because the browser may show the page again.
     if (this.#hasAnnounced) this.#publishAwareness(new Map()).catch(report);
   };
@@ -209,7 +226,8 @@ export class TidingsProvider {
     const { pieceSize } = this.#options;
     const pieces = Math.ceil(update.length / pieceSize);
     const begun = await this.#put(id, UNFINISHED, { type: MANIFEST });
-    for (let index = 0; index < pieces; index++) await this.#put(`${id}/${index}`, update.subarray(index * pieceSize, (index + 1) * pieceSize));
+    for (let index = 0; index < pieces; index++)
+      await this.#put(`${id}/${index}`, update.subarray(index * pieceSize, (index + 1) * pieceSize));
     return this.#put(id, { pieces }, { type: MANIFEST, ifMatch: begun });
   }
 
@@ -218,8 +236,12 @@ export class TidingsProvider {
   /** A large document waits for more edits, so that snapshots do not write much more than the edits do. */
   get #needsSnapshot() {
     if (this.#isSnapshotting || this.#isDamaged || this.#ending) return false;
-    const sizes = [...this.#values.values()].filter(({ size }) => size > 0).map(({ size }) => Math.max(size, TAIL_SIZE));
-    return sizes.length >= SNAPSHOT_VALUES && sizes.reduce((a, b) => a + b) >= 2 * sizes.reduce((a, b) => Math.max(a, b));
+    const sizes = [...this.#values.values()]
+      .filter(({ size }) => size > 0)
+      .map(({ size }) => Math.max(size, TAIL_SIZE));
+    return (
+      sizes.length >= SNAPSHOT_VALUES && sizes.reduce((a, b) => a + b) >= 2 * sizes.reduce((a, b) => Math.max(a, b))
+    );
   }
 
   /** Stores the whole document as one value, and then clears the values that it contains. */
@@ -228,7 +250,8 @@ export class TidingsProvider {
     // The values can change while the snapshot is written. It contains them as they are now.
     const replaced = [];
     for (const value of this.#values.values()) {
-      if (value.isApplied || value.seemsAbandoned) replaced.push({ id: value.id, position: value.position, pieces: [...value.pieces.keys()] });
+      if (value.isApplied || value.seemsAbandoned)
+        replaced.push({ id: value.id, position: value.position, pieces: [...value.pieces.keys()] });
       value.size = 0;
     }
     try {
@@ -245,7 +268,8 @@ export class TidingsProvider {
 
   /** Clears a value, unless it has changed. If this is interrupted, what remains seems abandoned to the next editor. */
   async #remove({ id, position, pieces }) {
-    const ifMatch = pieces.length > 0 ? await this.#put(id, UNFINISHED, { type: MANIFEST, ifMatch: position }) : position;
+    const ifMatch =
+      pieces.length > 0 ? await this.#put(id, UNFINISHED, { type: MANIFEST, ifMatch: position }) : position;
     if (!ifMatch) return;
     for (const piece of pieces) await this.#put(`${id}/${piece}`, "", { type: CLEARED, retain: false });
     await this.#put(id, "", { type: CLEARED, retain: false, ifMatch });
@@ -258,7 +282,11 @@ export class TidingsProvider {
         return (await this.#client.publish(this.#topicOf(id), data, { retain: true, ...options, key })).position;
       } catch (error) {
         const { problem } = error;
-        if (options.ifMatch && (problem?.status === 412 || problem?.code === "precondition-failed" || error.name === "TopicClosedError")) return null;
+        if (
+          options.ifMatch &&
+          (problem?.status === 412 || problem?.code === "precondition-failed" || error.name === "TopicClosedError")
+        )
+          return null;
         if (error.name !== "UnavailableError" || this.#ending) throw error;
         this.#report(error);
         key = error.key;
@@ -288,7 +316,10 @@ export class TidingsProvider {
   async #publishAwareness(states) {
     const { clientID } = this.awareness;
     const update = encodeAwarenessUpdate(this.awareness, [clientID], states);
-    await this.#client.publish(`${this.#topic}/awareness/${clientID}`, update, { retain: true, ttl: `${outdatedTimeout}ms` });
+    await this.#client.publish(`${this.#topic}/awareness/${clientID}`, update, {
+      retain: true,
+      ttl: `${outdatedTimeout}ms`,
+    });
   }
 
   #receiveAwareness({ topic, type, data }, id) {
@@ -397,6 +428,8 @@ function bytesOf(data) {
 
 function randomId() {
   // Node.js 18 has no global `crypto`. An ID must be unique, but need not be secret.
-  const numbers = globalThis.crypto?.getRandomValues(new Uint32Array(3)) ?? Uint32Array.from({ length: 3 }, () => Math.random() * 2 ** 32);
+  const numbers =
+    globalThis.crypto?.getRandomValues(new Uint32Array(3)) ??
+    Uint32Array.from({ length: 3 }, () => Math.random() * 2 ** 32);
   return Array.from(numbers, (number) => number.toString(36).padStart(7, "0")).join("");
 }

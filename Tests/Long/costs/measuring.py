@@ -79,8 +79,15 @@ class Target(GuardedNode):
         hub = mercure.HUB | {"anonymous": is_public, "subscriptions": True}
         memory = () if is_confined else ("--memory", f"{MEMORY_MIB}MiB")
         super().__init__(
-            files, "--event-loops", "1", *memory, *options, rules=RULES + "anyone subscribe data/#, subscribe @redis/#\n" * is_public,
-            applications={"shop": SHOP | {"subscriptionCounts": True}, "hub": hub}, has_tls=True)
+            files,
+            "--event-loops",
+            "1",
+            *memory,
+            *options,
+            rules=RULES + "anyone subscribe data/#, subscribe @redis/#\n" * is_public,
+            applications={"shop": SHOP | {"subscriptionCounts": True}, "hub": hub},
+            has_tls=True,
+        )
         if is_confined:
             self.confine(MEMORY_MIB << 20)
         if (folder / "state").exists():
@@ -88,12 +95,25 @@ class Target(GuardedNode):
 
     def save_state(self, folder):
         def send(method, path, body, kind="application/json"):
-            status, _, answer = self.request(method, path, body, {"Authorization": f"Bearer {token('root')}", "Content-Type": kind}, timeout=60)
+            status, _, answer = self.request(
+                method, path, body, {"Authorization": f"Bearer {token('root')}", "Content-Type": kind}, timeout=60
+            )
             assert status < 300, answer
+
         for first in range(0, TOPICS, 1000):
-            send("POST", "/v1/publish", json.dumps([{"topic": f"{DEEP}/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]))
+            send(
+                "POST",
+                "/v1/publish",
+                json.dumps(
+                    [{"topic": f"{DEEP}/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]
+                ),
+            )
         for _ in range(5):
-            send("POST", "/v1/publish", json.dumps([{"topic": f"{UPDATES}/{number}", "data": 1} for number in range(1000)]))
+            send(
+                "POST",
+                "/v1/publish",
+                json.dumps([{"topic": f"{UPDATES}/{number}", "data": 1} for number in range(1000)]),
+            )
         for _ in range(30):
             send("POST", f"/v1/topics/{LARGE}", b"\1" * 300_000, "text/plain")
         send("PUT", f"/v1/streams/{STREAM}", json.dumps([0] * 1000))
@@ -107,7 +127,9 @@ class Probe:
     def __init__(self, node):
         self.client = WebSocket(node.port, headers=[f"Authorization: Bearer {token('ann')}"])
         self.client.subscribe("ann/probe")
-        (loop,) = [path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "reactor-0\n"]
+        (loop,) = [
+            path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "reactor-0\n"
+        ]
         self.statistics = open(loop / "schedstat", "rb", buffering=0)
         self.began = None
 
@@ -172,7 +194,9 @@ class Connection:
 
     def events(self, now):
         is_reading = self.pace != "deaf" or self.resumes_at > now
-        return self.awaited or select.POLLIN * is_reading | select.POLLOUT * (self.has_output and now >= self.resumes_at)
+        return self.awaited or select.POLLIN * is_reading | select.POLLOUT * (
+            self.has_output and now >= self.resumes_at
+        )
 
     def handle(self, events, now):
         with contextlib.suppress(BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError):
@@ -202,7 +226,7 @@ class Connection:
             self.rest = memoryview(batch[0][0] if len(batch) == 1 else b"".join(data for data, _ in batch))
             self.sent += sum(length for _, length in batch)
             self.sends += 1
-        self.rest = self.rest[self.socket.send(self.rest):]
+        self.rest = self.rest[self.socket.send(self.rest) :]
         if not self.rest:
             self.resumes_at = now + (REAL_SECONDS if self.is_greeting else self.PATIENCE if self.pace == "wait" else 0)
             self.is_greeting = False
@@ -220,7 +244,9 @@ class Run:
 
     def play(self, sequence, new):
         protocol = PROTOCOLS[sequence["protocol"]]
-        self.cost.asks_for_copies = any(field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/", " hub"))
+        self.cost.asks_for_copies = any(
+            field in str(sequence) for field in ("Stream-Forked-From", "Tidings-Split", "POST /v1/streams/", " hub")
+        )
         scripts = encode(sequence, token("eve") if sequence["role"] == "user" else None, new)
         # This resets the highest resident memory.
         pathlib.Path(f"/proc/{self.node.process.pid}/clear_refs").write_text("5")
@@ -230,7 +256,9 @@ class Run:
         self.cost.room = self.node.limit - memory
         tls = tls_context(protocol) if sequence["tls"] and protocol.listener in SECURE else None
         port = self.node.ports[SECURE[protocol.listener] if tls else protocol.listener]
-        self.waiting = map(lambda units: Connection(port, units, sequence["pace"], protocol.has_handshake, tls), scripts)
+        self.waiting = map(
+            lambda units: Connection(port, units, sequence["pace"], protocol.has_handshake, tls), scripts
+        )
         self.thousands = max(1, len(scripts) / 1000 * (TLS_FACTOR if tls else 1))
         try:
             self.until_idle()
@@ -276,7 +304,11 @@ class Run:
                 quiet = quiet + 1 if clock - last_clock < IDLE_SECONDS else 0
                 last_clock = clock
                 self.is_idle = quiet > IDLE_PROBES
-                if self.is_idle or clock > first_clock + share * PROCESSOR_SECONDS or now > began + share * REAL_SECONDS:
+                if (
+                    self.is_idle
+                    or clock > first_clock + share * PROCESSOR_SECONDS
+                    or now > began + share * REAL_SECONDS
+                ):
                     return
                 probed_at = now
                 self.probe.send()
@@ -291,7 +323,9 @@ class Run:
         """Returns whether a connection has sent or received something."""
         # The first connections must not time out while this program is busy with the handshakes of the last.
         with contextlib.suppress(ConnectionResetError):
-            for connection in itertools.islice(self.waiting, max(0, WAVE - sum(bool(each.awaited) for each in self.connections.values()))):
+            for connection in itertools.islice(
+                self.waiting, max(0, WAVE - sum(bool(each.awaited) for each in self.connections.values()))
+            ):
                 self.connections[connection.socket.fileno()] = connection
         poll = select.poll()
         for descriptor, connection in self.connections.items():

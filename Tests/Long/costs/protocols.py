@@ -33,18 +33,34 @@ START = {"last": 1, "retained": True, "since": "earliest", "newest": True, "cons
 READ = START | {"wait": 30, "limit": 1000}
 MESSAGE = {"retain": True, "type": "t", "key": "k", "ttl": "1s", "close": True, "lease": "1s", "stored": False}
 ACCEPT = {"Accept": OneOf(["text/event-stream", "application/x-ndjson"]), "Accept-Encoding": "gzip"}
-PUBLISH = {"Tidings-Event": "t", "Idempotency-Key": "k", "Tidings-TTL": "1s", "Tidings-Lease": "1s", "Tidings-Ack": "none", "Tidings-Stored": "false"}
+PUBLISH = {
+    "Tidings-Event": "t",
+    "Idempotency-Key": "k",
+    "Tidings-TTL": "1s",
+    "Tidings-Lease": "1s",
+    "Tidings-Ack": "none",
+    "Tidings-Stored": "false",
+}
 
 # A template is (required fields, optional fields). In HTTP, capitalized fields are headers, and the others are parameters.
 HTTP = {
     "POST /v1/topics/": ({"path": TOPIC, "body": "x"}, PUBLISH),
-    "POST /v1/topics/ in parts": ({"path": TOPIC, "body": "x", "Tidings-Split": OneOf(["lines", "lines", "events", "chunks"])}, {}),
+    "POST /v1/topics/ in parts": (
+        {"path": TOPIC, "body": "x", "Tidings-Split": OneOf(["lines", "lines", "events", "chunks"])},
+        {},
+    ),
     "PUT /v1/topics/": ({"path": TOPIC, "body": "x"}, PUBLISH),
     "GET /v1/topics/": ({"path": STORED}, {}),
     "DELETE /v1/topics/": ({"path": TOPIC}, {}),
-    "POST /v1/publish": ({"json": [OneOf([{"topic": TOPIC, "data": DATA}, {"topic": TOPIC, "data": DATA, "retain": True}])]}, {}),
+    "POST /v1/publish": (
+        {"json": [OneOf([{"topic": TOPIC, "data": DATA}, {"topic": TOPIC, "data": DATA, "retain": True}])]},
+        {},
+    ),
     "GET /v1/events": ({"topic": [FILTER]}, READ | ACCEPT | {"group": "{new}"}),
-    "GET /v1/events with presence": ({"Accept": "text/event-stream", "enter": [TOPIC], "presence": [TOPIC]}, {"memberData": DATA}),
+    "GET /v1/events with presence": (
+        {"Accept": "text/event-stream", "enter": [TOPIC], "presence": [TOPIC]},
+        {"memberData": DATA},
+    ),
     "POST /v1/events": ({"topics": [FILTER, FILTER]}, READ | ACCEPT),
     "GET /v1/topics": ({"topic": [FILTER]}, {}),
     "GET /v1/history": ({"topic": STORED}, {"limit": 1000}),
@@ -52,9 +68,22 @@ HTTP = {
     "GET /v1/subscribers": ({"topic": [TOPIC]}, {}),
     "POST /v1/consumers/": ({"path": "{new}/reset", "since": "earliest"}, {}),
     "POST /v1/groups/": ({"path": "{new}/ack", "topic": FILTER, "json": {"positions": ["0.1"]}}, {}),
-    "POST /v1/groups/ to give up": ({"path": "{new}/fail", "topic": FILTER, "json": {"topic": STORED, "position": OneOf(["0.7", "0.45010"]), "reason": "x"}}, {}),
-    "PUT /v1/streams/": ({"path": TOPIC, "json": [0]}, {"Stream-TTL": 1, "Stream-Forked-From": f"/v1/streams/{STREAM}"}),
-    "POST /v1/streams/": ({"path": STREAM, "json": [0], "Producer-Id": "{new}-{i}", "Producer-Epoch": 0, "Producer-Seq": 0}, {}),
+    "POST /v1/groups/ to give up": (
+        {
+            "path": "{new}/fail",
+            "topic": FILTER,
+            "json": {"topic": STORED, "position": OneOf(["0.7", "0.45010"]), "reason": "x"},
+        },
+        {},
+    ),
+    "PUT /v1/streams/": (
+        {"path": TOPIC, "json": [0]},
+        {"Stream-TTL": 1, "Stream-Forked-From": f"/v1/streams/{STREAM}"},
+    ),
+    "POST /v1/streams/": (
+        {"path": STREAM, "json": [0], "Producer-Id": "{new}-{i}", "Producer-Epoch": 0, "Producer-Seq": 0},
+        {},
+    ),
     "GET /v1/streams/": ({"path": STORED, "offset": "-1"}, {"live": OneOf(["sse", "long-poll"])}),
     "DELETE /v1/streams/": ({"path": TOPIC}, {}),
     "DELETE /v1/history": ({"topic": STORED, "position": OneOf(["0.7", "0.45010"])}, {}),
@@ -67,7 +96,10 @@ HTTP = {
 }
 WEBSOCKET = {
     "subscribe": ({"id": "s{i}", "topics": [FILTER, FILTER]}, START),
-    "subscribe group": ({"id": "w{i}", "group": "{new}", "topic": FILTER}, {"limit": 1000, "ackWait": 1, "attempts": 1}),
+    "subscribe group": (
+        {"id": "w{i}", "group": "{new}", "topic": FILTER},
+        {"limit": 1000, "ackWait": 1, "attempts": 1},
+    ),
     "unsubscribe": ({"id": "s{i}"}, {}),
     "publish": ({"topic": TOPIC, "data": DATA}, MESSAGE),
     "presence": ({"topic": TOPIC, "member": {"id": "eve", "data": DATA}}, {"events": True}),
@@ -78,10 +110,16 @@ WEBSOCKET = {
 }
 PROPERTIES = {"user_property": ["p"], "content_type": "t", "message_expiry": 1}
 MQTT = {
-    "connect": ({"client": "{new}-{i}", "clean": OneOf([False, False, True]), "session_expiry": 3600}, {"will": TOPIC, "payload": "x", "retain": True}),
+    "connect": (
+        {"client": "{new}-{i}", "clean": OneOf([False, False, True]), "session_expiry": 3600},
+        {"will": TOPIC, "payload": "x", "retain": True},
+    ),
     "subscribe": ({"filters": [FILTER], "qos": OneOf([0, 1, 1, 2])}, {"share": "{new}", "subscription_identifier": 1}),
     "unsubscribe": ({"filters": [FILTER]}, {"share": "{new}"}),
-    "publish": ({"topic": TOPIC, "payload": "x", "qos": OneOf([0, 1, 2])}, PROPERTIES | {"retain": True, "topic_alias": 1}),
+    "publish": (
+        {"topic": TOPIC, "payload": "x", "qos": OneOf([0, 1, 2])},
+        PROPERTIES | {"retain": True, "topic_alias": 1},
+    ),
     "publish by alias": ({"payload": "x", "qos": OneOf([0, 1])}, {"retain": True}),
     "ack": ({"kind": OneOf([mqtt.PUBACK, mqtt.PUBREC, mqtt.PUBREL])}, {}),
     "ping": ({}, {}),
@@ -101,7 +139,10 @@ EVENT_ID = OneOf(["earliest", "known", "{new}"])
 MERCURE = {
     "POST hub": ({"topic": [TOPIC], "data": "x"}, {"id": OneOf(["known", "{new}"]), "private": "on", "type": "t"}),
     "GET hub": ({"topic": [SELECTOR]}, {"lastEventID": EVENT_ID}),
-    "QUERY hub": ({"match_urlpattern": [OneOf(["data/*x", "data/:a/:b?", f"{mercure.PATH}/*"])]}, {"match": [TOPIC], "last_event_id": EVENT_ID}),
+    "QUERY hub": (
+        {"match_urlpattern": [OneOf(["data/*x", "data/:a/:b?", f"{mercure.PATH}/*"])]},
+        {"match": [TOPIC], "last_event_id": EVENT_ID},
+    ),
     "GET subscriptions": ({"path": OneOf(["/subscriptions", "/subscriptions/*"])}, {}),
 }
 # A sequence is encoded before it has a socket ID, so its signatures for channels are wrong.
@@ -156,7 +197,15 @@ class Protocol:
 
 class HTTP1(Protocol):
     templates = HTTP
-    plugins = ("HTTPPlugin", "APIPlugin", "DurableStreamsPlugin", "AdminPlugin", "ClientAdminPlugin", "WebhookAPIPlugin", "FailureAPIPlugin")
+    plugins = (
+        "HTTPPlugin",
+        "APIPlugin",
+        "DurableStreamsPlugin",
+        "AdminPlugin",
+        "ClientAdminPlugin",
+        "WebhookAPIPlugin",
+        "FailureAPIPlugin",
+    )
     has_handshake = False
 
     def parts(self, operation, fields):
@@ -167,7 +216,11 @@ class HTTP1(Protocol):
             fields = {"json": fields}
         headers["Content-Type"] = "application/json" if "json" in fields else "text/plain"
         body = text(fields.pop("json", fields.pop("body", ""))).encode()
-        pairs = [(name, text(each)) for name, value in fields.items() for each in (value if isinstance(value, list) else [value])]
+        pairs = [
+            (name, text(each))
+            for name, value in fields.items()
+            for each in (value if isinstance(value, list) else [value])
+        ]
         if pairs:
             target += "?" + urllib.parse.urlencode(pairs, safe="/")
         if self.token:
@@ -176,7 +229,12 @@ class HTTP1(Protocol):
 
     def encode(self, operation, fields):
         method, target, headers, body = self.parts(operation, fields)
-        return "\r\n".join([f"{method} {target} HTTP/1.1", "Host: localhost", *map(": ".join, headers.items()), "", ""]).encode() + body
+        return (
+            "\r\n".join(
+                [f"{method} {target} HTTP/1.1", "Host: localhost", *map(": ".join, headers.items()), "", ""]
+            ).encode()
+            + body
+        )
 
 
 class HTTP2(HTTP1):
@@ -191,11 +249,19 @@ class HTTP2(HTTP1):
 
     def greeting(self):
         window = struct.pack("!I", 1 << 30)
-        return b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + self.frame(4, 0, 0, b"\0\4" + window) + self.frame(4, 1, 0, b"") + self.frame(8, 0, 0, window)
+        return (
+            b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
+            + self.frame(4, 0, 0, b"\0\4" + window)
+            + self.frame(4, 1, 0, b"")
+            + self.frame(8, 0, 0, window)
+        )
 
     def encode(self, operation, fields):
         def literal(value):
-            return (bytes([len(value)]) if len(value) < 127 else b"\x7f" + mqtt.variable(len(value) - 127)) + value.encode()
+            return (
+                bytes([len(value)]) if len(value) < 127 else b"\x7f" + mqtt.variable(len(value) - 127)
+            ) + value.encode()
+
         method, target, headers, body = self.parts(operation, fields)
         headers = {":method": method, ":scheme": "http", ":authority": "localhost", ":path": target} | headers
         head = b"".join(b"\0" + literal(name.lower()) + literal(value) for name, value in headers.items())
@@ -207,8 +273,12 @@ class HTTP2(HTTP1):
         bodies = frames.chopped(data[end:], self.FRAME_BYTES)
         stream = 2 * place + 1
         return b"".join(
-            [self.frame(9 if index else 1, 4 * (index == len(heads) - 1), stream, each) for index, each in enumerate(heads)]
-            + [self.frame(0, index == len(bodies) - 1, stream, each) for index, each in enumerate(bodies)])
+            [
+                self.frame(9 if index else 1, 4 * (index == len(heads) - 1), stream, each)
+                for index, each in enumerate(heads)
+            ]
+            + [self.frame(0, index == len(bodies) - 1, stream, each) for index, each in enumerate(bodies)]
+        )
 
 
 class Mercure(HTTP1):
@@ -235,9 +305,17 @@ class WebSocket(Protocol):
 
     def greeting(self):
         lines = [
-            f"GET {self.path} HTTP/1.1", "Host: localhost", "Connection: Upgrade", "Upgrade: websocket", "Sec-WebSocket-Version: 13",
-            "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==", "Sec-WebSocket-Protocol: tidings.v1"]
-        lines += ["Sec-WebSocket-Extensions: permessage-deflate"] * self.compress + [f"Authorization: Bearer {self.token}"] * bool(self.token)
+            f"GET {self.path} HTTP/1.1",
+            "Host: localhost",
+            "Connection: Upgrade",
+            "Upgrade: websocket",
+            "Sec-WebSocket-Version: 13",
+            "Sec-WebSocket-Key: dGhlIHNhbXBsZSBub25jZQ==",
+            "Sec-WebSocket-Protocol: tidings.v1",
+        ]
+        lines += ["Sec-WebSocket-Extensions: permessage-deflate"] * self.compress + [
+            f"Authorization: Bearer {self.token}"
+        ] * bool(self.token)
         return "\r\n".join([*lines, "", ""]).encode()
 
     def encode(self, operation, fields):
@@ -288,7 +366,9 @@ class PusherAPI(Protocol):
         query = {"body_md5": hashlib.md5(body.encode()).hexdigest()} if body else json.loads(fields)
         query |= {"auth_key": SHOP["key"], "auth_timestamp": int(time.time()), "auth_version": "1.0"}
         signed = f"{method}\n{path}\n" + "&".join(f"{key}={query[key]}" for key in sorted(query))
-        query["auth_signature"] = hmac.new(SECRET.encode() if self.token else b"", signed.encode(), "sha256").hexdigest()
+        query["auth_signature"] = hmac.new(
+            SECRET.encode() if self.token else b"", signed.encode(), "sha256"
+        ).hexdigest()
         return f"{method} {path}?{urllib.parse.urlencode(query)} HTTP/1.1\r\nHost: localhost\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode()
 
 
@@ -302,23 +382,33 @@ class MQTT5(Protocol):
     IDENTIFIER = 0xFFFE
 
     def numbered(self, data, number):
-        return super().numbered(data, number).replace(struct.pack("!H", self.IDENTIFIER), struct.pack("!H", number + 1), 1)
+        return (
+            super().numbered(data, number).replace(struct.pack("!H", self.IDENTIFIER), struct.pack("!H", number + 1), 1)
+        )
 
     def encode(self, operation, fields):
         def short(value):
             return value[:65_535] if isinstance(value, str) else value
+
         payload = fields.pop("payload", "")
         share = f"$share/{fields.pop('share')}/" if "share" in fields else ""
         filters = [short(share + each) for each in fields.pop("filters", [])]
-        fields = {name: [(short(each), "v") for each in value] if name == "user_property" else short(value) for name, value in fields.items()}
+        fields = {
+            name: [(short(each), "v") for each in value] if name == "user_property" else short(value)
+            for name, value in fields.items()
+        }
         match operation:
             case "connect":
                 retain = fields.pop("retain", False)
                 will = (fields.pop("will"), short(payload), 1, retain) if "will" in fields else None
-                return mqtt.connect(version=self.version, will=will, user=self.token and "", password=self.token, **fields)
+                return mqtt.connect(
+                    version=self.version, will=will, user=self.token and "", password=self.token, **fields
+                )
             case "subscribe":
                 qos = fields.pop("qos")
-                return mqtt.subscribe(self.IDENTIFIER, *[(each, qos) for each in filters], version=self.version, **fields)
+                return mqtt.subscribe(
+                    self.IDENTIFIER, *[(each, qos) for each in filters], version=self.version, **fields
+                )
             case "unsubscribe":
                 return mqtt.unsubscribe(self.IDENTIFIER, *filters, version=self.version)
             case "publish":
@@ -357,19 +447,32 @@ class Handshake(Protocol):
     has_handshake = False
 
     def encode(self, operation, fields):
-        message = b"\1" + fields["length"].to_bytes(3, "big") + fields["body"].encode()[:fields["length"] - 1]
+        message = b"\1" + fields["length"].to_bytes(3, "big") + fields["body"].encode()[: fields["length"] - 1]
         return b"".join(b"\x16\3\1" + mqtt.data(each) for each in frames.chopped(message, 16_384))
 
 
 PROTOCOLS = {
-    "http": HTTP1, "http2": HTTP2, "websocket": WebSocket, "mqtt3": MQTT3, "mqtt5": MQTT5, "redis": Redis,
-    "mercure": Mercure, "pusher": Pusher, "http-pusher": PusherAPI, "tls": Handshake}
+    "http": HTTP1,
+    "http2": HTTP2,
+    "websocket": WebSocket,
+    "mqtt3": MQTT3,
+    "mqtt5": MQTT5,
+    "redis": Redis,
+    "mercure": Mercure,
+    "pusher": Pusher,
+    "http-pusher": PusherAPI,
+    "tls": Handshake,
+}
 
 
 def uncovered_plugins():
     """Returns the node's plug-ins that no protocol names. Those of Sources/Features have no requests of their own."""
     listed = re.findall(r"\b([A-Z]\w*Plugin)\(", (ROOT / "Sources/Node/Configuration/Plugins.swift").read_text())
-    features = [name for path in (ROOT / "Sources/Features").rglob("*.swift") for name in re.findall(r"(\w+): Plugin\b", path.read_text())]
+    features = [
+        name
+        for path in (ROOT / "Sources/Features").rglob("*.swift")
+        for name in re.findall(r"(\w+): Plugin\b", path.read_text())
+    ]
     named = [name for protocol in PROTOCOLS.values() for name in protocol.plugins]
     assert set(named) <= set(listed), "Plugins.swift no longer lists all these plug-ins"
     return sorted(set(listed) - {*features, *named})

@@ -78,7 +78,11 @@ def expand(value, number):
     if isinstance(value, list):
         return repetitions(value, number, expand)
     if isinstance(value, dict):
-        return expand(value["text"], number) + value["pad"] * value["repeat"] if "pad" in value else {key: expand(each, number) for key, each in value.items()}
+        return (
+            expand(value["text"], number) + value["pad"] * value["repeat"]
+            if "pad" in value
+            else {key: expand(each, number) for key, each in value.items()}
+        )
     return value
 
 
@@ -99,7 +103,7 @@ def encode(sequence, token, new):
     def encode_connection(requests, number):
         encoded = repetitions(requests, number, encode_request)
         if sequence["unfinished"]:
-            del encoded[encoded.index(max(encoded, key=len)) + 1:]
+            del encoded[encoded.index(max(encoded, key=len)) + 1 :]
         units = [(protocol.on_wire(data, place), len(data)) for place, data in enumerate(encoded)]
         if sequence["unfinished"]:
             units[-1] = (memoryview(units[-1][0])[:-1], units[-1][1])
@@ -119,7 +123,11 @@ def total(value, weigh, is_distinct=False):
 
 
 def length(value):
-    return length(value["text"]) + (length(value["pad"]) - 3) * value["repeat"] if isinstance(value, dict) else len(json.dumps(value)) + 1
+    return (
+        length(value["text"]) + (length(value["pad"]) - 3) * value["repeat"]
+        if isinstance(value, dict)
+        else len(json.dumps(value)) + 1
+    )
 
 
 def count_distinct(value):
@@ -133,7 +141,11 @@ def count_requests(value):
 
 
 def requests_of(sequence):
-    return [container[key] for container, key in places(sequence["connections"]) if isinstance(container[key], dict) and "op" in container[key]]
+    return [
+        container[key]
+        for container, key in places(sequence["connections"])
+        if isinstance(container[key], dict) and "op" in container[key]
+    ]
 
 
 @dataclasses.dataclass(frozen=True)
@@ -146,12 +158,18 @@ class Subject:
 
     @classmethod
     def of(cls, sequence):
-        operations = [request["op"] for request in requests_of(sequence)] + [key for key in ("unfinished", "tls") if sequence[key]]
+        operations = [request["op"] for request in requests_of(sequence)] + [
+            key for key in ("unfinished", "tls") if sequence[key]
+        ]
         return cls(sequence["role"], sequence["protocol"], frozenset(operations))
 
     def includes(self, other):
         """Returns whether this does all that the other does, with at least its permissions."""
-        return ROLES.index(self.role) >= ROLES.index(other.role) and self.protocol == other.protocol and self.operations >= other.operations
+        return (
+            ROLES.index(self.role) >= ROLES.index(other.role)
+            and self.protocol == other.protocol
+            and self.operations >= other.operations
+        )
 
     def __str__(self):
         return f"{self.role}, {self.protocol} ({', '.join(sorted(self.operations))})"
@@ -181,11 +199,18 @@ def changed(request, condition, change):
 
 def extremes():
     """Yields each request in the shapes that need several changes at once. No single one of them costs more, so climbing would not find them."""
+
     def sequence(role, requests, connections=1, unfinished=False):
         first = [ordinary({"op": protocol.first, **protocol.templates[protocol.first][0]})] if protocol.first else []
         return {
-            "role": role, "protocol": name, "pace": "burst" if unfinished else "wait", "compress": False, "tls": False, "unfinished": unfinished,
-            "connections": {"repeat": connections, "of": first + requests}}
+            "role": role,
+            "protocol": name,
+            "pace": "burst" if unfinished else "wait",
+            "compress": False,
+            "tls": False,
+            "unfinished": unfinished,
+            "connections": {"repeat": connections, "of": first + requests},
+        }
 
     def is_filters(key, _):
         return key in ("filters", "topics")
@@ -193,17 +218,29 @@ def extremes():
     for name in ("http", "websocket", "mqtt5", "mercure"):
         protocol = PROTOCOLS[name]
         for operation, (required, optional) in protocol.templates.items():
-            request = ordinary({"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"retain"}}})
-            large = changed(request, lambda key, _: key in CONTENTS, lambda _: {"repeat": REQUEST_BYTES - 1000, "text": "", "pad": "x"})
+            request = ordinary(
+                {"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"retain"}}}
+            )
+            large = changed(
+                request,
+                lambda key, _: key in CONTENTS,
+                lambda _: {"repeat": REQUEST_BYTES - 1000, "text": "", "pad": "x"},
+            )
             if large:
                 # Large, never finished, and on many connections.
                 yield sequence("stranger", [large], connections=250, unfinished=True)
             if spread := large and changed(large, lambda _, value: value == TOPIC[0], lambda topic: topic + "/{i}"):
                 # Large, and on many topics.
                 yield sequence("user", [{"repeat": 25, "of": spread}], connections=10)
-            if long := changed(request, is_filters, lambda _: [{"repeat": 1000, "of": {"repeat": 200, "text": "data/{i}/", "pad": "x"}}]):
+            if long := changed(
+                request,
+                is_filters,
+                lambda _: [{"repeat": 1000, "of": {"repeat": 200, "text": "data/{i}/", "pad": "x"}}],
+            ):
                 # Large once, and then small very often.
-                yield sequence("reader", [long, {"repeat": 200, "of": changed(request, is_filters, lambda _: [TOPIC[0]])}])
+                yield sequence(
+                    "reader", [long, {"repeat": 200, "of": changed(request, is_filters, lambda _: [TOPIC[0]])}]
+                )
             if operation == "GET hub":
                 # Many selectors that are tried on each topic of the history, and match none.
                 selectors = [{"repeat": 60, "of": "data/{+a}x{i}"}]
@@ -211,21 +248,34 @@ def extremes():
     # A record for each byte, faster than the shards can store them.
     name = "http2"
     protocol = PROTOCOLS[name]
-    lines = {"op": "POST /v1/topics/ in parts", "body": {"repeat": 300_000, "text": "", "pad": "\n"}, "Tidings-Split": "lines"}
+    lines = {
+        "op": "POST /v1/topics/ in parts",
+        "body": {"repeat": 300_000, "text": "", "pad": "\n"},
+        "Tidings-Split": "lines",
+    }
     for topic in ("data/{new}", "data/{new}" + "x" * 500):
         yield sequence("user", [{"repeat": 5, "of": lines | {"path": topic}}], connections=12) | {"pace": "burst"}
     # Many rows that an edge reports at once when the connection ends.
     name = "pusher"
     protocol = PROTOCOLS[name]
-    yield sequence("stranger", [{"repeat": 2500, "of": {"op": "pusher:subscribe", "channel": "{new}-{i}"}}]) | {"pace": "deaf"}
+    yield sequence("stranger", [{"repeat": 2500, "of": {"op": "pusher:subscribe", "channel": "{new}-{i}"}}]) | {
+        "pace": "deaf"
+    }
     # All connections that the node admits, each with a request that keeps it open.
     for name, protocol in PROTOCOLS.items():
-        operation = next((each for each in protocol.templates if re.search("(?i)subscribe|GET (hub|/v1/events)", each)), next(iter(protocol.templates)))
+        operation = next(
+            (each for each in protocol.templates if re.search("(?i)subscribe|GET (hub|/v1/events)", each)),
+            next(iter(protocol.templates)),
+        )
         required, optional = protocol.templates[operation]
-        request = ordinary({"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"Accept"}}})
+        request = ordinary(
+            {"op": operation, **required, **{key: optional[key] for key in optional.keys() & {"Accept"}}}
+        )
         # So many handshakes take this program a minute.
         yield sequence("reader", [request], CONNECTIONS) | {"tls": name in ("websocket", "mqtt5")}
-        if long := changed(request, is_filters, lambda _: [{"repeat": 64, "of": {"repeat": 900, "text": "data/{i}/", "pad": "x"}}]):
+        if long := changed(
+            request, is_filters, lambda _: [{"repeat": 64, "of": {"repeat": 900, "text": "data/{i}/", "pad": "x"}}]
+        ):
             yield sequence("reader", [long], CONNECTIONS // 4)
 
 
@@ -243,15 +293,30 @@ class Generator:
         first = PROTOCOLS[name].first
         requests = [self.request(name, first)] * bool(first) + [self.request(name) for _ in range(choose([1, 1, 2]))]
         sequence = {
-            "role": choose(ROLES), "protocol": name, "pace": choose(PACES), "compress": choose([True, False]), "tls": choose([True, False]),
-            "unfinished": self.random.random() < 0.15, "connections": {"repeat": 1, "of": requests}}
+            "role": choose(ROLES),
+            "protocol": name,
+            "pace": choose(PACES),
+            "compress": choose([True, False]),
+            "tls": choose([True, False]),
+            "unfinished": self.random.random() < 0.15,
+            "connections": {"repeat": 1, "of": requests},
+        }
         return self.change(sequence, self.random.randint(2, 6))
 
     def change(self, sequence, times):
         sequence = copy.deepcopy(sequence)
         changes = {
-            self.repeat_element: 5, self.repeat_request: 3, self.repeat_small_request: 1, self.lengthen: 6, self.scale: 3, self.connect_more: 3,
-            self.add_request: 1, self.remove_request: 1, self.toggle_field: 2, self.change_manner: 2}
+            self.repeat_element: 5,
+            self.repeat_request: 3,
+            self.repeat_small_request: 1,
+            self.lengthen: 6,
+            self.scale: 3,
+            self.connect_more: 3,
+            self.add_request: 1,
+            self.remove_request: 1,
+            self.toggle_field: 2,
+            self.change_manner: 2,
+        }
         for change in self.random.choices(list(changes), list(changes.values()), k=times):
             change(sequence)
         self.fit(sequence)
@@ -267,7 +332,11 @@ class Generator:
     def request(self, name, operation=None):
         protocol = PROTOCOLS[name]
         # A request with more fields has more ways to be expensive.
-        weights = {each: 1 + len(required | optional) ** 0.5 for each, (required, optional) in protocol.templates.items() if each != protocol.first}
+        weights = {
+            each: 1 + len(required | optional) ** 0.5
+            for each, (required, optional) in protocol.templates.items()
+            if each != protocol.first
+        }
         operation = operation or self.random.choices(list(weights), list(weights.values()))[0]
         required, optional = protocol.templates[operation]
         chosen = self.random.sample(list(optional), min(len(optional), self.random.randint(0, 2)))
@@ -278,14 +347,18 @@ class Generator:
 
     def pick(self, values, condition):
         """Returns a random place within the values that meets the condition, or (None, None)."""
-        return self.random.choice([place for value in values for place in places(value) if condition(*place)] or [(None, None)])
+        return self.random.choice(
+            [place for value in values for place in places(value) if condition(*place)] or [(None, None)]
+        )
 
     def repeat(self, container, key, bits):
         """The repetitions are equal, numbered, or overlapping."""
         repetition = {"repeat": self.count(bits), "of": container[key]}
         container[key] = repetition
         manner = self.random.choice(["equal", "numbered", "numbered", "overlapping"])
-        holder, name = self.pick([repetition], lambda holder, name: isinstance(holder[name], str) and not varies(holder[name]))
+        holder, name = self.pick(
+            [repetition], lambda holder, name: isinstance(holder[name], str) and not varies(holder[name])
+        )
         if holder is None or manner == "equal":
             return
         if manner == "overlapping" and holder[name].count("/") > 1:
@@ -294,7 +367,9 @@ class Generator:
         else:
             levels = holder[name].split("/")
             place = self.random.randint(1, len(levels))
-            holder[name] = "/".join([*levels[:place], "{i}", *levels[place:]]) if len(levels) > 1 else holder[name] + "{i}"
+            holder[name] = (
+                "/".join([*levels[:place], "{i}", *levels[place:]]) if len(levels) > 1 else holder[name] + "{i}"
+            )
 
     def repeat_element(self, sequence):
         container, key = self.pick(requests_of(sequence), lambda container, key: isinstance(container, list))
@@ -307,7 +382,7 @@ class Generator:
 
     def repeat_small_request(self, sequence):
         """Repeats a small change of the state that an earlier request has made large."""
-        operation = self.random.choice(requests_of(sequence)[self.fixed(sequence):])["op"]
+        operation = self.random.choice(requests_of(sequence)[self.fixed(sequence) :])["op"]
         requests = sequence["connections"]["of"]
         requests.append(self.request(sequence["protocol"], operation))
         self.repeat(requests, -1, 10)
@@ -316,9 +391,15 @@ class Generator:
         # Most long names are refused, so contents get their turn more often.
         is_content = self.random.random() < 0.5
         container, key = self.pick(
-            requests_of(sequence), lambda container, key: isinstance(container[key], str) and key != "text" and (key in CONTENTS) == is_content)
+            requests_of(sequence),
+            lambda container, key: (
+                isinstance(container[key], str) and key != "text" and (key in CONTENTS) == is_content
+            ),
+        )
         if container:
-            count = self.random.choice([self.count(20), REQUEST_BYTES if is_content else self.count(8), self.count(20 if is_content else 8)])
+            count = self.random.choice(
+                [self.count(20), REQUEST_BYTES if is_content else self.count(8), self.count(20 if is_content else 8)]
+            )
             container[key] = {"repeat": count, "text": container[key], "pad": self.random.choice(PADS)}
 
     def scale(self, sequence):
@@ -346,7 +427,9 @@ class Generator:
 
     def change_manner(self, sequence):
         key = self.random.choice(["role", "pace", "compress", "tls", "unfinished", "unfinished"])
-        sequence[key] = self.random.choice(ROLES if key == "role" else PACES) if key in ("role", "pace") else not sequence[key]
+        sequence[key] = (
+            self.random.choice(ROLES if key == "role" else PACES) if key in ("role", "pace") else not sequence[key]
+        )
 
     @staticmethod
     def fixed(sequence):
@@ -355,16 +438,25 @@ class Generator:
 
     def fit(self, sequence):
         """Lowers counts until the sequence is within the limits at the top."""
+
         def shrink(value, is_too_large):
             while is_too_large():
                 container, key = self.pick([value], lambda container, key: key == "repeat" and container[key] > 1)
                 container[key] = container[key] * 3 // 4
+
         connections = sequence["connections"]
         connections["repeat"] = min(connections["repeat"], CONNECTIONS)
         for request in requests_of(sequence):
             shrink(request, lambda: total(request, length) > REQUEST_BYTES or count_distinct(request) > DISTINCT_VALUES)
         # Each stream of HTTP/2 has its own frames, and each signed request its own head, so connections cannot share equal requests.
         most_bytes = DISTINCT_BYTES if sequence["protocol"] in ("http2", "http-pusher") else TOTAL_BYTES
-        shrink(connections, lambda: (
-            total(connections, length) > most_bytes or count_requests(connections) > REQUESTS
-            or total(connections, length, True) > DISTINCT_BYTES or overlaps(connections) and count_distinct(connections) > DISTINCT_VALUES))
+        shrink(
+            connections,
+            lambda: (
+                total(connections, length) > most_bytes
+                or count_requests(connections) > REQUESTS
+                or total(connections, length, True) > DISTINCT_BYTES
+                or overlaps(connections)
+                and count_distinct(connections) > DISTINCT_VALUES
+            ),
+        )

@@ -47,8 +47,14 @@ def shell(script):
     """Runs commands and returns their output. A command that begins with `!` must fail."""
     lines = [f"if {line[2:]}; then exit 1; fi" if line.startswith("! ") else line for line in script.splitlines()]
     done = subprocess.run(
-        ["bash", "-ec", "\n".join(lines)], cwd=FOLDER, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
-        timeout=STEP_TIMEOUT)
+        ["bash", "-ec", "\n".join(lines)],
+        cwd=FOLDER,
+        stdin=subprocess.DEVNULL,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
+        text=True,
+        timeout=STEP_TIMEOUT,
+    )
     note(f"$ {script}\n{done.stdout[:5000]}")
     assert done.returncode == 0, f"{script}\n{done.stdout}"
     return done.stdout
@@ -101,14 +107,19 @@ class Service:
         self.host = get("service tidings")["spec"]["clusterIP"]
         token = shell(
             "kubectl -n tidings exec deploy/tidings-edge -- "
-            "tidings token --secret-file /run/secrets/access/token-secret --user test --admin --publish 'news/#' --subscribe 'news/#'")
+            "tidings token --secret-file /run/secrets/access/token-secret --user test --admin --publish 'news/#' --subscribe 'news/#'"
+        )
         self.credentials = {"Authorization": f"Bearer {token.strip()}"}
 
     def status(self):
         return self.json("/v1/cluster", self.credentials)
 
     def brokers(self):
-        return {node["name"]: node["id"] for node in self.status()["nodes"] if node["role"] == "broker" and node["state"] == "alive"}
+        return {
+            node["name"]: node["id"]
+            for node in self.status()["nodes"]
+            if node["role"] == "broker" and node["state"] == "alive"
+        }
 
     def settings(self):
         return self.json("/v1/settings", self.credentials)
@@ -118,14 +129,19 @@ class Service:
             status = self.status()
             versions = {node["settings"] for node in status["nodes"] if node["state"] == "alive"}
             return versions == {self.settings()["version"]} and not status["cluster"]["differences"]
+
         until(agrees, "all nodes to have the same settings and options")
 
     def await_balance(self, count, replicas=3):
         def is_balanced():
             counts = replica_counts(self)
             return (
-                set(counts) == {f"tidings-broker-{number}" for number in range(count)} and sum(counts.values()) == len(self.status()["shards"]) * replicas
-                and max(counts.values()) - min(counts.values()) <= 1 and self.status()["cluster"]["state"] == "healthy")
+                set(counts) == {f"tidings-broker-{number}" for number in range(count)}
+                and sum(counts.values()) == len(self.status()["shards"]) * replicas
+                and max(counts.values()) - min(counts.values()) <= 1
+                and self.status()["cluster"]["state"] == "healthy"
+            )
+
         until(is_balanced, f"{count} brokers to share all replicas")
         self.await_agreement()
 
@@ -157,6 +173,7 @@ class SignedInPublisher(Publisher):
 
 def step(heading, load=True, may_refuse=False):
     """Registers a step. With `load`, no message may be lost or repeated. Without `may_refuse`, no attempt to publish may fail either."""
+
     def register(function):
         def run():
             began = time.monotonic()
@@ -166,7 +183,9 @@ def step(heading, load=True, may_refuse=False):
             service = Service()
             workload = Workload(None, TOPICS, edges=[service], connection_seconds=(5, 60))
             # Idempotency keys contain the topic, so each step has its own topics.
-            workload.publishers = [SignedInPublisher([service], f"{topic}/{time.time_ns()}", RATE, 0) for topic in TOPICS]
+            workload.publishers = [
+                SignedInPublisher([service], f"{topic}/{time.time_ns()}", RATE, 0) for topic in TOPICS
+            ]
             with workload:
                 workload.wait_for_publishes()
                 began = time.monotonic()
@@ -177,8 +196,11 @@ def step(heading, load=True, may_refuse=False):
             assert report.is_good and not report.unknown and (may_refuse or not report.errors), f"\n{report}"
             return (
                 f"{seconds:.0f} s, {report.acknowledged} acknowledged, {sum(report.errors.values())} failed attempts, "
-                f"longest pause {report.longest_publish_pause:.1f} s")
+                f"longest pause {report.longest_publish_pause:.1f} s"
+            )
+
         STEPS[function.__name__.replace("_", "-")] = (heading, run)
+
     return register
 
 
@@ -211,9 +233,15 @@ def values(follow_page):
 def mistakes(follow_page, service):
     def generations():
         return [each["metadata"]["generation"] for each in get("statefulset,deployment")["items"]]
+
     before = generations(), service.settings(), get("configmap tidings-settings")
     output = follow_page()
-    for reason in ("'replica' not allowed", "each shard has 3 replicas", "TIDINGS_RETENTION", "The brokers cannot start with these values"):
+    for reason in (
+        "'replica' not allowed",
+        "each shard has 3 replicas",
+        "TIDINGS_RETENTION",
+        "The brokers cannot start with these values",
+    ):
         assert reason in output, output
     assert (generations(), service.settings(), get("configmap tidings-settings")) == before
 
@@ -222,6 +250,7 @@ def mistakes(follow_page, service):
 def settings(follow_page, service):
     def publish_large():
         return service.request("POST", "/v1/topics/news/large", "x" * 100_000, service.credentials)[0]
+
     before = processes()
     shell(f"{UPGRADE} --set settings.max-message=64KiB")
     assert publish_large() == 413
@@ -235,7 +264,9 @@ def settings(follow_page, service):
 def split(follow_page, service):
     before = processes()
     follow_page()
-    assert [shard["together"] for shard in service.json("/v1/cluster/shards", service.credentials)["shards"][1:]] == [["users/+"]] * 7
+    assert [shard["together"] for shard in service.json("/v1/cluster/shards", service.credentials)["shards"][1:]] == [
+        ["users/+"]
+    ] * 7
     service.await_balance(3)
     assert processes() == before, "a node has restarted"
 
@@ -254,13 +285,17 @@ def add_brokers(follow_page, service):
     until(lambda: not service.json("/v1/cluster/shards", service.credentials)["splitting"], "the splits")
     follow_page()
     service.await_balance(5)
-    assert before.items() <= {name: pod["metadata"]["uid"] for name, pod in pods("broker").items()}.items(), "a broker has restarted"
+    assert before.items() <= {name: pod["metadata"]["uid"] for name, pod in pods("broker").items()}.items(), (
+        "a broker has restarted"
+    )
 
 
 @step("Remove brokers")
 def remove_brokers(follow_page, service):
     follow_page()
-    assert replica_counts(service) == {f"tidings-broker-{number}": len(service.status()["shards"]) for number in range(3)}
+    assert replica_counts(service) == {
+        f"tidings-broker-{number}": len(service.status()["shards"]) for number in range(3)
+    }
     until(lambda: len(pods("broker")) == 3, "two pods to end")
     service.await_balance(3)
 
@@ -297,7 +332,10 @@ def fewer_replicas(follow_page, service):
 def upgrade(follow_page, service):
     before = service.brokers()
     follow_page()
-    until(lambda: {pod["spec"]["containers"][0]["image"] for pod in get("pods")["items"]} == {"tidings:next"}, "the old pods to end")
+    until(
+        lambda: {pod["spec"]["containers"][0]["image"] for pod in get("pods")["items"]} == {"tidings:next"},
+        "the old pods to end",
+    )
     service.await_balance(3)
     assert service.brokers() == before
 
@@ -305,12 +343,17 @@ def upgrade(follow_page, service):
 @step(None)
 def eviction(_, service):
     """A node drain evicts pods in this way. It gets one broker, but not a second one."""
+
     def evict(name):
         body = json.dumps({"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}})
         return f"kubectl create --raw /api/v1/namespaces/tidings/pods/{name}/eviction -f - <<<'{body}'"
+
     before = pods("broker")["tidings-broker-0"]["metadata"]["uid"]
     assert "disruption budget" in shell(f"{evict('tidings-broker-0')}\n! {evict('tidings-broker-1')}")
-    until(lambda: pods("broker").get("tidings-broker-0", {"metadata": {"uid": before}})["metadata"]["uid"] != before, "a new pod")
+    until(
+        lambda: pods("broker").get("tidings-broker-0", {"metadata": {"uid": before}})["metadata"]["uid"] != before,
+        "a new pod",
+    )
     shell("kubectl -n tidings wait pod/tidings-broker-0 --for condition=Ready --timeout 5m")
     service.await_balance(3)
 
@@ -337,14 +380,20 @@ def lost_volume(follow_page, service):
 def restore(follow_page):
     def cluster():
         return Service().status()["cluster"]["id"]
+
     before = cluster()
-    (FOLDER / "s3.env").write_text(f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=a-secret-key\nAWS_ENDPOINT_URL={os.environ['STORE']}\n")
+    (FOLDER / "s3.env").write_text(
+        f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=a-secret-key\nAWS_ENDPOINT_URL={os.environ['STORE']}\n"
+    )
     follow_page()
     Service().await_balance(3)
     # Helm does not know this Job, so its pod would stay.
     shell("kubectl -n tidings delete job first-backup --ignore-not-found --cascade foreground")
     assert cluster() != before
-    assert shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null") == "It works\n"
+    assert (
+        shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null")
+        == "It works\n"
+    )
 
 
 @step("Prometheus", load=False)
@@ -353,22 +402,37 @@ def prometheus(follow_page):
     for kind in ("ServiceMonitor", "PrometheusRule"):
         plural = f"{kind.lower()}s"
         definition = {
-            "apiVersion": "apiextensions.k8s.io/v1", "kind": "CustomResourceDefinition", "metadata": {"name": f"{plural}.monitoring.coreos.com"},
+            "apiVersion": "apiextensions.k8s.io/v1",
+            "kind": "CustomResourceDefinition",
+            "metadata": {"name": f"{plural}.monitoring.coreos.com"},
             "spec": {
-                "group": "monitoring.coreos.com", "scope": "Namespaced", "names": {"plural": plural, "kind": kind},
-                "versions": [{
-                    "name": "v1", "served": True, "storage": True,
-                    "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}}}]}}
+                "group": "monitoring.coreos.com",
+                "scope": "Namespaced",
+                "names": {"plural": plural, "kind": kind},
+                "versions": [
+                    {
+                        "name": "v1",
+                        "served": True,
+                        "storage": True,
+                        "schema": {"openAPIV3Schema": {"type": "object", "x-kubernetes-preserve-unknown-fields": True}},
+                    }
+                ],
+            },
+        }
         shell(f"kubectl apply -f - <<<'{json.dumps(definition)}'\nkubectl wait crd --all --for condition=Established")
     follow_page()
     monitor = get("servicemonitor tidings")["spec"]
-    endpoint, = monitor["endpoints"]
+    (endpoint,) = monitor["endpoints"]
     secret = endpoint["authorization"]["credentials"]
     token = shell(f"kubectl -n tidings get secret {secret['name']} -o jsonpath='{{.data.{secret['key']}}}' | base64 -d")
     selector = ",".join(f"{name}={value}" for name, value in monitor["selector"]["matchLabels"].items())
     targets = [
-        (each["addresses"][0], port["port"]) for part in get(f"endpointslices -l {selector}")["items"] for port in part["ports"] or []
-        if port["name"] == endpoint["port"] for each in part["endpoints"]]
+        (each["addresses"][0], port["port"])
+        for part in get(f"endpointslices -l {selector}")["items"]
+        for port in part["ports"] or []
+        if port["name"] == endpoint["port"]
+        for each in part["endpoints"]
+    ]
     assert len(targets) == 5, targets
     for target in targets:
         connection = http.client.HTTPConnection(*target, timeout=10)
@@ -379,7 +443,9 @@ def prometheus(follow_page):
 @step("Clients from outside", load=False)
 def outside(follow_page):
     name = "events.example.com"
-    shell(f"{BINARY} certificate {name}\ncp tidings-certificates/node.pem tls.crt\ncp tidings-certificates/node-key.pem tls.key")
+    shell(
+        f"{BINARY} certificate {name}\ncp tidings-certificates/node.pem tls.crt\ncp tidings-certificates/node-key.pem tls.key"
+    )
     # The API server checks the Ingress, but no controller serves it here.
     follow_page()
     service = get("service tidings")["spec"]
@@ -387,17 +453,25 @@ def outside(follow_page):
     context = ssl.create_default_context(cafile=FOLDER / "tidings-certificates" / "ca.pem")
 
     def answer(port, request):
-        with context.wrap_socket(socket.create_connection((service["clusterIP"], port), timeout=10), server_hostname=name) as connection:
+        with context.wrap_socket(
+            socket.create_connection((service["clusterIP"], port), timeout=10), server_hostname=name
+        ) as connection:
             connection.sendall(request)
             return connection.recv(4096)
-    assert answer(443, f"GET /v1/events?topic=news/hello&since=earliest HTTP/1.1\r\nHost: {name}\r\n\r\n".encode()).startswith(b"HTTP/1.1 200")
+
+    assert answer(
+        443, f"GET /v1/events?topic=news/hello&since=earliest HTTP/1.1\r\nHost: {name}\r\n\r\n".encode()
+    ).startswith(b"HTTP/1.1 200")
     assert answer(8883, b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x3c\x00\x01a") == b"\x20\x02\x00\x00"
     assert answer(6380, b"PING\r\n") == b"+PONG\r\n"
     shell(f"{UPGRADE} --set settings.max-message=3MiB")
     tidings = "kubectl -n tidings exec tidings-broker-0 -c tidings -- tidings"
     token = shell(f"{tidings} token --secret-file /run/secrets/access/token-secret --user test --admin").strip()
     assert "3MiB" in shell(f"{tidings} settings --token {token}")
-    until(lambda: not json.loads(shell(f"{tidings} status --json --token {token}"))["cluster"]["differences"], "all nodes to agree")
+    until(
+        lambda: not json.loads(shell(f"{tidings} status --json --token {token}"))["cluster"]["differences"],
+        "all nodes to agree",
+    )
 
 
 @step("Uninstall", load=False)
@@ -406,18 +480,28 @@ def uninstall(follow_page):
     follow_page()
     until(lambda: not get("pods")["items"], "all pods to end")
     shell("helm install tidings cluster/chart -n tidings -f my-values.yaml --set access.enabled=false --wait")
-    assert shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null") == "It works\n"
+    assert (
+        shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null")
+        == "It works\n"
+    )
     first = shell("kubectl -n tidings exec deploy/tidings-edge -- tidings settings --json")
     assert json.loads(first)["settings"]["max-message"] == "1MiB", "the settings in the old volumes have remained"
     shell(f"{UPGRADE} --set brokers.replicas=4,settings.replicas=4 --wait")
     shell("helm rollback tidings -n tidings --wait")
-    assert json.loads(shell("kubectl -n tidings exec deploy/tidings-edge -- tidings settings --json"))["settings"] == json.loads(first)["settings"]
-    assert "tidings-broker-3" not in shell("kubectl -n tidings exec deploy/tidings-edge -- tidings status").partition("SHARD")[2]
+    assert (
+        json.loads(shell("kubectl -n tidings exec deploy/tidings-edge -- tidings settings --json"))["settings"]
+        == json.loads(first)["settings"]
+    )
+    assert (
+        "tidings-broker-3"
+        not in shell("kubectl -n tidings exec deploy/tidings-edge -- tidings status").partition("SHARD")[2]
+    )
 
 
 @step("Settings that delete messages", load=False)
 def deletion(follow_page):
     """This is the last step, because the others read their first message again. It uses the cluster that `uninstall` leaves."""
+
     def version():
         return json.loads(shell(f"{tidings} settings --json"))["version"]
 
@@ -432,7 +516,10 @@ def deletion(follow_page):
     # The code is still in the values, but accepts no other change.
     shell(f"{UPGRADE} --set settings.retention=1h")
     publish_old_message()
-    assert "These settings delete messages" in shell(f"! {UPGRADE} --set settings.retention=10s") and version() == before + 2
+    assert (
+        "These settings delete messages" in shell(f"! {UPGRADE} --set settings.retention=10s")
+        and version() == before + 2
+    )
 
 
 def save_logs():
@@ -445,7 +532,9 @@ def save_logs():
 def main(names):
     if unknown := set(names) - set(STEPS):
         sys.exit(f"There is no step {', '.join(unknown)}. The steps are: {' '.join(STEPS)}")
-    assert not (untested := set(sections()) - {heading for heading, _ in STEPS.values()}), f"no step runs the commands of {untested}"
+    assert not (untested := set(sections()) - {heading for heading, _ in STEPS.values()}), (
+        f"no step runs the commands of {untested}"
+    )
     for name in names or STEPS:
         try:
             print(f"{name}: {STEPS[name][1]()}", flush=True)

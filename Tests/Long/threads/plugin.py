@@ -8,19 +8,25 @@ import pytest
 # These start threads of their own, or change what all event loops share.
 FIRST = re.compile(
     r"process/test_(access|access_application|backup|client_list|cluster|deleting|disk_space|guessing|http2|inspection|link_tls|mqtt|postgres|presence"
-    r"|revocations|settings|splitting|storage|tls|unstored|webhooks|write_limits)\.py")
+    r"|revocations|settings|splitting|storage|tls|unstored|webhooks|write_limits)\.py"
+)
 # These spend their time in clients and tools. The node does nothing in them that it does not do in other tests.
 OTHER_PROGRAMS = re.compile(
     r"browser/|test_(client_libraries|clients|deployment|docs|frameworks|guides|javascript\w*|models|openapi|proxies|python_\w+|releases|site|swift_package"
-    r"|yjs)\.py|test_rating")
+    r"|yjs)\.py|test_rating"
+)
 # These repeat the same work to measure it. The sanitizer needs each access only once.
-BULK = re.compile(r"(?<![a-z])(budgets|flood|full_disk|hostile_clients|large_requests|long_turns|many|memory|mutations|neighbours|staying_in_service)(?![a-z])")
+BULK = re.compile(
+    r"(?<![a-z])(budgets|flood|full_disk|hostile_clients|large_requests|long_turns|many|memory|mutations|neighbours|staying_in_service)(?![a-z])"
+)
 
 began = time.monotonic()
 
 
 def pytest_addoption(parser):
-    parser.addoption("--minutes", type=float, help="leave out the tests that add the least, and begin no test after this time")
+    parser.addoption(
+        "--minutes", type=float, help="leave out the tests that add the least, and begin no test after this time"
+    )
 
 
 def pytest_sessionstart():

@@ -31,7 +31,9 @@ def model_answer(browser, example):
     page = browser.open(example.serve_page(), size=(1000, 560))
     set_color_scheme(page, "light")
     page.until('document.getElementById("link").className === "connected"')
-    page.run('document.querySelector("input").value = "How can an answer survive a reload?"; document.querySelector("form button").click()')
+    page.run(
+        'document.querySelector("input").value = "How can an answer survive a reload?"; document.querySelector("form button").click()'
+    )
     page.until('document.querySelector(".text")?.textContent.length > 330', 30)
     return page
 
@@ -39,7 +41,10 @@ def model_answer(browser, example):
 def database_chat(browser, example):
     address = start_chat(example)
     for row in [
-        ("lobby", "bob", "Is order 42 on its way?"), ("lobby", "ann", "It left an hour ago."), ("lobby", "bob", "Thanks!"), ("support", "eve", "Hello?"),
+        ("lobby", "bob", "Is order 42 on its way?"),
+        ("lobby", "ann", "It left an hour ago."),
+        ("lobby", "bob", "Thanks!"),
+        ("support", "eve", "Hello?"),
         *[("orders", "shop", f"Order {number} is paid.") for number in range(43, 46)],
     ]:
         example.postgres.query("INSERT INTO messages (room, sender, text) VALUES (%s, %s, %s)", row)
@@ -59,9 +64,17 @@ def progress_bar(browser, example):
     }.items():
         example.node.publish(f"jobs/{job}", json.dumps(progress), headers)
     page.until('document.querySelectorAll("article:not(.empty)").length === 3')
-    page.run("await new Promise((resolve) => setTimeout(resolve, 2600))")  # Long enough for the page to estimate the remaining time.
-    example.node.publish("jobs/holiday", json.dumps({"name": "holiday.mp4", "step": "Encoding video", "percent": 62}), headers)
-    example.node.publish("jobs/report", json.dumps({"name": "Report for the third quarter", "step": "Drawing charts", "percent": 18}), headers)
+    page.run(
+        "await new Promise((resolve) => setTimeout(resolve, 2600))"
+    )  # Long enough for the page to estimate the remaining time.
+    example.node.publish(
+        "jobs/holiday", json.dumps({"name": "holiday.mp4", "step": "Encoding video", "percent": 62}), headers
+    )
+    example.node.publish(
+        "jobs/report",
+        json.dumps({"name": "Report for the third quarter", "step": "Drawing charts", "percent": 18}),
+        headers,
+    )
     page.until('document.title.startsWith("62 %")')
     page.run("await new Promise((resolve) => setTimeout(resolve, 600))")
     return page
@@ -83,16 +96,27 @@ def chat(browser, example):
         page = pages[name] = browser.open(address, size=(1000, 640))
         set_color_scheme(page, "light")
         page.until('document.getElementById("door").open')
-        page.run(f'document.querySelector("#door input").value = "{name}"; document.querySelector("#door button").click()')
+        page.run(
+            f'document.querySelector("#door input").value = "{name}"; document.querySelector("#door button").click()'
+        )
         page.until('document.getElementById("link").className === "connected"')
     page = pages["Ann"]
     page.until('document.querySelectorAll("#members li").length === 4')
-    for number, (name, text) in enumerate([
-        ("Bob", "Morning! Is the new release out?"), ("Mehmet", "Since nine. Rolled over all five nodes."), ("Mehmet", "Nobody noticed, which is the idea."),
-        ("Ann", "I killed a broker while it ran, to be sure."), ("Ann", "Publishing went on after a second."), ("Cleo", "And the readers?"),
-        ("Ann", "They did not see any of it."),
-    ], 1):
-        pages[name].run(f'document.querySelector("#write input").value = {json.dumps(text)}; document.querySelector("#write button").click()')
+    for number, (name, text) in enumerate(
+        [
+            ("Bob", "Morning! Is the new release out?"),
+            ("Mehmet", "Since nine. Rolled over all five nodes."),
+            ("Mehmet", "Nobody noticed, which is the idea."),
+            ("Ann", "I killed a broker while it ran, to be sure."),
+            ("Ann", "Publishing went on after a second."),
+            ("Cleo", "And the readers?"),
+            ("Ann", "They did not see any of it."),
+        ],
+        1,
+    ):
+        pages[name].run(
+            f'document.querySelector("#write input").value = {json.dumps(text)}; document.querySelector("#write button").click()'
+        )
         page.until(f'document.querySelectorAll("#messages li:not(.pending)").length === {number}')
     pages["Bob"].run('document.querySelector("#write input").dispatchEvent(new InputEvent("input"))')
     page.until('document.getElementById("typing").textContent === "Bob is typing"')
@@ -102,13 +126,16 @@ def chat(browser, example):
 def shared_text(browser, example):
     class Installation(unittest.TestCase):
         """Owns the folder of the packages."""
+
     bundle_editor(example, javascript.install_with_yjs(Installation))
     Installation.doClassCleanups()
     address = example.serve_page()
     pages = {name: browser.open(address, size=(1000, 440)) for name in ("Ann", "Bob", "Cleo")}
     written = ""
     for name, text in [
-        ("Ann", "Plan for the launch\n\n"), ("Bob", "Monday: freeze the code, and write the release notes."), ("Ann", "\nTuesday: upgrade the brokers, one at a time.\n"),
+        ("Ann", "Plan for the launch\n\n"),
+        ("Bob", "Monday: freeze the code, and write the release notes."),
+        ("Ann", "\nTuesday: upgrade the brokers, one at a time.\n"),
         ("Cleo", "Wednesday: tea and ca"),
     ]:
         type_at(pages[name], name, len(written), text)
@@ -117,12 +144,16 @@ def shared_text(browser, example):
             page.until(f'document.querySelector("textarea").value === {json.dumps(written)}')
     page = pages["Ann"]
     set_color_scheme(page, "light")
-    page.until('document.querySelector("[data-name=Cleo]")?.nextSibling.length === 0 && document.querySelector("[data-name=Bob]") !== null')
+    page.until(
+        'document.querySelector("[data-name=Cleo]")?.nextSibling.length === 0 && document.querySelector("[data-name=Bob]") !== null'
+    )
     return page
 
 
 def notification_bell(browser, example):
-    send = lambda title, text: example.node.publish("notifications/ann", json.dumps({"title": title, "text": text}), JSON)
+    send = lambda title, text: example.node.publish(
+        "notifications/ann", json.dumps({"title": title, "text": text}), JSON
+    )
     send("Welcome", "Good to have you here.")
     send("Cleo", "shared “Plans for spring” with you.")
     page = browser.open(example.serve_page(), size=(1000, 640))
@@ -130,7 +161,11 @@ def notification_bell(browser, example):
     page.until('document.getElementById("badge").textContent === "2"')
     for _ in range(2):
         page.run('document.getElementById("bell").click()')
-    for title, text in [("Deployment", "Version 2.4 is live on all nodes."), ("Bob", "Lunch at noon?"), ("Mehmet", "mentioned you in #lobby: “ask Ann, she broke it”")]:
+    for title, text in [
+        ("Deployment", "Version 2.4 is live on all nodes."),
+        ("Bob", "Lunch at noon?"),
+        ("Mehmet", "mentioned you in #lobby: “ask Ann, she broke it”"),
+    ]:
         send(title, text)
     page.until('document.getElementById("badge").textContent === "3"')
     page.run('document.getElementById("bell").click()')
@@ -146,8 +181,10 @@ def private_messages(browser, example):
     set_color_scheme(page, "light")
     send = "curl -s -c {0} -d 'name={0}&password={1}' http://127.0.0.1:8000/login; curl -s -b {0} -d 'to=ann' --data-urlencode 'text={2}' http://127.0.0.1:8000/send"
     for sender, password, text in [
-        ("cleo", "secret", "Can you look at my draft before Friday?"), ("bob", "battery staple", "Lunch at noon?"),
-        ("cleo", "secret", "It is in the shared folder."), ("bob", "battery staple", "I have a table for two at the new place."),
+        ("cleo", "secret", "Can you look at my draft before Friday?"),
+        ("bob", "battery staple", "Lunch at noon?"),
+        ("cleo", "secret", "It is in the shared folder."),
+        ("bob", "battery staple", "I have a table for two at the new place."),
     ]:
         example.run_command(send.format(sender, password, text))
     page.evaluate("""{
@@ -165,7 +202,9 @@ def log_tail(browser, example):
         example.start(example.command_with("pub logs/web-1").replace("web-1", host))
     _, output = example.start(example.command_with("colour.py"))
     until(lambda: example.text(output).count("\n") >= 24, 30, "lines")
-    return draw_terminals(browser, [("tidings sub 'logs/#' --json | ./colour.py", example.text(output), 23)], (1000, 560))
+    return draw_terminals(
+        browser, [("tidings sub 'logs/#' --json | ./colour.py", example.text(output), 23)], (1000, 560)
+    )
 
 
 def worker_group(browser, example):
@@ -185,9 +224,15 @@ def draw_terminals(browser, panes, size):
     shown = []
     for command, text, most in panes:
         lines = html.escape("\n".join(text.rstrip("\n").splitlines()[:most]))
-        lines = re.sub(r"\x1b\[(\d\d)(;1)?m", lambda found: f'<span style="color:{COLOURS[found[1]]}{";font-weight:700" if found[2] else ""}">', lines)
+        lines = re.sub(
+            r"\x1b\[(\d\d)(;1)?m",
+            lambda found: f'<span style="color:{COLOURS[found[1]]}{";font-weight:700" if found[2] else ""}">',
+            lines,
+        )
         lines = lines.replace("\x1b[0m", "</span>")
-        shown.append(f'<section><header><i></i><i></i><i></i></header><pre><b>$</b> {html.escape(command)}\n{lines}</pre></section>')
+        shown.append(
+            f"<section><header><i></i><i></i><i></i></header><pre><b>$</b> {html.escape(command)}\n{lines}</pre></section>"
+        )
     page = browser.open("about:blank#terminals", size=size)
     page.run(f"""document.body.innerHTML = {json.dumps("".join(shown))};
       document.head.innerHTML = `<style>body {{ margin: 0; padding: 20px; background: #dfe5ec; height: 100vh; box-sizing: border-box; display: grid; gap: 16px;
@@ -200,7 +245,18 @@ def draw_terminals(browser, panes, size):
 
 def main(wanted):
     with Browser() as browser:
-        for draw in (model_answer, progress_bar, sensor_dashboard, chat, database_chat, shared_text, notification_bell, private_messages, log_tail, worker_group):
+        for draw in (
+            model_answer,
+            progress_bar,
+            sensor_dashboard,
+            chat,
+            database_chat,
+            shared_text,
+            notification_bell,
+            private_messages,
+            log_tail,
+            worker_group,
+        ):
             name = draw.__name__.replace("_", "-")
             if wanted and name not in wanted:
                 continue

@@ -26,8 +26,19 @@ class AccessTests(BrowserTestCase):
         (cls.folder / "secret").write_text(secrets.token_hex(32))
         cls.https = free_port()
         cls.node = Node(
-            "--https", f"127.0.0.1:{cls.https}", "--certificate", f"{cls.folder}/node.pem", "--key", f"{cls.folder}/node-key.pem",
-            "--access", f"{cls.folder}/rules", "--password-file", f"{cls.folder}/users", "--jwt-secret-file", f"{cls.folder}/secret").start()
+            "--https",
+            f"127.0.0.1:{cls.https}",
+            "--certificate",
+            f"{cls.folder}/node.pem",
+            "--key",
+            f"{cls.folder}/node-key.pem",
+            "--access",
+            f"{cls.folder}/rules",
+            "--password-file",
+            f"{cls.folder}/users",
+            "--jwt-secret-file",
+            f"{cls.folder}/secret",
+        ).start()
 
     @classmethod
     def tearDownClass(cls):
@@ -63,8 +74,10 @@ class AccessTests(BrowserTestCase):
         Dashboard(page).sign_in("", self.token("root"))
         page.until('!document.getElementById("access").hidden')
         for user, action, topic, answer in [
-            ("ann", "subscribe", "orders/42", "Yes: line 1 allows 'subscribe orders/#'"), ("ann", "publish", "orders/42", "No: no rule allows it"),
-            ("root", "admin", "", "Yes: line 3"), ("ann", "subscribe", "orders/#/a", "'orders/#/a' is not a filter"),
+            ("ann", "subscribe", "orders/42", "Yes: line 1 allows 'subscribe orders/#'"),
+            ("ann", "publish", "orders/42", "No: no rule allows it"),
+            ("root", "admin", "", "Yes: line 3"),
+            ("ann", "subscribe", "orders/#/a", "'orders/#/a' is not a filter"),
         ]:
             page.evaluate(f"""{{
               const {{ elements }} = document.getElementById("explain");
@@ -109,7 +122,9 @@ class AccessTests(BrowserTestCase):
                 page.until('client.status.state === "connected"')
                 page.until("asked > 1", 20)
                 if transport == "sse":
-                    page.until('performance.getEntriesByType("resource").some((each) => each.name.includes("?stream=") && each.responseStatus === 204)')
+                    page.until(
+                        'performance.getEntriesByType("resource").some((each) => each.name.includes("?stream=") && each.responseStatus === 204)'
+                    )
                 page.until('client.status.state === "connected"')
                 self.node.publish("orders/2", f"renewed {transport}", headers=writer)
                 page.until("received.length === 1", 20)
@@ -127,7 +142,9 @@ class AccessTests(BrowserTestCase):
         page.evaluate("window.received = []; window.failed = 0")
         page.evaluate("new EventSource('/v1/events?topic=orders/1').onerror = () => failed += 1")
         page.until("failed > 0")
-        page.evaluate(f"fetch('/v1/session', {{method: 'POST', headers: {{Authorization: 'Bearer {self.token('ann')}'}}}}).then(r => window.session = r.status)")
+        page.evaluate(
+            f"fetch('/v1/session', {{method: 'POST', headers: {{Authorization: 'Bearer {self.token('ann')}'}}}}).then(r => window.session = r.status)"
+        )
         page.until("window.session === 204")
         self.assertEqual(page.evaluate("document.cookie"), "")
         page.evaluate("""{

@@ -10,7 +10,9 @@ from harness.node import Node, until
 # The values on the page, for comparisons.
 STATES = "Object.fromEntries([...document.querySelectorAll('#nodes tr')].map((row) => [row.dataset.name, row.dataset.state]))"
 LEADERS = "[...document.querySelectorAll('#shards li')].map((cell) => cell.dataset.leader)"
-FIGURES = "Object.fromEntries([...document.querySelectorAll('.tiles dd[id]')].map((each) => [each.id, each.textContent]))"
+FIGURES = (
+    "Object.fromEntries([...document.querySelectorAll('.tiles dd[id]')].map((each) => [each.id, each.textContent]))"
+)
 
 
 def state_of(node):
@@ -42,7 +44,10 @@ class DashboardTests(BrowserTestCase):
             page.until("document.querySelector('#verdict').dataset.state === 'degraded'")
             page.until(f"document.querySelector('#why').textContent.includes('{killed.name} is dead')")
             page.until("document.querySelector('#publishing').textContent === 'Publishing works.'")
-            page.until("[...document.querySelectorAll('#shards li')].every((cell) => cell.dataset.state === 'under-replicated')", 20)
+            page.until(
+                "[...document.querySelectorAll('#shards li')].every((cell) => cell.dataset.state === 'under-replicated')",
+                20,
+            )
             self.assertNotIn(killed.name, page.evaluate(LEADERS))
             cluster.edges[0].publish("while/dead", "x")
 
@@ -61,7 +66,10 @@ class DashboardTests(BrowserTestCase):
             page = self.open(edge)
             edge.kill()
             page.until('document.body.dataset.link === "lost"')
-            self.assertRegex(page.evaluate('document.querySelector("#link").textContent'), r"^edge-1 does not respond\. Last update: \d\d:\d\d:\d\d$")
+            self.assertRegex(
+                page.evaluate('document.querySelector("#link").textContent'),
+                r"^edge-1 does not respond\. Last update: \d\d:\d\d:\d\d$",
+            )
             edge.start(wait=False)
             page.until('document.body.dataset.link === "live"', 30)
             edge.pause()
@@ -76,7 +84,11 @@ class DashboardTests(BrowserTestCase):
             page = self.open(node)
             page.until("document.querySelector('#verdict').dataset.state === 'healthy'")
             self.assertEqual(page.evaluate(STATES), {"<b>solo</b>": "alive"})
-            self.assertEqual(page.evaluate("document.querySelectorAll('main b').length"), 0, "a node's name was interpreted as markup")
+            self.assertEqual(
+                page.evaluate("document.querySelectorAll('main b').length"),
+                0,
+                "a node's name was interpreted as markup",
+            )
             self.assertEqual(set(page.evaluate(LEADERS)), {"<b>solo</b>"})
             page.run('document.querySelector("#follow button").click()')
             page.until('document.querySelector("#state").dataset.state === "connected"')
@@ -87,7 +99,9 @@ class DashboardTests(BrowserTestCase):
             page.until("Number(document.querySelector('#publish-rate').textContent) > 0")
             page.until("document.querySelector('#deliver-note').textContent === '40 on running nodes'")
             page.until("document.querySelector('#latency').textContent.startsWith('≤')")
-            page.until("[...document.querySelectorAll('#transports tr')].some((row) => row.textContent.startsWith('WebSocket1≤'))")
+            page.until(
+                "[...document.querySelectorAll('#transports tr')].some((row) => row.textContent.startsWith('WebSocket1≤'))"
+            )
             page.until("document.querySelector('#publish-spark .line').getAttribute('d').includes('L')")
             page.run("document.querySelector('#shard-details').open = true")
             page.until("document.querySelectorAll('#shard-rows tr').length === 16")
@@ -109,27 +123,40 @@ class DashboardTests(BrowserTestCase):
             status = node.json("/v1/cluster")
             status["nodes"][0]["state"] = "hibernating"
             event = json.dumps(f"data: {json.dumps(status)}\n\n")
-            page = self.browser.open(node.url + "/", before=f"""
+            page = self.browser.open(
+                node.url + "/",
+                before=f"""
               const plain = fetch;
               fetch = async (url, init) => (url.endsWith("/v1/cluster/events") ? new Response({event}) : plain(url, init));
-            """)
+            """,
+            )
             Dashboard(page).wait_for("hibernating", "#nodes .state")
-            self.assertEqual(set(page.evaluate("[...document.querySelectorAll('#shards .pip')].map((pip) => pip.dataset.is)")), {"dead"})
+            self.assertEqual(
+                set(page.evaluate("[...document.querySelectorAll('#shards .pip')].map((pip) => pip.dataset.is)")),
+                {"dead"},
+            )
 
     def test_narrow(self):
         """On a phone, the page fits the screen, in light and dark mode, and with long node names"""
-        with Cluster(shards=16, brokers=3, edges=1) as cluster, Node("--node", "a-rather-long-name-of-a-node-" + "x" * 60) as node:
+        with (
+            Cluster(shards=16, brokers=3, edges=1) as cluster,
+            Node("--node", "a-rather-long-name-of-a-node-" + "x" * 60) as node,
+        ):
             for shown in (cluster.edges[0], node):
                 for scheme in ("light", "dark"):
                     with self.subTest(node=shown.url, scheme=scheme):
                         page = self.open(shown, size=(390, 844))
-                        page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+                        page.call(
+                            "Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}]
+                        )
                         page.until("document.querySelectorAll('#shards li').length === 16")
                         page.run("document.querySelector('#shard-details').open = true")
                         page.until("document.querySelectorAll('#shard-rows tr').length === 16")
                         widest = "Math.max(document.documentElement.scrollWidth - document.documentElement.clientWidth, document.body.scrollWidth - document.body.clientWidth)"
                         self.assertLessEqual(page.evaluate(widest), 0)
-                        self.assertEqual(page.evaluate("matchMedia('(prefers-color-scheme: dark)').matches"), scheme == "dark")
+                        self.assertEqual(
+                            page.evaluate("matchMedia('(prefers-color-scheme: dark)').matches"), scheme == "dark"
+                        )
 
     def test_contrast(self):
         """All text has a contrast of at least 4.5 to 1, in light and dark mode"""
@@ -177,7 +204,9 @@ class DashboardTests(BrowserTestCase):
             self.assertLess(max(gaps), 2500)
             status = page.evaluate("told.at(-1)[1]")
             for node in status["nodes"]:
-                self.assertLessEqual({"behind", "latency", "rates", "connections", "uptime", "incarnation", "version"}, node.keys())
+                self.assertLessEqual(
+                    {"behind", "latency", "rates", "connections", "uptime", "incarnation", "version"}, node.keys()
+                )
             self.assertLessEqual({"behind", "latency", "publishRate", "deliverRate"}, status["totals"].keys())
             killed = cluster.brokers[0]
             other = cluster.brokers[1]
@@ -186,7 +215,9 @@ class DashboardTests(BrowserTestCase):
             def shows_new_leaders(status):
                 names = {node["id"]: node["name"] for node in status["nodes"]}
                 gone = all(node["state"] != "alive" for node in status["nodes"] if node["name"] == killed.name)
-                return gone and all(shard["leader"] and names[shard["leader"]] != killed.name for shard in status["shards"])
+                return gone and all(
+                    shard["leader"] and names[shard["leader"]] != killed.name for shard in status["shards"]
+                )
 
             until(lambda: shows_new_leaders(other.status()), 20, "new leaders for all shards")
             known = page.evaluate("performance.now()")

@@ -15,19 +15,32 @@ LINES = '[...document.querySelectorAll("li")].map((line) => line.textContent).jo
 class DatabaseTests(BrowserTestCase):
     def test_pages_end_equal_to_the_database(self):
         """The pages of the chat load again and again while 32 writers commit and roll back, and the database crashes"""
+
         def say(connection, generator):
             room = generator.choice(["lobby", "orders", "support"])
-            connection.execute("INSERT INTO messages (room, sender, text) VALUES (%s, 'bot', %s)", (room, str(generator.random())))
+            connection.execute(
+                "INSERT INTO messages (room, sender, text) VALUES (%s, 'bot', %s)", (room, str(generator.random()))
+            )
 
         def are_equal():
-            counts = ",".join(str(total) for total, in postgres.query("SELECT total FROM rooms WHERE name <> 'lobby' ORDER BY name"))
-            lines = postgres.query("SELECT sender || text FROM messages WHERE room = 'lobby' ORDER BY number DESC LIMIT 50")
+            counts = ",".join(
+                str(total) for (total,) in postgres.query("SELECT total FROM rooms WHERE name <> 'lobby' ORDER BY name")
+            )
+            lines = postgres.query(
+                "SELECT sender || text FROM messages WHERE room = 'lobby' ORDER BY number DESC LIMIT 50"
+            )
             for page in pages:
-                page.until(f"{COUNTS} === '{counts}' && {LINES} === {json.dumps(','.join(line for line, in reversed(lines)))}", 60)
+                page.until(
+                    f"{COUNTS} === '{counts}' && {LINES} === {json.dumps(','.join(line for (line,) in reversed(lines)))}",
+                    60,
+                )
 
         example = self.enterContext(Example("database-chat"))
         address, postgres = start_chat(example), example.postgres
-        pages = [self.browser.open(f"{address}?user=user-{number}", before=before) for number, before in enumerate([None, None, "window.WebSocket = undefined"])]
+        pages = [
+            self.browser.open(f"{address}?user=user-{number}", before=before)
+            for number, before in enumerate([None, None, "window.WebSocket = undefined"])
+        ]
         for round in range(4):
             with Writers(postgres, 32, say) as writers:
                 for page in pages:
@@ -65,7 +78,9 @@ class DatabaseTests(BrowserTestCase):
                 page.until('log.join() === "down,load,load"', 30)
                 node.publish(transport, "a")
                 page.until('log.at(-1) === "a"', 30)
-                node.request("POST", "/v1/publish", json.dumps([{"topic": transport, "type": "tidings.reverted"}]), JSON)
+                node.request(
+                    "POST", "/v1/publish", json.dumps([{"topic": transport, "type": "tidings.reverted"}]), JSON
+                )
                 page.until('log.at(-1) === "load"', 30)
                 node.publish(transport, "b")
                 page.until('log.at(-1) === "b"', 30)

@@ -59,7 +59,10 @@ class ExampleTests(BrowserTestCase):
                 page.until(f'({ANSWERS})[0]?.state === "Complete"', 40)
             topic = next(topic for topic, _ in example.published("answers/%23"))
             written = "".join(data for each, data in example.published("answers/%23") if each == topic and data)
-            self.assertTrue(written.startswith("You ask: How does it work?") and written.endswith("I hope that this helps. "), written)
+            self.assertTrue(
+                written.startswith("You ask: How does it work?") and written.endswith("I hope that this helps. "),
+                written,
+            )
             for page in pages:
                 self.assertEqual(page.evaluate(f"({ANSWERS})[0].text"), written)
 
@@ -71,7 +74,9 @@ class ExampleTests(BrowserTestCase):
             self.check(*pages)
 
     def ask(self, page, question):
-        page.run(f'document.querySelector("input").value = {json.dumps(question)}; document.querySelector("form button").click()')
+        page.run(
+            f'document.querySelector("input").value = {json.dumps(question)}; document.querySelector("form button").click()'
+        )
 
     def test_progress_bar(self):
         """Progress bar: the page shows every job, also after a reload and a restart of the node, the worker continues without the node, and a failure is shown"""
@@ -86,7 +91,9 @@ class ExampleTests(BrowserTestCase):
             self.assertEqual(page.evaluate(JOBS)["Backup"], 40)
             page.navigate(page.evaluate("location.href"))
             page.until(f'({JOBS})["holiday.mp4"] >= 3 && ({JOBS}).Backup === 40')
-            self.assertIn("s left", page.until('[...document.querySelectorAll(".left")].map((each) => each.textContent).join("")'))
+            self.assertIn(
+                "s left", page.until('[...document.querySelectorAll(".left")].map((each) => each.textContent).join("")')
+            )
 
             example.kill_node()
             page.until(f"!({LIVE})")
@@ -102,13 +109,19 @@ class ExampleTests(BrowserTestCase):
             example.run_command(example.command_with("-X DELETE"))
             page.until(f'!("Backup" in ({JOBS}))')
             # No step is stored twice, even if it was sent twice.
-            published = [data["percent"] for topic, data in example.published("jobs/%2B") if data and topic != "jobs/backup"]
+            published = [
+                data["percent"] for topic, data in example.published("jobs/%2B") if data and topic != "jobs/backup"
+            ]
             self.assertEqual((published, published[-1]), (sorted(set(published)), 100))
             report = {"Content-Type": "application/json", "Tidings-Event": "progress", "Tidings-Lease": "1s"}
             example.node.publish("jobs/dead", json.dumps({"name": "Dead", "percent": 7}), report)
-            page.until('document.querySelector(".failed .step")?.textContent === "Failed: The worker has disappeared."', 30)
+            page.until(
+                'document.querySelector(".failed .step")?.textContent === "Failed: The worker has disappeared."', 30
+            )
             page.navigate(page.evaluate("location.href"))
-            page.until('document.querySelector(".failed .number")?.textContent === "7" && document.querySelector(".done")')
+            page.until(
+                'document.querySelector(".failed .number")?.textContent === "7" && document.querySelector(".done")'
+            )
             self.assertEqual(page.evaluate(JOBS), {"holiday.mp4": 100, "Dead": 7})
             self.check(page)
 
@@ -118,7 +131,10 @@ class ExampleTests(BrowserTestCase):
             page = self.browser.open(example.serve_page())
             page.until(LIVE)
             sensors, _ = example.start(example.command_with("sensors.py"))
-            page.until(f"Object.keys({CARDS}).length === 6 && Object.values({CARDS}).every(({{ points, status }}) => points > 4 && status === 'online')", 30)
+            page.until(
+                f"Object.keys({CARDS}).length === 6 && Object.values({CARDS}).every(({{ points, status }}) => points > 4 && status === 'online')",
+                30,
+            )
             example.run_command(example.command_with("mosquitto_pub"))
             page.until(f'({CARDS})["sensors/attic/temperature"]?.value === "31.5"')
             before = page.evaluate(CARDS)["sensors/roof/solar"]["points"]
@@ -132,7 +148,10 @@ class ExampleTests(BrowserTestCase):
             after = page.evaluate(CARDS)["sensors/roof/solar"]["points"]
             page.until(f'({CARDS})["sensors/roof/solar"].points > {after + 3}', 30)
             kill(sensors)
-            page.until(f"Object.entries({CARDS}).every(([topic, {{ status }}]) => topic.includes('attic') || status === 'offline')", 20)
+            page.until(
+                f"Object.entries({CARDS}).every(([topic, {{ status }}]) => topic.includes('attic') || status === 'offline')",
+                20,
+            )
             # The chart contains exactly the published values.
             wind = [data for topic, data in example.published("sensors/garden/wind")]
             page.until(f'({CARDS})["sensors/garden/wind"].points === {min(len(wind), 120)}')
@@ -142,12 +161,16 @@ class ExampleTests(BrowserTestCase):
     def enter(self, address, name):
         page = self.browser.open(address)
         page.until('document.getElementById("door").open')
-        page.run(f'document.querySelector("#door input").value = {json.dumps(name)}; document.querySelector("#door button").click()')
+        page.run(
+            f'document.querySelector("#door input").value = {json.dumps(name)}; document.querySelector("#door button").click()'
+        )
         page.until('document.getElementById("link").className === "connected"')
         return page
 
     def send_message(self, page, text):
-        page.run(f'document.querySelector("#write input").value = {json.dumps(text)}; document.querySelector("#write button").click()')
+        page.run(
+            f'document.querySelector("#write input").value = {json.dumps(text)}; document.querySelector("#write button").click()'
+        )
 
     def test_chat(self):
         """Chat: two tabs see members, typing and messages. A message sent while the node is down is stored once"""
@@ -156,7 +179,10 @@ class ExampleTests(BrowserTestCase):
             ann, bob = self.enter(address, "Ann"), self.enter(address, "Bob")
             for page in (ann, bob):
                 page.until(f'({MEMBERS}) === "Ann,Bob"')
-                self.assertTrue(page.evaluate('document.activeElement === document.querySelector("#write input")'), "the text field must have the focus")
+                self.assertTrue(
+                    page.evaluate('document.activeElement === document.querySelector("#write input")'),
+                    "the text field must have the focus",
+                )
             bob.run('document.querySelector("#write input").dispatchEvent(new InputEvent("input"))')
             ann.until('document.getElementById("typing").textContent === "Bob is typing"')
             ann.until('document.getElementById("typing").textContent === ""')
@@ -192,7 +218,14 @@ class ExampleTests(BrowserTestCase):
         with Example("chat") as example:
             page = self.enter(example.serve_page(), "Ann")
             first, last = {"id": "1", "from": "Bob", "text": "first"}, {"id": "1", "from": "Eve", "text": "last"}
-            hostile = [None, 7, {"text": {}}, {"text": "a"}, {"from": {}, "text": "a"}, {"id": {"toString": 0}, "from": "E" * 99, "text": "e" * 9_999}]
+            hostile = [
+                None,
+                7,
+                {"text": {}},
+                {"text": "a"},
+                {"from": {}, "text": "a"},
+                {"id": {"toString": 0}, "from": "E" * 99, "text": "e" * 9_999},
+            ]
             for data in (first, *hostile, last):
                 example.node.publish("chat/lobby", json.dumps(data), {"Content-Type": "application/json"})
             page.until(f'({MESSAGES}).at(-1)?.[1] === "last"')
@@ -205,7 +238,9 @@ class ExampleTests(BrowserTestCase):
             example.run_command(example.command_with("tidings pub"))
             example.run_command(example.command_with("curl"))
             address = example.serve_page()
-            send = lambda text: example.node.publish("notifications/ann", json.dumps({"title": "Test", "text": text}), {"Content-Type": "application/json"})
+            send = lambda text: example.node.publish(
+                "notifications/ann", json.dumps({"title": "Test", "text": text}), {"Content-Type": "application/json"}
+            )
             page = self.browser.open(address)
             page.until(f'({BADGE}) === "2" && document.title === "(2) Inbox"')
             page.navigate(address)
@@ -238,7 +273,9 @@ class ExampleTests(BrowserTestCase):
             other.until(f'({TITLES}) === "*three|*two|*one|Lunch at noon?|Good to have you here."')
             page.until(f'({BADGE}) === ""')
             page.run('document.getElementById("send").click()')
-            other.until(f'({TITLES}).startsWith("*Sent from this page")')  # The list is open in that tab, so the notification counts as read.
+            other.until(
+                f'({TITLES}).startsWith("*Sent from this page")'
+            )  # The list is open in that tab, so the notification counts as read.
             page.until(f'document.querySelectorAll("#list li").length === 6 && ({BADGE}) === ""')
             page.navigate(address)
             page.until('document.querySelectorAll("#list li").length === 6')
@@ -308,7 +345,12 @@ class ExampleTests(BrowserTestCase):
             # After the logout, the browser has no access: tidings.js has left no cookie.
             self.send_form(bob, "logout")
             bob.until('document.activeElement?.name === "name"')
-            self.assertEqual(bob.evaluate(f'fetch("http://127.0.0.1:{example.port}/v1/events?topic=messages/bob", {{ credentials: "include" }}).then((answer) => answer.status)'), 401)
+            self.assertEqual(
+                bob.evaluate(
+                    f'fetch("http://127.0.0.1:{example.port}/v1/events?topic=messages/bob", {{ credentials: "include" }}).then((answer) => answer.status)'
+                ),
+                401,
+            )
             self.check(ann, bob)
 
     def test_log_tail(self):
@@ -329,7 +371,9 @@ class ExampleTests(BrowserTestCase):
             # The commands with a cursor file continue where they stopped.
             kept = [command for block in self.steps(example) for command, _ in block if "--cursor-file" in command]
             self.assertEqual(len(kept), 2)
-            self.assertEqual(re.findall(r"#(\d+) ", "".join(example.run_command(command) for command in kept)), ["1", "2", "3", "4"])
+            self.assertEqual(
+                re.findall(r"#(\d+) ", "".join(example.run_command(command) for command in kept)), ["1", "2", "3", "4"]
+            )
 
     def steps(self, example):
         return [block.steps() for block in example.blocks if block.kind == "console"]
@@ -346,7 +390,10 @@ class ExampleTests(BrowserTestCase):
             kill(workers["bob"][0])
             results = lambda: [data.split(",")[0] for _, data in example.published("results")]
             until(lambda: len(results()) == 40, 25, "all results")
-            self.assertEqual(sorted(results(), key=lambda text: int(text.split()[1])), [f"picture {number}" for number in range(1, 41)])
+            self.assertEqual(
+                sorted(results(), key=lambda text: int(text.split()[1])),
+                [f"picture {number}" for number in range(1, 41)],
+            )
 
             # The node is killed during the next forty jobs, and bob is started again.
             example.run_command(example.command_with("seq -f"))
@@ -360,6 +407,7 @@ class ExampleTests(BrowserTestCase):
 
     def test_worker_group_with_bad_jobs(self):
         """Worker group: a worker gives up a bad job and goes on, and a job that crashes its workers is given up after the third"""
+
         def failures(count):
             path = "/v1/events?topic=$tidings/failures&since=earliest"
             until(lambda: len(example.node.json(path)["events"]) >= count, 60, f"{count} failures")
@@ -394,14 +442,16 @@ class ExampleTests(BrowserTestCase):
     def test_start(self):
         """The page from docs/tutorials/start.md shows earlier and new messages"""
         with Document(ROOT / "docs" / "tutorials" / "start.md") as start:
-            file, = [block for block in start.blocks if block.words == ["index.html"]]
+            (file,) = [block for block in start.blocks if block.words == ["index.html"]]
             (start.directory / "index.html").write_text(start.localize("\n".join(file.lines)))
             commands = [command for block in start.blocks if block.kind == "console" for command, _ in block.steps()]
             for part in ("tidings serve >node.log", "curl -s --retry", "orders/42", "pub orders/43"):
                 process, output = start.start(next(command for command in commands if part in command))
                 self.assertEqual(process.wait(30), 0, start.text(output))
             page = self.browser.open(start.serve_page())
-            page.until('document.body.innerText.includes(`orders/42 {"cups":2}`) && document.body.innerText.includes(`orders/43 "three cups"`)')
+            page.until(
+                'document.body.innerText.includes(`orders/42 {"cups":2}`) && document.body.innerText.includes(`orders/43 "three cups"`)'
+            )
             process, _ = start.start(start.command_with("pub orders/44"))
             page.until('document.body.innerText.includes(`orders/44 "published while nobody reads"`)')
             self.assertEqual(process.wait(30), 0)

@@ -24,7 +24,9 @@ class FailureTests(BrowserTestCase, TestWithUsers):
 
     def submit(self, verb, **values):
         self.page.until("document.querySelector('dialog').open")
-        self.page.run(f"for (const [name, value] of Object.entries({json.dumps(values)})) document.querySelector('dialog form').elements[name].value = value")
+        self.page.run(
+            f"for (const [name, value] of Object.entries({json.dumps(values)})) document.querySelector('dialog form').elements[name].value = value"
+        )
         self.dashboard.click(verb)
 
     def create_webhook(self, url, **values):
@@ -36,7 +38,10 @@ class FailureTests(BrowserTestCase, TestWithUsers):
     def open_overview(self):
         """Its links move until all lists are loaded."""
         self.dashboard.click("Overview")
-        self.page.until("document.querySelector('#highlights section') && !document.querySelector('#highlights section:not([aria-busy=false])')", 30)
+        self.page.until(
+            "document.querySelector('#highlights section') && !document.querySelector('#highlights section:not([aria-busy=false])')",
+            30,
+        )
 
     def webhook(self):
         return self.node.json("/v1/webhooks/fleet", ANN)
@@ -46,9 +51,17 @@ class FailureTests(BrowserTestCase, TestWithUsers):
         dashboard = self.dashboard
         with receiver(lambda event: 204 if event["data"].isdigit() else (400, ANSWER)) as (url, accepted):
             self.create_webhook(url, attempts="2")
-            readings = [{"topic": DEVICE, "data": GARBAGE}] + [{"topic": f"devices/{number}", "data": "20"} for number in range(199)]
-            position = json.loads(self.node.request("POST", "/v1/publish", json.dumps(readings), ANN)[2])["results"][0]["position"]
-            until(lambda: len(accepted) == 199 and self.webhook()["givenUp"] == 1, 60, "the good readings, and the failure")
+            readings = [{"topic": DEVICE, "data": GARBAGE}] + [
+                {"topic": f"devices/{number}", "data": "20"} for number in range(199)
+            ]
+            position = json.loads(self.node.request("POST", "/v1/publish", json.dumps(readings), ANN)[2])["results"][0][
+                "position"
+            ]
+            until(
+                lambda: len(accepted) == 199 and self.webhook()["givenUp"] == 1,
+                60,
+                "the good readings, and the failure",
+            )
 
             self.open_overview()
             self.assertIn(f"{DEVICE}\nat {position}", dashboard.wait_for(ANSWER, "#highlights tr"))
@@ -62,7 +75,10 @@ class FailureTests(BrowserTestCase, TestWithUsers):
             self.assertEqual(self.page.evaluate("document.querySelectorAll('img').length"), 0)
             self.submit("Send again", data="21")
             dashboard.wait_for("There are no failures.")
-            self.assertEqual([(event["topic"], event["position"], event["data"]) for _, event in accepted[199:]], [(DEVICE, position, "21")])
+            self.assertEqual(
+                [(event["topic"], event["position"], event["data"]) for _, event in accepted[199:]],
+                [(DEVICE, position, "21")],
+            )
 
     def test_skip_and_discard(self):
         """A webhook that never gives up names its failing message, and the operator skips and discards it. A change keeps the hidden headers"""
@@ -93,5 +109,7 @@ class FailureTests(BrowserTestCase, TestWithUsers):
         dashboard.click("Change", row="fleet")
         self.submit("Save", batch="50")
         shown = until(lambda: (shown := self.webhook())["batch"] == 50 and shown, 30, "the change")
-        self.assertEqual((shown["headers"], shown["format"], shown["attempts"]), (["Authorization", "Tenant"], "data", 0))
+        self.assertEqual(
+            (shown["headers"], shown["format"], shown["attempts"]), (["Authorization", "Tenant"], "data", 0)
+        )
         self.assertEqual(self.page.console, [])

@@ -17,7 +17,13 @@ class HTTP2Tests(BrowserTestCase):
         subprocess.run([BINARY, "certificate", "--out", cls.folder, "localhost"], check=True, capture_output=True)
         cls.https = free_port()
         cls.node = Node(
-            "--https", f"127.0.0.1:{cls.https}", "--certificate", f"{cls.folder}/node.pem", "--key", f"{cls.folder}/node-key.pem").start()
+            "--https",
+            f"127.0.0.1:{cls.https}",
+            "--certificate",
+            f"{cls.folder}/node.pem",
+            "--key",
+            f"{cls.folder}/node-key.pem",
+        ).start()
 
     @classmethod
     def tearDownClass(cls):
@@ -46,10 +52,14 @@ class HTTP2Tests(BrowserTestCase):
           }
         }""")
         page.until("opened === 21")
-        page.evaluate("for (let number = 0; number < 20; number++) fetch(`/v1/topics/page/${number}`, { method: 'POST', body: `${number}` })")
+        page.evaluate(
+            "for (let number = 0; number < 20; number++) fetch(`/v1/topics/page/${number}`, { method: 'POST', body: `${number}` })"
+        )
         page.until("received.length === 21")
         self.assertEqual(sorted(page.evaluate("received")), sorted([*map(str, range(20)), "socket 0"]))
         # The browser lists a request only after its response has ended, which can be later than the event.
         page.until("performance.getEntriesByType('resource').length > 0")
-        protocols = page.evaluate("[...new Set(performance.getEntriesByType('resource').map((entry) => entry.nextHopProtocol))]")
+        protocols = page.evaluate(
+            "[...new Set(performance.getEntriesByType('resource').map((entry) => entry.nextHopProtocol))]"
+        )
         self.assertEqual(protocols, ["h2"])

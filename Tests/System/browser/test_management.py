@@ -29,7 +29,10 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.submit_credentials("ann", "wrong")
         dashboard.wait_for("password", "#refused")
         dashboard.sign_in("ann", "secret")
-        self.assertEqual(page.evaluate("[sessionStorage.length, localStorage.length, document.cookie, login.elements.secret.value]"), [0, 0, "", ""])
+        self.assertEqual(
+            page.evaluate("[sessionStorage.length, localStorage.length, document.cookie, login.elements.secret.value]"),
+            [0, 0, "", ""],
+        )
         dashboard.click(SHOWN)
         self.assertIn("office/<b>", dashboard.wait_for("forbidden", "#page tr"))
         self.assertEqual(page.run(CONTRAST % "healthy"), [])
@@ -49,20 +52,36 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.press("Enter")
         self.assertEqual([packet.kind for packet in device.read_to_end()], [wire.DISCONNECT])
 
-        page.run("const plain = fetch; fetch = (url, init) => url.includes('/v1/devices') ? Promise.resolve(Response.json({ items: [], total: {}, missing: ['shard 1'] })) : plain(url, init)")
+        page.run(
+            "const plain = fetch; fetch = (url, init) => url.includes('/v1/devices') ? Promise.resolve(Response.json({ items: [], total: {}, missing: ['shard 1'] })) : plain(url, init)"
+        )
         dashboard.click("Devices")
         dashboard.wait_for("This list is incomplete. No answer from shard 1.")
-        self.assertEqual(set(page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')), {node.url})
+        self.assertEqual(
+            set(page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')),
+            {node.url},
+        )
         dashboard.sign_out()
         self.assertEqual(page.console, [])
 
     def test_device(self):
         """An administrator searches for a device, sees its terms and its session on one page, and revokes it there"""
         node = self.start("user ann admin\nusers publish status/{user}, subscribe commands/{user}\n")
-        created = node.request("POST", "/v1/devices", json.dumps({"names": ["a-pump-11", "pump-11", "pump-111"]}), basic("ann"))[2]
+        created = node.request(
+            "POST", "/v1/devices", json.dumps({"names": ["a-pump-11", "pump-11", "pump-111"]}), basic("ann")
+        )[2]
         secret = json.loads(created)["items"][1]["secret"]
         until(lambda: node.get("/v1/access", basic("pump-11", secret))[0] == 200)
-        device = wire.Client(node.mqtt, "p", user="pump-11", password=secret, keep_alive=600, clean=False, session_expiry=3600, will=("status/pump-11", b"gone", 1, True))
+        device = wire.Client(
+            node.mqtt,
+            "p",
+            user="pump-11",
+            password=secret,
+            keep_alive=600,
+            clean=False,
+            session_expiry=3600,
+            will=("status/pump-11", b"gone", 1, True),
+        )
         self.addCleanup(device.close)
         device.subscribe(("commands/pump-11", 1))
 
@@ -76,7 +95,14 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.wait_for("online", "#page tbody tr:first-child")
         dashboard.click("pump-11")
         facts = dashboard.wait_for("MQTT 5.0", ".facts")
-        self.assertEqual([words for words in ("online", "10m", "kept for 1h", "status/pump-11", "retained", "gone") if words not in facts], [])
+        self.assertEqual(
+            [
+                words
+                for words in ("online", "10m", "kept for 1h", "status/pump-11", "retained", "gone")
+                if words not in facts
+            ],
+            [],
+        )
         dashboard.wait_for("commands/pump-11", "#page tr")
         dashboard.click("Revoke")
         dashboard.wait_for("Revoke access", "dialog")
@@ -105,7 +131,11 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         node = self.start(RULES, "--heartbeat", "5m")  # A member's stream ends after two heartbeats.
         member = http.client.HTTPConnection(node.address)
         self.addCleanup(member.close)
-        member.request("GET", "/v1/events?topic=plant/1&enter=plant/1&memberData=%22busy%22", headers=basic("bob") | {"Accept": "text/event-stream"})
+        member.request(
+            "GET",
+            "/v1/events?topic=plant/1&enter=plant/1&memberData=%22busy%22",
+            headers=basic("bob") | {"Accept": "text/event-stream"},
+        )
         for event in ("queued", "started"):
             node.publish("plant/1", "", basic("bob") | {"Tidings-Event": event})
         node.publish("plant/1", "Forty", basic("bob"))
@@ -120,7 +150,10 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         for step in ("1 of 3", "2 of 3"):
             node.publish("plant/1", step, basic("bob") | {"Tidings-Event": "progress"})
         node.publish("plant/1", "Out of coffee", basic("bob") | {"Tidings-Event": "failed", "Tidings-Close": "true"})
-        self.assertEqual(dashboard.wait_for("Out of coffee", ".facts").split("\n"), ["Run", "failed", "Reason", "Out of coffee", "Progress", "2 of 3", "Text", "Forty-two"])
+        self.assertEqual(
+            dashboard.wait_for("Out of coffee", ".facts").split("\n"),
+            ["Run", "failed", "Reason", "Out of coffee", "Progress", "2 of 3", "Text", "Forty-two"],
+        )
         self.assertEqual(page.console, [])
 
     def test_split(self):
@@ -132,7 +165,8 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard.click("Shards")
         dashboard.wait_for("The cluster has 1 shard.")
         steps = [
-            ("Split all", "", "2", "shard 1: half of shard 0"), ("Halve", "half of shard 0", "users/+", "shard 2: half of shard 1, by users/+"),
+            ("Split all", "", "2", "shard 1: half of shard 0"),
+            ("Halve", "half of shard 0", "users/+", "shard 2: half of shard 1, by users/+"),
             ("Separate topics", "", "hot", "shard 3: hot of shard"),
         ]
         for count, (button, row, text, plan) in enumerate(steps, start=1):
@@ -195,7 +229,9 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
 
         def submit(**values):
             page.until("document.querySelector('dialog').open")
-            page.run(f"const form = document.querySelector('dialog form'); for (const [name, value] of Object.entries({values})) form.elements[name].value = value; form.requestSubmit()")
+            page.run(
+                f"const form = document.querySelector('dialog form'); for (const [name, value] of Object.entries({values})) form.elements[name].value = value; form.requestSubmit()"
+            )
 
         seen = []
         for tab in dashboard.texts("header nav a")[1:-1]:

@@ -23,7 +23,7 @@ class MercureClusterTest(BrowserTestCase):
             leader = cluster.leader_of_topic("@shop/where")
             page = self.browser.open(f"{first.url}/healthz")
             page.run(f"""
-                document.cookie = "mercureAuthorization={subscriber_token('/users/ann/{?topic}')}; path={PATH}";
+                document.cookie = "mercureAuthorization={subscriber_token("/users/ann/{?topic}")}; path={PATH}";
                 window.received = [];
                 const source = new EventSource("{second.url}{PATH}?topic=" + encodeURIComponent("/books/{{id}}"), {{ withCredentials: true }});
                 source.onmessage = (event) => received.push([event.lastEventId, event.data]);
@@ -38,9 +38,17 @@ class MercureClusterTest(BrowserTestCase):
                     {"topics": ["/books/1", "/books/2"], "data": f"{step}, two topics", "id": step},
                 ]
                 lines = "".join(json.dumps(update) + "\n" for update in updates)
-                php = subprocess.run(["php", DRIVER, first.url + PATH, publisher_token("*")], input=lines, text=True, capture_output=True, timeout=60)
+                php = subprocess.run(
+                    ["php", DRIVER, first.url + PATH, publisher_token("*")],
+                    input=lines,
+                    text=True,
+                    capture_output=True,
+                    timeout=60,
+                )
                 self.assertEqual(php.returncode, 0, php)
-                expected.extend([id, update["data"]] for id, update in zip(php.stdout.splitlines()[1:], updates[1:], strict=True))
+                expected.extend(
+                    [id, update["data"]] for id, update in zip(php.stdout.splitlines()[1:], updates[1:], strict=True)
+                )
 
             def check():
                 page.until(f"received.length >= {len(expected)}", 30)
@@ -66,7 +74,9 @@ class MercureClusterTest(BrowserTestCase):
         others = [(["a}"], ["a"]), ([book + "}"], [book]), (["https://example.net/authors/1}"], [books])]
         for (topics, selectors), is_private in itertools.product(matching + others, [False, True]):
             id, data = f"id-{json.dumps(topics)}", "one\n\n   two"
-            fields = [("topic", each) for each in topics] + [("id", id), ("data", data)] + [("private", "on")] * is_private
+            fields = (
+                [("topic", each) for each in topics] + [("id", id), ("data", data)] + [("private", "on")] * is_private
+            )
             page.run(f"""
                 const source = new EventSource("{PATH}?" + new URLSearchParams({json.dumps([("topic", each) for each in [*selectors, "end"]])}));
                 await new Promise((resolve, reject) => Object.assign(source, {{ onopen: resolve, onerror: reject }}));

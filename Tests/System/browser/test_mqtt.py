@@ -34,7 +34,21 @@ class MQTTTests(BrowserTestCase):
         cls.cluster.start()
 
     def mosquitto_pub(self, port, topic, payload, *properties):
-        command = ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(port), "-V", "5", "-q", "1", "-t", topic, "-m", payload]
+        command = [
+            "mosquitto_pub",
+            "-h",
+            "127.0.0.1",
+            "-p",
+            str(port),
+            "-V",
+            "5",
+            "-q",
+            "1",
+            "-t",
+            topic,
+            "-m",
+            payload,
+        ]
         for name, *value in properties:
             command += ["-D", "publish", name, *value]
         subprocess.run(command, check=True, timeout=TIMEOUT)
@@ -48,7 +62,21 @@ class MQTTTests(BrowserTestCase):
 
     def mosquitto_sub(self, port, count, *arguments):
         """Starts mosquitto_sub and waits until it has subscribed."""
-        process = self.start_process("mosquitto_sub", "-h", "127.0.0.1", "-p", str(port), "-V", "5", "-q", "1", "-C", str(count), "-d", *arguments)
+        process = self.start_process(
+            "mosquitto_sub",
+            "-h",
+            "127.0.0.1",
+            "-p",
+            str(port),
+            "-V",
+            "5",
+            "-q",
+            "1",
+            "-C",
+            str(count),
+            "-d",
+            *arguments,
+        )
         while not (line := process.stdout.readline()).startswith("Subscribed"):
             self.assertTrue(line, "mosquitto_sub ended before it was subscribed")
         return process
@@ -78,10 +106,27 @@ class MQTTTests(BrowserTestCase):
         event = json.loads(data)
         (polled,) = json.loads(poll.communicate(timeout=TIMEOUT)[0])["events"]
         for each in (event, polled, socket.message("event")):
-            self.assertEqual((each["topic"], each["type"], each["datacontenttype"], each["data"]), ("device/door", "moved", "application/json", {"open": True}))
+            self.assertEqual(
+                (each["topic"], each["type"], each["datacontenttype"], each["data"]),
+                ("device/door", "moved", "application/json", {"open": True}),
+            )
         self.assertEqual(kind, "moved")
         # Without content type and event type, as from an MQTT 3.1.1 device.
-        command = ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(self.ports[0]), "-V", "mqttv311", "-q", "2", "-t", "device/door", "-m", "ajar"]
+        command = [
+            "mosquitto_pub",
+            "-h",
+            "127.0.0.1",
+            "-p",
+            str(self.ports[0]),
+            "-V",
+            "mqttv311",
+            "-q",
+            "2",
+            "-t",
+            "device/door",
+            "-m",
+            "ajar",
+        ]
         subprocess.run(command, check=True, timeout=TIMEOUT)
         page.until("plain.length === 2")
         self.assertEqual(page.evaluate("plain[1]"), ["message", "ajar"])
@@ -103,11 +148,34 @@ class MQTTTests(BrowserTestCase):
         """)
         self.assertEqual(statuses, [200] * 3)
         self.assertEqual(
-            self.output_of(subscriber), ['page/said|application/json|tidings-event:moved|{"open":false}', "page/said|text/plain||plain \u2603", "page/said|application/json||3"])
+            self.output_of(subscriber),
+            [
+                'page/said|application/json|tidings-event:moved|{"open":false}',
+                "page/said|text/plain||plain \u2603",
+                "page/said|application/json||3",
+            ],
+        )
         # Later subscribers at both edges receive the current value.
         for port in self.ports:
-            late = ["mosquitto_sub", "-h", "127.0.0.1", "-p", str(port), "-V", "5", "-t", "page/+", "-C", "1", "-F", "%r %C %p"]
-            self.assertEqual(subprocess.run(late, capture_output=True, text=True, timeout=TIMEOUT, check=True).stdout, "1 application/json 3\n")
+            late = [
+                "mosquitto_sub",
+                "-h",
+                "127.0.0.1",
+                "-p",
+                str(port),
+                "-V",
+                "5",
+                "-t",
+                "page/+",
+                "-C",
+                "1",
+                "-F",
+                "%r %C %p",
+            ]
+            self.assertEqual(
+                subprocess.run(late, capture_output=True, text=True, timeout=TIMEOUT, check=True).stdout,
+                "1 application/json 3\n",
+            )
         self.assertEqual(page.console, [])
 
     def test_both_directions(self):
@@ -116,10 +184,14 @@ class MQTTTests(BrowserTestCase):
         page = self.browser.open(far.url + EMPTY_PAGE)
         page.run(SUBSCRIBE % '"talk/#"')
         page.until("opened === 2")
-        subscriber = self.mosquitto_sub(self.ports[0], 2, "-t", "talk/#", "-F", "%p %P", "-D", "subscribe", "user-property", "tidings-position", "1")
+        subscriber = self.mosquitto_sub(
+            self.ports[0], 2, "-t", "talk/#", "-F", "%p %P", "-D", "subscribe", "user-property", "tidings-position", "1"
+        )
         self.mosquitto_pub(self.ports[0], "talk/device", "question")
         page.until('plain.some(([, data]) => data === "question")')
-        page.run('await fetch("/v1/topics/talk/page", { method: "POST", headers: { "Content-Type": "text/plain" }, body: "answer" })')
+        page.run(
+            'await fetch("/v1/topics/talk/page", { method: "POST", headers: { "Content-Type": "text/plain" }, body: "answer" })'
+        )
         lines = dict(line.split(" tidings-position:") for line in self.output_of(subscriber))
         self.assertEqual(set(lines), {"question", "answer"})
         page.until("plain.length === 2")

@@ -30,8 +30,12 @@ class PageTests(BrowserTestCase):
             self.assertEqual(page.evaluate('document.querySelectorAll("#list img, #list b, #list i").length'), 0)
             self.assertEqual(page.evaluate('document.querySelector("#list .tag").textContent'), "<i>made")
             # Another transport continues from the cursor.
-            page.run('const select = document.querySelector("[name=transport]"); select.value = "longpoll"; select.dispatchEvent(new Event("change"))')
-            page.until('document.querySelector("#state").textContent.includes("long-polling") && document.querySelector("#state").dataset.state === "connected"')
+            page.run(
+                'const select = document.querySelector("[name=transport]"); select.value = "longpoll"; select.dispatchEvent(new Event("change"))'
+            )
+            page.until(
+                'document.querySelector("#state").textContent.includes("long-polling") && document.querySelector("#state").dataset.state === "connected"'
+            )
             node.publish("orders/8", "after")
             page.until('document.querySelectorAll("#list li").length === 3')
             self.assertEqual(page.console, [])
@@ -63,9 +67,13 @@ class PageTests(BrowserTestCase):
         """The page shows the server's error message"""
         with Node() as node:
             page = self.browser.open(node.url + "/#/playground")
-            page.run('document.querySelector("[name=topic]").value = "orders/+"; document.querySelector("#publish button").click()')
+            page.run(
+                'document.querySelector("[name=topic]").value = "orders/+"; document.querySelector("#publish button").click()'
+            )
             page.until('document.querySelector("#published").textContent.includes("wildcards")')
-            page.run('document.querySelector("[name=filter]").value = "a/#/b"; document.querySelector("#follow button").click()')
+            page.run(
+                'document.querySelector("[name=filter]").value = "a/#/b"; document.querySelector("#follow button").click()'
+            )
             page.until('document.querySelector("#followed").textContent.includes("last level")')
 
     def test_sizes(self):
@@ -75,20 +83,26 @@ class PageTests(BrowserTestCase):
                 for scheme in ("light", "dark"):
                     with self.subTest(size=size, scheme=scheme):
                         page = self.browser.open(node.url + "/#/playground", size=size)
-                        page.call("Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}])
+                        page.call(
+                            "Emulation.setEmulatedMedia", features=[{"name": "prefers-color-scheme", "value": scheme}]
+                        )
                         node.publish("a/rather/long/topic/" + "x" * 200, json.dumps({"a": "word" * 100}))
                         page.run('document.querySelector("#follow button").click()')
                         page.until('document.querySelectorAll("#list li").length > 0')
                         Dashboard(page).wait_for("a/rather/long", "#list")
                         self.assertLessEqual(page.evaluate("document.documentElement.scrollWidth"), size[0])
-                        loaded = page.evaluate('performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)')
+                        loaded = page.evaluate(
+                            'performance.getEntriesByType("resource").map((each) => new URL(each.name).origin)'
+                        )
                         self.assertEqual(set(loaded), {node.url})
 
     # -- tidings.js
 
     def client(self, node):
         page = self.browser.open(node.url + EMPTY_PAGE)
-        page.run('const { connect, matches } = await import("/tidings.js"); window.matches = matches; window.connect = connect; window.client = connect()')
+        page.run(
+            'const { connect, matches } = await import("/tidings.js"); window.matches = matches; window.connect = connect; window.client = connect()'
+        )
         return page
 
     def test_publishing(self):
@@ -99,7 +113,8 @@ class PageTests(BrowserTestCase):
                 if connected:
                     page.run('client.subscribe("other", () => {})')
                     page.until('client.status.state === "connected"')
-                answers = page.run("""
+                answers = page.run(
+                    """
                   const answers = [];
                   answers.push(await client.publish("in/text", "héllo\\nthere", { type: "greeting" }));
                   answers.push(await client.publish("in/json", { a: [1, null, "x"] }, { retain: true }));
@@ -107,10 +122,14 @@ class PageTests(BrowserTestCase):
                   answers.push(await client.publish("in/once", "x", { key: "same-%s" }));
                   answers.push(await client.publish("in/once", "y", { key: "same-%s" }));
                   return answers;
-                """ % (connected, connected))
+                """
+                    % (connected, connected)
+                )
                 self.assertEqual([answer["duplicate"] for answer in answers], [False, False, False, False, True])
                 self.assertEqual(answers[3]["position"], answers[4]["position"])
-                last = {event["topic"]: event for event in node.json("/v1/events?topic=in/%23&since=earliest")["events"]}
+                last = {
+                    event["topic"]: event for event in node.json("/v1/events?topic=in/%23&since=earliest")["events"]
+                }
                 self.assertEqual(last["in/text"]["data"], "héllo\nthere")
                 self.assertEqual(last["in/text"]["type"], "greeting")
                 self.assertEqual(last["in/json"]["data"], {"a": [1, None, "x"]})
@@ -141,7 +160,9 @@ class PageTests(BrowserTestCase):
         """Requests that the server refuses are not retried: the promise is rejected, or the subscription ends, with the server's message"""
         with Node() as node:
             page = self.client(node)
-            self.assertIn("wildcards", page.run('try { await client.publish("a/#", "x") } catch (error) { return error.message }'))
+            self.assertIn(
+                "wildcards", page.run('try { await client.publish("a/#", "x") } catch (error) { return error.message }')
+            )
             page.run("""
               window.errors = [];
               client.options.onError = (error, subscription) => errors.push([subscription.filters[0], error.message]);
@@ -152,7 +173,7 @@ class PageTests(BrowserTestCase):
             """)
             page.until("errors.length === 2")
             page.until('client.status.state === "connected" && client.subscriptions.size === 1')
-            page.until('[...client.subscriptions][0].cursor !== null')
+            page.until("[...client.subscriptions][0].cursor !== null")
             node.publish("good", "x")
             page.until("got.length === 1")
 
@@ -184,8 +205,10 @@ class PageTests(BrowserTestCase):
                     """)
                     page.until("got.all.length === 40 && got.last.length === 2")
                     publish(20)
-                    page.run(f'window.later = add("later", ["{topics[0]}", "{topics[2]}"], {{ since: "earliest" }}); add("now", "many/{transport}/+")')
-                    page.until('[...client.subscriptions].every((each) => each.cursor)')
+                    page.run(
+                        f'window.later = add("later", ["{topics[0]}", "{topics[2]}"], {{ since: "earliest" }}); add("now", "many/{transport}/+")'
+                    )
+                    page.until("[...client.subscriptions].every((each) => each.cursor)")
                     page.until("got.later.length === 30")
                     publish(20)
                     page.until("got.all.length === 80 && got.later.length === 40")
@@ -196,11 +219,17 @@ class PageTests(BrowserTestCase):
                     got = page.evaluate("got")
                     self.assertEqual(got["all"], sorted(got["all"], key=lambda number: got["all"].index(number)))
                     for index in range(4):
-                        self.assertEqual([number for number in got["all"] if number % 4 == index], list(range(index, 100, 4)))
-                        self.assertEqual([number for number in got["now"] if number % 4 == index], list(range(60 + index, 100, 4)))
+                        self.assertEqual(
+                            [number for number in got["all"] if number % 4 == index], list(range(index, 100, 4))
+                        )
+                        self.assertEqual(
+                            [number for number in got["now"] if number % 4 == index], list(range(60 + index, 100, 4))
+                        )
                     self.assertEqual(got["last"], [33, 37] + list(range(41, 100, 4)))
                     for index in (0, 2):
-                        self.assertEqual([number for number in got["later"] if number % 4 == index], list(range(index, 80, 4)))
+                        self.assertEqual(
+                            [number for number in got["later"] if number % 4 == index], list(range(index, 80, 4))
+                        )
                     page.run("client.close()")
                     page.until('client.status.state === "closed"')
 
@@ -212,7 +241,9 @@ class PageTests(BrowserTestCase):
                 node.publish(f"value/{index}", f"new {index}", method="PUT")
             node.publish("value/0", "passing")
             page = self.client(node)
-            page.run('window.got = []; window.subscription = client.subscribe("value/+", (event) => got.push([event.data, event.retained ?? false]), { retained: true })')
+            page.run(
+                'window.got = []; window.subscription = client.subscribe("value/+", (event) => got.push([event.data, event.retained ?? false]), { retained: true })'
+            )
             page.until('subscription.cursor && client.status.state === "connected"')
             node.publish("value/3", "live")
             page.until("got.length === 6")
@@ -242,7 +273,9 @@ class PageTests(BrowserTestCase):
                 page.run(script)
                 page.until("got.length === 1")
             received += page.evaluate("got")
-            self.assertEqual(received, [text for round in range(4) for text in (f"while here {round}", f"while away {round}")])
+            self.assertEqual(
+                received, [text for round in range(4) for text in (f"while here {round}", f"while away {round}")]
+            )
 
     def test_gap(self):
         """A cursor from another cluster is reported as a gap, and the subscription continues with the available messages"""
@@ -284,22 +317,54 @@ class PageTests(BrowserTestCase):
         with Node() as node:
             page = self.client(node)
             topics = ["a", "a/b", "a/b/c", "/", "/a", "a/", "a//b", "$x/y", "ü/b", "ab", "b/a"]
-            filters = ["a", "a/b", "+", "#", "a/+", "a/#", "+/+", "+/b", "/+", "/#", "+/#", "a/+/c", "a//b", "$x/#", "$x/+", "a/", "b/#"]
+            filters = [
+                "a",
+                "a/b",
+                "+",
+                "#",
+                "a/+",
+                "a/#",
+                "+/+",
+                "+/b",
+                "/+",
+                "/#",
+                "+/#",
+                "a/+/c",
+                "a//b",
+                "$x/#",
+                "$x/+",
+                "a/",
+                "b/#",
+            ]
             for topic in topics:
-                status, _, body = node.request("POST", "/v1/publish", json.dumps([{"topic": topic, "data": topic}]), {"Content-Type": "application/json"})
+                status, _, body = node.request(
+                    "POST",
+                    "/v1/publish",
+                    json.dumps([{"topic": topic, "data": topic}]),
+                    {"Content-Type": "application/json"},
+                )
                 self.assertEqual(status, 200)
             from urllib.parse import quote
+
             for wanted in filters:
                 events = node.json(f"/v1/events?topic={quote(wanted, safe='')}&since=earliest")["events"]
                 server_matches = sorted(event["topic"] for event in events)
-                page_matches = sorted(topic for topic in topics if topic[0] != "$" and page.evaluate(f"matches({json.dumps(wanted)}, {json.dumps(topic)})"))
+                page_matches = sorted(
+                    topic
+                    for topic in topics
+                    if topic[0] != "$" and page.evaluate(f"matches({json.dumps(wanted)}, {json.dumps(topic)})")
+                )
                 self.assertEqual(server_matches, page_matches, wanted)
-            self.assertEqual(page.evaluate('[matches("#", "$x/y"), matches("+/y", "$x/y"), matches("$x/#", "$x/y")]'), [False, False, True])
+            self.assertEqual(
+                page.evaluate('[matches("#", "$x/y"), matches("+/y", "$x/y"), matches("$x/#", "$x/y")]'),
+                [False, False, True],
+            )
 
 
 def delete_data(node):
     """Deletes the node's data directory."""
     import shutil
+
     shutil.rmtree(node.data)
 
 

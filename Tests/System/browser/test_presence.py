@@ -25,7 +25,9 @@ JOIN = """
 
 class PresenceTests(BrowserTestCase):
     def members(self, node):
-        return [{"id": each["id"], "data": each.get("data")} for each in node.json("/v1/presence?topic=room/1")["members"]]
+        return [
+            {"id": each["id"], "data": each.get("data")} for each in node.json("/v1/presence?topic=room/1")["members"]
+        ]
 
     def ids(self, node):
         return [each["id"] for each in self.members(node)]
@@ -44,7 +46,9 @@ class PresenceTests(BrowserTestCase):
                 page.until('room.members.has("other") && room.count === 2')
                 page.run('client.describe({ on: "again" })')
                 # The client opens a new stream for this.
-                until(lambda: {"id": "page", "data": {"on": "again"}} in self.members(node), what="the member's new data")
+                until(
+                    lambda: {"id": "page", "data": {"on": "again"}} in self.members(node), what="the member's new data"
+                )
                 other.send({"op": "presence", "topic": "room/1", "leave": True})
                 page.until('!room.members.has("other") && room.count === 1')
                 other.close()
@@ -55,7 +59,10 @@ class PresenceTests(BrowserTestCase):
         """A page in the browser's back/forward cache is not a member. When it is shown again, it returns and receives what it missed"""
         with Node() as node:
             page = self.browser.open(node.url + EMPTY_PAGE)
-            page.run(JOIN % ("websocket", "here") + 'window.got = []; window.news = client.subscribe("news/1", (event) => got.push(event.data));')
+            page.run(
+                JOIN % ("websocket", "here")
+                + 'window.got = []; window.news = client.subscribe("news/1", (event) => got.push(event.data));'
+            )
             # Only a subscription that has started can miss something.
             page.until('room.members.has("page") && client.status.state === "connected" && news.cursor !== null')
             page.run('dispatchEvent(new PageTransitionEvent("pagehide", { persisted: true }))')
@@ -93,11 +100,24 @@ class TruePresenceTests(BrowserTestCase):
         cls.secret = secrets.token_hex(32)
         (folder / "secret").write_text(cls.secret)
         (folder / "rules").write_text("anyone status\nusers subscribe rooms/#\n")
-        cls.cluster = cls.enterClassContext(Cluster(options=("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules")))
+        cls.cluster = cls.enterClassContext(
+            Cluster(options=("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules"))
+        )
 
     def enter(self, page, topic, users):
         """`users` has the transport of each."""
-        page.run(ENTER % (json.dumps({name: [transport, create_token(self.secret.encode(), name, 600)] for name, transport in users.items()}), topic))
+        page.run(
+            ENTER
+            % (
+                json.dumps(
+                    {
+                        name: [transport, create_token(self.secret.encode(), name, 600)]
+                        for name, transport in users.items()
+                    }
+                ),
+                topic,
+            )
+        )
 
     def open(self, node, topic, users):
         page = self.browser.open(node.url + EMPTY_PAGE)
@@ -124,7 +144,9 @@ class TruePresenceTests(BrowserTestCase):
         # That takes longer than the grace period of the last reload, and than several renewals of a stream.
         watcher.until("rooms.every(({ count }) => count === 5)", 60)
         self.assertEqual(sorted(watcher.evaluate("left")), sorted([*goes] * 2))
-        self.assertEqual(watcher.evaluate("[...rooms[0].members.keys()].sort()"), sorted([*stays, "watcher", "sse-watcher"]))
+        self.assertEqual(
+            watcher.evaluate("[...rooms[0].members.keys()].sort()"), sorted([*stays, "watcher", "sse-watcher"])
+        )
         self.assertEqual(watcher.console, [])
 
     def test_restart(self):

@@ -48,8 +48,12 @@ class ReactTests(BrowserTestCase):
         port = free_port()
         # For a browser, localhost is another site than 127.0.0.1.
         cls.site = f"http://localhost:{port}"
-        cls.node = cls.enterClassContext(Node("--jwt-secret-file", f"{project}/secret", "--access", f"{project}/rules", "--origins", cls.site))
-        cls.everything = create_token(cls.secret.encode(), "app", 600, tidings={"server": True, "manage": ["#"], "subscribe": ["#"]})
+        cls.node = cls.enterClassContext(
+            Node("--jwt-secret-file", f"{project}/secret", "--access", f"{project}/rules", "--origins", cls.site)
+        )
+        cls.everything = create_token(
+            cls.secret.encode(), "app", 600, tidings={"server": True, "manage": ["#"], "subscribe": ["#"]}
+        )
 
         for block in blocks(ROOT / "docs/tutorials/react.md"):
             if block.words:
@@ -57,8 +61,16 @@ class ReactTests(BrowserTestCase):
         (project / "hooks.jsx").write_text(HOOKS)
         # Only the development build of React runs effects twice.
         javascript.run(
-            "esbuild", "chat.tsx", "hooks.jsx", "--bundle", "--jsx=automatic", "--outdir=.", "--preserve-symlinks",
-            '--define:process.env.NODE_ENV="development"', cwd=project)
+            "esbuild",
+            "chat.tsx",
+            "hooks.jsx",
+            "--bundle",
+            "--jsx=automatic",
+            "--outdir=.",
+            "--preserve-symlinks",
+            '--define:process.env.NODE_ENV="development"',
+            cwd=project,
+        )
         sys.path.insert(0, str(PYTHON_CLIENT))
         tokens = runpy.run_path(str(project / "tokens.py"))
 
@@ -93,7 +105,12 @@ class ReactTests(BrowserTestCase):
         cls.addClassCleanup(server.shutdown)
 
     def publish(self, topic, body, **headers):
-        self.node.publish(topic, body, {"Authorization": f"Bearer {self.everything}"} | {name.replace("_", "-"): value for name, value in headers.items()})
+        self.node.publish(
+            topic,
+            body,
+            {"Authorization": f"Bearer {self.everything}"}
+            | {name.replace("_", "-"): value for name, value in headers.items()},
+        )
 
     def get(self, path):
         return self.node.json(path, {"Authorization": f"Bearer {self.everything}"})
@@ -113,8 +130,21 @@ class ReactTests(BrowserTestCase):
     def test_types(self):
         """JavaScript: the React guide passes tsc --strict"""
         javascript.run(
-            "tsc", "--strict", "--noEmit", "--skipLibCheck", "--typeRoots", "none", "--jsx", "react-jsx", "--target", "es2022", "--moduleResolution", "node",
-            "chat.tsx", cwd=self.project)
+            "tsc",
+            "--strict",
+            "--noEmit",
+            "--skipLibCheck",
+            "--typeRoots",
+            "none",
+            "--jsx",
+            "react-jsx",
+            "--target",
+            "es2022",
+            "--moduleResolution",
+            "node",
+            "chat.tsx",
+            cwd=self.project,
+        )
 
     def test_chat(self):
         """JavaScript: in the React guide, users sign in, chat despite malformed messages, see each other, stop an answer, see a second one, get a room later, lose their access and no longer see a removed line"""
@@ -134,9 +164,17 @@ class ReactTests(BrowserTestCase):
         self.assertEqual(forged, 403)
 
         # Neither page shows what a hostile member publishes, now or after the reload below.
-        hostile = [{"data": data} for data in ({"text": {}}, {"text": ["a"]}, None, 7, "plain")] + [{"data_base64": "/w=="}, {"data": {"text": "a"}, "stored": False}]
+        hostile = [{"data": data} for data in ({"text": {}}, {"text": ["a"]}, None, 7, "plain")] + [
+            {"data_base64": "/w=="},
+            {"data": {"text": "a"}, "stored": False},
+        ]
         batch = json.dumps([{"topic": "rooms/lobby/chat", **event} for event in hostile])
-        self.assertEqual(json.loads(self.node.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2])["failed"], 0)
+        self.assertEqual(
+            json.loads(
+                self.node.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2]
+            )["failed"],
+            0,
+        )
 
         assistant = runpy.run_path(str(self.project / "assistant.py"))
         server = self.enterContext(assistant["connect"](self.secret))
@@ -173,7 +211,12 @@ class ReactTests(BrowserTestCase):
         self.say(bob, "alone")
         bob.until(f'{LINES} === "ann: hello|bob: hi|{answers}|bob: alone"')
         hello = self.get("/v1/history?topic=rooms/lobby/chat")["events"][-1]["position"]
-        removal = self.node.request("DELETE", f"/v1/history?topic=rooms/lobby/chat&position={hello}", None, {"Authorization": f"Bearer {self.everything}"})
+        removal = self.node.request(
+            "DELETE",
+            f"/v1/history?topic=rooms/lobby/chat&position={hello}",
+            None,
+            {"Authorization": f"Bearer {self.everything}"},
+        )
         self.assertEqual(removal[0], 204)
         bob.until(f'{LINES} === "bob: hi|{answers}|bob: alone"')
         self.assertEqual(ann.console + bob.console, [])
@@ -212,11 +255,23 @@ class ReactTests(BrowserTestCase):
     def test_history(self):
         """JavaScript: on a cluster, a page scrolls back through 500 messages while new ones arrive, and keeps its connection"""
         (self.project / "cluster-rules").write_text("anyone status\n")
-        options = ("--jwt-secret-file", f"{self.project}/secret", "--access", f"{self.project}/cluster-rules", "--origins", self.site)
+        options = (
+            "--jwt-secret-file",
+            f"{self.project}/secret",
+            "--access",
+            f"{self.project}/cluster-rules",
+            "--origins",
+            self.site,
+        )
         first, second = self.enterContext(Cluster(options=options)).edges
         page = self.browser.open(f"{self.site}/hooks/ann")
         batch = json.dumps([{"topic": "scroll", "data": number} for number in range(500)])
-        self.assertEqual(json.loads(second.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2])["failed"], 0)
+        self.assertEqual(
+            json.loads(second.request("POST", "/v1/publish", batch, {"Authorization": f"Bearer {self.everything}"})[2])[
+                "failed"
+            ],
+            0,
+        )
         page.run(f"""
           window.states = [];
           window.other = connect("{second.url}", {{ token: "{self.everything}" }});
@@ -228,7 +283,9 @@ class ReactTests(BrowserTestCase):
         page.run('states.length = 0; show({ enter, chat: () => useHistory(client, "scroll") })')
         page.until("seen.chat.events.length === 50 && seen.chat.hasOlder && !seen.chat.isLoading")
         for step in range(1, 10):
-            page.run(f"await Promise.all([other.publish('scroll', {499 + step}), seen.chat.loadOlder(), seen.chat.loadOlder()])")
+            page.run(
+                f"await Promise.all([other.publish('scroll', {499 + step}), seen.chat.loadOlder(), seen.chat.loadOlder()])"
+            )
             page.until(f"seen.chat.events.length === {50 + 51 * step} && seen.chat.hasOlder === {json.dumps(step < 9)}")
         self.assertEqual(page.evaluate("seen.chat.events.map(({ data }) => data)"), list(range(509)))
         page.run("show({ enter })")
@@ -245,7 +302,12 @@ class ReactTests(BrowserTestCase):
         page.until("seen.sum.data === 100")
         self.publish("sum", "3")
         page.until("seen.sum.data === 103")
-        self.node.request("POST", "/v1/publish", '[{"topic": "sum", "type": "tidings.reverted"}]', {"Authorization": f"Bearer {self.everything}"})
+        self.node.request(
+            "POST",
+            "/v1/publish",
+            '[{"topic": "sum", "type": "tidings.reverted"}]',
+            {"Authorization": f"Bearer {self.everything}"},
+        )
         page.until("seen.sum.data === 100")
 
     def test_runs(self):
@@ -259,5 +321,11 @@ class ReactTests(BrowserTestCase):
           show({{ typed: () => useRun(client, "typed"), old: () => useRun(client, "yesterday", {{ startWithin: 0 }}) }});
         """)
         page.until('seen.typed.state === "failed" && seen.old.state === "expired"')
-        self.assertEqual(page.evaluate("[seen.typed.pieces, seen.typed.text, seen.typed.reason]"), [
-            [{"type": "reasoning", "data": "Let me see."}, {"type": "tool-call", "data": {"name": "multiply"}}], "", "No tools today."])
+        self.assertEqual(
+            page.evaluate("[seen.typed.pieces, seen.typed.text, seen.typed.reason]"),
+            [
+                [{"type": "reasoning", "data": "Let me see."}, {"type": "tool-call", "data": {"name": "multiply"}}],
+                "",
+                "No tools today.",
+            ],
+        )

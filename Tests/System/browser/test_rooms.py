@@ -59,7 +59,11 @@ class RoomTests(BrowserTestCase):
         folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         (folder / "rules").write_text("anyone status\nuser root admin, publish #\n")
         (folder / "secret").write_bytes(SECRET)
-        cls.cluster = cls.enterClassContext(Cluster(brokers=1, edges=1, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret")))
+        cls.cluster = cls.enterClassContext(
+            Cluster(
+                brokers=1, edges=1, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret")
+            )
+        )
 
     def open(self, user, transport, count, together=1):
         self.user, self.count, self.taken = user, count, set()
@@ -73,7 +77,10 @@ class RoomTests(BrowserTestCase):
         self.assertEqual((status, json.loads(text).get("failed", 0)), (200, 0), text)
 
     def publish_to_all(self):
-        self.post("/v1/publish", [{"topic": f"{self.user}/{number}", "data": f"{self.user}/{number}"} for number in range(self.count)])
+        self.post(
+            "/v1/publish",
+            [{"topic": f"{self.user}/{number}", "data": f"{self.user}/{number}"} for number in range(self.count)],
+        )
 
     def expect_all_rooms(self):
         expected = sorted({f"{self.user}/{number}" for number in range(self.count)} - self.taken)
@@ -120,7 +127,9 @@ class RoomTests(BrowserTestCase):
         self.page.until("rooms.at(-1).cursor", PATIENCE)
         self.publish_to_all()
         self.expect_all_rooms()
-        self.assertEqual(self.page.evaluate("[states, errors.length, requests.length]"), [[], 1, 1], self.page.evaluate("reasons"))
+        self.assertEqual(
+            self.page.evaluate("[states, errors.length, requests.length]"), [[], 1, 1], self.page.evaluate("reasons")
+        )
 
     def test_busy_page(self):
         """A page that is busy for longer than it waits for a node does not blame the node"""

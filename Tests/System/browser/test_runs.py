@@ -85,7 +85,9 @@ class RunTests(BrowserTestCase):
             producer.run(PRODUCE % (100_000, 25, "runs/2"))
             readers[1].run(READ % "runs/2")
             readers[1].until("text.length > 50")
-            asked = readers[1].run('const { connect } = await import("/tidings.js"); const now = Date.now(); await connect().stop("runs/2"); return now;')
+            asked = readers[1].run(
+                'const { connect } = await import("/tidings.js"); const now = Date.now(); await connect().stop("runs/2"); return now;'
+            )
             self.assertLess(producer.until("window.stoppedAt") - asked, 1_000)
             self.assertEqual(readers[1].until("ending"), "stopped")
             self.assertTrue(producer.until("result")["stopped"])
@@ -113,7 +115,12 @@ class RunTests(BrowserTestCase):
         with Node() as node:
             page = self.open(node)
             page.run(LOAD_SERVER + "window.connect = server.connect")
-            self.assertIn("+", page.run('try { for await (const _ of connect().events("a+b")); } catch (error) { return error.message; }'))
+            self.assertIn(
+                "+",
+                page.run(
+                    'try { for await (const _ of connect().events("a+b")); } catch (error) { return error.message; }'
+                ),
+            )
             node.publish("runs/4", "", {"Tidings-Close": "true"})
             error = page.run("""
               async function* endless() { try { for (;;) { yield "more "; await new Promise((resolve) => setTimeout(resolve, 5)); } } finally { window.isOver = true; } }
@@ -129,7 +136,10 @@ class RunTests(BrowserTestCase):
         folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         (folder / "secret").write_text(secret := secrets.token_hex(32))
         page = self.open(self.enterContext(Node("--jwt-secret-file", f"{folder}/secret")))
-        self.assertEqual(page.run(LOAD_SERVER + f"""
+        self.assertEqual(
+            page.run(
+                LOAD_SERVER
+                + f"""
           const {{ connect, createGrants, createToken }} = server;
           const granted = await createGrants("{secret}", "ann", {{ publish: "room" }});
           const ann = connect(undefined, {{ token: await createToken("{secret}", "ann"), grants: () => granted }});
@@ -137,9 +147,13 @@ class RunTests(BrowserTestCase):
           const lost = new Promise((onError) => ann.subscribe("room", () => {{}}, {{ onError }}));
           await connect(undefined, {{ token: await createToken("{secret}", "app", {{ server: true, manage: "room" }}) }}).removeFromRoom("ann", "room");
           return (await lost).name;
-        """), "ForbiddenError")
+        """
+            ),
+            "ForbiddenError",
+        )
 
 
 if __name__ == "__main__":
     import unittest
+
     unittest.main()

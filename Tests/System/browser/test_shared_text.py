@@ -46,13 +46,18 @@ class SharedTextTests(BrowserTestCase):
 
     def test_offline(self):
         """Shared text: an editor that is offline while a broker is killed and retention deletes the log loses no edit, and gets those of the other"""
+
         def expire():
             def is_deleted():  # Retention deletes whole files, and only after further messages.
                 edge.publish("filler", "x" * 200_000)
                 return not edge.json("/v1/events?topic=docs/%23&since=earliest")["events"]
+
             until(is_deleted, PATIENCE, "retention to delete the edits")
 
-        with Example("shared-text") as example, Cluster(edges=1, shards=1, broker_options=("--retention", "1h,1MiB")) as cluster:
+        with (
+            Example("shared-text") as example,
+            Cluster(edges=1, shards=1, broker_options=("--retention", "1h,1MiB")) as cluster,
+        ):
             edge = cluster.edges[0]
             network = self.enterContext(running(Balancer([edge.port])))
             script = example.directory / "editor.js"

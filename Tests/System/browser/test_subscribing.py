@@ -90,8 +90,15 @@ class SubscribingTests(BrowserTestCase):
             for transport in ("websocket", "sse", "longpoll"):
                 with self.subTest(transport):
                     page = self.browser.open(node.url + EMPTY_PAGE)
-                    subscribe(page, f'["{transport}/1", "{transport}/2"]', "{ onClose: (topic, { ended }) => (window.ended = ended && topic) }", f'{{ transports: ["{transport}"] }}')
-                    page.run(f'window.all = []; window.whole = client.subscribe("{transport}/#", (event) => all.push(event.data), {{ onClose: (topic) => all.push(topic) }})')
+                    subscribe(
+                        page,
+                        f'["{transport}/1", "{transport}/2"]',
+                        "{ onClose: (topic, { ended }) => (window.ended = ended && topic) }",
+                        f'{{ transports: ["{transport}"] }}',
+                    )
+                    page.run(
+                        f'window.all = []; window.whole = client.subscribe("{transport}/#", (event) => all.push(event.data), {{ onClose: (topic) => all.push(topic) }})'
+                    )
                     page.until("whole.cursor !== null")
                     page.run(f"""
                       await client.publish("{transport}/1", "one");
@@ -104,7 +111,14 @@ class SubscribingTests(BrowserTestCase):
                     page.until("all.length === 5")
                     # A page that comes later gets everything, and is told at once.
                     late = self.browser.open(node.url + EMPTY_PAGE)
-                    late.run(SUBSCRIBE % (f'{{ transports: ["{transport}"] }}', f'"{transport}/2"', '{ since: "earliest", onClose: () => (window.ended = true) }'))
+                    late.run(
+                        SUBSCRIBE
+                        % (
+                            f'{{ transports: ["{transport}"] }}',
+                            f'"{transport}/2"',
+                            '{ since: "earliest", onClose: () => (window.ended = true) }',
+                        )
+                    )
                     late.until("window.ended && client.status.state === 'closed'")
                     self.assertEqual(late.evaluate("got.map((event) => event.data)"), ["two"])
             page = self.browser.open(node.url + EMPTY_PAGE)
@@ -120,15 +134,19 @@ class SubscribingTests(BrowserTestCase):
         """EventSource and fetch receive an event on a quiet topic immediately"""
         with Node() as node:
             page = self.browser.open(node.url + EMPTY_PAGE)
-            for subscribe in ("""
+            for subscribe in (
+                """
               const source = new EventSource("/v1/events?topic=quiet");
               source.onmessage = (message) => came(message.data);
               await new Promise((resolve) => source.onopen = resolve);
-            """, """
+            """,
+                """
               const answer = await fetch("/v1/events?topic=quiet", { headers: { accept: "application/x-ndjson" } });
               (async () => { for await (const text of answer.body.pipeThrough(new TextDecoderStream())) came(JSON.parse(text).data); })();
-            """):
-                waits = page.run("""
+            """,
+            ):
+                waits = page.run(
+                    """
                   let came;
                   %s
                   const waits = [];
@@ -143,7 +161,9 @@ class SubscribingTests(BrowserTestCase):
                     waits.push(performance.now() - began);
                   }
                   return waits;
-                """ % subscribe)
+                """
+                    % subscribe
+                )
                 self.assertLess(statistics.median(waits), 50, waits)
 
     def check_through_restarts(self, transport):

@@ -39,13 +39,24 @@ class TracingTests(BrowserTestCase):
         page = self.browser.open(site.url)
         page.evaluate(f"window.node = {json.dumps(cluster.edges[1].url)}")
         page.run(ANSWER)
-        done = subprocess.run([python, "-B", DRIVERS / "tracing.py", cluster.edges[0].url, str(ports[0])], capture_output=True, text=True, timeout=120)
+        done = subprocess.run(
+            [python, "-B", DRIVERS / "tracing.py", cluster.edges[0].url, str(ports[0])],
+            capture_output=True,
+            text=True,
+            timeout=120,
+        )
         self.assertEqual(done.returncode, 0, done.stderr)
         report = json.loads(done.stdout)
         device, webhook, answer = report["device"], report["webhook"], report["answer"]
-        self.assertEqual((webhook["trace"], webhook["parent"], webhook["baggage"]), (device["trace"], device["span"], {"site": "north hall"}))
+        self.assertEqual(
+            (webhook["trace"], webhook["parent"], webhook["baggage"]),
+            (device["trace"], device["span"], {"site": "north hall"}),
+        )
         traceparent = page.evaluate("traceparent")
         self.assertEqual(traceparent.split("-")[1:3], [device["trace"], device["span"]])
-        self.assertEqual([answer[name] for name in ("trace", "topic", "text", "correlation")], [device["trace"], "answers/door", "yes", "00ff07"])
+        self.assertEqual(
+            [answer[name] for name in ("trace", "topic", "text", "correlation")],
+            [device["trace"], "answers/door", "yes", "00ff07"],
+        )
         self.assertEqual(report["events"], ["com.example.ordered"] * 3)
         self.assertEqual(page.run(FETCH), {"id": "7", "a": "1", "traceparent": traceparent})

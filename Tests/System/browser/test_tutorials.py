@@ -20,6 +20,7 @@ def wait_for(url):
         except OSError as error:
             return isinstance(error, urllib.error.HTTPError)
         return True
+
     until(answers, PATIENCE, url)
 
 
@@ -41,10 +42,12 @@ class TutorialTests(BrowserTestCase):
                 return page.evaluate("!window.isOld && document.readyState === 'complete'")
             except AssertionError as error:  # The navigation has interrupted the script.
                 assert "Runtime.evaluate" in str(error), error
+
         until(is_loaded, PATIENCE, "the next page")
 
     def test_fastapi(self):
         """With the FastAPI application, users log in, see each other, chat through its restart, get only their rooms and log out"""
+
         def say(page, text):
             page.call("Page.bringToFront")
             page.run('document.querySelector("main input").focus()')
@@ -52,7 +55,9 @@ class TutorialTests(BrowserTestCase):
             page.run('document.querySelector("main form").requestSubmit()')
 
         def open_room(page, name):
-            page.run(f'[...document.querySelectorAll("nav button")].find((button) => button.textContent === "{name}").click()')
+            page.run(
+                f'[...document.querySelectorAll("nav button")].find((button) => button.textContent === "{name}").click()'
+            )
 
         guide = self.enterContext(Document(TUTORIALS / "fastapi.md"))
         port = guide.ports[PAGE_PORT] = str(free_port())
@@ -90,7 +95,9 @@ class TutorialTests(BrowserTestCase):
         for page in (ann, bob):
             open_room(page, "staff")
         self.shows(ann, members, "ann")
-        self.shows(bob, 'document.querySelector("[role=alert]")?.textContent', "You may not subscribe to 'rooms/staff/chat'.")
+        self.shows(
+            bob, 'document.querySelector("[role=alert]")?.textContent', "You may not subscribe to 'rooms/staff/chat'."
+        )
         for page in (ann, bob):
             open_room(page, "lobby")
         self.shows(ann, members, "ann, bob")
@@ -100,6 +107,7 @@ class TutorialTests(BrowserTestCase):
 
     def test_django(self):
         """The page of the Django tutorial shows a user's earlier and new notifications, and none of another user"""
+
         def manage(command):
             process, output = guide.start(f"python3 manage.py {command}")
             self.assertEqual(process.wait(PATIENCE), 0, guide.text(output))

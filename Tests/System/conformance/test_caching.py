@@ -67,7 +67,9 @@ def is_private(directives):
 
 
 def wait_for_long_polls(node, count):
-    until(lambda: node.metric('tidings_connections{transport="longpoll"}') == count, 30, f"{count} long-polls at the node")
+    until(
+        lambda: node.metric('tidings_connections{transport="longpoll"}') == count, 30, f"{count} long-polls at the node"
+    )
 
 
 @contextlib.contextmanager
@@ -84,7 +86,13 @@ def test_public_reads(node):
     events, stream = create(node, "news/public")
     append(node, "news/public", "second")
     for headers in ({}, ANN, {"Cookie": f"tidings-token={token('ann')}"}):
-        for path in (events, f"{events}&wait=5&round=0", "/v1/events?topic=news/%23&since=earliest", stream, f"{stream}&live=long-poll"):
+        for path in (
+            events,
+            f"{events}&wait=5&round=0",
+            "/v1/events?topic=news/%23&since=earliest",
+            stream,
+            f"{stream}&live=long-poll",
+        ):
             fields = node.get(path, headers)[1]
             assert (fields["Cache-Control"], fields["Vary"]) == (SHARED, "Accept, Last-Event-ID, Origin"), path
 
@@ -94,15 +102,25 @@ def test_reads_that_no_cache_can_answer(node):
     events, stream = create(node, "news/own")
     append(node, "news/own", "second")
     paths = [
-        *(f"/v1/events?topic=news/own{start}" for start in ("", "&since=latest", "&since=5m", "&last=1", "&retained=true", "&group=g&wait=0")),
+        *(
+            f"/v1/events?topic=news/own{start}"
+            for start in ("", "&since=latest", "&since=5m", "&last=1", "&retained=true", "&group=g&wait=0")
+        ),
         *(events + more for more in ("&wait=5", "&consumer=c", "&wait=5&round=0&enter=news/own", "&topic=secret")),
-        "/v1/events?topic=%23&since=earliest", "/v1/streams/news/own?offset=now", "/v1/history?topic=news/own",
+        "/v1/events?topic=%23&since=earliest",
+        "/v1/streams/news/own?offset=now",
+        "/v1/history?topic=news/own",
     ]
     assert [path for path in paths if not is_private(caching(node, path, ANN))] == []
     # A cache that ignores Vary would otherwise let one client make all others skip messages.
     assert is_private(caching(node, events, {"Last-Event-ID": node.json(events)["cursor"]}))
     assert is_private(node.request("POST", events, "{}", {"Content-Type": "application/json"})[1]["Cache-Control"])
-    assert caching(node, f"/v1/streams/news/own?offset={node.get(stream)[1]['Stream-Next-Offset']}&live=long-poll&timeout=1") == "no-store"
+    assert (
+        caching(
+            node, f"/v1/streams/news/own?offset={node.get(stream)[1]['Stream-Next-Offset']}&live=long-poll&timeout=1"
+        )
+        == "no-store"
+    )
     assert node.get("/v1/topics/news/missing")[1]["Cache-Control"] == "no-store"
 
 
@@ -120,14 +138,20 @@ def test_login_in_front():
     with Node() as node:
         events, _ = create(node, "a", TEXT)
         assert caching(node, events) == SHARED
-        assert all(is_private(caching(node, events, headers)) for headers in ({"Authorization": "Basic YTpi"}, {"Cookie": "session=1"}))
+        assert all(
+            is_private(caching(node, events, headers))
+            for headers in ({"Authorization": "Basic YTpi"}, {"Cookie": "session=1"})
+        )
 
 
 def test_topic_becomes_private(tmp_path):
     """A long-poll that began while its topic was public does not hand a later message to the cache"""
     with GuardedNode(tmp_path, rules=RULES) as node:
         events, stream = create(node, "news/a")
-        with sent(node, f"{events}&wait=60&round=0", 1, ANN) as first, sent(node, f"{stream}&live=long-poll&timeout=60", 1, ANN) as second:
+        with (
+            sent(node, f"{events}&wait=60&round=0", 1, ANN) as first,
+            sent(node, f"{stream}&live=long-poll&timeout=60", 1, ANN) as second,
+        ):
             wait_for_long_polls(node, 2)
             (tmp_path / "access").write_text(RULES.replace("anyone", "users"))
             node.process.send_signal(signal.SIGHUP)
@@ -152,7 +176,9 @@ def test_stream_cursors_meet(node):
 def test_long_polls_collapse(node, nginx, kind):
     """30 long-polls behind nginx reach the node once"""
     events, stream = create(node, f"news/{kind}")
-    with sent(nginx, f"{events}&wait=60&round=0" if kind == "events" else f"{stream}&live=long-poll&timeout=60", CLIENTS) as wires:
+    with sent(
+        nginx, f"{events}&wait=60&round=0" if kind == "events" else f"{stream}&live=long-poll&timeout=60", CLIENTS
+    ) as wires:
         wait_for_long_polls(node, 1)
         append(node, f"news/{kind}", "second")
         responses = [wire.response() for wire in wires]
@@ -167,7 +193,9 @@ def test_empty_long_polls_collapse(node, nginx, kind):
     path = f"{events}&wait=1&round=" if kind == "events" else f"{stream}&live=long-poll&timeout=1&cursor="
     with sent(nginx, f"{path}0", CLIENTS) as wires:
         responses = [wire.response() for wire in wires]
-    assert sorted((response.status, response["X-Cache"]) for response in responses) == [(204, "HIT")] * (CLIENTS - 1) + [(204, "MISS")]
+    assert sorted((response.status, response["X-Cache"]) for response in responses) == [(204, "HIT")] * (
+        CLIENTS - 1
+    ) + [(204, "MISS")]
     assert nginx.get(path + (responses[0]["Stream-Cursor"] or "1"))[1]["X-Cache"] == "MISS"
 
 
@@ -176,12 +204,20 @@ def test_others_do_not_queue(node, nginx):
     events, _ = create(node, "news/passing")
     with contextlib.ExitStack() as stack:
         waiting = [
-            wire for path, headers in (
-                (f"{events}&wait=60", {}), (f"{events}&wait=60&round=0", ANN), ("/v1/events?topic=news/passing&wait=60&round=0", {}),
-                ("/v1/streams/news/passing?offset=now&live=long-poll&timeout=60", {}))
-            for wire in stack.enter_context(sent(nginx, path, 2, headers))]
+            wire
+            for path, headers in (
+                (f"{events}&wait=60", {}),
+                (f"{events}&wait=60&round=0", ANN),
+                ("/v1/events?topic=news/passing&wait=60&round=0", {}),
+                ("/v1/streams/news/passing?offset=now&live=long-poll&timeout=60", {}),
+            )
+            for wire in stack.enter_context(sent(nginx, path, 2, headers))
+        ]
         wait_for_long_polls(node, len(waiting))
-        streams = [stack.enter_context(contextlib.closing(SSEStream(nginx.port, events.split("?")[1], timeout=30))) for _ in range(2)]
+        streams = [
+            stack.enter_context(contextlib.closing(SSEStream(nginx.port, events.split("?")[1], timeout=30)))
+            for _ in range(2)
+        ]
         append(node, "news/passing", "second")
         assert all(b"second" in wire.response().body for wire in waiting)
         assert [stream.message()[2] for stream in streams] == ["second"] * 2
@@ -212,12 +248,21 @@ def test_private_reads(node, kind):
     events, stream = create(node, topic)
     node.publish(topic, "hidden", ANN, method="PUT")
     paths = [
-        events, f"{events}&wait=5&round=0", f"{events}&topic=news/a", stream, f"{stream}&live=long-poll&cursor=1",
-        f"/v1/history?topic={topic}", f"/v1/topics/{topic}"]
+        events,
+        f"{events}&wait=5&round=0",
+        f"{events}&topic=news/a",
+        stream,
+        f"{stream}&live=long-poll&cursor=1",
+        f"/v1/history?topic={topic}",
+        f"/v1/topics/{topic}",
+    ]
     grant = create_grant(SECRET, "bob", topic)
     readers = [ANN, {"Cookie": f"tidings-token={token('ann')}"}, bearer("bob") | {"Tidings-Grant": grant}]
     with running(kind, node) as proxy:
-        for path, reader in [*((path, reader) for path in paths for reader in readers), (f"{events}&grant={grant}", bearer("bob"))]:
+        for path, reader in [
+            *((path, reader) for path in paths for reader in readers),
+            (f"{events}&grant={grant}", bearer("bob")),
+        ]:
             assert b"hidden" in proxy.get(path, reader)[2], path
             assert [proxy.get(path, other)[0] in (401, 403) for other in ({}, bearer("eve"))] == [True, True], path
         assert (proxy.get("/v1/cluster", ADMIN)[0], proxy.get("/v1/cluster")[0]) == (200, 401)

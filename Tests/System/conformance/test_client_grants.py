@@ -42,7 +42,9 @@ class GrantTests(unittest.TestCase):
         folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         (folder / "rules").write_text("anyone status\nuser root admin, publish #\n")
         (folder / "secret").write_text(SECRET)
-        cls.node = cls.enterClassContext(Node("--shards", "2", "--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret"))
+        cls.node = cls.enterClassContext(
+            Node("--shards", "2", "--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret")
+        )
         cls.project = javascript.install(cls)
 
     def open(self, user, transport):
@@ -53,7 +55,12 @@ class GrantTests(unittest.TestCase):
         return js
 
     def revoke(self, user, topic):
-        self.assertEqual(self.node.request("POST", "/v1/revocations", f'{{"user":"{user}","topic":"{topic}"}}', ADMIN, timeout=PATIENCE)[0], 200)
+        self.assertEqual(
+            self.node.request(
+                "POST", "/v1/revocations", f'{{"user":"{user}","topic":"{topic}"}}', ADMIN, timeout=PATIENCE
+            )[0],
+            200,
+        )
 
     def test_failing_renewal(self):
         """JavaScript: while the application fails to replace one grant, the other rooms continue. That room later continues where it was"""
@@ -77,7 +84,8 @@ class GrantTests(unittest.TestCase):
         for transport in TRANSPORTS:
             with self.subTest(transport):
                 js = self.open(f"eva-{transport}", transport)
-                self.assertEqual(js.run("""
+                self.assertEqual(
+                    js.run("""
                   client.close();
                   calls.length = 0;
                   globalThis.rooms = ["a", "b", "own/c"].map((name) => client.presence(`${user}/${name}`));
@@ -85,11 +93,17 @@ class GrantTests(unittest.TestCase):
                   all.push(client.subscribe(Array.from({ length: 180 }, (_, number) => `${user}/${20 + number}`), hear), client.subscribe(`${user}/own/in`, hear));
                   await Promise.all([client.history(`${user}/old`), client.history(`${user}/own/old`), client.publish(`${user}/own/out`, "")]);
                   return calls.map(({ length }) => length);
-                """), [203])
+                """),
+                    [203],
+                )
                 js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
-                js.run("await client.publish(`${user}/own/in`, 'needs a grant'); await client.publish(`${user}/199`, 'has one')")
+                js.run(
+                    "await client.publish(`${user}/own/in`, 'needs a grant'); await client.publish(`${user}/199`, 'has one')"
+                )
                 js.until("heard.length === 2", PATIENCE)
-                self.assertEqual(js.evaluate("[calls.slice(1), errors, warnings]"), [[[f"eva-{transport}/own/in"]], [], []])
+                self.assertEqual(
+                    js.evaluate("[calls.slice(1), errors, warnings]"), [[[f"eva-{transport}/own/in"]], [], []]
+                )
 
     def test_losing_one_of_many(self):
         """JavaScript: a subscription continues without the rooms that it never had or loses, misses nothing of the others, and ends with the last"""
@@ -111,12 +125,15 @@ class GrantTests(unittest.TestCase):
                     sent.append(str(len(sent)))
                     self.node.publish(f"{user}/8", sent[-1], ADMIN)
                     return js.evaluate("errors.length === 2")
+
                 until(is_reported, PATIENCE, "the loss")
                 self.node.publish(f"{user}/7", "secret", ADMIN)
                 is_reported()
                 js.until(f"heard.length >= {len(sent)}", PATIENCE)
                 lost = [["ForbiddenError", f"{user}/{number}"] for number in (0, 7)]
-                self.assertEqual(js.evaluate("[heard, errors, sidebar.filters.length, sidebar.ended]"), [sent, lost, 18, False])
+                self.assertEqual(
+                    js.evaluate("[heard, errors, sidebar.filters.length, sidebar.ended]"), [sent, lost, 18, False]
+                )
                 js.run("sidebar.filters.forEach((topic) => taken.add(topic))")
                 self.revoke(user, f"{user}/#")
                 js.until("sidebar.ended && client.status.state === 'closed'", PATIENCE)
@@ -136,8 +153,14 @@ class GrantTests(unittest.TestCase):
         js.until("failures > 1", PATIENCE)
         js.run("broken.clear()")
         js.until("all.every(({ cursor }) => cursor) && room.count === 1", PATIENCE)
-        self.assertEqual(js.evaluate("[[...told], errors, calls.every(({ length }) => length === 3)]"), [["gus/a UnavailableError", "gus/c UnavailableError"], [], True])
-        self.assertEqual(js.evaluate("warnings.splice(0)"), ["The function 'grants' has failed: status 500"] * js.evaluate("failures"))
+        self.assertEqual(
+            js.evaluate("[[...told], errors, calls.every(({ length }) => length === 3)]"),
+            [["gus/a UnavailableError", "gus/c UnavailableError"], [], True],
+        )
+        self.assertEqual(
+            js.evaluate("warnings.splice(0)"),
+            ["The function 'grants' has failed: status 500"] * js.evaluate("failures"),
+        )
         js.run("broken.add('token'); taken.add('gus/d'); client.subscribe('gus/d', hear)")
         self.assertEqual(js.until("warnings[0]", PATIENCE), "The function 'token' has failed: down")
 
@@ -168,14 +191,18 @@ class GrantTests(unittest.TestCase):
             return {topic: grant(topic) for topic in topics}
 
         async def run():
-            async with tidings.AsyncClient(self.node.url, token=lambda: tidings.create_token(SECRET, "dee"), grants=grants) as client:
+            async with tidings.AsyncClient(
+                self.node.url, token=lambda: tidings.create_token(SECRET, "dee"), grants=grants
+            ) as client:
                 await asyncio.wait_for(function(client), PATIENCE)
+
         self.calls = []
         self.retries = Retries(self)
         asyncio.run(run())
 
     def test_python_failing_renewal(self):
         """Python: if the function for grants fails for one subscription of a shared poll, the others neither wait nor get its exception"""
+
         def grant(topic):
             if topic == "dee/lost" and is_broken:
                 failures.append(error)
@@ -186,7 +213,9 @@ class GrantTests(unittest.TestCase):
             nonlocal is_broken
             subscriptions = [await client.subscribe(topic) for topic in ("dee/kept", "dee/lost")]
             kept, lost = [asyncio.ensure_future(anext(each)) for each in subscriptions]
-            await asyncio.to_thread(until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait")
+            await asyncio.to_thread(
+                until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait"
+            )
             is_broken = True
             # Like a grant that is about to expire, and that the node still accepts.
             cache = client._transport._grants
@@ -213,12 +242,17 @@ class GrantTests(unittest.TestCase):
 
     def test_python_together(self):
         """Python: calls that begin together share one call for grants, also if the first of them is cancelled"""
+
         def grant(topic):
             may_answer.wait(PATIENCE)
             return tidings.create_grant(SECRET, "dee", topic, publish=True)
 
         async def run(client):
-            calls = [client.history("dee/old"), client.publish("dee/new", ""), *(client.subscribe(f"dee/{number // 2}") for number in range(40))]
+            calls = [
+                client.history("dee/old"),
+                client.publish("dee/new", ""),
+                *(client.subscribe(f"dee/{number // 2}") for number in range(40)),
+            ]
             first, *others = map(asyncio.ensure_future, calls)
             await asyncio.to_thread(until, lambda: self.calls, PATIENCE, "the call")
             first.cancel()
@@ -232,18 +266,28 @@ class GrantTests(unittest.TestCase):
 
     def test_python_plain_client(self):
         """Python: a plain client's `on_refused` can use the client, and a function for grants that returns something else gets an explanation"""
+
         def grants(topics):
-            return {topic: tidings.create_grant(SECRET, "hal", topic, publish=True) for topic in topics if topic != "hal/closed"}
+            return {
+                topic: tidings.create_grant(SECRET, "hal", topic, publish=True)
+                for topic in topics
+                if topic != "hal/closed"
+            }
 
         token = tidings.create_token(SECRET, "hal")
         with tidings.Client(self.node.url, token=token, grants=grants) as client:
-            rooms = client.subscribe(["hal/closed", "hal/open"], timeout=PATIENCE, on_refused=lambda topic, error: client.publish("hal/open", [topic, error.status]))
+            rooms = client.subscribe(
+                ["hal/closed", "hal/open"],
+                timeout=PATIENCE,
+                on_refused=lambda topic, error: client.publish("hal/open", [topic, error.status]),
+            )
             self.assertEqual(next(rooms).data, ["hal/closed", 403])
         with tidings.Client(self.node.url, token=token, grants=lambda topics: list(grants(topics).values())) as client:
             self.assertRaisesRegex(TypeError, "must return a dictionary", client.subscribe, "hal/open")
 
     def test_python_publishes(self):
         """Python: publishes with different grants share requests, and a bad grant fails only its own"""
+
         async def run(client):
             async def count(request):
                 requests.append(request)
@@ -254,10 +298,16 @@ class GrantTests(unittest.TestCase):
             client._transport._http.event_hooks["request"].append(count)
             await asyncio.gather(*(client.publish(topic, "") for topic in topics))
             self.assertLess(len(requests), 10)
-            results = await asyncio.gather(*(client.publish(topic, "") for topic in ("dee/1", "dee/bad", "dee/2")), return_exceptions=True)
-            self.assertEqual([type(result) for result in results], [tidings.Published, tidings.ForbiddenError, tidings.Published])
+            results = await asyncio.gather(
+                *(client.publish(topic, "") for topic in ("dee/1", "dee/bad", "dee/2")), return_exceptions=True
+            )
+            self.assertEqual(
+                [type(result) for result in results], [tidings.Published, tidings.ForbiddenError, tidings.Published]
+            )
 
-        self.run_python(run, lambda topic: tidings.create_grant(SECRET, "eve" if topic == "dee/bad" else "dee", topic, publish=True))
+        self.run_python(
+            run, lambda topic: tidings.create_grant(SECRET, "eve" if topic == "dee/bad" else "dee", topic, publish=True)
+        )
 
 
 if __name__ == "__main__":

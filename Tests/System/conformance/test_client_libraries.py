@@ -11,13 +11,17 @@ from harness.node_test import NodeTest
 
 EVENTS = 15
 IMMEDIATE = 0.05  # seconds from the publish to the client's program, on an otherwise idle topic
-HELD_BACK = 10  # seconds, less than the heartbeat; an event that the client delivers only with the next data takes longer
+HELD_BACK = (
+    10  # seconds, less than the heartbeat; an event that the client delivers only with the next data takes longer
+)
 
 
 class StreamTests(NodeTest):
     def check_stream(self, name, accept):
         topic = f"quiet/{accept.rpartition('/')[2]}/{name.replace(' ', '-').replace('/', '-')}"
-        client = Library(LIBRARIES[name](), f"http://127.0.0.1:{self.port}/v1/events?topic={topic}&retained=true", accept)
+        client = Library(
+            LIBRARIES[name](), f"http://127.0.0.1:{self.port}/v1/events?topic={topic}&retained=true", accept
+        )
         try:
             # The current value shows that the client has started. Its delay is not measured, because the program was just loaded.
             self.publish(topic, "begun", method="PUT")
@@ -26,7 +30,10 @@ class StreamTests(NodeTest):
             for number in range(EVENTS):
                 self.publish(topic, f"event {number}.")
                 began = time.monotonic()  # The publish waits for the disk, which other tests keep busy.
-                self.assertTrue(client.wait_for_line(f"event {number}.", HELD_BACK), f"event {number} is delayed until more data arrives")
+                self.assertTrue(
+                    client.wait_for_line(f"event {number}.", HELD_BACK),
+                    f"event {number} is delayed until more data arrives",
+                )
                 waits.append(time.monotonic() - began)
             self.assertLess(statistics.median(waits), IMMEDIATE, [round(wait, 4) for wait in waits])
         except AssertionError as error:
@@ -63,6 +70,7 @@ class EventTests(NodeTest):
 
     def test_events_without_data(self):
         """Libraries that report an event for an id without data do so only once, at the start of a stream without a cursor"""
+
         def check(name, command, reports):
             topic = f"data/{name}"
             cursor = self.fetch("GET", f"/v1/events?topic={topic}").json()["cursor"]
@@ -70,11 +78,15 @@ class EventTests(NodeTest):
             expected = ["begun", "one", "two", "three"]
             self.assertEqual(self.events(command, topic, f"cursor={cursor}"), expected, name)
             self.publish(topic, "begun", method="PUT")
-            self.assertEqual(self.events(command, topic, "retained=true"), ["begun"] + [""] * reports + expected[1:], name)
+            self.assertEqual(
+                self.events(command, topic, "retained=true"), ["begun"] + [""] * reports + expected[1:], name
+            )
 
         # The libraries wait for the heartbeats together.
         with concurrent.futures.ThreadPoolExecutor() as pool:
-            for run in [pool.submit(check, name, command(), reports) for name, (command, reports) in EVENT_LIBRARIES.items()]:
+            for run in [
+                pool.submit(check, name, command(), reports) for name, (command, reports) in EVENT_LIBRARIES.items()
+            ]:
                 run.result()
 
 

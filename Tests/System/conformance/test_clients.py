@@ -26,26 +26,45 @@ from harness.splitting import split
 class ClientTests(clients_cluster.LibrariesTestCase):
     def test_values(self):
         """Text, JSON, bytes and properties arrive unchanged, on exactly the given topic, whichever library has published them"""
-        values = [{"text": 'line\u2028\r\n é \\","data":}'}, {"text": ""}, {"json": {'a"},': [2**53 - 1, None]}}, {"hex": "ff00"}, {"text": "x" * 200_000}]
+        values = [
+            {"text": 'line\u2028\r\n é \\","data":}'},
+            {"text": ""},
+            {"json": {'a"},': [2**53 - 1, None]}},
+            {"hex": "ff00"},
+            {"text": "x" * 200_000},
+        ]
         carried = {"properties": {"a": ["é &=%0A+"], "data": ["1", "2"]}, "responseTopic": "answers/ä b"}
-        values += [{"text": "x", "correlation": "00ff", **carried}, {"hex": "ff", "correlation": "37", **carried}, {"text": "x" * 200_000, "correlation": "00ff", **carried}]
+        values += [
+            {"text": "x", "correlation": "00ff", **carried},
+            {"hex": "ff", "correlation": "37", **carried},
+            {"text": "x" * 200_000, "correlation": "00ff", **carried},
+        ]
         messages = {
-            name: [{"topic": f"open/values/{name}/../a b/./é?&%2F/", "type": "größe", **value} for value in values] for name in self.libraries}
-        self.each(lambda library: [library.connect(library.url).publish(**message) for message in messages[library.name]])
+            name: [{"topic": f"open/values/{name}/../a b/./é?&%2F/", "type": "größe", **value} for value in values]
+            for name in self.libraries
+        }
+        self.each(
+            lambda library: [library.connect(library.url).publish(**message) for message in messages[library.name]]
+        )
 
         def check(library):
             for name, expected in messages.items():
                 items = library.connect(library.url).subscribe(f"open/values/{name}/#").take(len(values))
-                self.assertEqual([{field: item[field] for field in item.keys() - {"cursor", "sender"}} for item in items], expected)
+                self.assertEqual(
+                    [{field: item[field] for field in item.keys() - {"cursor", "sender"}} for item in items], expected
+                )
+
         self.each(check)
 
     def test_sender(self):
         """A stamped message has its user as the sender, and no payload can pose as one"""
+
         def check(library):
             self.sign_in(library, token).publish(library.topic, "signed")
             client = library.connect(library.url)
             client.publish(library.topic, json={"sender": [1]})
             self.assertEqual([item["sender"] for item in client.subscribe(library.topic).take(2)], ["ann", None])
+
         self.each(check)
 
     def test_start(self):
@@ -60,10 +79,12 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertCountEqual(current.texts(1_200), numbers(1_200))
             client.publish(library.topic, "live")
             self.assertEqual(current.texts(1), ["live"])
+
         self.each(check)
 
     def test_split(self):
         """Subscriptions continue through a split, and the cursor of each message resumes exactly after it"""
+
         def publish(node, texts):
             for text in texts:
                 node.publish(f"split/{int(text) % 2}", text)
@@ -83,11 +104,15 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 for index, item in enumerate(items):
                     if "cursor" in item:  # JavaScript has one for the subscription only.
                         events = node.json(f"/v1/events?topic=split/%23&cursor={item['cursor']}")["events"]
-                        self.assertCountEqual([event["data"] for event in events], [later["text"] for later in items[index + 1:]])
+                        self.assertCountEqual(
+                            [event["data"] for event in events], [later["text"] for later in items[index + 1 :]]
+                        )
+
         self.each(check)
 
     def test_history(self):
         """Pages of history follow each other without a hole or a repeat, and a position that is gone is a typed error"""
+
         def check(library):
             topic = f"{library.topic}/a b&é"
             texts = [f'{number}"],}}' for number in range(12)]
@@ -96,12 +121,17 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             pages = [client.history(topic, 5)]
             while pages[-1]:
                 pages.append(client.history(topic, 5, before=pages[-1][0]["position"]))
-            self.assertEqual([[item["text"] for item in page] for page in pages], [texts[7:], texts[2:7], texts[:2], []])
+            self.assertEqual(
+                [[item["text"] for item in page] for page in pages], [texts[7:], texts[2:7], texts[:2], []]
+            )
             if cursor := pages[1][-1].get("cursor"):
                 self.assertEqual(client.subscribe(topic, cursor=cursor).texts(1), [texts[7]])
             self.fails("InvalidRequestError", "position", lambda: client.history(topic, 5, before="nonsense"))
             self.assertEqual(self.second.request("DELETE", f"/v1/streams/{urllib.parse.quote(topic)}")[0], 204)
-            self.fails("PositionGoneError", "Omit before", lambda: client.history(topic, 5, before=pages[0][0]["position"]))
+            self.fails(
+                "PositionGoneError", "Omit before", lambda: client.history(topic, 5, before=pages[0][0]["position"])
+            )
+
         self.each(check)
 
     def test_newest(self):
@@ -112,15 +142,18 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         def check(library):
             subscription = library.connect(library.url).subscribe("@newest/+", since="earliest", newest=True)
             self.assertEqual(subscription.texts(1_002), numbers(2, 1_003) + ["1005"])
+
         self.each(check)
 
     def test_resume(self):
         """Nothing is lost or repeated when the client's node is killed, then a leader, and then all brokers"""
+
         def kill_brokers():
             for broker in self.cluster.running(self.cluster.brokers):
                 broker.kill()
             for broker in self.cluster.brokers:
                 broker.start(wait=False)
+
         self.exchange_during(self.first.kill, lambda: self.cluster.leader_of(0).kill(), kill_brokers)
 
     def test_drain(self):
@@ -129,17 +162,23 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_duplicate(self):
         """A publish whose response is lost is repeated, stored once and received once"""
+
         def check(library):
             self.subscribe(library)
             library.balancer.loses = b'"duplicate":false'
             self.assertEqual([library.client.publish(library.topic, text) for text in ("a", "b")], [True, True])
             library.balancer.loses = b'"duplicate":'
-            failure = self.fails("UnavailableError", "Check the address", lambda: library.connect(library.url, retry_for=1).publish(library.topic, "c"))
+            failure = self.fails(
+                "UnavailableError",
+                "Check the address",
+                lambda: library.connect(library.url, retry_for=1).publish(library.topic, "c"),
+            )
             self.assertEqual(failure.outcome, "unknown")
             library.balancer.loses = None
             library.client.publish(library.topic, "c", key=failure.key)
             library.client.publish(library.topic, "end")
             self.assertEqual(library.subscription.texts(4), ["a", "b", "c", "end"])
+
         self.each(check)
 
     def test_gap(self):
@@ -151,16 +190,22 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         def is_deleted():  # Retention deletes whole segments, and only after further messages.
             node.publish("filler", "x" * 500_000)
             return node.json("/v1/cluster")["shards"][0]["first"] > 2
+
         until(is_deleted, PATIENCE, "retention to delete the first messages")
         node.publish("old", "kept")
 
         def check(library):
             self.publish(library.topic, ["first"])
-            self.assertEqual(library.connect(library.url).subscribe(library.topic, cursor=old).texts(2), ["gap: foreign", "first"])
+            self.assertEqual(
+                library.connect(library.url).subscribe(library.topic, cursor=old).texts(2), ["gap: foreign", "first"]
+            )
             subscription = library.connect(node.url).subscribe("old", cursor=old)
             self.assertEqual(subscription.texts(1), ["gap: expired"])
             # Retention may pass the cursor again.
-            self.assertEqual(next(text for (text,) in map(subscription.texts, itertools.repeat(1)) if text != "gap: expired"), "kept")
+            self.assertEqual(
+                next(text for (text,) in map(subscription.texts, itertools.repeat(1)) if text != "gap: expired"), "kept"
+            )
+
         self.each(check)
 
     def test_backoff(self):
@@ -208,6 +253,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_token_renewal(self):
         """A token is reused, is replaced before it expires, and a waiting subscription outlives it"""
+
         def check(library):
             def issue():
                 if library.issued:
@@ -234,15 +280,18 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             exchange("last")
             # A stream of JavaScript asks once more when its node announces the expiry.
             self.assertLessEqual(len(library.issued), 3)
+
         self.each(check)
 
     def test_token_server(self):
         """A client asks again if the application does not answer its request for a token"""
+
         def check(library):
             def issue():
                 if next(calls) == 0:
                     is_done.wait(PATIENCE)
                 return token()
+
             calls = itertools.count()
             self.sign_in(library, issue).publish(library.topic, "")
 
@@ -252,6 +301,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_refusal(self):
         """After a refusal, a client asks for a new token. If that is refused too, the call fails and the others continue"""
+
         def check(library):
             old, new, out = (f"rooms/{library.name}/{name}" for name in ("old", "new", "out"))
             granted = [old]
@@ -260,25 +310,34 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             client.publish(old, "1")
             self.assertEqual((kept.texts(1), len(library.issued)), (["1"], 1))
             self.fails("ForbiddenError", "may not subscribe", lambda: client.subscribe(new).take(1))
-            self.assertEqual(self.fails("ForbiddenError", "may not publish", lambda: client.publish(new, "")).outcome, "refused")
+            self.assertEqual(
+                self.fails("ForbiddenError", "may not publish", lambda: client.publish(new, "")).outcome, "refused"
+            )
             self.assertEqual(len(library.issued), 3)
             granted.append(new)
-            library.connect(library.url, token_url=self.enterContext(website(lambda _: (200, {}, token(new)))).url).publish(new, "2")
+            library.connect(
+                library.url, token_url=self.enterContext(website(lambda _: (200, {}, token(new)))).url
+            ).publish(new, "2")
             self.assertEqual(client.subscribe(new).texts(1), ["2"])
             granted.append(out)
             client.publish(out, "")
             client.publish(old, "3")
             self.assertEqual(kept.texts(1), ["3"])
+
         self.each(check)
 
     def test_revocation(self):
         """A subscription fails when it loses one of its topics"""
+
         def set_rules(text):
             (self.folder / "new").write_text(RULES + text)
             (self.folder / "new").rename(self.folder / "rules")
 
         def is_granted():
-            return all(edge.get("/v1/events?topic=lost", {"Authorization": f"Bearer {eve}"})[0] == 200 for edge in self.cluster.edges)
+            return all(
+                edge.get("/v1/events?topic=lost", {"Authorization": f"Bearer {eve}"})[0] == 200
+                for edge in self.cluster.edges
+            )
 
         def start(library):
             client = self.sign_in(library, lambda: eve)
@@ -295,6 +354,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_grants(self):
         """A client asks for the grant of each room, outlives a grant that expires, and loses only the room that is taken from it"""
+
         def check(library):
             def issue(topic):
                 asked.append(topic)
@@ -308,10 +368,16 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 self.assertEqual(subscriptions[topic].texts(1), [text])
 
             user, asked = library.name, []
-            kept, short, lost, foreign, closed = (f"rooms/{user}/{name}" for name in ("kept", "short", "lost", "foreign", "closed"))
+            kept, short, lost, foreign, closed = (
+                f"rooms/{user}/{name}" for name in ("kept", "short", "lost", "foreign", "closed")
+            )
             rooms = {kept: user, short: user, lost: user, foreign: "somebody"}
             tokens = self.enterContext(website(lambda _: (200, {}, token(user=user))))
-            grants = self.enterContext(website(lambda request: (200, {}, json.dumps({topic: issue(topic) for topic in json.loads(request[1:])}))))
+            grants = self.enterContext(
+                website(
+                    lambda request: (200, {}, json.dumps({topic: issue(topic) for topic in json.loads(request[1:])}))
+                )
+            )
             client = library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
             subscriptions = {topic: client.subscribe(topic) for topic in (kept, short, lost, library.topic)}
             for topic in subscriptions:
@@ -322,7 +388,9 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
             del rooms[lost]
             waiting = library.send("take", name=subscriptions.pop(lost).name, count=1)
-            status, _, body = self.second.request("POST", "/v1/revocations", json.dumps({"user": user, "topic": lost}), admin, timeout=PATIENCE)
+            status, _, body = self.second.request(
+                "POST", "/v1/revocations", json.dumps({"user": user, "topic": lost}), admin, timeout=PATIENCE
+            )
             self.assertEqual(status, 200, body)
             self.fails("ForbiddenError", lost, lambda: waiting.result(PATIENCE))
             self.fails("ForbiddenError", "publish", lambda: client.publish(lost, "late"))
@@ -336,6 +404,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_closed_topic(self):
         """A subscription ends after the last message of all its topics, also if it starts later, and a closed topic refuses messages"""
+
         def check(library):
             one, two = f"{library.topic}/1", f"{library.topic}/2"
             client = library.connect(library.url)
@@ -348,11 +417,15 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertEqual(live.texts(1), [])
             self.assertEqual(client.subscribe(one).texts(2), ["last"])
             self.assertEqual(client.subscribe(one, since=None).texts(1), [])
-            self.assertEqual(self.fails("TopicClosedError", "closed", lambda: client.publish(one, "too late")).outcome, "refused")
+            self.assertEqual(
+                self.fails("TopicClosedError", "closed", lambda: client.publish(one, "too late")).outcome, "refused"
+            )
+
         self.each(check)
 
     def test_slow_consumer(self):
         """A subscriber that takes nothing stops reading from its node, and later receives everything in order, although that node is killed"""
+
         def subscribe(library):
             library.subscription = library.connect(library.url).subscribe(topic)
             self.assertEqual(library.subscription.texts(1), ["first"])
@@ -362,7 +435,9 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         self.each(subscribe)
         for batch in (numbers(2_500), numbers(2_500, 3_000)):
             self.publish(topic, batch)
-            self.each(lambda library: until(lambda: not library.balancer.reading, PATIENCE, "the library to stop reading"))
+            self.each(
+                lambda library: until(lambda: not library.balancer.reading, PATIENCE, "the library to stop reading")
+            )
         stored = [text for _, text in self.cluster.read_all(topic)][1:]
         self.assertCountEqual(stored, numbers(3_000))
         self.first.kill()
@@ -378,8 +453,13 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         def start(library):
             client = library.connect(node.url)
             library.pending = library.send("publish", client=client.name, topic=library.topic, text="patient")
-            failure = self.fails("UnavailableError", f"{node.url}.*Check the address", lambda: library.connect(node.url, retry_for=0.5).publish("a", ""))
+            failure = self.fails(
+                "UnavailableError",
+                f"{node.url}.*Check the address",
+                lambda: library.connect(node.url, retry_for=0.5).publish("a", ""),
+            )
             self.assertTrue(failure.key)
+
         self.each(start)
         node.start()
         self.each(lambda library: self.assertEqual(library.pending.result(PATIENCE), {"duplicate": False}))
@@ -388,20 +468,42 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         """An address that is malformed, belongs to another server or has an untrusted certificate fails at once"""
         subprocess.run([BINARY, "certificate", "--out", self.folder], check=True, capture_output=True)
         https = f"127.0.0.1:{free_port()}"
-        node = self.enterContext(Node("--https", https, "--certificate", f"{self.folder}/node.pem", "--key", f"{self.folder}/node-key.pem"))
-        answers = [(404, {}, "Not found"), (405, {}, ""), (200, {"Content-Type": "text/html"}, "<p>Welcome"), (200, {"Content-Type": "application/json"}, "{}")]
+        node = self.enterContext(
+            Node("--https", https, "--certificate", f"{self.folder}/node.pem", "--key", f"{self.folder}/node-key.pem")
+        )
+        answers = [
+            (404, {}, "Not found"),
+            (405, {}, ""),
+            (200, {"Content-Type": "text/html"}, "<p>Welcome"),
+            (200, {"Content-Type": "application/json"}, "{}"),
+        ]
         others = [self.enterContext(website(lambda _, answer=answer: answer)).url for answer in answers]
 
         def check(library):
-            for url in ["localhost:8080", "", "http://", "ws://localhost", "http://127.0.0.1:99999", "http://ann:secret@127.0.0.1"]:
+            for url in [
+                "localhost:8080",
+                "",
+                "http://",
+                "ws://localhost",
+                "http://127.0.0.1:99999",
+                "http://ann:secret@127.0.0.1",
+            ]:
                 self.assertNotIn("secret", self.fails("AddressError", "http://", lambda: library.connect(url)).message)
             for url in [*others, f"https://{https}", f"https://{node.address}"]:
-                self.fails("AddressError", "(?s)127.0.0.1.*Check the address", lambda: library.connect(url).publish("a", ""))
-                self.fails("AddressError", "(?s)127.0.0.1.*Check the address", lambda: library.connect(url).subscribe("a").take(1))
+                self.fails(
+                    "AddressError", "(?s)127.0.0.1.*Check the address", lambda: library.connect(url).publish("a", "")
+                )
+                self.fails(
+                    "AddressError",
+                    "(?s)127.0.0.1.*Check the address",
+                    lambda: library.connect(url).subscribe("a").take(1),
+                )
+
         self.each(check)
 
     def test_proxy_without_node(self):
         """Once a node has answered, a 404 of its proxy is retried"""
+
         def check(library):
             self.subscribe(library)
             seen = []
@@ -410,23 +512,39 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             library.balancer.cut()
             taken = library.send("take", name=library.subscription.name, count=1)
             published = library.send("publish", client=library.client.name, topic=library.topic, text="later")
-            until(lambda: all(sum(bool(re.match(path, request)) for request in seen) > 1 for path in ("/v1/(ws|events)", "/v1/(publish|topics)")), PATIENCE, "retries")
+            until(
+                lambda: all(
+                    sum(bool(re.match(path, request)) for request in seen) > 1
+                    for path in ("/v1/(ws|events)", "/v1/(publish|topics)")
+                ),
+                PATIENCE,
+                "retries",
+            )
             library.balancer.ports = [self.second.port]
-            self.assertEqual((published.result(PATIENCE), taken.result(PATIENCE)[0]["text"]), ({"duplicate": False}, "later"))
+            self.assertEqual(
+                (published.result(PATIENCE), taken.result(PATIENCE)[0]["text"]), ({"duplicate": False}, "later")
+            )
+
         self.each(check)
 
     def test_refused_token(self):
         """A token that is missing, malformed, forged or expired fails after one request for another"""
+
         def check(library):
             self.fails("AuthenticationError", "Sign in", lambda: library.connect(library.url).publish("private", ""))
             for wrong in ["nonsense", "two\nlines", create_token(b"x" * 32, "ann", 600), token("#", lifetime=-600)]:
-                for call in (lambda client: client.publish("private", ""), lambda client: client.subscribe("private").take(1)):
+                for call in (
+                    lambda client: client.publish("private", ""),
+                    lambda client: client.subscribe("private").take(1),
+                ):
                     self.fails("AuthenticationError", "token", lambda: call(self.sign_in(library, lambda: wrong)))
                     self.assertEqual(len(library.issued), 2)
+
         self.each(check)
 
     def test_invalid_request(self):
         """An invalid topic, filter or cursor and a message that is too large fail at once, with the reason"""
+
         def check(library):
             self.subscribe(library)
             for client in (library.connect(library.url), library.client):  # Only the second one has a WebSocket.
@@ -440,12 +558,14 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                     self.fails("InvalidRequestError", words, call)
             library.client.publish(library.topic, "unharmed")
             self.assertEqual(library.subscription.texts(1), ["unharmed"])
+
         self.each(check)
 
     # -- What only some libraries have
 
     def test_several_addresses(self):
         """Python and Swift change to the next address, and the cursor of each item resumes exactly after it"""
+
         def start(library):
             library.client = library.connect(*(edge.url for edge in self.cluster.edges))
             library.subscription = library.client.subscribe(f"{library.topic}/+", since=None)
@@ -457,54 +577,76 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             for index, item in enumerate(items[:-1], 1):
                 rest = library.client.subscribe(f"{library.topic}/+", cursor=item["cursor"]).texts(6 - index)
                 self.assertCountEqual(rest, [later["text"] for later in items[index:]])
+
         self.each(start, only=["python", "swift"])
         self.first.kill()
         self.each(check, only=["python", "swift"])
 
     def sidebar(self, library):
         """Returns a client whose user has a grant for each of its rooms but those in `library.taken`. The token allows what is below `own`."""
+
         def answer(request):
             topics = json.loads(request[1:])
             library.calls.append(topics)
             if library.failures > 0:
                 library.failures -= 1
                 return 500, {}, ""
-            grants = {topic: create_grant(secret, library.user, topic, 600, publish=True) for topic in topics if topic not in library.taken}
+            grants = {
+                topic: create_grant(secret, library.user, topic, 600, publish=True)
+                for topic in topics
+                if topic not in library.taken
+            }
             return 200, {}, json.dumps(grants)
 
         secret = clients_cluster.SECRET.encode()
         library.user = f"{self._testMethodName}-{library.name}"
         library.calls, library.taken, library.failures = [], set(), 0
-        issued = create_token(secret, library.user, 600, tidings={"subscribe": [f"{library.user}/own/#"], "manage": [f"{library.user}/+/out"]})
+        issued = create_token(
+            secret,
+            library.user,
+            600,
+            tidings={"subscribe": [f"{library.user}/own/#"], "manage": [f"{library.user}/+/out"]},
+        )
         tokens, grants = (self.enterContext(website(each)) for each in (lambda _: (200, {}, issued), answer))
         return library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
 
     def test_python_and_swift_sidebar(self):
         """Python and Swift ask for up to 500 grants at once, leave out what the token allows, and report each failure of the function"""
+
         def check(library):
             client, user = self.sidebar(library), library.user
-            subscription = client.subscribe(*(f"{user}/{name}" for name in [*numbers(600), "own/in", "own/out", "own/more/#"]))
+            subscription = client.subscribe(
+                *(f"{user}/{name}" for name in [*numbers(600), "own/in", "own/out", "own/more/#"])
+            )
             self.assertCountEqual(map(len, library.calls), [500, 100])
             library.failures = 2
             for name in ("599", "own/out", "own/in"):
                 client.publish(f"{user}/{name}", name)
                 self.assertEqual(subscription.texts(1), [name])
             self.assertEqual(library.calls[2:], [[f"{user}/own/in"]] * 3)
-            self.assertEqual(sum("The grants function has failed" in text for text in library.call("reported", name=client.name)), 2)
+            self.assertEqual(
+                sum("The grants function has failed" in text for text in library.call("reported", name=client.name)), 2
+            )
+
         self.each(check, only=["python", "swift"])
 
     def test_python_and_swift_losing_one_of_many(self):
         """Python and Swift continue without the rooms that a subscription never had or loses, miss nothing of the others, and fail with the last"""
+
         def check(library):
             def take(*topics):
                 library.taken.update(topics)
-                body = json.dumps({"user": library.user, "topic": topics[0] if len(topics) == 1 else f"{library.user}/#"})
+                body = json.dumps(
+                    {"user": library.user, "topic": topics[0] if len(topics) == 1 else f"{library.user}/#"}
+                )
                 self.assertEqual(self.first.request("POST", "/v1/revocations", body, admin, timeout=PATIENCE)[0], 200)
 
             client = self.sidebar(library)
             rooms = [f"{library.user}/{number}" for number in range(20)]
             library.taken.add(rooms[0])
-            self.fails("InvalidRequestError", "consumer", lambda: client.subscribe(*rooms, consumer="all", continues=True))
+            self.fails(
+                "InvalidRequestError", "consumer", lambda: client.subscribe(*rooms, consumer="all", continues=True)
+            )
             subscription = client.subscribe(*rooms, since="earliest", continues=True)
             client.publish(rooms[7], "before")
             self.assertEqual((subscription.texts(1), subscription.call("reported")), (["before"], rooms[:1]))
@@ -543,23 +685,38 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_swift_server(self):
         """Swift: a server removes a message, takes a room from a user and disconnects a user, and a member can do none of it"""
+
         def call(client, op, **arguments):
             return swift.call(op, client=client.name, **arguments)
 
         swift, secret = self.libraries["swift"], clients_cluster.SECRET.encode()
         room, user = "moderated/a b&é", "kim & co"
         server, member = (
-            swift.connect(swift.url, token_url=self.enterContext(website(lambda _, issued=issued: (200, {}, issued))).url)
-            for issued in (create_token(secret, "app", 600, tidings={"server": True, "manage": [room], "subscribe": [room]}), token(room)))
+            swift.connect(
+                swift.url, token_url=self.enterContext(website(lambda _, issued=issued: (200, {}, issued))).url
+            )
+            for issued in (
+                create_token(secret, "app", 600, tidings={"server": True, "manage": [room], "subscribe": [room]}),
+                token(room),
+            )
+        )
         member.publish(room, "rude")
         position = member.history(room, 1)[0]["position"]
         for op in ("removeMessage", "removeFromRoom", "disconnect"):
             self.fails("ForbiddenError", "token", lambda: call(member, op, user=user, topic=room, position=position))
-        self.assertEqual([call(server, "removeMessage", topic=room, position=position) for _ in range(2)], [True, False])
+        self.assertEqual(
+            [call(server, "removeMessage", topic=room, position=position) for _ in range(2)], [True, False]
+        )
 
         path = f"/v1/events?topic={urllib.parse.quote(room)}"
-        headers = {"Authorization": f"Bearer {token(user=user)}", "Tidings-Grant": create_grant(secret, user, room, 600)}
-        with urllib.request.urlopen(urllib.request.Request(self.first.url + path, headers=headers | {"Accept": "text/event-stream"}), timeout=PATIENCE):
+        headers = {
+            "Authorization": f"Bearer {token(user=user)}",
+            "Tidings-Grant": create_grant(secret, user, room, 600),
+        }
+        with urllib.request.urlopen(
+            urllib.request.Request(self.first.url + path, headers=headers | {"Accept": "text/event-stream"}),
+            timeout=PATIENCE,
+        ):
             self.assertEqual(call(server, "disconnect", user=user), 1)
         call(server, "removeFromRoom", user=user, topic=room)
         until(lambda: self.first.get(path, headers)[0] == 403, PATIENCE, "the grant to be refused")
@@ -580,12 +737,17 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
     def test_swift_idle(self):
         """Swift: subscriptions that wait use no processor, also if they start together"""
+
         def ticks():
-            return sum(map(int, pathlib.Path(f"/proc/{swift.process.pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13]))
+            return sum(
+                map(int, pathlib.Path(f"/proc/{swift.process.pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13])
+            )
 
         swift = self.libraries["swift"]
         client = swift.connect(swift.url)
-        for started in [swift.send("subscribe", name=name, client=client.name, filters=[swift.topic]) for name in numbers(8)]:
+        for started in [
+            swift.send("subscribe", name=name, client=client.name, filters=[swift.topic]) for name in numbers(8)
+        ]:
             started.result(PATIENCE)
         before = ticks()
         time.sleep(1)  # The time that is measured. A busy core would have 100 ticks.

@@ -50,7 +50,13 @@ class DeploymentTests(unittest.TestCase):
         if "TIDINGS_CONFIG" in environment:
             environment["TIDINGS_CONFIG"] = str(DOCKER / "settings.json5")
         plain = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
-        done = subprocess.run([BINARY, "check-config", "--json", *words], env=plain | environment, capture_output=True, text=True, timeout=20)
+        done = subprocess.run(
+            [BINARY, "check-config", "--json", *words],
+            env=plain | environment,
+            capture_output=True,
+            text=True,
+            timeout=20,
+        )
         found = json.loads(done.stdout)
         self.assertEqual(found["mistakes"], [], environment)
         return {each["option"]: each["value"] for each in found["options"]}
@@ -73,8 +79,11 @@ class DeploymentTests(unittest.TestCase):
         (self.folder / "passwords").touch()
         (self.folder / "applications").write_text("{}")
         files = {
-            "TIDINGS_ACCESS": DOCKER / "secure" / "rules", "TIDINGS_PASSWORD_FILE": self.folder / "passwords", "TIDINGS_JWT_SECRET_FILE": self.secret,
-            "TIDINGS_APPLICATIONS": self.folder / "applications"}
+            "TIDINGS_ACCESS": DOCKER / "secure" / "rules",
+            "TIDINGS_PASSWORD_FILE": self.folder / "passwords",
+            "TIDINGS_JWT_SECRET_FILE": self.secret,
+            "TIDINGS_APPLICATIONS": self.folder / "applications",
+        }
         overlay = load_compose("compose.secure.yaml")["services"]
         for name, service in load_compose("compose.yaml")["services"].items():
             if "TIDINGS_ROLE" in service.get("environment", {}):
@@ -82,8 +91,18 @@ class DeploymentTests(unittest.TestCase):
                 self.assertIsNone(variables.pop("TIDINGS_AUTH"))
                 self.assertLessEqual(set(files), set(variables))
                 self.accepted_options(variables | files)
-        for words, code in ((["-", "subscribe", "users/ann/a"], 1), (["-", "status"], 1), (["prometheus", "status"], 0), (["admin", "admin"], 0)):
-            done = subprocess.run([BINARY, "access", "explain", "--access", files["TIDINGS_ACCESS"], *words], capture_output=True, text=True, timeout=20)
+        for words, code in (
+            (["-", "subscribe", "users/ann/a"], 1),
+            (["-", "status"], 1),
+            (["prometheus", "status"], 0),
+            (["admin", "admin"], 0),
+        ):
+            done = subprocess.run(
+                [BINARY, "access", "explain", "--access", files["TIDINGS_ACCESS"], *words],
+                capture_output=True,
+                text=True,
+                timeout=20,
+            )
             self.assertEqual(done.returncode, code, done.stdout + done.stderr)
 
     def test_trusted_proxies(self):
@@ -91,13 +110,20 @@ class DeploymentTests(unittest.TestCase):
         cluster = load_compose("compose.yaml")
         address = cluster["services"]["balancer"]["networks"]["default"]["ipv4_address"]
         self.assertEqual(cluster["services"]["edge"]["environment"]["TIDINGS_TRUSTED_PROXIES"], address)
-        self.assertNotIn(ipaddress.ip_address(address), ipaddress.ip_network(cluster["networks"]["default"]["ipam"]["config"][0]["ip_range"]))
-        self.assertNotIn("TIDINGS_TRUSTED_PROXIES", load_compose("compose.secure.yaml")["services"]["edge"]["environment"])
+        self.assertNotIn(
+            ipaddress.ip_address(address),
+            ipaddress.ip_network(cluster["networks"]["default"]["ipam"]["config"][0]["ip_range"]),
+        )
+        self.assertNotIn(
+            "TIDINGS_TRUSTED_PROXIES", load_compose("compose.secure.yaml")["services"]["edge"]["environment"]
+        )
 
     def test_observability(self):
         """The observability overlay mounts existing files, and the names in its files match"""
         overlay = load_compose("compose.observability.yaml")
-        mounts = [mount for service in overlay["services"].values() for mount in service["volumes"] if mount.startswith("./")]
+        mounts = [
+            mount for service in overlay["services"].values() for mount in service["volumes"] if mount.startswith("./")
+        ]
         self.assertEqual(len(mounts), 3)
         for mount in mounts:
             self.assertTrue((DOCKER / mount.split(":")[0]).exists(), mount)
@@ -106,9 +132,14 @@ class DeploymentTests(unittest.TestCase):
         self.assertIn("prometheus", overlay["services"])
         provider = yaml.safe_load((GRAFANA / "dashboards" / "tidings.yaml").read_text())["providers"][0]
         self.assertIn(f"./observability/dashboard.json:{provider['options']['path']}/tidings.json:ro", mounts)
-        variables = {each["name"]: each for each in json.loads((DOCKER / "observability" / "dashboard.json").read_text())["templating"]["list"]}
+        variables = {
+            each["name"]: each
+            for each in json.loads((DOCKER / "observability" / "dashboard.json").read_text())["templating"]["list"]
+        }
         self.assertEqual(variables["source"]["query"], source["type"])
-        scraped = yaml.safe_load((DOCKER / "observability" / "prometheus.yaml").read_text())["scrape_configs"][0]["dns_sd_configs"][0]
+        scraped = yaml.safe_load((DOCKER / "observability" / "prometheus.yaml").read_text())["scrape_configs"][0][
+            "dns_sd_configs"
+        ][0]
         cluster = load_compose("compose.yaml")
         aliases = cluster["services"]["broker-1"]["networks"]["default"]["aliases"]
         self.assertEqual(set(scraped["names"]), {"edge", *aliases})
@@ -117,7 +148,11 @@ class DeploymentTests(unittest.TestCase):
     def test_systemd(self):
         """systemd accepts the unit, and a node accepts its variables"""
         text = UNIT.read_text()
-        pairs = dict(line.removeprefix("Environment=").split("=", 1) for line in text.splitlines() if line.startswith("Environment="))
+        pairs = dict(
+            line.removeprefix("Environment=").split("=", 1)
+            for line in text.splitlines()
+            if line.startswith("Environment=")
+        )
         options = self.accepted_options(pairs)
         stop = int(re.search(r"^TimeoutStopSec=(\d+)$", text, re.MULTILINE)[1])
         self.assertGreater(stop, int(options["drain-window"][:-1]) + CLOSING)
@@ -126,7 +161,12 @@ class DeploymentTests(unittest.TestCase):
         unit.write_text(text.replace("/usr/local/bin/tidings", str(BINARY)))
         done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, timeout=30)
         self.assertEqual((done.returncode, done.stderr), (0, ""))
-        done = subprocess.run(["systemd-analyze", "security", "--offline=true", "--threshold=20", unit], capture_output=True, text=True, timeout=30)
+        done = subprocess.run(
+            ["systemd-analyze", "security", "--offline=true", "--threshold=20", unit],
+            capture_output=True,
+            text=True,
+            timeout=30,
+        )
         self.assertEqual(done.returncode, 0, done.stdout[-500:])
 
     def test_chart(self):
@@ -152,24 +192,51 @@ class DeploymentTests(unittest.TestCase):
         """The chart and Compose know all settings, so that none can be given as an option that has no effect"""
         with Node("--shards", "1") as node:
             names = set(node.json("/v1/settings")["settings"])
-        self.assertEqual(set(json.loads((CHART / "values.schema.json").read_text())["properties"]["settings"]["properties"]), names)
-        self.assertEqual(set(re.search(r'"(retention .*?)"', (CHART / "templates" / "validation.yaml").read_text())[1].split()), names)
-        self.assertEqual(set(re.search(r"TIDINGS_\((.*?)\)", (DOCKER / "upgrade").read_text())[1].lower().replace("_", "-").split("|")), names)
+        self.assertEqual(
+            set(json.loads((CHART / "values.schema.json").read_text())["properties"]["settings"]["properties"]), names
+        )
+        self.assertEqual(
+            set(re.search(r'"(retention .*?)"', (CHART / "templates" / "validation.yaml").read_text())[1].split()),
+            names,
+        )
+        self.assertEqual(
+            set(
+                re.search(r"TIDINGS_\((.*?)\)", (DOCKER / "upgrade").read_text())[1]
+                .lower()
+                .replace("_", "-")
+                .split("|")
+            ),
+            names,
+        )
 
     def test_chart_applies_settings(self):
         """Before an upgrade, the chart applies all settings but more replicas, and deletes messages only with the code for that change"""
+
         def apply(urls, retention, confirmed=""):
             variables = {
-                "PATH": f"{BINARY.parent}:{os.defpath}", "STAGE": "before", "URLS": urls, "DIGEST": "abc", "CONFIRMED": confirmed,
-                "SETTINGS": f'{{"replicas":"5","retention":"{retention}"}}'}
-            return subprocess.run(["sh", CHART / "scripts" / "settings.sh"], env=variables, capture_output=True, text=True, timeout=60)
+                "PATH": f"{BINARY.parent}:{os.defpath}",
+                "STAGE": "before",
+                "URLS": urls,
+                "DIGEST": "abc",
+                "CONFIRMED": confirmed,
+                "SETTINGS": f'{{"replicas":"5","retention":"{retention}"}}',
+            }
+            return subprocess.run(
+                ["sh", CHART / "scripts" / "settings.sh"], env=variables, capture_output=True, text=True, timeout=60
+            )
 
         down = f"http://127.0.0.1:{free_port()}"
         self.assertEqual(apply(down, "7d").returncode, 0)
         with Node("--shards", "1") as node:
             node.publish("old", "message")
             self.assertEqual(apply(f"{down} {node.url}", "7d").returncode, 0)
-            until(lambda: json.loads(node.request("POST", "/v1/settings?dryRun=true", '{"retention":"1s"}')[2])["deletes"], 20, "the message to age")
+            until(
+                lambda: json.loads(node.request("POST", "/v1/settings?dryRun=true", '{"retention":"1s"}')[2])[
+                    "deletes"
+                ],
+                20,
+                "the message to age",
+            )
             for confirmed in ("", "v1-abc", "v2-def"):
                 done = apply(node.url, "1s", confirmed)
                 self.assertEqual(done.returncode, 1)
@@ -183,10 +250,21 @@ class DeploymentTests(unittest.TestCase):
         """The chart's backup signs in, skips a broker that is down, and fails if all are"""
         script = "".join((CHART / "scripts" / name).read_text() for name in ("sign-in.sh", "backup.sh"))
         down = f"http://127.0.0.1:{free_port()}"
-        variables = {"PATH": f"{BINARY.parent}:{os.defpath}", "TO": f"{self.folder}/backups/", "TOKEN_SECRET": str(self.secret), "ISSUER": "shop"}
+        variables = {
+            "PATH": f"{BINARY.parent}:{os.defpath}",
+            "TO": f"{self.folder}/backups/",
+            "TOKEN_SECRET": str(self.secret),
+            "ISSUER": "shop",
+        }
         with Node("--jwt-secret-file", str(self.secret), "--jwt-issuer", "shop", "--shards", "1") as node:
             for urls, code in ((down, 1), (f"{down} {node.url}", 0)):
-                done = subprocess.run(["sh", "-c", script, "backup"], env=variables | {"URLS": urls}, capture_output=True, text=True, timeout=60)
+                done = subprocess.run(
+                    ["sh", "-c", script, "backup"],
+                    env=variables | {"URLS": urls},
+                    capture_output=True,
+                    text=True,
+                    timeout=60,
+                )
                 self.assertEqual(done.returncode, code, done.stdout + done.stderr)
         self.assertEqual(len(list(self.folder.glob("backups/*Z/manifest"))), 1)
 
@@ -196,9 +274,13 @@ class DeploymentTests(unittest.TestCase):
             variables = {"PATH": f"{BINARY.parent}:{os.environ['PATH']}", "URLS": f"http://127.0.0.1:1 {node.url}"}
             for count, together, code in (("4", "users/+", 0), ("4", "users/+", 0), ("2", "", 0), ("8", "users/#", 1)):
                 values = variables | {"COUNT": count, "TOGETHER": together}
-                done = subprocess.run(["sh", CHART / "scripts" / "split.sh"], env=values, capture_output=True, text=True, timeout=60)
+                done = subprocess.run(
+                    ["sh", CHART / "scripts" / "split.sh"], env=values, capture_output=True, text=True, timeout=60
+                )
                 self.assertEqual(done.returncode, code, done.stdout)
-                self.assertEqual([shard["together"] for shard in node.json("/v1/cluster/shards")["shards"][1:]], [["users/+"]] * 3)
+                self.assertEqual(
+                    [shard["together"] for shard in node.json("/v1/cluster/shards")["shards"][1:]], [["users/+"]] * 3
+                )
 
     def test_chart_reuses_volume(self):
         """The chart empties the data directory of a broker that stores no shard, and no other"""
@@ -207,7 +289,11 @@ class DeploymentTests(unittest.TestCase):
             for broker, is_emptied in ((spare, True), (cluster.brokers[0], False)):
                 broker.kill()
                 before = set(os.listdir(broker.data))
-                subprocess.run(["sh", CHART / "scripts" / "reuse-volume.sh"], env=os.environ | {"TIDINGS_DATA": broker.data}, check=True)
+                subprocess.run(
+                    ["sh", CHART / "scripts" / "reuse-volume.sh"],
+                    env=os.environ | {"TIDINGS_DATA": broker.data},
+                    check=True,
+                )
                 self.assertEqual(set(os.listdir(broker.data)), set() if is_emptied else before)
 
 
@@ -216,7 +302,9 @@ class BalancerTests(unittest.TestCase):
         """HAProxy accepts the configuration of the load balancer"""
         with tempfile.TemporaryDirectory() as folder:
             path = pathlib.Path(folder, "haproxy.cfg")
-            path.write_text((DOCKER / "balancer" / "haproxy.cfg").read_text().replace("/etc/haproxy", str(DOCKER / "balancer")))
+            path.write_text(
+                (DOCKER / "balancer" / "haproxy.cfg").read_text().replace("/etc/haproxy", str(DOCKER / "balancer"))
+            )
             done = subprocess.run(["/usr/sbin/haproxy", "-c", "-f", path], capture_output=True, text=True, timeout=20)
         self.assertEqual(done.returncode, 0, done.stderr)
         self.assertNotIn("WARNING", done.stderr)

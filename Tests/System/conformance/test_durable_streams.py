@@ -31,7 +31,13 @@ class BasicTests(StreamTest):
         path = self.create(body="first")
         offsets = [self.end(path)] + [self.append(path, text)["Stream-Next-Offset"] for text in ("second", "third")]
         self.assertEqual(offsets, sorted(set(offsets)))
-        for start, expected in [(None, "firstsecondthird"), ("-1", "firstsecondthird"), (offsets[0], "secondthird"), (offsets[1], "third"), (offsets[2], "")]:
+        for start, expected in [
+            (None, "firstsecondthird"),
+            ("-1", "firstsecondthird"),
+            (offsets[0], "secondthird"),
+            (offsets[1], "third"),
+            (offsets[2], ""),
+        ]:
             response = self.read(path, **({"offset": start} if start else {}))
             self.assertEqual(response.body.decode(), expected)
             self.assertEqual(response["Stream-Next-Offset"], offsets[2])
@@ -55,13 +61,19 @@ class BasicTests(StreamTest):
         self.read(path, 404)
         self.call("DELETE", path, status=404)
         self.assertEqual(self.fetch("GET", f"/v1/events?topic={topic}&since=earliest").json()["events"], [])
-        self.assertEqual(self.fetch("GET", f"/v1/events?topic=runs/%2B&since=earliest&limit=1000").body.count(f'"{topic}"'.encode()), 0)
+        self.assertEqual(
+            self.fetch("GET", f"/v1/events?topic=runs/%2B&since=earliest&limit=1000").body.count(f'"{topic}"'.encode()),
+            0,
+        )
         self.assertEqual(self.fetch("GET", f"/v1/history?topic={topic}").json()["events"], [])
         self.create(JSON, "[]", path)
         self.assertEqual(self.text(path), "[]")
         self.append(path, "1", JSON)
         self.assertEqual(self.text(path), "[1]")
-        self.assertEqual([event["data"] for event in self.fetch("GET", f"/v1/events?topic={topic}&since=earliest").json()["events"]], [1])
+        self.assertEqual(
+            [event["data"] for event in self.fetch("GET", f"/v1/events?topic={topic}&since=earliest").json()["events"]],
+            [1],
+        )
 
     def test_rejected(self):
         """Requests with missing or invalid parts are rejected with an explanation"""
@@ -75,12 +87,23 @@ class BasicTests(StreamTest):
             ({**TEXT, "Producer-Id": "p", "Producer-Epoch": "0", "Producer-Seq": str(2**53)}, "x"),
         ]:
             self.assert_problem(self.call("POST", path, headers, body), 400)
-        for query in ["offset=", "offset=a&offset=b", "offset=0,1", "offset=0%201", "live=long-poll", "live=sse", "offset=-1&live=x", f"offset={START[:-1]}"]:
+        for query in [
+            "offset=",
+            "offset=a&offset=b",
+            "offset=0,1",
+            "offset=0%201",
+            "live=long-poll",
+            "live=sse",
+            "offset=-1&live=x",
+            f"offset={START[:-1]}",
+        ]:
             self.assert_problem(self.call("GET", f"{path}?{query}"), 400)
         for value in ["abc", "-1", "+60", "00060", "60.5", "1e3"]:
             self.call("PUT", self.path(), {**TEXT, "Stream-TTL": value}, status=400)
         self.call("PUT", self.path(), {**TEXT, "Stream-Expires-At": "tomorrow"}, status=400)
-        self.call("PUT", self.path(), {**TEXT, "Stream-TTL": "1", "Stream-Expires-At": "2099-01-01T00:00:00Z"}, status=400)
+        self.call(
+            "PUT", self.path(), {**TEXT, "Stream-TTL": "1", "Stream-Expires-At": "2099-01-01T00:00:00Z"}, status=400
+        )
         self.assertEqual(self.text(path, offset="-1", foo="bar"), "x")
 
     def test_whole_text(self):
@@ -95,10 +118,16 @@ class BasicTests(StreamTest):
             self.append(path, "end", {**TEXT, "Stream-Closed": "true"})
             for reader in readers:
                 response = reader.result(20)
-                self.assertEqual((response.status, response["Content-Type"], response.body.decode()), (200, "text/plain", "one " + "".join(parts) + "end"))
+                self.assertEqual(
+                    (response.status, response["Content-Type"], response.body.decode()),
+                    (200, "text/plain", "one " + "".join(parts) + "end"),
+                )
         self.call("GET", f"{path}?live=stream", status=204)
         self.call("GET", f"{self.path()}?live=stream", status=204)
-        self.assertIn("JSON messages", self.assert_problem(self.call("GET", f"{self.create(JSON, '[1]')}?live=stream"), 400)["detail"])
+        self.assertIn(
+            "JSON messages",
+            self.assert_problem(self.call("GET", f"{self.create(JSON, '[1]')}?live=stream"), 400)["detail"],
+        )
 
     def test_content_type(self):
         """Data of another type is refused, and the type is compared without case and parameters"""
@@ -120,7 +149,14 @@ class BasicTests(StreamTest):
 
     def test_sequence(self):
         """Stream-Seq must increase, byte by byte"""
-        for first, second, status in [("001", "002", 204), ("002", "001", 409), ("2", "10", 409), ("09", "10", 204), ("1", "1", 409), ("a", "B", 409)]:
+        for first, second, status in [
+            ("001", "002", 204),
+            ("002", "001", 409),
+            ("2", "10", 409),
+            ("09", "10", 204),
+            ("1", "1", 409),
+            ("a", "B", 409),
+        ]:
             path = self.create()
             self.append(path, "a", Stream_Seq=first)
             self.append(path, "b", status=status, Stream_Seq=second)
@@ -267,7 +303,10 @@ class ClosingTests(StreamTest):
             self.assertEqual((response["Stream-Closed"], response["Stream-Next-Offset"]), ("true", end), query)
         for offset in (end, "now"):
             response = self.read(path, 204, offset=offset, live="long-poll")
-            self.assertEqual((response["Stream-Closed"], response["Stream-Up-To-Date"], response["Stream-Next-Offset"]), ("true", "true", end))
+            self.assertEqual(
+                (response["Stream-Closed"], response["Stream-Up-To-Date"], response["Stream-Next-Offset"]),
+                ("true", "true", end),
+            )
         self.call("PUT", path, TEXT, status=409)
         self.call("PUT", path, {**TEXT, "Stream-Closed": "true"}, status=200)
         self.call("DELETE", path, status=204)
@@ -278,7 +317,10 @@ class ClosingTests(StreamTest):
         response = self.append(path, "b", Stream_Closed="TRUE")
         self.assertEqual(response["Stream-Closed"], "true")
         read = self.read(path)
-        self.assertEqual((read.body, read["Stream-Closed"], read["Stream-Next-Offset"]), (b"ab", "true", response["Stream-Next-Offset"]))
+        self.assertEqual(
+            (read.body, read["Stream-Closed"], read["Stream-Next-Offset"]),
+            (b"ab", "true", response["Stream-Next-Offset"]),
+        )
         self.assertEqual(self.text(self.create({**TEXT, "Stream-Closed": "true"}, "all")), "all")
         self.append(self.path(), "", {}, 404, Stream_Closed="true")
         self.append(self.create(), "", TEXT, 400, Stream_Closed="yes")
@@ -286,7 +328,9 @@ class ClosingTests(StreamTest):
 
 class ProducerTests(StreamTest):
     def send(self, path, body, epoch, sequence, status, name="p", headers=TEXT, **more):
-        return self.append(path, body, headers, status, Producer_Id=name, Producer_Epoch=epoch, Producer_Seq=sequence, **more)
+        return self.append(
+            path, body, headers, status, Producer_Id=name, Producer_Epoch=epoch, Producer_Seq=sequence, **more
+        )
 
     def test_repeated(self):
         """A repeated request has no effect"""

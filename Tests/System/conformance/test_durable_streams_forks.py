@@ -22,7 +22,11 @@ class ForkTests(StreamTest):
         """A fork begins with the data of its source, and then both go their own ways"""
         source = self.create(body="a")
         offsets = [self.end(source), self.append(source, "b")["Stream-Next-Offset"]]
-        whole, part, empty = self.fork(source), self.fork(source, Stream_Fork_Offset=offsets[0]), self.fork(source, Stream_Fork_Offset=START)
+        whole, part, empty = (
+            self.fork(source),
+            self.fork(source, Stream_Fork_Offset=offsets[0]),
+            self.fork(source, Stream_Fork_Offset=START),
+        )
         self.append(source, "c")
         for path, text in [(whole, "1"), (part, "2"), (empty, "3")]:
             self.append(path, text)
@@ -65,7 +69,9 @@ class ForkTests(StreamTest):
             self.fork(source, 409, path=path, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=2)
             self.append(path, "!")
             self.assertEqual(self.text(path), expected + "!")
-        self.assertEqual(self.text(self.fork(source, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=2, body="+")), "abcde+")
+        self.assertEqual(
+            self.text(self.fork(source, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=2, body="+")), "abcde+"
+        )
         for sub in (4, "x", "-1"):
             self.fork(source, 400, Stream_Fork_Offset=offset, Stream_Fork_Sub_Offset=sub)
         self.fork(self.create(), 400, Stream_Fork_Sub_Offset=1)
@@ -177,7 +183,10 @@ class ForkTests(StreamTest):
         with concurrent.futures.ThreadPoolExecutor(len(paths)) as pool:
             statuses = list(pool.map(lambda path: self.call("PUT", path, {"Stream-Forked-From": source}).status, paths))
         for path, status in zip(paths, statuses):
-            self.assertIn((status, self.call("HEAD", path)["Stream-Next-Offset"]), [(201, self.end(source)), (429, None), (503, None)])
+            self.assertIn(
+                (status, self.call("HEAD", path)["Stream-Next-Offset"]),
+                [(201, self.end(source)), (429, None), (503, None)],
+            )
         self.fork(source)
 
     def test_refused_fork(self):
@@ -219,18 +228,34 @@ class SubOffsetTests(StreamTest):
         source = self.create()
         for _ in range(20):
             self.append(source, "x" * 1_000_000)
+
         def peak():
-            return int(re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path(f"/proc/{self.node.process.pid}/status").read_text())[1]) * 1024
+            return (
+                int(
+                    re.search(r"VmHWM:\s*(\d+) kB", pathlib.Path(f"/proc/{self.node.process.pid}/status").read_text())[
+                        1
+                    ]
+                )
+                * 1024
+            )
+
         before = peak()
         with concurrent.futures.ThreadPoolExecutor(10) as pool:
-            paths = list(pool.map(lambda _: self.fork(source, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=2), range(10)))
+            paths = list(
+                pool.map(lambda _: self.fork(source, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=2), range(10))
+            )
         self.assertLess(peak() - before, 60_000_000)
         self.assertEqual(self.text(paths[0]), "xx")
 
     def test_too_many_messages(self):
         """The messages of a sub-offset and those of the body count together"""
         messages = json.dumps([0] * 5001)
-        self.assert_problem(self.fork(self.create(JSON, messages), 413, messages, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=5001), 413)
+        self.assert_problem(
+            self.fork(
+                self.create(JSON, messages), 413, messages, Stream_Fork_Offset=START, Stream_Fork_Sub_Offset=5001
+            ),
+            413,
+        )
 
     def test_inherited_requests(self):
         """In a fork of a fork, the sub-offset counts the messages of the source's request"""

@@ -252,7 +252,11 @@ class OfficialClientTests(StreamTest):
         """The protocol's Python client creates, writes, follows and deletes streams"""
         place = tools.installed("durable-streams-client", "durable-streams==0.1.0")
         done = subprocess.run(
-            [place / "bin" / "python", "-c", CLIENT, f"http://127.0.0.1:{self.port}{self.path()}"], capture_output=True, text=True, timeout=60)
+            [place / "bin" / "python", "-c", CLIENT, f"http://127.0.0.1:{self.port}{self.path()}"],
+            capture_output=True,
+            text=True,
+            timeout=60,
+        )
         self.assertEqual((done.stdout, done.stderr), ("complete\n", ""))
 
 

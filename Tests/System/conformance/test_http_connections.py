@@ -16,7 +16,9 @@ class Connections(NodeTest):
             for index in range(250):
                 data.append(request("POST", "/v1/topics/pipe", body=f"{index}"))
                 data.append(request("POST", "/v1/echo", body=f"echo {index}"))
-                data.append(request("GET", "/v1/topics/pipe" if index % 50 else "/v1/events?topic=pipe&since=earliest&limit=1"))
+                data.append(
+                    request("GET", "/v1/topics/pipe" if index % 50 else "/v1/events?topic=pipe&since=earliest&limit=1")
+                )
                 data.append(request("HEAD", "/healthz"))
             threading.Thread(target=wire.send, args=(b"".join(data),), daemon=True).start()
             for index in range(250):
@@ -32,13 +34,25 @@ class Connections(NodeTest):
     def test_read_after_publish(self):
         """A read that is pipelined after a publish returns the new message"""
         with Wire(self.port) as wire:
-            wire.send(request("PUT", "/v1/topics/own/write", body="mine") + request("GET", "/v1/topics/own/write") + request("DELETE", "/v1/topics/own/write") + request("GET", "/v1/topics/own/write"))
-            self.assertEqual([wire.response(method).status for method in ("PUT", "GET", "DELETE", "GET")], [200, 200, 200, 404])
+            wire.send(
+                request("PUT", "/v1/topics/own/write", body="mine")
+                + request("GET", "/v1/topics/own/write")
+                + request("DELETE", "/v1/topics/own/write")
+                + request("GET", "/v1/topics/own/write")
+            )
+            self.assertEqual(
+                [wire.response(method).status for method in ("PUT", "GET", "DELETE", "GET")], [200, 200, 200, 404]
+            )
 
     def test_keep_alive(self):
         """HTTP/1.1 connections stay open by default, HTTP/1.0 connections close. Clients can choose the opposite"""
         for version, fields, stays in (
-            ("HTTP/1.1", {}, True), ("HTTP/1.1", {"Connection": "keep-alive"}, True), ("HTTP/1.1", {"Connection": "close"}, False), ("HTTP/1.1", {"Connection": "keep-alive, Close"}, False), ("HTTP/1.0", {}, False), ("HTTP/1.0", {"Connection": "close"}, False),
+            ("HTTP/1.1", {}, True),
+            ("HTTP/1.1", {"Connection": "keep-alive"}, True),
+            ("HTTP/1.1", {"Connection": "close"}, False),
+            ("HTTP/1.1", {"Connection": "keep-alive, Close"}, False),
+            ("HTTP/1.0", {}, False),
+            ("HTTP/1.0", {"Connection": "close"}, False),
             ("HTTP/1.0", {"Connection": "Keep-Alive"}, True),
         ):
             with self.subTest(f"{version} {fields}"), Wire(self.port) as wire:
@@ -58,7 +72,11 @@ class Connections(NodeTest):
 
     def test_nothing_behind_a_close(self):
         """A request after one with `Connection: close` is not processed"""
-        for first in (request("GET", "/healthz", {"Connection": "close"}), request("POST", "/v1/topics/closing", {"Connection": "close"}, "x"), b"GET /healthz HTTP/1.0\r\n\r\n"):
+        for first in (
+            request("GET", "/healthz", {"Connection": "close"}),
+            request("POST", "/v1/topics/closing", {"Connection": "close"}, "x"),
+            b"GET /healthz HTTP/1.0\r\n\r\n",
+        ):
             with self.subTest(first), Wire(self.port) as wire:
                 wire.send(first + request("POST", "/v1/topics/after/close", body="never"))
                 self.assertEqual(wire.response().status, 200)
@@ -68,7 +86,10 @@ class Connections(NodeTest):
     def test_streams_close_too(self):
         """A request after one for a stream is not processed"""
         with Wire(self.port) as wire:
-            wire.send(request("GET", "/v1/events?topic=x", {"Accept": "text/event-stream"}) + request("POST", "/v1/topics/after/stream", body="never"))
+            wire.send(
+                request("GET", "/v1/events?topic=x", {"Accept": "text/event-stream"})
+                + request("POST", "/v1/topics/after/stream", body="never")
+            )
             self.assertEqual(wire.head().status, 200)
             wire.read_until(b"id: ")
         self.assertEqual(self.fetch("GET", "/v1/history?topic=after/stream").json()["events"], [])
@@ -114,15 +135,38 @@ class Connections(NodeTest):
         """HEAD returns the same headers as GET, and no body"""
         self.publish("head/value", '{"a":1}', {"Content-Type": "application/json", "Tidings-Event": "t"}, method="PUT")
         self.fetch("GET", "/v1/events?topic=head/value&consumer=head-consumer")
-        for path in ("/", "/tidings.js", "/healthz", "/readyz", "/metrics", "/v1/cluster", "/v1/topics/head/value", "/v1/topics/head/none", "/v1/history?topic=head/value", "/v1/events?topic=head/value&since=earliest", "/v1/events", "/v1/consumers", "/v1/consumers/head-consumer", "/v1/consumers/none", "/nothing", "/v1/echo"):
+        for path in (
+            "/",
+            "/tidings.js",
+            "/healthz",
+            "/readyz",
+            "/metrics",
+            "/v1/cluster",
+            "/v1/topics/head/value",
+            "/v1/topics/head/none",
+            "/v1/history?topic=head/value",
+            "/v1/events?topic=head/value&since=earliest",
+            "/v1/events",
+            "/v1/consumers",
+            "/v1/consumers/head-consumer",
+            "/v1/consumers/none",
+            "/nothing",
+            "/v1/echo",
+        ):
             with self.subTest(path), Wire(self.port) as wire:
-                wire.send(request("GET", path) + request("HEAD", path) + request("GET", "/healthz", {"Connection": "close"}))
+                wire.send(
+                    request("GET", path) + request("HEAD", path) + request("GET", "/healthz", {"Connection": "close"})
+                )
                 get, head = wire.response(), wire.response("HEAD")
                 self.assertEqual((get.status, get.names()), (head.status, head.names()))
                 if path not in ("/metrics", "/v1/cluster"):
                     self.assertEqual(get["Content-Length"], head["Content-Length"])
                 self.assertEqual(wire.response().body, b"alive\n")
-        for path, accept in (("/v1/events?topic=x", "text/event-stream"), ("/v1/events?topic=x", "application/x-ndjson"), ("/v1/cluster/events", "text/event-stream")):
+        for path, accept in (
+            ("/v1/events?topic=x", "text/event-stream"),
+            ("/v1/events?topic=x", "application/x-ndjson"),
+            ("/v1/cluster/events", "text/event-stream"),
+        ):
             with self.subTest(f"{path} {accept}"), Wire(self.port) as wire:
                 response = wire.send(request("HEAD", path, {"Accept": accept})).response("HEAD")
                 self.assertEqual((response.status, response["Content-Type"]), (200, accept))
@@ -132,10 +176,26 @@ class Connections(NodeTest):
         """A client that half-closes its connection after its requests still gets all responses"""
         self.publish("half/close", "x", method="PUT")
         cases = [
-            (request("GET", "/healthz"), [200]), (request("GET", "/v1/topics/half/close"), [200]), (request("POST", "/v1/topics/half/more", body="x"), [200]), (request("GET", "/v1/history?topic=half/close"), [200]), (request("GET", "/metrics"), [200]), (request("GET", "/v1/cluster"), [200]),
-            (request("GET", "/v1/consumers"), [200]), (request("GET", "/v1/events?topic=half/%23&since=earliest"), [200]), (request("GET", "/v1/events?topic=half/%23&wait=1"), [204]), (request("GET", "/v1/events?topic=half/%23&consumer=half-close"), [200]), (request("POST", "/v1/publish", body='[{"topic":"half/a"},{"topic":"half/b"}]'), [200]),
-            (request("POST", "/v1/echo", body=b"x" * 500_000), [200]), (request("GET", "/healthz") * 300, [200] * 300), (request("POST", "/v1/topics/half/many", body="x") * 300, [200] * 300), (request("GET", "/v1/topics/half/close") * 40, [200] * 40),
-            (request("POST", "/v1/topics/half/many", body="x") + request("GET", "/v1/events?topic=half/many&wait=1"), [200, 204]), (b"GET /healthz HTTP/1.0\r\n\r\n", [200]),
+            (request("GET", "/healthz"), [200]),
+            (request("GET", "/v1/topics/half/close"), [200]),
+            (request("POST", "/v1/topics/half/more", body="x"), [200]),
+            (request("GET", "/v1/history?topic=half/close"), [200]),
+            (request("GET", "/metrics"), [200]),
+            (request("GET", "/v1/cluster"), [200]),
+            (request("GET", "/v1/consumers"), [200]),
+            (request("GET", "/v1/events?topic=half/%23&since=earliest"), [200]),
+            (request("GET", "/v1/events?topic=half/%23&wait=1"), [204]),
+            (request("GET", "/v1/events?topic=half/%23&consumer=half-close"), [200]),
+            (request("POST", "/v1/publish", body='[{"topic":"half/a"},{"topic":"half/b"}]'), [200]),
+            (request("POST", "/v1/echo", body=b"x" * 500_000), [200]),
+            (request("GET", "/healthz") * 300, [200] * 300),
+            (request("POST", "/v1/topics/half/many", body="x") * 300, [200] * 300),
+            (request("GET", "/v1/topics/half/close") * 40, [200] * 40),
+            (
+                request("POST", "/v1/topics/half/many", body="x") + request("GET", "/v1/events?topic=half/many&wait=1"),
+                [200, 204],
+            ),
+            (b"GET /healthz HTTP/1.0\r\n\r\n", [200]),
         ]
         for data, statuses in cases:
             with self.subTest(data[:80]), Wire(self.port) as wire:
@@ -189,16 +249,24 @@ class SlowClients(NodeTest):
 
     def test_slow_attacks(self):
         """Requests that arrive too slowly are ended in time. Slow but steady bodies are accepted, and other clients are not delayed"""
+
         def forever(first, each):
             yield first
             while True:
                 yield each
+
         body = b"POST /v1/echo HTTP/1.1\r\nHost: a\r\nContent-Length: 100000\r\n\r\n"
         chunks = b"POST /v1/echo HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
         cases = {
-            "a head that stops": (iter([b"GET / HTTP/1.1\r\nHo"]), 1, (408,), (9, 13)), "a head by the second": (forever(b"GET / HTTP/1.1\r\n", b"X: a\r\n"), 1, (408,), (9, 13)), "a head byte by byte": (forever(b"G", b"E"), 0.5, (408, 501, 400), (0, 21)),
-            "a second head that stops": (iter([b"GET /healthz HTTP/1.1\r\nHost: a\r\nContent-Le"]), 1, (408,), (9, 13)), "a body that stops": (iter([body + b"abc"]), 1, (408,), (14, 18)), "a body that never begins": (iter([body]), 1, (408,), (14, 18)),
-            "a chunked body that stops": (iter([chunks + b"5\r\nhe"]), 1, (408,), (14, 18)), "a chunk's size that stops": (iter([chunks + b"5"]), 1, (408,), (14, 18)), "a trailer that stops": (iter([chunks + b"0\r\nX: "]), 1, (408,), (14, 18)),
+            "a head that stops": (iter([b"GET / HTTP/1.1\r\nHo"]), 1, (408,), (9, 13)),
+            "a head by the second": (forever(b"GET / HTTP/1.1\r\n", b"X: a\r\n"), 1, (408,), (9, 13)),
+            "a head byte by byte": (forever(b"G", b"E"), 0.5, (408, 501, 400), (0, 21)),
+            "a second head that stops": (iter([b"GET /healthz HTTP/1.1\r\nHost: a\r\nContent-Le"]), 1, (408,), (9, 13)),
+            "a body that stops": (iter([body + b"abc"]), 1, (408,), (14, 18)),
+            "a body that never begins": (iter([body]), 1, (408,), (14, 18)),
+            "a chunked body that stops": (iter([chunks + b"5\r\nhe"]), 1, (408,), (14, 18)),
+            "a chunk's size that stops": (iter([chunks + b"5"]), 1, (408,), (14, 18)),
+            "a trailer that stops": (iter([chunks + b"0\r\nX: "]), 1, (408,), (14, 18)),
             "an empty line and nothing": (iter([b"\r\n"]), 1, (408, None), (9, 80)),
         }
         found = {}
@@ -208,7 +276,10 @@ class SlowClients(NodeTest):
                 found[name] = self.response_after(sends, every, limit)
             except Exception as error:
                 found[name] = error
-        threads = [threading.Thread(target=run, args=(name, case[0], case[1], 19), daemon=True) for name, case in cases.items()]
+
+        threads = [
+            threading.Thread(target=run, args=(name, case[0], case[1], 19), daemon=True) for name, case in cases.items()
+        ]
 
         slow_clients = [Wire(self.port) for _ in range(300)]
         for slow_client in slow_clients:
@@ -265,9 +336,11 @@ class Flood(NodeTest):
 
     def test_more_connections_than_allowed(self):
         """Beyond --max-connections, clients get 503 with Retry-After, except for health checks. Later, connections are accepted again"""
+
         def open_connections():
             text = self.fetch("GET", "/metrics").body.decode()
             return sum(int(line.split()[-1]) for line in text.splitlines() if line.startswith("tidings_connections{"))
+
         # The connection of the readiness check may still be closing.
         until(lambda: open_connections() == 1, 5, "all other connections to be closed")
         with Wire(self.port) as last:

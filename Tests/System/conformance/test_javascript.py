@@ -48,7 +48,9 @@ class JavaScriptTestCase(unittest.TestCase):
 
     def each(self, body):
         """Runs statements for the client of each transport, and returns the results."""
-        return self.js.run(f"return each(async (record) => {{ const {{ client, transport, got, errors, statuses, keep }} = record; {body} }})")
+        return self.js.run(
+            f"return each(async (record) => {{ const {{ client, transport, got, errors, statuses, keep }} = record; {body} }})"
+        )
 
     def expect(self, expression, value):
         """Waits until the expression has this value for all transports."""
@@ -95,15 +97,37 @@ class ClientTests(JavaScriptTestCase):
     def test_package(self):
         """JavaScript: the package has the server's version, declares all its exports, and a program that passes tsc --strict works"""
         package = self.project / "node_modules/tidings"
-        self.assertIn(json.loads((package / "package.json").read_text())["version"], javascript.run(BINARY, "--version").split())
+        self.assertIn(
+            json.loads((package / "package.json").read_text())["version"], javascript.run(BINARY, "--version").split()
+        )
         for name in ("tidings", "react", "server", "yjs"):
-            exported, declared = (set(re.findall(r"^export (?:class|function|async function) (\w+)", (package / (name + end)).read_text(), re.M)) for end in (".js", ".d.ts"))
+            exported, declared = (
+                set(
+                    re.findall(
+                        r"^export (?:class|function|async function) (\w+)", (package / (name + end)).read_text(), re.M
+                    )
+                )
+                for end in (".js", ".d.ts")
+            )
             self.assertEqual(exported, declared)
         shutil.copy(pathlib.Path(__file__).parents[1] / "harness/usage.ts", self.project)
-        javascript.run("tsc", "--strict", "--skipDefaultLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "usage.ts", cwd=self.project)
+        javascript.run(
+            "tsc",
+            "--strict",
+            "--skipDefaultLibCheck",
+            "--target",
+            "es2022",
+            "--module",
+            "node16",
+            "--typeRoots",
+            "none",
+            "usage.ts",
+            cwd=self.project,
+        )
         self.assertEqual(
             javascript.run("timeout", "30", "node", "usage.js", self.node.url, cwd=self.project),
-            "2 true false true\n4 false FORTY-TWO\n9 2\ntrue refused true connecting\n")
+            "2 true false true\n4 false FORTY-TWO\n9 2\ntrue refused true connecting\n",
+        )
 
     def test_bytes(self):
         """JavaScript: bytes arrive in a buffer of their own on every transport, and in a binary frame on a WebSocket"""
@@ -116,7 +140,9 @@ class ClientTests(JavaScriptTestCase):
         """)
         self.subscribe("bytes")
         self.js.run("await clients[0].client.publish('bytes', new Uint8Array([255, 10, 0]))")
-        self.expect("got.map((data) => [data.constructor.name, ...new Uint8Array(data.buffer)])", [["Uint8Array", 255, 10, 0]])
+        self.expect(
+            "got.map((data) => [data.constructor.name, ...new Uint8Array(data.buffer)])", [["Uint8Array", 255, 10, 0]]
+        )
         self.assertEqual(self.js.evaluate("binaryFrames"), 1)
 
     def test_rounds(self):
@@ -153,7 +179,10 @@ class ClientTests(JavaScriptTestCase):
         node.start()
         node.publish("a", "2")
         self.expect("got", [1, "2"])
-        self.assertEqual(self.js.evaluate("clients[0].statuses.find(({ state }) => state === 'waiting').retryIn"), self.js.evaluate("drain"))
+        self.assertEqual(
+            self.js.evaluate("clients[0].statuses.find(({ state }) => state === 'waiting').retryIn"),
+            self.js.evaluate("drain"),
+        )
 
     def test_many_polls(self):
         """JavaScript: many long-polls on one connection cause no warning"""
@@ -176,14 +205,22 @@ class ClientTests(JavaScriptTestCase):
           for await (const {{ text }} of client.readRun(`runs/${{transport}}`, {{ startWithin: Infinity, signal }})) if (text) break;
         """)
         self.each("record.control.abort()")
-        self.assertEqual(self.each("return Promise.all([record.loop, record.publish, record.relay])"), [["AbortError", "AbortError", {"messages": 1, "stopped": True}]] * 3)
+        self.assertEqual(
+            self.each("return Promise.all([record.loop, record.publish, record.relay])"),
+            [["AbortError", "AbortError", {"messages": 1, "stopped": True}]] * 3,
+        )
         self.expect("client.status.state", "closed")
-        self.assertEqual(self.each("return failure(client.events('quiet', { signal: record.control.signal }).next())"), ["AbortError"] * 3)
+        self.assertEqual(
+            self.each("return failure(client.events('quiet', { signal: record.control.signal }).next())"),
+            ["AbortError"] * 3,
+        )
 
     def test_lost_producer(self):
         """JavaScript: a relay keeps its topic while it thinks, a loop ends with `failed` if the relay's process is killed, and it can time out"""
         self.js.run(f"open('{self.node.url}')")
-        self.each("record.loop = (async () => { for await (const { data, type } of client.events('lost', { since: 'earliest' })) got.push(type ?? data); })()")
+        self.each(
+            "record.loop = (async () => { for await (const { data, type } of client.events('lost', { since: 'earliest' })) got.push(type ?? data); })()"
+        )
         producer = NodeJS(self.project)
         with producer.process, producer.errors:
             try:
@@ -200,26 +237,34 @@ class ClientTests(JavaScriptTestCase):
                 producer.process.kill()
         self.expect("got", ["started", "half", "failed"])
         self.assertEqual(self.each("return record.relay"), [{"messages": 1, "stopped": False}] * 3)
-        self.assertEqual(self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3)
+        self.assertEqual(
+            self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3
+        )
 
     def test_fast_source(self):
         """JavaScript: a relay joins no more text than fits into a message, and skips the empty pieces of models"""
         self.js.run(f"open('{self.node.url}')")
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const [{ client }] = clients;
           await client.relay("fast", [null, undefined, "", ...Array(12).fill("x".repeat(100_000))]);
           return (await collect(client.events("fast", { since: "earliest" }))).map((data) => data?.length);
-        """), [0] + [100_000] * 12)
+        """),
+            [0] + [100_000] * 12,
+        )
 
     def test_errors(self):
         """JavaScript: data that cannot be encoded and a node that does not answer have their own errors"""
         self.js.run(f"open('{self.node.url}')")
         self.assertEqual(self.each("return failure(client.publish('a', 1n))"), ["TypeError"] * 3)
         with socket.create_server(("127.0.0.1", 0)) as silent:
-            self.assertEqual(self.js.run(f"""
+            self.assertEqual(
+                self.js.run(f"""
               const client = connect("http://127.0.0.1:{silent.getsockname()[1]}", {{ retryFor: 200 }});
               return client.publish("a", "", {{ key: "k" }}).catch((error) => [error.name, error.outcome, error.key]);
-            """), ["UnavailableError", "unknown", "k"])
+            """),
+                ["UnavailableError", "unknown", "k"],
+            )
 
 
 class TokenTests(JavaScriptTestCase):
@@ -230,10 +275,17 @@ class TokenTests(JavaScriptTestCase):
         (cls.project / "secret").write_text(cls.secret)
         cls.rules = cls.project / "rules"
         cls.rules.write_text("user ruled subscribe kept/#, subscribe lost/#\n")
-        cls.node = cls.enterClassContext(Node("--jwt-secret-file", str(cls.project / "secret"), "--access", str(cls.rules)))
+        cls.node = cls.enterClassContext(
+            Node("--jwt-secret-file", str(cls.project / "secret"), "--access", str(cls.rules))
+        )
 
     def token(self, *topics, user="ann", lifetime=600):
-        return create_token(self.secret.encode(), user, lifetime, tidings={"publish": topics, "subscribe": topics, "enter-as-anyone": ["#"]})
+        return create_token(
+            self.secret.encode(),
+            user,
+            lifetime,
+            tidings={"publish": topics, "subscribe": topics, "enter-as-anyone": ["#"]},
+        )
 
     def issue(self, token):
         """Sets the token that the application returns from now on. For None, it fails."""
@@ -241,14 +293,22 @@ class TokenTests(JavaScriptTestCase):
 
     def open(self, token):
         self.issue(token)
-        self.js.run(f"""open("{self.node.url}", (record) => ({{ token: async () => (record.asked += 1, issued ?? Promise.reject(new Error("down"))) }}))""")
+        self.js.run(
+            f"""open("{self.node.url}", (record) => ({{ token: async () => (record.asked += 1, issued ?? Promise.reject(new Error("down"))) }}))"""
+        )
 
     def publish(self, topic, data):
         self.node.publish(topic, data, {"Authorization": f"Bearer {self.token('#')}"})
 
     def wait_present(self, topic):
         def ids():
-            return [member["id"] for member in self.node.json(f"/v1/presence?topic={topic}", {"Authorization": f"Bearer {self.token('#')}"})["members"]]
+            return [
+                member["id"]
+                for member in self.node.json(
+                    f"/v1/presence?topic={topic}", {"Authorization": f"Bearer {self.token('#')}"}
+                )["members"]
+            ]
+
         until(lambda: sorted(ids()) == sorted(TRANSPORTS), 30, f"all clients to enter {topic}")
 
     def test_renewal(self):
@@ -283,6 +343,7 @@ class TokenTests(JavaScriptTestCase):
         def grant(topic):
             granted.append(topic)
             self.issue(self.token(*granted))
+
         grant("new")
         self.subscribe("new")
         grant("room")
@@ -300,20 +361,27 @@ class TokenTests(JavaScriptTestCase):
         """JavaScript: the client waits for an application that gives no token, replaces a refused one, and gives up if the next is refused too"""
         self.open(None)
         self.each("client.subscribe('late', keep, { since: 'earliest' })")
-        self.expect("statuses.find(({ state }) => state === 'waiting')?.error.message", "The function 'token' has failed: down")
+        self.expect(
+            "statuses.find(({ state }) => state === 'waiting')?.error.message", "The function 'token' has failed: down"
+        )
         self.issue(self.token("late"))
         self.publish("late", "here")
         self.expect("got", ["here"])
         self.each("client.close()")
 
-        self.js.run(f"""open("{self.node.url}", (record) => ({{ token: () => (record.asked++ ? issued : "wrong") }}))""")
+        self.js.run(
+            f"""open("{self.node.url}", (record) => ({{ token: () => (record.asked++ ? issued : "wrong") }}))"""
+        )
         self.subscribe("late")
         self.each("client.close()")
 
         self.open("wrong")
         self.each("client.subscribe('late', keep)")
         self.expect("[errors, client.status.state]", [["late AuthenticationError"], "closed"])
-        self.assertEqual(self.each("return client.publish('late', '').catch((error) => [error.name, error.outcome])"), [["AuthenticationError", "refused"]] * 3)
+        self.assertEqual(
+            self.each("return client.publish('late', '').catch((error) => [error.name, error.outcome])"),
+            [["AuthenticationError", "refused"]] * 3,
+        )
         self.expect("record.asked", 3)
 
     def test_revocation(self):

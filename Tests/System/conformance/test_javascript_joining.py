@@ -43,9 +43,12 @@ class JoiningTests(unittest.TestCase):
 
     def publish(self, topic, numbers, **fields):
         batch = [{"topic": topic, "data": number, **fields} for number in numbers]
-        self.assertEqual(self.js.run(f"""
+        self.assertEqual(
+            self.js.run(f"""
           const response = await fetch(new URL("{self.node.url}/v1/publish"), {{ method: "POST", body: JSON.stringify({json.dumps(batch)}) }});
-          return (await response.json()).failed;"""), 0)
+          return (await response.json()).failed;"""),
+            0,
+        )
 
     def expect(self, name, numbers):
         self.js.until(f"got.{name}.length >= {len(numbers)}", 30)
@@ -65,7 +68,9 @@ class JoiningTests(unittest.TestCase):
         for name, first in (("last", 1), ("retained", 2), ("cursor", 0)):
             self.expect(name, range(first, 4))
         self.js.run("all.forEach((each) => each.unsubscribe())")
-        self.js.until("heard.filter(({ op }) => op === 'unsubscribed').length === sent.filter(({ op }) => op === 'subscribe').length")
+        self.js.until(
+            "heard.filter(({ op }) => op === 'unsubscribed').length === sent.filter(({ op }) => op === 'subscribe').length"
+        )
         self.assert_sockets(1)
 
     def test_overlap(self):
@@ -73,7 +78,9 @@ class JoiningTests(unittest.TestCase):
         self.js.run("globalThis.wide = follow('wide', 'overlap/#')")
         self.js.until("wide.cursor")
         self.publish("overlap/1", range(5))
-        self.js.run("gate = []; follow('late', 'overlap/1', { since: 'earliest', onClose: () => got.late.push('closed') })")
+        self.js.run(
+            "gate = []; follow('late', 'overlap/1', { since: 'earliest', onClose: () => got.late.push('closed') })"
+        )
         self.js.until("held === 1")
         # These are newer than its first response, and older than its start on the WebSocket.
         self.publish("overlap/1", range(5, 10))
@@ -128,16 +135,20 @@ class JoiningTests(unittest.TestCase):
 
     def test_truncated_list(self):
         """JavaScript: a member after the end of a truncated list is forgotten, but not reported as left"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           let left;
           room.take({ count: 3, members: [{ id: "a" }, { id: "b" }, { id: "c" }] });
           room.handler = (_, change) => (left = change.left);
           room.take({ count: 2, members: [{ id: "b" }], truncated: true });
-          return [left, [...room.members.keys()]];"""), [[{"id": "a"}], ["b"]])
+          return [left, [...room.members.keys()]];"""),
+            [[{"id": "a"}], ["b"]],
+        )
 
     def test_late_answer(self):
         """JavaScript: an answer that arrives while the client closes does not make its status `connected`"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const polling = connect(client.base.href, { transports: ["longpoll"] });
           const turn = () => new Promise((resolve) => setImmediate(resolve));
           const answer = await new Promise((asked) => {
@@ -148,11 +159,15 @@ class JoiningTests(unittest.TestCase):
           await turn();
           answer({ events: [] });
           await turn();
-          return polling.status.state;"""), "closed")
+          return polling.status.state;"""),
+            "closed",
+        )
 
     def test_many(self):
         """JavaScript: 600 subscriptions that are opened and closed at once do not make the node close the WebSocket"""
-        self.js.run("globalThis.all = Array.from({ length: 600 }, (_, number) => follow(`room${number}`, `many/${number}`))")
+        self.js.run(
+            "globalThis.all = Array.from({ length: 600 }, (_, number) => follow(`room${number}`, `many/${number}`))"
+        )
         self.js.until("all.every(({ cursor }) => cursor)", 60)
         self.js.run("all.slice(1).forEach((each) => each.unsubscribe())")
         self.js.until("heard.filter(({ op }) => op === 'unsubscribed').length === 599", 60)

@@ -98,7 +98,8 @@ class ServerTestCase(unittest.TestCase):
 class ServerTests(ServerTestCase):
     def test_signing(self):
         """JavaScript: a token and a grant allow what they name and no more, also without a global `crypto`"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           delete globalThis.crypto;
           const token = await createToken(Buffer.from(secret), 7, { publish: ["out/+"], subscribe: "out/é", stamp: "out/#" });
           const granted = await createGrants(secret, 7, { subscribe: ["read"], publish: ["write"] });
@@ -106,15 +107,25 @@ class ServerTests(ServerTestCase):
           const publishes = await Promise.all(["out/é", "read", "write", "constructor"].map((topic) => failure(user.publish(topic, ""))));
           const reads = await Promise.all(["out/a", "read", "write"].map((topic) => failure(user.history(topic))));
           return [publishes, reads, (await user.history("out/é"))[0].sender, await failure(user.disconnect("ann"))];
-        """), [["no error", "ForbiddenError", "no error", "ForbiddenError"], ["ForbiddenError", "no error", "no error"], "7", "ForbiddenError"])
+        """),
+            [
+                ["no error", "ForbiddenError", "no error", "ForbiddenError"],
+                ["ForbiddenError", "no error", "no error"],
+                "7",
+                "ForbiddenError",
+            ],
+        )
 
     def test_mistakes(self):
         """JavaScript: a missing secret, user or topic is an error, and signs or revokes nothing"""
-        self.assertEqual(self.js.run("""return Promise.all([
+        self.assertEqual(
+            self.js.run("""return Promise.all([
           createToken(undefined, "ann"), createToken("\\n", "ann"), createToken(secret, undefined), createToken(secret, { id: 7 }),
           createToken(secret, "ann", { expiresInSeconds: "1h" }), createGrants(secret, "ann", { subscribe: "rooms/#" }),
           server.removeFromRoom("ann"), server.disconnect(), server.signOut(""), server.removeMessage(), server.deleteTopic(),
-        ].map(failure))"""), ["TypeError"] * 11)
+        ].map(failure))"""),
+            ["TypeError"] * 11,
+        )
 
     def test_users(self):
         """JavaScript: a server lists the members of a room, and disconnects a user, who comes back; an administrator signs it out"""
@@ -124,7 +135,9 @@ class ServerTests(ServerTestCase):
           const page = connect(url, { WebSocket: Socket, token, onStatus: ({ state }) => states.push(state), onError: ({ name }) => errors.push(name) });
           page.presence("hall", undefined, { enter: true });
         """)
-        self.js.until("server.members('hall').then(({ count, members }) => count === 1 && members[0].id === 'cy')", PATIENCE)
+        self.js.until(
+            "server.members('hall').then(({ count, members }) => count === 1 && members[0].id === 'cy')", PATIENCE
+        )
         self.assertEqual(self.js.evaluate("server.disconnect('cy')"), {"connections": 1, "missing": []})
         self.js.until("states.includes('waiting') && states.at(-1) === 'connected'", PATIENCE)
         self.js.run("await connect(url, { token: await createToken(secret, 'root', { admin: true }) }).signOut('cy')")
@@ -132,7 +145,8 @@ class ServerTests(ServerTestCase):
 
     def test_removing(self):
         """JavaScript: a server removes a message and deletes a topic, and a member that may only publish can do neither"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const topic = "moderated/a b?é";
           const member = connect(url, { token: await createToken(secret, "dee", { publish: topic }) });
           const { position } = await member.publish(topic, "rude");
@@ -141,38 +155,55 @@ class ServerTests(ServerTestCase):
           const removals = [await server.removeMessage(topic, position), await server.removeMessage(topic, position)];
           const left = (await server.history(topic)).map(({ type, data, properties }) => (type ? [type, properties.removed === position] : data));
           return [refusals, removals, left, await server.deleteTopic(topic), await server.deleteTopic(topic), await server.history(topic)];
-        """), [["ForbiddenError"] * 2, [True, False], ["kind", ["tidings.removed", True]], True, False, []])
+        """),
+            [["ForbiddenError"] * 2, [True, False], ["kind", ["tidings.removed", True]], True, False, []],
+        )
 
     def test_one_writer(self):
         """JavaScript: of two relays on one topic, one is told so before its work begins, also if the run was queued or has ended"""
         self.js.run("await server.publish('queued', '', { type: 'queued' })")
         for topic in ("twice", "queued"):
-            self.assertEqual(self.js.run(f"""
+            self.assertEqual(
+                self.js.run(f"""
               const [begun, told] = [[], gate()];
               const relay = (name) => failure(server.relay("{topic}", async function* () {{ begun.push(name); yield name; await told; yield name; }}, {{ wait: Infinity }}));
               const results = await Promise.all(["A", "B"].map((name) => relay(name).finally(told.open)));
               const {{ state, text }} = await ending("{topic}");
               return [results.sort(), await relay("C"), begun.length, state, text === begun[0].repeat(2)];
-            """), [["RunTakenError", "no error"], "RunTakenError", 1, "complete", True])
+            """),
+                [["RunTakenError", "no error"], "RunTakenError", 1, "complete", True],
+            )
 
     def test_many_relays(self):
         """JavaScript: one client relays many answers at once, and each can be stopped"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const topics = Array.from({ length: 30 }, (_, number) => `many/${number}`);
           const relays = topics.map((topic) => server.relay(topic, async function* () { await server.stop(topic); await gate(); }, { wait: Infinity }));
           return Promise.all(relays);
-        """), [{"messages": 0, "stopped": True}] * 30)
+        """),
+            [{"messages": 0, "stopped": True}] * 30,
+        )
 
     def test_large_pieces(self):
         """JavaScript: a relay divides text that is too large, and omits other pieces that cannot be stored"""
         for number, options in enumerate(("{}", "{ WebSocket: Socket }")):
-            self.assertEqual(self.js.run(f"""
+            self.assertEqual(
+                self.js.run(f"""
               const text = "a" + "🙂".repeat(300_000);
               const source = [text, new Piece("tool-result", {{ text: text.repeat(5) }}), new Piece("count", 1n), "end"];
               const {{ error }} = await open(url, {options}).relay("large/{number}", source, {{ wait: Infinity }});
               const run = await ending("large/{number}");
               return [error, run.state, run.text === text + "end", run.pieces.slice(1, 3), warnings.splice(0).length];
-            """), [None, "complete", True, [{"type": "omitted", "data": {"type": name}} for name in ("tool-result", "count")], 2])
+            """),
+                [
+                    None,
+                    "complete",
+                    True,
+                    [{"type": "omitted", "data": {"type": name}} for name in ("tool-result", "count")],
+                    2,
+                ],
+            )
 
     def test_node_down(self):
         """JavaScript: work begins and ends while its node is down, and the readers get all of it when the node is back"""
@@ -190,18 +221,24 @@ class ServerTests(ServerTestCase):
         """)
         self.js.until("client.history('early').then(({ length }) => length === 11, () => false)", PATIENCE)
         node.kill()
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           killed.open();
           return (await Promise.all([early, client.relay("late", job, { wait: 100, lease: 600_000 })])).map(({ messages, error }) => [messages < 80, error.name]);
-        """), [[True, "UnavailableError"]] * 2)
+        """),
+            [[True, "UnavailableError"]] * 2,
+        )
         node.start()
         for topic in ("early", "late"):
             run = self.js.evaluate(f"ending('{topic}', client)")
-            self.assertEqual((run["state"], [piece["data"]["step"] for piece in run["pieces"]]), ("complete", list(range(80))))
+            self.assertEqual(
+                (run["state"], [piece["data"]["step"] for piece in run["pieces"]]), ("complete", list(range(80)))
+            )
 
     def test_job(self):
         """JavaScript: a job reports with plain calls, of which readers get few and always the last, and its run ends as the job does"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const write = (name, job) => server.writeRun(`job/${name}`, job, { wait: Infinity });
           const { value, error } = await write("done", async (run) => {
             for (let step = 1; step <= 1_000; step++) await run.progress(step);
@@ -216,7 +253,17 @@ class ServerTests(ServerTestCase):
           await write("unaware", () => server.stop("job/unaware").then(() => server.history("job/unaware")));
           const runs = await Promise.all(["done", "failed", "stopped", "unaware"].map((name) => ending(`job/${name}`)));
           return [value, error, text, reports.length < 100, reports.at(-1).data, errors, runs.map(({ state, reason }) => reason ?? state)];
-        """), ["result", None, "Ready.", True, 1_000, ["RunTakenError", "RunError"], ["complete", "Too large.", "stopped", "complete"]])
+        """),
+            [
+                "result",
+                None,
+                "Ready.",
+                True,
+                1_000,
+                ["RunTakenError", "RunError"],
+                ["complete", "Too large.", "stopped", "complete"],
+            ],
+        )
 
     def test_eighty_steps(self):
         """JavaScript: a job of 80 steps ends while its node is down, and readers get its last report when the node is back"""
@@ -233,14 +280,18 @@ class ServerTests(ServerTestCase):
         """)
         self.js.until("client.history('job').then((events) => events.at(-1)?.data === 10, () => false)", PATIENCE)
         node.kill()
-        self.assertEqual(self.js.run("killed.open(); const { value, error } = await job; return [value, error.name]"), ["result", "UnavailableError"])
+        self.assertEqual(
+            self.js.run("killed.open(); const { value, error } = await job; return [value, error.name]"),
+            ["result", "UnavailableError"],
+        )
         node.start()
         run = self.js.evaluate("ending('job', client)")
         self.assertEqual((run["state"], run["pieces"][-1]["data"]), ("complete", 80))
 
     def test_blocked_loop(self):
         """JavaScript: while the event loop of Node.js is blocked, its runs keep their leases"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const { execFileSync } = await import("node:child_process");
           const [begun, unblocked, options] = [gate(), gate(), { lease: 5_000, wait: Infinity }];
           const relay = server.relay("blocked/other", async function* () { begun.open(); await unblocked; yield "answer"; }, options);
@@ -254,18 +305,23 @@ class ServerTests(ServerTestCase):
           unblocked.open();
           await relay;
           return Promise.all(["clock", "other", "job"].map(async (name) => (await ending(`blocked/${name}`)).state));
-        """), ["failed", "complete", "complete"])
+        """),
+            ["failed", "complete", "complete"],
+        )
 
     def test_closed_meanwhile(self):
         """JavaScript: if the node refuses to continue a run, the work still ends, and learns why its readers have missed a part"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           let steps = 0;
           const { error } = await server.relay("cut", async function* () {
             await server.publish("cut", "", { type: "failed", close: true });
             for (; steps < 3_000; steps++) yield new Piece("step", steps);
           }, { wait: Infinity });
           return [steps, error.name, warnings.length];
-        """), [3_000, "TopicClosedError", 1])
+        """),
+            [3_000, "TopicClosedError", 1],
+        )
 
 
 class RecipeTests(ServerTestCase):
@@ -273,15 +329,27 @@ class RecipeTests(ServerTestCase):
     def setUpClass(cls):
         super().setUpClass()
         cls.port = free_port()
-        recipes = [block for name in ("javascript-servers", "models") for block in blocks(ROOT / f"docs/guides/{name}.md") if block.kind == "js" and block.words]
-        files = {block.words[0]: "\n".join(block.lines).replace(f"({PAGE_PORT})", f"({cls.port})").replace(ADDRESS, cls.node.address) for block in recipes}
+        recipes = [
+            block
+            for name in ("javascript-servers", "models")
+            for block in blocks(ROOT / f"docs/guides/{name}.md")
+            if block.kind == "js" and block.words
+        ]
+        files = {
+            block.words[0]: "\n".join(block.lines)
+            .replace(f"({PAGE_PORT})", f"({cls.port})")
+            .replace(ADDRESS, cls.node.address)
+            for block in recipes
+        }
         for name, text in (files | STAND_INS).items():
             (cls.project / name).parent.mkdir(parents=True, exist_ok=True)
             (cls.project / name).write_text(text)
         (cls.project / "node_modules/express").symlink_to(javascript.DEBIAN_MODULES / "express")
 
     def check_application(self):
-        self.js.run(SITE + """
+        self.js.run(
+            SITE
+            + """
           Object.assign(globalThis, await import("./page.js"), { heard: [], lost: [] });
           globalThis.status = async (user, path, body) => {
             visitor = user;
@@ -289,11 +357,15 @@ class RecipeTests(ServerTestCase):
             visitor = "ann";
             return response.status;
           };
-        """)
-        self.assertEqual(self.js.run("""return [
+        """
+        )
+        self.assertEqual(
+            self.js.run("""return [
           await status("", "token"), await status("", "grants", []), await status("bob", "grants", {}), await status("bob", "rooms/7/messages", { text: "" }),
           await status("bob", "rooms/8/messages", { text: {} }), await status("bob", "rooms/7/leave", {}),
-        ]"""), [401, 401, 400, 403, 400, 403])
+        ]"""),
+            [401, 401, 400, 403, 400, 403],
+        )
         self.addCleanup(self.js.run, "client.close()")
         self.js.run("""
           asked.length = 0;
@@ -304,17 +376,30 @@ class RecipeTests(ServerTestCase):
         self.js.run("await api('rooms/7/leave', {}); await api('rooms/8/messages', { text: 'still here' })")
         self.js.until("heard.length > 0 && lost.length > 0", PATIENCE)
         self.assertEqual(self.js.evaluate("[heard, lost]"), [[{"from": "ann", "text": "still here"}], ["rooms/7"]])
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const topic = await api("answers", { question: "6 × 7?" });
           const { text } = await ending(topic, client);
           await client.stop(topic);
           return [text, ...(await Promise.all([client.publish("rooms/8", ""), client.history("rooms/9"), client.history("answers/bob/1")].map(failure)))];
-        """), ["You ask: 6 × 7?"] + ["ForbiddenError"] * 3)
+        """),
+            ["You ask: 6 × 7?"] + ["ForbiddenError"] * 3,
+        )
 
     def test_express(self):
         """JavaScript: with the recipe for Express, users get only their rooms and answers, and can leave a room"""
-        environment = os.environ | {"TOKEN_SECRET": self.secret, "NODE_ENV": "test", "NODE_PATH": str(javascript.DEBIAN_MODULES)}
-        self.addCleanup(self.enterContext(subprocess.Popen(["node", "--experimental-global-webcrypto", "express.js"], cwd=self.project, env=environment)).kill)
+        environment = os.environ | {
+            "TOKEN_SECRET": self.secret,
+            "NODE_ENV": "test",
+            "NODE_PATH": str(javascript.DEBIAN_MODULES),
+        }
+        self.addCleanup(
+            self.enterContext(
+                subprocess.Popen(
+                    ["node", "--experimental-global-webcrypto", "express.js"], cwd=self.project, env=environment
+                )
+            ).kill
+        )
         self.js.run(f"""globalThis.application = (path, init) =>
           send(`http://127.0.0.1:{self.port}${{path}}`, {{ ...init, headers: {{ ...init?.headers, Cookie: visitor }} }})""")
         self.js.until(f"fetch('http://127.0.0.1:{self.port}/').then(() => true, () => false)", PATIENCE)
@@ -322,27 +407,43 @@ class RecipeTests(ServerTestCase):
 
     def test_next(self):
         """JavaScript: the same holds for the route handlers of Next.js, which can be bundled for a runtime without the modules of Node.js"""
-        javascript.run("esbuild", "next.js", "--bundle", "--format=esm", "--platform=browser", "--outfile=next.bundle.js", cwd=self.project)
-        self.js.run("globalThis.application = async (path, init) => (await import('./next.bundle.js')).handle(new Request(`http://app${path}`, init))")
+        javascript.run(
+            "esbuild",
+            "next.js",
+            "--bundle",
+            "--format=esm",
+            "--platform=browser",
+            "--outfile=next.bundle.js",
+            cwd=self.project,
+        )
+        self.js.run(
+            "globalThis.application = async (path, init) => (await import('./next.bundle.js')).handle(new Request(`http://app${path}`, init))"
+        )
         self.check_application()
         self.js.until("globalThis.isDone", PATIENCE)
 
     def test_job(self):
         """JavaScript: the job of the guide saves all rows, and its run ends at 100"""
-        self.assertEqual(self.js.run("""
+        self.assertEqual(
+            self.js.run("""
           const [{ exportRows }, saved] = [await import("./job.js"), []];
           await exportRows(server, "export", ["a", "b", "c"], (row) => saved.push(row));
           const { state, pieces } = await ending("export");
           return [saved, state, pieces.at(-1).data];
-        """), [["a", "b", "c"], "complete", 100])
+        """),
+            [["a", "b", "c"], "complete", 100],
+        )
 
     def test_resuming(self):
         """With the recipe for the AI SDK, only its user can read an answer from its beginning while it is written, and afterwards there is none"""
-        self.js.run(SITE + """
+        self.js.run(
+            SITE
+            + """
           Object.assign(globalThis, await import("./answers.js"), await import("./transport.js"));
           globalThis.application = async (path) => Response.json(await resumeRequest(visitor, path.split("/")[3]));
           globalThis.resume = () => transport.reconnectToStream({ chatId: "1" });
-        """)
+        """
+        )
         self.assertIsNone(self.js.evaluate("resume()"))
         for answer in (1, 2):
             parts = [f'data: {{"delta":"{answer} {number} é"}}\n\n' for number in range(40)]
@@ -352,7 +453,8 @@ class RecipeTests(ServerTestCase):
               for (const part of parts.splice(0, 20)) model.enqueue(part);
             """)
             self.js.until("resume().then((body) => (globalThis.first = body) !== null)", PATIENCE)
-            self.assertEqual(self.js.run("""
+            self.assertEqual(
+                self.js.run("""
               const bodies = [first, await resume()];
               const [ann, bob] = await Promise.all(["ann", "bob"].map((user) => resumeRequest(user, "1")));
               const refusals = [(await fetch(ann.api)).status, (await fetch(ann.api, bob)).status, await failure(resumeRequest("bob", "../ann/1"))];
@@ -360,7 +462,9 @@ class RecipeTests(ServerTestCase):
               model.close();
               await kept;
               return [await Promise.all(bodies.map((body) => new Response(body).text())), refusals, await resume()];
-            """), [["".join(parts)] * 2, [401, 403, "Error"], None])
+            """),
+                [["".join(parts)] * 2, [401, 403, "Error"], None],
+            )
 
 
 if __name__ == "__main__":

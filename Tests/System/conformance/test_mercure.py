@@ -15,7 +15,16 @@ import paho.mqtt.publish
 
 from harness.access import create_token
 from harness.cluster import Cluster
-from harness.mercure import HUB, PATH, PUBLISHER_KEY, SUBSCRIBER_KEY, bearer, configure, publisher_token, subscriber_token
+from harness.mercure import (
+    HUB,
+    PATH,
+    PUBLISHER_KEY,
+    SUBSCRIBER_KEY,
+    bearer,
+    configure,
+    publisher_token,
+    subscriber_token,
+)
 from harness.node import free_port, until
 from harness.node_test import NodeTest
 from harness.splitting import SHARDS, split
@@ -28,7 +37,13 @@ SUBSCRIPTIONS = f"{PATH}/subscriptions"
 OTHER_KEY = "the key of the other application"
 HUBS = {
     "shop": HUB | {"subscriptions": True},
-    "other": {"protocol": "mercure", "hosts": ["localhost"], "publisherKeys": [OTHER_KEY], "subscriberKeys": [OTHER_KEY], "audiences": ["other"]},
+    "other": {
+        "protocol": "mercure",
+        "hosts": ["localhost"],
+        "publisherKeys": [OTHER_KEY],
+        "subscriberKeys": [OTHER_KEY],
+        "audiences": ["other"],
+    },
 }
 
 
@@ -43,16 +58,25 @@ def access_token(key, user, action, *topics, **more):
 
 def hub_matches(pieces, topic):
     """What Mercure's own hub makes of a template. Each piece is a text, or an operator with its variables."""
+
     def expression(operator, variables):
         named, exploded = operator in (";", "?", "&"), [name.endswith("*") for name in variables]
 
         def value(has_equals):
             more = r"!#$&'()*+/:;=?@\[\]" if operator in ("+", "#") else "=" * has_equals
             return rf"(?:[-\w.~,{more}]|%[0-9a-fA-F]{{2}})*"
+
         separator = {"": ",", "+": ",", "#": ",", "?": "&"}.get(operator, operator)
         times = "*" if any(exploded) else f"{{0,{len(variables) - 1}}}"
         return f"(?:{re.escape(operator.strip('+'))}{value(named or exploded[0])}(?:{re.escape(separator)}{value(named or any(exploded))}){times})?"
-    return bool(re.fullmatch("".join(re.escape(piece) if isinstance(piece, str) else expression(*piece) for piece in pieces), topic, re.ASCII))
+
+    return bool(
+        re.fullmatch(
+            "".join(re.escape(piece) if isinstance(piece, str) else expression(*piece) for piece in pieces),
+            topic,
+            re.ASCII,
+        )
+    )
 
 
 class MercureTest(NodeTest):
@@ -73,7 +97,9 @@ class MercureTest(NodeTest):
         return response.body.decode()
 
     def subscribe(self, headers=(), **query):
-        stream = self.enterContext(SSEStream(self.port, f"{PATH}?{urllib.parse.urlencode(query, doseq=True)}", headers, timeout=10))
+        stream = self.enterContext(
+            SSEStream(self.port, f"{PATH}?{urllib.parse.urlencode(query, doseq=True)}", headers, timeout=10)
+        )
         self.assertEqual(stream.status, 200, stream.buffer)
         return stream
 
@@ -85,7 +111,10 @@ class MercureTest(NodeTest):
         stream = self.subscribe(topic="a b+c#d^")
         generated = self.update("a b+c#d^", "")
         self.assertEqual(self.update("a b+c#d^", "one\n\n  two", id='id-["é"]', type="change", retry=7), 'id-["é"]')
-        self.assertEqual([stream.message(), stream.message(), stream.retry], [(generated, None, ""), ('id-["é"]', "change", "one\n\n  two"), 7])
+        self.assertEqual(
+            [stream.message(), stream.message(), stream.retry],
+            [(generated, None, ""), ('id-["é"]', "change", "one\n\n  two"), 7],
+        )
 
     def test_several_topics_and_privacy(self):
         """An update arrives once, and a private one only if the token allows one of its topics: live, and from the history."""
@@ -110,7 +139,11 @@ class MercureTest(NodeTest):
     def test_templates(self):
         """The templates of ordinary applications select updates, allow private ones, and allow publishing."""
         for template, matching, others in [
-            ("https://{tenant}.example.com/books/{id}", ["https://a.b.example.com/books/1"], ["https://evil/a.example.com/books/1", "https://a.example.com/books/1/2"]),
+            (
+                "https://{tenant}.example.com/books/{id}",
+                ["https://a.b.example.com/books/1"],
+                ["https://evil/a.example.com/books/1", "https://a.example.com/books/1/2"],
+            ),
             ("/books/{id}{._format}", ["/books/1", "/books/1.jsonld"], ["/books/1/reviews", "/books/1%"]),
             ("/chat/{a}-{b}", ["/chat/ann-bob", "/chat/a-b-c"], ["/chat/ann", "/chat/a-b/c"]),
             ("/books/{book-id}", ["/books/{book-id}"], ["/books/1"]),
@@ -126,7 +159,9 @@ class MercureTest(NodeTest):
                     self.update(topic, topic, private="on")
                 self.assert_receives(selecting, *matching)
                 self.assert_receives(allowed, *matching)
-                statuses = [self.post(bearer(publisher_token(template)), topic=topic).status for topic in others + matching]
+                statuses = [
+                    self.post(bearer(publisher_token(template)), topic=topic).status for topic in others + matching
+                ]
                 self.assertEqual(statuses, [403] * len(others) + [200] * len(matching))
 
     def test_templates_allow_no_more_than_on_mercure(self):
@@ -136,20 +171,37 @@ class MercureTest(NodeTest):
         choose = random.Random(seed)
         texts = ["a", "1", "-", ".", "/", "%41", "=", "&", ";", "?", "é"]
         for _ in range(30):
-            pieces = [choose.choice(texts) if choose.random() < 0.4 else (choose.choice(["", "", "+", *"#./;?&"]), choose.choice([["a"], ["a"], ["a*"], ["a", "b*"]]))
-                      for _ in range(3)]
-            template = "t" + "".join(piece if isinstance(piece, str) else f"{{{piece[0]}{','.join(piece[1])}}}" for piece in pieces)
+            pieces = [
+                choose.choice(texts)
+                if choose.random() < 0.4
+                else (choose.choice(["", "", "+", *"#./;?&"]), choose.choice([["a"], ["a"], ["a*"], ["a", "b*"]]))
+                for _ in range(3)
+            ]
+            template = "t" + "".join(
+                piece if isinstance(piece, str) else f"{{{piece[0]}{','.join(piece[1])}}}" for piece in pieces
+            )
             if template.count(",") > 1:
                 continue  # It could have too many optional parts.
-            topics = {"t" + "".join(piece if isinstance(piece, str) else piece[0].strip("+") + "".join(choose.choices([*texts, "a=", "%", "%4", " "], k=choose.randrange(3)))
-                                    for piece in pieces) for _ in range(40)}
+            topics = {
+                "t"
+                + "".join(
+                    piece
+                    if isinstance(piece, str)
+                    else piece[0].strip("+")
+                    + "".join(choose.choices([*texts, "a=", "%", "%4", " "], k=choose.randrange(3)))
+                    for piece in pieces
+                )
+                for _ in range(40)
+            }
             stream = self.subscribe(topic=[template, "end"])
             for topic in *topics, "end":
                 self.update(topic, topic)
             received = set(iter(lambda: stream.message()[2], "end"))
             stream.close()
             on_hub = {topic for topic in topics if hub_matches(["t", *pieces], topic)}
-            is_simple = all(isinstance(piece, str) or piece[0] in ("+", "#") or piece == ("", ["a"]) for piece in pieces)
+            is_simple = all(
+                isinstance(piece, str) or piece[0] in ("+", "#") or piece == ("", ["a"]) for piece in pieces
+            )
             self.assertEqual(received, on_hub if is_simple else received & on_hub, template)
 
     def test_hostile_template(self):
@@ -161,22 +213,34 @@ class MercureTest(NodeTest):
 
     def test_odd_selector_in_token(self):
         """A selector that the hub cannot use allows nothing, and leaves the others of its token valid. The log names it."""
-        tokens = [subscriber_token("", "{", "odd/1{?a,b,c,d,e}", "odd/2"),
-                  access_token(SUBSCRIBER_KEY, "ann", "subscribe", {"match": "odd/(1)", "match_type": "urlpattern"}, {"match": "odd/2"})]
+        tokens = [
+            subscriber_token("", "{", "odd/1{?a,b,c,d,e}", "odd/2"),
+            access_token(
+                SUBSCRIBER_KEY, "ann", "subscribe", {"match": "odd/(1)", "match_type": "urlpattern"}, {"match": "odd/2"}
+            ),
+        ]
         streams = [self.subscribe(bearer(token), topic="odd/{n}") for token in tokens]
         self.update("odd/1", "not allowed", private="on")
-        self.assertEqual(self.post(bearer(publisher_token("{?a,b,c,d,e}", "odd/2")), topic="odd/2", data="allowed", private="on").status, 200)
+        self.assertEqual(
+            self.post(
+                bearer(publisher_token("{?a,b,c,d,e}", "odd/2")), topic="odd/2", data="allowed", private="on"
+            ).status,
+            200,
+        )
         for stream in streams:
             self.assert_receives(stream, "allowed")
         until(lambda: "allows nothing" in self.node.log_path.read_text(), what="the warning")
 
     def test_algorithms(self):
         """A secret verifies all three HMACs. A key set is public, so it is never taken for a secret."""
+
         def encode(data):
             return base64.urlsafe_b64encode(data).decode().rstrip("=")
 
         def status(algorithm, sign):
-            text = ".".join(encode(json.dumps(part).encode()) for part in ({"alg": algorithm}, {"mercure": {"publish": ["*"]}}))
+            text = ".".join(
+                encode(json.dumps(part).encode()) for part in ({"alg": algorithm}, {"mercure": {"publish": ["*"]}})
+            )
             return self.post(bearer(f"{text}.{encode(sign(text.encode()))}"), topic="signed").status
 
         def with_secret(bits, secret=PUBLISHER_KEY):
@@ -188,10 +252,17 @@ class MercureTest(NodeTest):
         def with_private_key(text):
             (self.folder / "text").write_bytes(text)
             return openssl("pkeyutl -sign -rawin -inkey key -in text")
+
         self.assertEqual([status(f"HS{bits}", with_secret(bits)) for bits in (256, 384, 512)], [200] * 3)
         self.assertEqual([status(name, with_secret(256)) for name in ("HS512", "none")], [401] * 2)
         openssl("genpkey -algorithm ed25519 -out key")
-        key_set = json.dumps({"keys": [{"kty": "OKP", "crv": "Ed25519", "x": encode(openssl("pkey -in key -pubout -outform DER")[-32:])}]})
+        key_set = json.dumps(
+            {
+                "keys": [
+                    {"kty": "OKP", "crv": "Ed25519", "x": encode(openssl("pkey -in key -pubout -outform DER")[-32:])}
+                ]
+            }
+        )
         self.addCleanup(configure, self.folder, **HUBS)
         configure(self.folder, **HUBS | {"shop": HUBS["shop"] | {"publisherKeys": [PUBLISHER_KEY, key_set]}})
         until(lambda: status("EdDSA", with_private_key) == 200, what="the key set")
@@ -226,12 +297,21 @@ class MercureTest(NodeTest):
 
     def test_resuming(self):
         """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""
-        ids = [self.update("elsewhere", "", id="of another topic"), self.update("r/1", "0"), self.update(["x", "r/1", "r/2"], "1"),
-               self.update("r/2", "2", id="own é")]
+        ids = [
+            self.update("elsewhere", "", id="of another topic"),
+            self.update("r/1", "0"),
+            self.update(["x", "r/1", "r/2"], "1"),
+            self.update("r/2", "2", id="own é"),
+        ]
         self.update("r/1", "3")
         for index, id in enumerate(ids):
-            for stream in self.subscribe({"Last-Event-ID": id}, topic="r/{n}", lastEventID="earliest"), self.subscribe(topic="r/{n}", last_event_id=id):
-                self.assertEqual((stream.response_head["Last-Event-ID"], stream.response_head["Mercure-Last-Event-ID"]), (id, id))
+            for stream in (
+                self.subscribe({"Last-Event-ID": id}, topic="r/{n}", lastEventID="earliest"),
+                self.subscribe(topic="r/{n}", last_event_id=id),
+            ):
+                self.assertEqual(
+                    (stream.response_head["Last-Event-ID"], stream.response_head["Mercure-Last-Event-ID"]), (id, id)
+                )
                 self.assert_receives(stream, *"0123"[index:])
         for id in "unknown", "urn:tidings:nonsense", ids[1] + "00000":
             stream = self.subscribe(topic="r/{n}", lastEventID=id)
@@ -242,7 +322,7 @@ class MercureTest(NodeTest):
         """An ID is found behind many later ones with the same hash, and after a restart."""
         cursor = self.node.json("/v1/events?topic=@shop/ids/%23")["cursor"]
         self.update("old", "first", id="old")
-        entry, = self.node.json(f"/v1/events?topic=@shop/ids/%23&cursor={cursor}")["events"]
+        (entry,) = self.node.json(f"/v1/events?topic=@shop/ids/%23&cursor={cursor}")["events"]
         for _ in range(40):
             self.publish(entry["topic"], "another")
         self.update("old", "second")
@@ -293,7 +373,10 @@ class MercureTest(NodeTest):
 
     def test_device(self):
         """An MQTT message is an update that can be private and be resumed. It cannot add fields to the stream."""
-        anonymous, allowed = self.subscribe(topic="doors/{n}"), self.subscribe(bearer(subscriber_token("doors/1")), topic="doors/{n}")
+        anonymous, allowed = (
+            self.subscribe(topic="doors/{n}"),
+            self.subscribe(bearer(subscriber_token("doors/1")), topic="doors/{n}"),
+        )
         for area, payload in ("public", "open\rid: forged"), ("private", "code"), ("public", b"\xff"):
             paho.mqtt.publish.single(f"@shop/{area}/doors/1", payload, qos=1, hostname="127.0.0.1", port=self.mqtt)
         self.assert_receives(allowed, "open\nid: forged", "code", "/w==")
@@ -311,7 +394,9 @@ class MercureTest(NodeTest):
 
     def test_publishing_with_cookie(self):
         """A page publishes with its cookie, as Laravel Echo whispers, but only from an allowed origin and to its own topics."""
-        cookie = {"Cookie": f"__Secure-mercure_access_token={access_token(PUBLISHER_KEY, 'ann', 'publish', {'match': 'whisper'})}"}
+        cookie = {
+            "Cookie": f"__Secure-mercure_access_token={access_token(PUBLISHER_KEY, 'ann', 'publish', {'match': 'whisper'})}"
+        }
         page = cookie | {"Origin": "http://localhost:8000"}
         self.assertEqual(self.post(page, topic="whisper").status, 200)
         self.assert_problem(self.post(cookie, topic="whisper"), 401)
@@ -333,8 +418,10 @@ class MercureTest(NodeTest):
         (ann, headers), (bob, _) = join("ann"), join("bob")
         listed = self.node.json(f"{SUBSCRIPTIONS}/exact/{quoted(channel)}", headers)["subscriptions"]
         listed.sort(key=lambda each: each["payload"]["user_id"])
-        self.assertEqual([(each["match"], each["match_type"], each["payload"]["user_id"]) for each in listed],
-                         [(channel, "exact", "ann"), (channel, "exact", "bob")])
+        self.assertEqual(
+            [(each["match"], each["match_type"], each["payload"]["user_id"]) for each in listed],
+            [(channel, "exact", "ann"), (channel, "exact", "bob")],
+        )
         bob.close()
         for expected in *listed, listed[1] | {"active": False}:
             _, kind, data = ann.message()
@@ -350,8 +437,10 @@ class MercureTest(NodeTest):
         outsider = self.subscribe(bearer(subscriber_token("v0")), topic=[events, "v0"])
         stream = self.subscribe(topic="/v0/{id}", authorization=subscriber_token(payload={"name": "Ann"}))
         document = self.node.json(SUBSCRIPTIONS, headers)
-        own, = [each for each in document["subscriptions"] if each.get("topic") == "/v0/{id}"]
-        self.assertEqual((document["type"], own["type"], own["payload"]), ("Subscriptions", "Subscription", {"name": "Ann"}))
+        (own,) = [each for each in document["subscriptions"] if each.get("topic") == "/v0/{id}"]
+        self.assertEqual(
+            (document["type"], own["type"], own["payload"]), ("Subscriptions", "Subscription", {"name": "Ann"})
+        )
         stream.close()
         _, kind, data = self.subscribe(headers, topic=events, lastEventID=document["lastEventID"]).message()
         self.assertEqual((kind, json.loads(data)), (None, own | {"active": False}))
@@ -373,7 +462,9 @@ class MercureTest(NodeTest):
         self.assert_problem(self.post(bearer(token), topic="apart"), 401)
         self.assert_problem(self.post(bearer(publisher_token("*", key=OTHER_KEY)), "localhost", topic="apart"), 401)
         self.assert_problem(self.fetch("GET", f"{PATH}?topic=apart", host="localhost"), 401)
-        self.assert_problem(self.fetch("GET", "/v1/events?topic=@shop/private/apart", bearer(subscriber_token("*"))), 401)
+        self.assert_problem(
+            self.fetch("GET", "/v1/events?topic=@shop/private/apart", bearer(subscriber_token("*"))), 401
+        )
         self.update("apart", "own")
         self.assert_receives(stream, "own")
 
@@ -382,7 +473,10 @@ class MercureTest(NodeTest):
         expiring = self.subscribe(bearer(subscriber_token("*", lifetime=2)), topic="keys")
         staying = self.subscribe(bearer(subscriber_token("*")), topic="keys")
         headers = bearer(subscriber_token("*", key="a further key for subscribers"))
-        configure(self.folder, **HUBS | {"shop": HUBS["shop"] | {"subscriberKeys": [SUBSCRIBER_KEY, "a further key for subscribers"]}})
+        configure(
+            self.folder,
+            **HUBS | {"shop": HUBS["shop"] | {"subscriberKeys": [SUBSCRIBER_KEY, "a further key for subscribers"]}},
+        )
         until(lambda: self.fetch("GET", SUBSCRIPTIONS, headers).status == 200)
         removed = self.subscribe(headers, topic="keys")
         configure(self.folder, **HUBS)
@@ -395,12 +489,21 @@ class MercureTest(NodeTest):
         """A bad update is refused with its reason, and no part of it is stored."""
         stream = self.subscribe(topic="bad")
         for status, reason, fields in [
-            (400, "'topic'", {"topic": []}), (400, "100", {"topic": ["bad"] * 101}), (400, "one character", {"topic": ["bad", ""]}),
-            (400, "1024", {"topic": ["bad", "x" * 1024]}), (400, "'id'", {"id": "#1"}), (400, "'id'", {"id": "a\ndata: b"}),
-            (400, "'id'", {"id": "earliest"}), (400, "single line", {"type": "a\rb"}), (400, "reserved", {"type": "mercure"}),
-            (400, "'retry'", {"retry": "-1"}), (400, "UTF-8", {"data": b"\xff"}), (403, "Only the hub", {"topic": ["bad", f"https://a{SUBSCRIPTIONS}/a/b"]}),
+            (400, "'topic'", {"topic": []}),
+            (400, "100", {"topic": ["bad"] * 101}),
+            (400, "one character", {"topic": ["bad", ""]}),
+            (400, "1024", {"topic": ["bad", "x" * 1024]}),
+            (400, "'id'", {"id": "#1"}),
+            (400, "'id'", {"id": "a\ndata: b"}),
+            (400, "'id'", {"id": "earliest"}),
+            (400, "single line", {"type": "a\rb"}),
+            (400, "reserved", {"type": "mercure"}),
+            (400, "'retry'", {"retry": "-1"}),
+            (400, "UTF-8", {"data": b"\xff"}),
+            (403, "Only the hub", {"topic": ["bad", f"https://a{SUBSCRIPTIONS}/a/b"]}),
             (413, "fewer topics", {"topic": ["bad", *range(99)], "data": "x" * 30_000}),
-            (401, "Send a token", {"headers": {}}), (401, "signature", {"headers": bearer(publisher_token("*", key=SUBSCRIBER_KEY))}),
+            (401, "Send a token", {"headers": {}}),
+            (401, "signature", {"headers": bearer(publisher_token("*", key=SUBSCRIBER_KEY))}),
             (403, "does not allow", {"headers": bearer(publisher_token())}),
         ]:
             self.assertIn(reason, self.assert_problem(self.post(**{"topic": "bad"} | fields), status)["detail"])
@@ -409,10 +512,15 @@ class MercureTest(NodeTest):
 
     def test_bad_subscriptions(self):
         """A bad selector or token is refused with its reason, which administrators see too."""
-        for query, reason in [("", "at least once"), ("topic=%7B?a,b,c,d,e%7D", "optional parts"), (f"topic={quoted('{a}' + 'x' * 126 + '{b}')}", "127 bytes"),
-                              ("matchRegexp=a", "unknown"),
-                              ("match_urlpattern=/(a)", "regular expressions"), ("&".join(f"match={n}" for n in range(401)), "400"),
-                              ("&".join(f"match_urlpattern=/*x{n}" for n in range(65)), "begin alike")]:
+        for query, reason in [
+            ("", "at least once"),
+            ("topic=%7B?a,b,c,d,e%7D", "optional parts"),
+            (f"topic={quoted('{a}' + 'x' * 126 + '{b}')}", "127 bytes"),
+            ("matchRegexp=a", "unknown"),
+            ("match_urlpattern=/(a)", "regular expressions"),
+            ("&".join(f"match={n}" for n in range(401)), "400"),
+            ("&".join(f"match_urlpattern=/*x{n}" for n in range(65)), "begin alike"),
+        ]:
             self.assertIn(reason, self.assert_problem(self.fetch("GET", f"{PATH}?{query}"), 400)["detail"])
         for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token(7), "list of texts"):
             response = self.fetch("GET", f"{PATH}?topic=a", bearer(token))

@@ -52,20 +52,48 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
         deltas = [{"content": word} for word in WORDS]
         if "tools" in request and request["messages"][-1] != {"role": "tool", "tool_call_id": "c1", "content": "42"}:
             deltas = [
-                {"role": "assistant", "reasoning_content": "I need "}, {"reasoning_content": "a tool."},
-                {"tool_calls": [{"index": 0, "id": "c1", "type": "function", "function": {"name": "multiply", "arguments": '{"a": 6,'}}]},
-                {"tool_calls": [{"index": 0, "function": {"arguments": ' "b": 7}'}}]}]
+                {"role": "assistant", "reasoning_content": "I need "},
+                {"reasoning_content": "a tool."},
+                {
+                    "tool_calls": [
+                        {
+                            "index": 0,
+                            "id": "c1",
+                            "type": "function",
+                            "function": {"name": "multiply", "arguments": '{"a": 6,'},
+                        }
+                    ]
+                },
+                {"tool_calls": [{"index": 0, "function": {"arguments": ' "b": 7}'}}]},
+            ]
         for delta in deltas:
             yield None, frame | {"choices": [{"index": 0, "delta": delta, "finish_reason": None}]}
         yield None, frame | {"choices": []}
         yield None, "[DONE]"
 
     def anthropic(self):
-        message = {"id": "1", "type": "message", "role": "assistant", "model": "fake", "content": [], "stop_reason": None, "stop_sequence": None}
-        yield "message_start", {"type": "message_start", "message": message | {"usage": {"input_tokens": 1, "output_tokens": 1}}}
-        yield "content_block_start", {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}}
+        message = {
+            "id": "1",
+            "type": "message",
+            "role": "assistant",
+            "model": "fake",
+            "content": [],
+            "stop_reason": None,
+            "stop_sequence": None,
+        }
+        yield (
+            "message_start",
+            {"type": "message_start", "message": message | {"usage": {"input_tokens": 1, "output_tokens": 1}}},
+        )
+        yield (
+            "content_block_start",
+            {"type": "content_block_start", "index": 0, "content_block": {"type": "text", "text": ""}},
+        )
         for word in WORDS:
-            yield "content_block_delta", {"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": word}}
+            yield (
+                "content_block_delta",
+                {"type": "content_block_delta", "index": 0, "delta": {"type": "text_delta", "text": word}},
+            )
         yield "content_block_stop", {"type": "content_block_stop", "index": 0}
         ending = {"stop_reason": "end_turn", "stop_sequence": None}
         yield "message_delta", {"type": "message_delta", "delta": ending, "usage": {"output_tokens": 9}}
@@ -82,8 +110,12 @@ class ModelTests(NodeTest):
         server.hang_ups, server.may_continue = queue.SimpleQueue(), threading.Event()
         url = serve(self, server)
         environment = os.environ | {
-            "OPENAI_BASE_URL": f"{url}/v1", "OPENAI_API_KEY": "x", "ANTHROPIC_BASE_URL": url, "ANTHROPIC_API_KEY": "x",
-            "PYTHONPATH": str(PYTHON_CLIENT)}
+            "OPENAI_BASE_URL": f"{url}/v1",
+            "OPENAI_API_KEY": "x",
+            "ANTHROPIC_BASE_URL": url,
+            "ANTHROPIC_API_KEY": "x",
+            "PYTHONPATH": str(PYTHON_CLIENT),
+        }
         return server, tools.installed("model-clients", *REQUIREMENTS) / "bin" / "python", environment
 
     def test_application(self):
@@ -96,13 +128,17 @@ class ModelTests(NodeTest):
         with socket.create_server(("127.0.0.1", 0)) as listener:
             url = f"http://127.0.0.1:{listener.getsockname()[1]}/answers"
             command = [python, "-m", "uvicorn", "app:app", "--fd", str(listener.fileno()), "--log-level", "critical"]
-            application = self.enterContext(subprocess.Popen(command, cwd=folder, env=environment, pass_fds=[listener.fileno()]))
+            application = self.enterContext(
+                subprocess.Popen(command, cwd=folder, env=environment, pass_fds=[listener.fileno()])
+            )
         self.addCleanup(application.kill)
         client = self.enterContext(tidings.Client(self.node.url))
 
         def ask(question):
             """Returns the topic, and a subscription that has received the first word."""
-            request = urllib.request.Request(url, json.dumps({"question": question}).encode(), {"Content-Type": "application/json"})
+            request = urllib.request.Request(
+                url, json.dumps({"question": question}).encode(), {"Content-Type": "application/json"}
+            )
             with urllib.request.urlopen(request, timeout=60) as response:
                 topic = json.load(response)["topic"]
             page = client.subscribe(topic, since="earliest", timeout=PATIENCE)
@@ -125,18 +161,25 @@ class ModelTests(NodeTest):
     def test_recipes(self):
         """The answer of each client arrives on its topic, which is then closed"""
         _, python, environment = self.start_model()
-        recipes = [block for block in blocks(ROOT / "docs" / "guides" / "models.md") if block.kind == "python" and not block.words]
+        recipes = [
+            block
+            for block in blocks(ROOT / "docs" / "guides" / "models.md")
+            if block.kind == "python" and not block.words
+        ]
         self.assertEqual(len(recipes), 2)
         for topic, recipe in zip(("runs/42", "runs/43"), recipes):
             with self.subTest(recipe.location):
                 program = "\n".join(recipe.lines).replace("127.0.0.1:8080", f"127.0.0.1:{self.port}")
-                done = subprocess.run([python, "-c", program], capture_output=True, text=True, timeout=60, env=environment)
+                done = subprocess.run(
+                    [python, "-c", program], capture_output=True, text=True, timeout=60, env=environment
+                )
                 self.assertEqual(done.returncode, 0, done.stderr)
                 answer = self.fetch("GET", f"/v1/streams/{topic}")
                 self.assertEqual((answer.body.decode(), answer["Stream-Closed"]), (ANSWER, "true"))
 
     def test_agent(self):
         """A page has the exact reasoning, tool call, result and answer of OpenAI's client after each reload, and is told when they have expired"""
+
         def reload(state, start_within):
             page.navigate(node.url + "/healthz")
             page.run(READ_RUN % start_within)
@@ -150,8 +193,10 @@ class ModelTests(NodeTest):
         agent = self.enterContext(subprocess.Popen([python, "-c", program], env=environment))
         self.addCleanup(agent.kill)
         steps = [
-            {"type": "reasoning", "data": "I need a tool."}, {"type": "tool-call", "data": {"id": "c1", "name": "multiply", "arguments": {"a": 6, "b": 7}}},
-            {"type": "tool-result", "data": {"id": "c1", "result": 42}}]
+            {"type": "reasoning", "data": "I need a tool."},
+            {"type": "tool-call", "data": {"id": "c1", "name": "multiply", "arguments": {"a": 6, "b": 7}}},
+            {"type": "tool-result", "data": {"id": "c1", "result": 42}},
+        ]
         # The model waits after the first word of its answer.
         for _ in range(2):
             self.assertEqual(reload("running", 60_000)["pieces"], [*steps, {"type": "text", "data": WORDS[0]}])

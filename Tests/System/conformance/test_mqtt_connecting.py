@@ -7,8 +7,37 @@ import threading
 import time
 
 from harness.mqtt_packets import (
-    AUTH, CONNACK, RETAIN_IF_NEW, RawConnection, PING, PINGRESP, PONG, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, SUBACK, SUBSCRIBE, UNSUBACK, V31, V311, V5, VERSIONS,
-    ack, connack, connect, disconnect, packet, properties, publish, suback, subscribe, unsuback, unsubscribe)
+    AUTH,
+    CONNACK,
+    RETAIN_IF_NEW,
+    RawConnection,
+    PING,
+    PINGRESP,
+    PONG,
+    PUBACK,
+    PUBCOMP,
+    PUBLISH,
+    PUBREC,
+    PUBREL,
+    SUBACK,
+    SUBSCRIBE,
+    UNSUBACK,
+    V31,
+    V311,
+    V5,
+    VERSIONS,
+    ack,
+    connack,
+    connect,
+    disconnect,
+    packet,
+    properties,
+    publish,
+    suback,
+    subscribe,
+    unsuback,
+    unsubscribe,
+)
 from harness.mqtt_test import MALFORMED, PROTOCOL_ERROR, ANNOUNCED_LIMITS, MQTTTest
 
 
@@ -18,7 +47,11 @@ class Connecting(MQTTTest):
         super().setUpClass()
         # Clients have ten seconds for a complete CONNECT. The last test of the class checks this.
         cls.began = time.monotonic()
-        cls.silent = {"nothing": RawConnection(cls.mqtt, timeout=15), "half a CONNECT": RawConnection(cls.mqtt, timeout=15), "the first byte": RawConnection(cls.mqtt, timeout=15)}
+        cls.silent = {
+            "nothing": RawConnection(cls.mqtt, timeout=15),
+            "half a CONNECT": RawConnection(cls.mqtt, timeout=15),
+            "the first byte": RawConnection(cls.mqtt, timeout=15),
+        }
         cls.silent["half a CONNECT"].send(connect("half")[:9])
         cls.silent["the first byte"].send(b"\x10")
         cls.ended = {}
@@ -35,7 +68,10 @@ class Connecting(MQTTTest):
         cases = {
             V31: (bytes.fromhex("10 0f 00 06 4d 51 49 73 64 70 03 02 00 3c 00 01 61"), bytes.fromhex("20 02 00 00")),
             V311: (bytes.fromhex("10 0d 00 04 4d 51 54 54 04 02 00 3c 00 01 61"), bytes.fromhex("20 02 00 00")),
-            V5: (bytes.fromhex("10 0e 00 04 4d 51 54 54 05 02 00 3c 00 00 01 61"), bytes.fromhex("20 0e 00 00 0b 21 04 00 27 00 11 00 00 22 00 40")),
+            V5: (
+                bytes.fromhex("10 0e 00 04 4d 51 54 54 05 02 00 3c 00 00 01 61"),
+                bytes.fromhex("20 0e 00 00 0b 21 04 00 27 00 11 00 00 22 00 40"),
+            ),
         }
         for version, (sent, expected) in cases.items():
             for suffix, size in (("", len(sent)), (", byte by byte", 1)):
@@ -49,7 +85,10 @@ class Connecting(MQTTTest):
         """CONNACK announces the node's limits, and the session expiry if it is shorter than requested"""
         self.assertEqual(self.client("terms").connack.properties, ANNOUNCED_LIMITS)
         self.assertEqual(self.client("expiry", session_expiry=300).connack.properties, ANNOUNCED_LIMITS)
-        self.assertEqual(self.client("expiry", session_expiry=0xFFFFFFFF).connack.properties, {"session_expiry": 7 * 24 * 3600, **ANNOUNCED_LIMITS})
+        self.assertEqual(
+            self.client("expiry", session_expiry=0xFFFFFFFF).connack.properties,
+            {"session_expiry": 7 * 24 * 3600, **ANNOUNCED_LIMITS},
+        )
 
     def test_assigned_identifier(self):
         """A client without an identifier gets a unique one in MQTT 5, and is accepted in 3.1.1 [MQTT-3.1.3-6] [MQTT-3.1.3-7] [MQTT-3.2.2-16]"""
@@ -70,7 +109,14 @@ class Connecting(MQTTTest):
         for name in ("MQTTX", "mqtt", "", "MQIsdP", "HTTP", "M" * 60):
             with self.subTest(name):
                 self.assert_ends(self.raw_connection().send(connect("a", V311, name=name)))
-        cases = (("MQTT", 6, V5, 0x84), ("MQTT", 3, V311, 1), ("MQTT", 2, V311, 1), ("MQTT", 0x84, V311, 1), ("MQIsdp", 4, V31, 1), ("MQIsdp", 5, V31, 1))
+        cases = (
+            ("MQTT", 6, V5, 0x84),
+            ("MQTT", 3, V311, 1),
+            ("MQTT", 2, V311, 1),
+            ("MQTT", 0x84, V311, 1),
+            ("MQIsdp", 4, V31, 1),
+            ("MQIsdp", 5, V31, 1),
+        )
         for name, level, answered, code in cases:
             with self.subTest(name, level=level):
                 packets = self.raw_connection(answered).send(connect("a", V311, name=name, level=level)).read_to_end()
@@ -79,9 +125,17 @@ class Connecting(MQTTTest):
     def test_before_connect(self):
         """Any other packet before CONNECT closes the connection without a response [MQTT-3.1.0-1] [MQTT-3.14.0-1]"""
         early = {
-            "PUBLISH": publish("early/message", "x", retain=True, version=V311), "SUBSCRIBE": subscribe(1, ("#", 0), version=V311), "PINGREQ": PING,
-            "DISCONNECT": disconnect(), "PUBREL": ack(PUBREL, 1), "UNSUBSCRIBE": unsubscribe(1, "#", version=V311), "AUTH": packet(AUTH, 0, b""),
-            "CONNACK": connack(), "an HTTP request": b"GET / HTTP/1.1\r\nHost: a\r\n\r\n", "zeros": bytes(20), "TLS": bytes.fromhex("16 03 01 02 00 01 00"),
+            "PUBLISH": publish("early/message", "x", retain=True, version=V311),
+            "SUBSCRIBE": subscribe(1, ("#", 0), version=V311),
+            "PINGREQ": PING,
+            "DISCONNECT": disconnect(),
+            "PUBREL": ack(PUBREL, 1),
+            "UNSUBSCRIBE": unsubscribe(1, "#", version=V311),
+            "AUTH": packet(AUTH, 0, b""),
+            "CONNACK": connack(),
+            "an HTTP request": b"GET / HTTP/1.1\r\nHost: a\r\n\r\n",
+            "zeros": bytes(20),
+            "TLS": bytes.fromhex("16 03 01 02 00 01 00"),
         }
         for name, sent in early.items():
             with self.subTest(name):
@@ -106,13 +160,28 @@ class Connecting(MQTTTest):
         for version in (V311, V5):
             for name, more, code in cases:
                 with self.subTest(name, version=version):
-                    packets = self.raw_connection(version).send(connect(version=version, **{"client": "bad", **more}) + publish("bad/connect", "x", retain=True, version=version)).read_to_end()
-                    expected = [(CONNACK, code)] if version == V5 else [(CONNACK, {0x85: 2, 0x90: 5}[code])] if code in (0x85, 0x90) else []
+                    packets = (
+                        self.raw_connection(version)
+                        .send(
+                            connect(version=version, **{"client": "bad", **more})
+                            + publish("bad/connect", "x", retain=True, version=version)
+                        )
+                        .read_to_end()
+                    )
+                    expected = (
+                        [(CONNACK, code)]
+                        if version == V5
+                        else [(CONNACK, {0x85: 2, 0x90: 5}[code])]
+                        if code in (0x85, 0x90)
+                        else []
+                    )
                     self.assertEqual([(each.kind, each.code) for each in packets], expected)
         fives = [
-            ("a receive maximum of 0", dict(receive_maximum=0), PROTOCOL_ERROR), ("a packet size of 0", dict(maximum_packet_size=0), PROTOCOL_ERROR),
+            ("a receive maximum of 0", dict(receive_maximum=0), PROTOCOL_ERROR),
+            ("a packet size of 0", dict(maximum_packet_size=0), PROTOCOL_ERROR),
             ("request problem information 2", dict(request_problem_information=2), PROTOCOL_ERROR),
-            ("session expiry twice", dict(session_expiry=[1, 2]), PROTOCOL_ERROR), ("a property of PUBLISH", dict(topic_alias=1), MALFORMED),
+            ("session expiry twice", dict(session_expiry=[1, 2]), PROTOCOL_ERROR),
+            ("a property of PUBLISH", dict(topic_alias=1), MALFORMED),
             ("authentication data without a method", dict(authentication_data=b"x"), PROTOCOL_ERROR),
             ("authentication", dict(authentication_method="SCRAM-SHA-1", authentication_data=b"x"), 0x8C),
             ("a will delay outside of the will", dict(will_delay=3), MALFORMED),
@@ -134,7 +203,9 @@ class Connecting(MQTTTest):
     def test_lenient(self):
         """User names, passwords, wills and long identifiers are accepted in all versions"""
         for version in VERSIONS:
-            client = self.client("n" * 100, version, user="me", password=b"\xff\0", will=("will/here", b"\xff", 1, True))
+            client = self.client(
+                "n" * 100, version, user="me", password=b"\xff\0", will=("will/here", b"\xff", 1, True)
+            )
             client.expect_nothing()
             client.send(disconnect())
             self.assert_ends(client)
@@ -146,8 +217,14 @@ class Connecting(MQTTTest):
             with self.subTest(version):
                 connection = self.raw_connection(version)
                 connection.send(
-                    connect("eager", version) + subscribe(1, ("eager/+", 1), version=version) + publish("eager/one", "1", 1, 2, version=version)
-                    + publish("eager/two", "2", version=version) + unsubscribe(3, "eager/+", version=version) + PING + disconnect())
+                    connect("eager", version)
+                    + subscribe(1, ("eager/+", 1), version=version)
+                    + publish("eager/one", "1", 1, 2, version=version)
+                    + publish("eager/two", "2", version=version)
+                    + unsubscribe(3, "eager/+", version=version)
+                    + PING
+                    + disconnect()
+                )
                 packets = connection.read_to_end()
                 kinds = [each.kind for each in packets]
                 self.assertEqual(kinds[0], CONNACK)
@@ -160,10 +237,20 @@ class Connecting(MQTTTest):
             with self.subTest(version):
                 client = self.client("pipes", version)
                 client.send(
-                    subscribe(3, ("pipe/b", 1), ("pipe/c", 2), version=version) + subscribe(4, ("pipe/b", 2), version=version)
-                    + publish("pipe/x", "1", 1, 5, version=version) + publish("pipe/x", "2", 2, 6, version=version) + PING)
+                    subscribe(3, ("pipe/b", 1), ("pipe/c", 2), version=version)
+                    + subscribe(4, ("pipe/b", 2), version=version)
+                    + publish("pipe/x", "1", 1, 5, version=version)
+                    + publish("pipe/x", "2", 2, 6, version=version)
+                    + PING
+                )
                 responses = [client.packet().bytes for _ in range(5)]
-                expected = [suback(3, 1, 2, version=version), suback(4, 2, version=version), ack(PUBACK, 5), ack(PUBREC, 6), PONG]
+                expected = [
+                    suback(3, 1, 2, version=version),
+                    suback(4, 2, version=version),
+                    ack(PUBACK, 5),
+                    ack(PUBREC, 6),
+                    PONG,
+                ]
                 self.assertEqual(sorted(responses), sorted(expected))
                 self.assertLess(responses.index(expected[0]), responses.index(expected[1]))
                 self.assertLess(responses.index(expected[2]), responses.index(expected[3]))
@@ -179,12 +266,23 @@ class Connecting(MQTTTest):
                     client = self.client("back", version)
                     if held:
                         client.subscribe(("other", 1))
-                    client.send(subscribe(11, ("back/a", 0), version=version) + unsubscribe(12, "back/a", version=version) + PING)
+                    client.send(
+                        subscribe(11, ("back/a", 0), version=version)
+                        + unsubscribe(12, "back/a", version=version)
+                        + PING
+                    )
                     packets = [client.packet() for _ in range(3)]
-                    self.assertEqual(sorted(each.kind for each in packets if each.kind != PUBLISH), [SUBACK, UNSUBACK, PINGRESP])
-                    client.send(subscribe(13, ("back/b", 0), ("back/c", 1), version=version) + unsubscribe(14, "back/b", "back/a", version=version))
+                    self.assertEqual(
+                        sorted(each.kind for each in packets if each.kind != PUBLISH), [SUBACK, UNSUBACK, PINGRESP]
+                    )
+                    client.send(
+                        subscribe(13, ("back/b", 0), ("back/c", 1), version=version)
+                        + unsubscribe(14, "back/b", "back/a", version=version)
+                    )
                     packets = [client.packet().bytes for _ in range(2)]
-                    self.assertEqual(packets, [suback(13, 0, 1, version=version), unsuback(14, 0, 0x11, version=version)])
+                    self.assertEqual(
+                        packets, [suback(13, 0, 1, version=version), unsuback(14, 0, 0x11, version=version)]
+                    )
                     self.publish("back/b", "no")
                     self.publish("back/c", "yes")
                     self.assert_message(client.receive(), topic="back/c")
@@ -207,7 +305,9 @@ class Connecting(MQTTTest):
                 packets = {each.kind: each for each in (client.packet(), client.packet())}
                 self.assertEqual(packets[PUBACK].bytes, ack(PUBACK, 10))
                 self.assert_message(packets[PUBLISH], topic="slow/topic", payload=b"a" * 200, qos=1)
-                client.send_in_pieces(ack(PUBACK, packets[PUBLISH].mid) + unsubscribe(11, "slow/topic", version=version))
+                client.send_in_pieces(
+                    ack(PUBACK, packets[PUBLISH].mid) + unsubscribe(11, "slow/topic", version=version)
+                )
                 self.assertEqual(client.packet().bytes, unsuback(11, 0, version=version))
 
     def test_takeover(self):

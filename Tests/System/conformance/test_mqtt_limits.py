@@ -7,13 +7,39 @@ import time
 from harness.node import until
 from harness.frames import BINARY, Socket, TEXT, frame, handshake, key
 from harness.mqtt_packets import (
-    PING, PONG, PUBACK, PUBCOMP, PUBREC, PUBREL, V31, V311, V5, VERSIONS, ack, connack, connect, disconnect, publish, suback, subscribe)
+    PING,
+    PONG,
+    PUBACK,
+    PUBCOMP,
+    PUBREC,
+    PUBREL,
+    V31,
+    V311,
+    V5,
+    VERSIONS,
+    ack,
+    connack,
+    connect,
+    disconnect,
+    publish,
+    suback,
+    subscribe,
+)
 from harness.mqtt_test import ANNOUNCED_LIMITS, MQTTTest
 from harness.wire import Wire
 
 
 class Limits(MQTTTest):
-    extra_options = ("--mqtt-max-keepalive", "1s", "--max-message", "1KiB", "--mqtt-max-inflight", "2", "--max-connections", "20")
+    extra_options = (
+        "--mqtt-max-keepalive",
+        "1s",
+        "--max-message",
+        "1KiB",
+        "--mqtt-max-inflight",
+        "2",
+        "--max-connections",
+        "20",
+    )
     largest_packet = 65 << 10
 
     def test_announced(self):
@@ -21,7 +47,13 @@ class Limits(MQTTTest):
         connection = self.raw_connection().send(connect("limits", keep_alive=60))
         self.assertEqual(
             connection.packet().bytes,
-            connack(receive_maximum=1024, maximum_packet_size=self.largest_packet, topic_alias_maximum=64, server_keep_alive=1))
+            connack(
+                receive_maximum=1024,
+                maximum_packet_size=self.largest_packet,
+                topic_alias_maximum=64,
+                server_keep_alive=1,
+            ),
+        )
         # The client's own keep-alive is kept if it is short enough.
         self.assertNotIn("server_keep_alive", self.client("short", keep_alive=1).connack.properties)
         self.assertEqual(self.client("none", keep_alive=0).connack.properties["server_keep_alive"], 1)
@@ -66,7 +98,9 @@ class Limits(MQTTTest):
             else:
                 client.send(large + PING)
                 self.assertEqual([client.packet().bytes for _ in range(2)], [ack(PUBACK, 2), PONG])
-        self.assert_ends(self.raw_connection(V311).send(connect("large", V311, user="x" * 40_000, password="x" * 40_000)[:1024]))
+        self.assert_ends(
+            self.raw_connection(V311).send(connect("large", V311, user="x" * 40_000, password="x" * 40_000)[:1024])
+        )
 
     def test_aliases(self):
         """A topic alias above the maximum is refused with 0x94 [MQTT-3.3.2-9]"""
@@ -82,7 +116,9 @@ class Limits(MQTTTest):
         closed = set()
 
         def refused():
-            readable, _, _ = select.select([connection.socket for connection in connections if connection.socket not in closed], [], [], 0.2)
+            readable, _, _ = select.select(
+                [connection.socket for connection in connections if connection.socket not in closed], [], [], 0.2
+            )
             for each in readable:
                 self.assertEqual(each.recv(100), b"")
                 closed.add(each)
@@ -91,7 +127,11 @@ class Limits(MQTTTest):
         until(refused, 5, "the node to close the additional connections")
         for connection in connections:
             connection.close()
-        until(lambda: Wire(self.port).send(b"GET /readyz HTTP/1.1\r\nHost: a\r\n\r\n").response().status == 200, 5, "a free connection")
+        until(
+            lambda: Wire(self.port).send(b"GET /readyz HTTP/1.1\r\nHost: a\r\n\r\n").response().status == 200,
+            5,
+            "a free connection",
+        )
 
 
 class FlowControl(MQTTTest):
@@ -156,10 +196,9 @@ class OverWebSocket(MQTTTest):
                 with self.subTest(version=version, size=size):
                     socket = self.socket()
                     topic = "web/topic"
-                    sent = (
-                        connect("web", version) + subscribe(1, (topic, 1), version=version))
+                    sent = connect("web", version) + subscribe(1, (topic, 1), version=version)
                     for start in range(0, len(sent), size):
-                        socket.send(frame(BINARY, sent[start:start + size]))
+                        socket.send(frame(BINARY, sent[start : start + size]))
                     welcome = connack(version=version, **(ANNOUNCED_LIMITS if version == V5 else {}))
                     response = welcome + suback(1, 1, version=version)
                     self.assertEqual(self.bytes_of(socket, len(response)), response)
@@ -176,7 +215,9 @@ class OverWebSocket(MQTTTest):
         sockets = []
         for version in (V311, V5, V311, V5):
             socket = self.socket()
-            socket.send(frame(BINARY, connect("", version, keep_alive=0) + subscribe(1, ("shared/#", 0), version=version)))
+            socket.send(
+                frame(BINARY, connect("", version, keep_alive=0) + subscribe(1, ("shared/#", 0), version=version))
+            )
             suffix = suback(1, 0, version=version)
             got = b""
             while not got.endswith(suffix):

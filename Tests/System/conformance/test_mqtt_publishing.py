@@ -88,10 +88,14 @@ class Publishing(MQTTTest):
         mids = list(range(1, 201))
         client.send(b"".join(publish(f"order/{mid}", "x", 1 + mid % 2, mid) for mid in mids))
         acks = [client.packet() for _ in mids]
-        self.assertEqual([(each.kind, each.mid) for each in acks], [(PUBREC if mid % 2 else PUBACK, mid) for mid in mids])
+        self.assertEqual(
+            [(each.kind, each.mid) for each in acks], [(PUBREC if mid % 2 else PUBACK, mid) for mid in mids]
+        )
         twos = [mid for mid in mids if mid % 2]
         client.send(b"".join(ack(PUBREL, mid) for mid in twos))
-        self.assertEqual([(each.kind, each.mid) for each in (client.packet() for _ in twos)], [(PUBCOMP, mid) for mid in twos])
+        self.assertEqual(
+            [(each.kind, each.mid) for each in (client.packet() for _ in twos)], [(PUBCOMP, mid) for mid in twos]
+        )
 
     def test_payload_format(self):
         """A payload that is declared as UTF-8, but invalid, returns 0x99. With QoS 0, it ends the connection"""
@@ -109,12 +113,20 @@ class Publishing(MQTTTest):
         subscriber.subscribe(("alias/#", 0))
         client = self.client("aliases")
         client.send(
-            publish("alias/one", "1", topic_alias=1) + publish("alias/two", "2", topic_alias=64) + publish("", "3", topic_alias=1)
-            + publish("alias/three", "4", topic_alias=1) + publish("", "5", 1, 9, topic_alias=1) + publish("", "6", topic_alias=64))
+            publish("alias/one", "1", topic_alias=1)
+            + publish("alias/two", "2", topic_alias=64)
+            + publish("", "3", topic_alias=1)
+            + publish("alias/three", "4", topic_alias=1)
+            + publish("", "5", 1, 9, topic_alias=1)
+            + publish("", "6", topic_alias=64)
+        )
         self.assertEqual(client.packet().bytes, ack(PUBACK, 9))
         got = [subscriber.message() for _ in range(6)]
         delivered = sorted((each.payload, each.topic) for each in got)
-        self.assertEqual([topic for _, topic in delivered], ["alias/one", "alias/two", "alias/one", "alias/three", "alias/three", "alias/two"])
+        self.assertEqual(
+            [topic for _, topic in delivered],
+            ["alias/one", "alias/two", "alias/one", "alias/three", "alias/three", "alias/two"],
+        )
         self.assertTrue(all("topic_alias" not in each.properties for each in got))
         other = self.client("other aliases")
         other.send(publish("", "7", topic_alias=1))
@@ -126,7 +138,9 @@ class Publishing(MQTTTest):
         subscriber.subscribe(("keyed", 2))
         client = self.client("keys")
         for qos in (1, 2, 0):
-            self.assertEqual(client.publish("keyed", "once", qos, user_property=[("tidings-key", "k1"), ("own", "x")]), 0)
+            self.assertEqual(
+                client.publish("keyed", "once", qos, user_property=[("tidings-key", "k1"), ("own", "x")]), 0
+            )
         self.assertTrue(self.publish("keyed", "once", {"Idempotency-Key": "k1"})["duplicate"])
         self.assert_message(subscriber.receive(), payload=b"once", user_property=[("own", "x")])
         self.publish("keyed", "last")
@@ -147,15 +161,32 @@ class Publishing(MQTTTest):
         """Content type, response topic, correlation data, payload format and user properties are delivered unchanged, in order [MQTT-3.3.2-4] [MQTT-3.3.2-15] [MQTT-3.3.2-16] [MQTT-3.3.2-17] [MQTT-3.3.2-18] [MQTT-3.3.2-20]"""
         subscriber = self.client("properties reader")
         subscriber.subscribe(("carried", 1))
-        pairs = [("a", "1"), ("b", "2"), ("a", "3"), ("", ""), ("\u2603", "\U0001F680")]
+        pairs = [("a", "1"), ("b", "2"), ("a", "3"), ("", ""), ("\u2603", "\U0001f680")]
         client = self.client("properties")
-        self.assertEqual(client.publish(
-            "carried", "text", 1, payload_format=1, content_type="text/plain; charset=utf-8", response_topic="answers/here",
-            correlation_data=b"\0\xff\x01", user_property=pairs), 0)
+        self.assertEqual(
+            client.publish(
+                "carried",
+                "text",
+                1,
+                payload_format=1,
+                content_type="text/plain; charset=utf-8",
+                response_topic="answers/here",
+                correlation_data=b"\0\xff\x01",
+                user_property=pairs,
+            ),
+            0,
+        )
         message = subscriber.receive()
-        self.assertEqual(message.properties, {
-            "payload_format": 1, "content_type": "text/plain; charset=utf-8", "response_topic": "answers/here", "correlation_data": b"\0\xff\x01",
-            "user_property": pairs})
+        self.assertEqual(
+            message.properties,
+            {
+                "payload_format": 1,
+                "content_type": "text/plain; charset=utf-8",
+                "response_topic": "answers/here",
+                "correlation_data": b"\0\xff\x01",
+                "user_property": pairs,
+            },
+        )
         # An MQTT 3.1.1 client receives the message without properties, and its own messages have none.
         old = self.client("old reader", V311)
         old.subscribe(("carried", 0))

@@ -4,7 +4,24 @@ import json
 import time
 
 from harness.node import until
-from harness.mqtt_packets import PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V5, V31, V311, VERSIONS, ack, connack, connect, disconnect, publish, subscribe, unsubscribe
+from harness.mqtt_packets import (
+    PUBACK,
+    PUBCOMP,
+    PUBLISH,
+    PUBREC,
+    PUBREL,
+    V5,
+    V31,
+    V311,
+    VERSIONS,
+    ack,
+    connack,
+    connect,
+    disconnect,
+    publish,
+    subscribe,
+    unsubscribe,
+)
 from harness.mqtt_test import MQTTTest
 
 # How a client requests a persistent session, by version.
@@ -53,7 +70,10 @@ class Sessions(MQTTTest):
                     name = f"hasty/{version}/{case}"
                     first = publish("elsewhere", b"x", version=version) if case == "after a message" else b""
                     if case == "with CONNECT":
-                        client, first = self.raw_connection(version), connect(f"{name}-{version}", version, **PERSISTENT[version])
+                        client, first = (
+                            self.raw_connection(version),
+                            connect(f"{name}-{version}", version, **PERSISTENT[version]),
+                        )
                     else:
                         client = self.kept(name, version, 0)
                     client.send(first + subscribe(1, (f"{name}/#", 1), version=version) + disconnect())
@@ -61,9 +81,15 @@ class Sessions(MQTTTest):
                     publisher.publish(f"{name}/a", b"missed", 1)
                     client = self.kept(name, version, 1)
                     self.assertEqual(client.receive().payload, b"missed")
-                    client.send(publish("elsewhere", b"x", version=version) + unsubscribe(2, f"{name}/#", version=version) + disconnect())
+                    client.send(
+                        publish("elsewhere", b"x", version=version)
+                        + unsubscribe(2, f"{name}/#", version=version)
+                        + disconnect()
+                    )
                     client.read_to_end()
-                    self.assertEqual(list(self.kept(name, version, 1).unsubscribe(f"{name}/#")), [0x11] if version == V5 else [])
+                    self.assertEqual(
+                        list(self.kept(name, version, 1).unsubscribe(f"{name}/#")), [0x11] if version == V5 else []
+                    )
 
     def test_expires(self):
         """A session ends after its expiry interval [MQTT-3.1.2-23]"""
@@ -119,8 +145,10 @@ class Sessions(MQTTTest):
                     packets = [client.packet() for _ in range(5)]
                     self.assertIn(ack(PUBREL, first[3].mid), [packet.bytes for packet in packets])
                     messages = [packet for packet in packets if packet.kind == PUBLISH]
-                    self.assertEqual([(each.payload, each.mid, each.dup) for each in messages[:3]],
-                                     [(first[index].payload, first[index].mid, True) for index in (0, 1, 4)])
+                    self.assertEqual(
+                        [(each.payload, each.mid, each.dup) for each in messages[:3]],
+                        [(first[index].payload, first[index].mid, True) for index in (0, 1, 4)],
+                    )
                     self.assertEqual(messages[3].payload, b"new")
                     client.close()
                 client = self.kept("again", version)
@@ -151,7 +179,10 @@ class Sessions(MQTTTest):
         client = self.client("quota-5", receive_maximum=2, **PERSISTENT[V5])
         for number in range(0, 6, 2):
             pair = [client.message(), client.message()]
-            self.assertEqual([(each.payload, each.dup) for each in pair], [(str(number).encode(), True), (str(number + 1).encode(), True)])
+            self.assertEqual(
+                [(each.payload, each.dup) for each in pair],
+                [(str(number).encode(), True), (str(number + 1).encode(), True)],
+            )
             client.expect_nothing()
             for message in pair:
                 client.send(ack(PUBACK, message.mid))
@@ -214,7 +245,9 @@ class Sessions(MQTTTest):
         publisher.publish("changing/b", "y", qos=2)
         client = self.kept("changing", V5, 1)
         message = client.receive()
-        self.assertEqual((message.topic, message.qos, message.properties["subscription_identifier"]), ("changing/b", 2, [4]))
+        self.assertEqual(
+            (message.topic, message.qos, message.properties["subscription_identifier"]), ("changing/b", 2, [4])
+        )
         client.expect_nothing()
 
     def test_retained_not_again(self):
@@ -230,7 +263,10 @@ class Sessions(MQTTTest):
         client.close()
         client = self.client("holder", **PERSISTENT[V5])
         again = [client.message(), client.message()]
-        self.assertEqual([(each.payload, each.retain, each.dup) for each in again], [(each.payload, True, True) for each in (first[1], third)])
+        self.assertEqual(
+            [(each.payload, each.retain, each.dup) for each in again],
+            [(each.payload, True, True) for each in (first[1], third)],
+        )
         for message in again:
             client.send(ack(PUBACK, message.mid))
         client.expect_nothing()

@@ -40,7 +40,15 @@ class Sharing(MQTTTest):
         clients = [self.client(f"granted {qos}") for qos in (0, 1, 2)]
         for qos, client in enumerate(clients):
             self.assertEqual(client.subscribe(("$share/granted/granted/+", qos)), ([qos], []))
-        bad = [("$share/g", 0), ("$share/g/", 0), ("$share//a", 0), ("$share/+/a", 0), ("$share/g#/a", 0), ("$share/g/a/#/b", 0), ("$share/" + "g" * 257 + "/a", 1)]
+        bad = [
+            ("$share/g", 0),
+            ("$share/g/", 0),
+            ("$share//a", 0),
+            ("$share/+/a", 0),
+            ("$share/g#/a", 0),
+            ("$share/g/a/#/b", 0),
+            ("$share/" + "g" * 257 + "/a", 1),
+        ]
         self.assertEqual(clients[0].subscribe(*bad)[0], [0x8F] * 6 + [0x97])
         self.assertEqual(self.client("old", V311).subscribe(*bad[:3])[0], [0x80] * 3)
         writer = self.client("writer")
@@ -61,7 +69,9 @@ class Sharing(MQTTTest):
         client.expect_nothing()
         writer.publish("options/x", "first", 1, retain=True)
         self.assert_message(client.receive(), payload=b"first", retain=False, qos=1, subscription_identifier=None)
-        self.assertEqual(client.subscribe(("$share/o/options/#", 2 | RETAIN_OPTIONS), subscription_identifier=7), ([2], []))
+        self.assertEqual(
+            client.subscribe(("$share/o/options/#", 2 | RETAIN_OPTIONS), subscription_identifier=7), ([2], [])
+        )
         writer.publish("options/x", "second", 2, retain=True)
         self.assert_message(client.receive(), payload=b"second", retain=True, qos=2, subscription_identifier=[7])
         client.expect_nothing()
@@ -80,7 +90,9 @@ class Sharing(MQTTTest):
             writer.publish("beside/x", "twice", 1)
             (mine,) = self.receive_at_least(2, client)
             self.assertEqual(sorted((each.payload, each.qos) for each in mine), [(b"twice", 0), (b"twice", 1)])
-            self.assertEqual(client.unsubscribe("$share/b/beside/#", "$share/c/beside/#"), [0, 0x11] if version == V5 else [])
+            self.assertEqual(
+                client.unsubscribe("$share/b/beside/#", "$share/c/beside/#"), [0, 0x11] if version == V5 else []
+            )
             writer.publish("beside/x", "once", 1)
             (mine,) = self.receive_at_least(1, client)
             self.assertEqual([(each.payload, each.qos) for each in mine], [(b"once", 1)])

@@ -3,14 +3,41 @@
 import time
 
 from harness.node import until
-from harness.mqtt_packets import NO_LOCAL, PUBACK, PUBCOMP, PUBLISH, PUBREC, PUBREL, V31, V311, VERSIONS, ack, publish, subscribe, unsuback, unsubscribe
+from harness.mqtt_packets import (
+    NO_LOCAL,
+    PUBACK,
+    PUBCOMP,
+    PUBLISH,
+    PUBREC,
+    PUBREL,
+    V31,
+    V311,
+    VERSIONS,
+    ack,
+    publish,
+    subscribe,
+    unsuback,
+    unsubscribe,
+)
 from harness.mqtt_test import PROTOCOL_ERROR, MQTTTest
 
 
 class Subscribing(MQTTTest):
     def test_granted(self):
         """SUBACK has a reason code for each filter, in order, including invalid ones [MQTT-3.8.4-2] [MQTT-3.8.4-5] [MQTT-3.8.4-6] [MQTT-3.8.4-7] [MQTT-3.9.3-1] [MQTT-4.7.1-1] [MQTT-4.7.1-2]"""
-        subscriptions = [("a", 0), ("b/+", 1), ("c/#", 2), ("a/#/b", 1), ("a+", 1), ("a/b#", 0), ("#", 0), ("+", 2), ("$share/g/a", 1), ("/", 0), ("+/+", 1)]
+        subscriptions = [
+            ("a", 0),
+            ("b/+", 1),
+            ("c/#", 2),
+            ("a/#/b", 1),
+            ("a+", 1),
+            ("a/b#", 0),
+            ("#", 0),
+            ("+", 2),
+            ("$share/g/a", 1),
+            ("/", 0),
+            ("+/+", 1),
+        ]
         codes, _ = self.client("codes").subscribe(*subscriptions)
         self.assertEqual(codes, [0, 1, 2, 0x8F, 0x8F, 0x8F, 0, 2, 1, 0, 1])
         codes, _ = self.client("codes", V311).subscribe(*subscriptions)
@@ -20,7 +47,9 @@ class Subscribing(MQTTTest):
         """UNSUBACK says for each filter whether there was a subscription, and the other subscriptions continue [MQTT-3.10.4-1] [MQTT-3.10.4-2] [MQTT-3.10.4-5] [MQTT-3.10.4-6] [MQTT-3.11.3-1]"""
         client = self.client("leaving")
         client.subscribe(("leave/a", 0), ("leave/b", 1), ("leave/+", 0))
-        self.assertEqual(client.unsubscribe("leave/a", "leave/never", "leave/b", "a/#/b", "leave/a"), [0, 0x11, 0, 0x8F, 0x11])
+        self.assertEqual(
+            client.unsubscribe("leave/a", "leave/never", "leave/b", "a/#/b", "leave/a"), [0, 0x11, 0, 0x8F, 0x11]
+        )
         client.send(publish("leave/a", "still"))
         self.assert_message(client.message(), payload=b"still", qos=0)
         self.assertEqual(client.unsubscribe("leave/+"), [0])
@@ -33,8 +62,14 @@ class Subscribing(MQTTTest):
     def test_matching(self):
         """Wildcards match as specified, and not topics that begin with '$' [MQTT-4.7.1-1] [MQTT-4.7.1-2] [MQTT-4.7.2-1] [MQTT-4.7.3-4] [MQTT-3.3.2-3]"""
         cases = [
-            ("sport/tennis/#", ["sport/tennis", "sport/tennis/a", "sport/tennis/a/b"], ["sport", "sport/tenni", "sport/tenniss"]),
-            ("m/+", ["m/a", "m/"], ["m", "m/a/b"]), ("+/fin", ["/fin", "a/fin"], ["fin", "a/b/fin"]), ("n/+/z", ["n/y/z", "n//z"], ["n/z", "n/y/z/"]),
+            (
+                "sport/tennis/#",
+                ["sport/tennis", "sport/tennis/a", "sport/tennis/a/b"],
+                ["sport", "sport/tenni", "sport/tenniss"],
+            ),
+            ("m/+", ["m/a", "m/"], ["m", "m/a/b"]),
+            ("+/fin", ["/fin", "a/fin"], ["fin", "a/b/fin"]),
+            ("n/+/z", ["n/y/z", "n//z"], ["n/z", "n/y/z/"]),
             ("Case/a", ["Case/a"], ["case/a", "Case/A", "Case/a/"]),
         ]
         for filter, yes, no in cases:
@@ -130,7 +165,12 @@ class Subscribing(MQTTTest):
                 client = self.client("ordered", version)
                 client.subscribe(("ordered", 2))
                 writer = self.client("orderer", version)
-                writer.send(b"".join(publish("ordered", str(number), 1 + number % 2, number + 1, version=version) for number in range(100)))
+                writer.send(
+                    b"".join(
+                        publish("ordered", str(number), 1 + number % 2, number + 1, version=version)
+                        for number in range(100)
+                    )
+                )
                 got = [client.message() for _ in range(100)]
                 self.assertEqual([int(each.payload) for each in got], list(range(100)))
                 self.assertEqual(len({each.mid for each in got}), 100)
@@ -187,7 +227,9 @@ class Subscribing(MQTTTest):
             old = self.client("overlap", version)
             old.subscribe(("over/+", 0), ("over/#", 1), ("over/lap", 0))
             self.publish("over/lap", "z")
-            self.assertEqual((message := old.receive()).bytes, publish("over/lap", "z", 1, message.mid, version=version))
+            self.assertEqual(
+                (message := old.receive()).bytes, publish("over/lap", "z", 1, message.mid, version=version)
+            )
             old.expect_nothing()
 
     def test_subscribing_again(self):
@@ -297,13 +339,21 @@ class Subscribing(MQTTTest):
     def test_burst(self):
         """Hundreds of messages from every shard arrive once and in order, with any receive maximum"""
         writer = self.client("burster")
-        for name, options, more in (("one", 1, {"receive_maximum": 1}), ("seven", 2, {"receive_maximum": 7}), ("all", 1, {}), ("zero", 0, {}), ("aliases", 0, {"topic_alias_maximum": 5})):
+        for name, options, more in (
+            ("one", 1, {"receive_maximum": 1}),
+            ("seven", 2, {"receive_maximum": 7}),
+            ("all", 1, {}),
+            ("zero", 0, {}),
+            ("aliases", 0, {"topic_alias_maximum": 5}),
+        ):
             with self.subTest(name):
                 subscriber = self.client(f"reader {name}", **more)
                 subscriber.subscribe((f"burst/{name}/#", options))
                 topics, each = [f"burst/{name}/{number}" for number in range(20)], 20
                 for number in range(each):
-                    writer.send(b"".join(publish(topic, str(number), 1, 1 + place) for place, topic in enumerate(topics)))
+                    writer.send(
+                        b"".join(publish(topic, str(number), 1, 1 + place) for place, topic in enumerate(topics))
+                    )
                     for place in range(len(topics)):
                         self.assertEqual(writer.packet().bytes, ack(PUBACK, 1 + place))
                 seen, aliases = {}, {}
@@ -326,7 +376,9 @@ class Subscribing(MQTTTest):
                     writer.send(publish(f"flow/{qos}/{number % 7}", str(number)))
                     mid += 1
                     if number % 4 == 0:
-                        subscriber.send(subscribe(mid, (f"flow/{qos}/#", qos) if number % 8 else (f"elsewhere/{number}", qos)))
+                        subscriber.send(
+                            subscribe(mid, (f"flow/{qos}/#", qos) if number % 8 else (f"elsewhere/{number}", qos))
+                        )
                     elif number % 4 == 2:
                         subscriber.send(unsubscribe(mid, f"flow/{qos}/#"))
                 while len(got) < total:
@@ -350,7 +402,12 @@ class Subscribing(MQTTTest):
                 writer = self.client("fast", timeout=10)
                 body = b"x" * 20_000
                 for start in range(0, 400, 100):
-                    writer.send(b"".join(publish(f"slow/{qos}", b"%d " % number + body, 1, 1 + number) for number in range(start, start + 100)))
+                    writer.send(
+                        b"".join(
+                            publish(f"slow/{qos}", b"%d " % number + body, 1, 1 + number)
+                            for number in range(start, start + 100)
+                        )
+                    )
                     for number in range(100):
                         self.assertEqual(writer.packet().kind, PUBACK)
                 got = []

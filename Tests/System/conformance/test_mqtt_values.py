@@ -3,7 +3,24 @@
 import time
 
 from harness.mqtt_packets import (
-    RETAIN_AS_PUBLISHED, RETAIN_IF_NEW, RETAIN_NEVER, PING, PINGRESP, PUBACK, PUBLISH, PUBREC, SUBACK, V31, V311, V5, VERSIONS, ack, disconnect, publish, subscribe)
+    RETAIN_AS_PUBLISHED,
+    RETAIN_IF_NEW,
+    RETAIN_NEVER,
+    PING,
+    PINGRESP,
+    PUBACK,
+    PUBLISH,
+    PUBREC,
+    SUBACK,
+    V31,
+    V311,
+    V5,
+    VERSIONS,
+    ack,
+    disconnect,
+    publish,
+    subscribe,
+)
 from harness.mqtt_test import MALFORMED, MQTTTest
 
 
@@ -42,7 +59,9 @@ class Retained(MQTTTest):
                 writer.publish(topic, "passing", 1)
                 self.assertEqual(subscriber.packet().bytes, publish(topic, "passing", version=version))
                 late = self.client("later", version)
-                self.assertEqual(self.values(late, (topic, 0))[topic].bytes, publish(topic, "first", retain=True, version=version))
+                self.assertEqual(
+                    self.values(late, (topic, 0))[topic].bytes, publish(topic, "first", retain=True, version=version)
+                )
                 writer.publish(topic, "second", 2, retain=True)
                 self.assertEqual(late.message().payload, b"second")
                 self.assertEqual(self.values(self.client("latest", version), (topic, 0))[topic].payload, b"second")
@@ -109,7 +128,11 @@ class Retained(MQTTTest):
         """Two subscriptions to the same filter in one write return the retained message once [MQTT-3.3.1-10]"""
         self.publish("twice", "x", method="PUT")
         client = self.client("twice")
-        client.send(subscribe(1, ("twice", RETAIN_IF_NEW)) + subscribe(2, ("twice", RETAIN_IF_NEW)) + subscribe(3, ("elsewhere", 0)))
+        client.send(
+            subscribe(1, ("twice", RETAIN_IF_NEW))
+            + subscribe(2, ("twice", RETAIN_IF_NEW))
+            + subscribe(3, ("elsewhere", 0))
+        )
         packets = [client.packet() for _ in range(4)]
         self.assertEqual([each.mid for each in packets if each.kind == SUBACK], [1, 2, 3])
         self.assertEqual([each.payload for each in packets if each.kind == PUBLISH], [b"x"])
@@ -168,10 +191,17 @@ class Wills(MQTTTest):
     def test_disconnect(self):
         """A normal DISCONNECT removes the will. With reason 0x04, or an error, the will is sent [MQTT-3.14.4-3] [MQTT-3.1.2-10] [MQTT-3.14.4-2]"""
         watcher = self.watcher("will/leave")
-        for number, (version, packet, sent) in enumerate((
-            (V31, disconnect(), False), (V311, disconnect(), False), (V5, disconnect(), False), (V5, disconnect(0), False), (V5, disconnect(4), True),
-            (V5, disconnect(0x80), True), (V5, disconnect(0, reason_string="bye"), False),
-        )):
+        for number, (version, packet, sent) in enumerate(
+            (
+                (V31, disconnect(), False),
+                (V311, disconnect(), False),
+                (V5, disconnect(), False),
+                (V5, disconnect(0), False),
+                (V5, disconnect(4), True),
+                (V5, disconnect(0x80), True),
+                (V5, disconnect(0, reason_string="bye"), False),
+            )
+        ):
             with self.subTest(packet.hex(), version=version):
                 client = self.client("leaver", version, will=("will/leave", str(number), 1, False))
                 client.send(packet)
@@ -197,7 +227,12 @@ class Wills(MQTTTest):
         """After 1.5 times the keep-alive without a packet, the client gets 0x8D and is disconnected, and its will is sent. PINGREQ prevents this [MQTT-3.1.2-22] [MQTT-3.12.4-1]"""
         watcher = self.watcher("will/alive")
         began = time.monotonic()
-        silent = {version: self.client(f"silent {version}", version, keep_alive=1, will=("will/alive", str(version), 0, False)) for version in VERSIONS}
+        silent = {
+            version: self.client(
+                f"silent {version}", version, keep_alive=1, will=("will/alive", str(version), 0, False)
+            )
+            for version in VERSIONS
+        }
         half = self.client("half a packet", keep_alive=1)
         half.send(b"\xc0")
         lively = self.client("lively", keep_alive=1)
@@ -219,12 +254,28 @@ class Wills(MQTTTest):
 
     def test_retained(self):
         """A will can be retained and has its properties. An empty one deletes the retained message [MQTT-3.1.2-14] [MQTT-3.1.2-15] [MQTT-3.1.3-10]"""
-        more = {"content_type": "text/plain", "response_topic": "a/b", "correlation_data": b"\1", "message_expiry": 500, "payload_format": 1,
-                "user_property": [("x", "1"), ("x", "2"), ("tidings-event", "gone")]}
+        more = {
+            "content_type": "text/plain",
+            "response_topic": "a/b",
+            "correlation_data": b"\1",
+            "message_expiry": 500,
+            "payload_format": 1,
+            "user_property": [("x", "1"), ("x", "2"), ("tidings-event", "gone")],
+        }
         watcher = self.watcher("will/kept")
         self.client("retainer", will=("will/kept", "offline", 1, True, more)).close()
-        message = self.assert_message(watcher.receive(), payload=b"offline", retain=False, content_type="text/plain", response_topic="a/b", correlation_data=b"\1", payload_format=1)
-        self.assertEqual(sorted(message.properties["user_property"]), [("tidings-event", "gone"), ("x", "1"), ("x", "2")])
+        message = self.assert_message(
+            watcher.receive(),
+            payload=b"offline",
+            retain=False,
+            content_type="text/plain",
+            response_topic="a/b",
+            correlation_data=b"\1",
+            payload_format=1,
+        )
+        self.assertEqual(
+            sorted(message.properties["user_property"]), [("tidings-event", "gone"), ("x", "1"), ("x", "2")]
+        )
         self.assertTrue(499 <= message.properties["message_expiry"] <= 500)
         self.assertEqual(self.retained_value("will/kept"), b"offline")
         self.client("retainer", will=("will/kept", b"", 1, True)).close()

@@ -26,10 +26,21 @@ SOCKETS = ["/v1/ws", "/mqtt"]
 ENDLESS = [*SOCKETS, "/v1/cluster/events"]
 # Each answer takes 4 seconds.
 SLOW = ["/readyz/cluster"]
-CHECKS = ["no_unexpected_server_error", "status_code_conformance", "content_type_conformance", "response_headers_conformance", "response_schema_conformance"]
+CHECKS = [
+    "no_unexpected_server_error",
+    "status_code_conformance",
+    "content_type_conformance",
+    "response_headers_conformance",
+    "response_schema_conformance",
+]
 # Statuses that any invalid request can get. The document mentions them once, in its description.
 ANYWHERE = {405, 501, 505}
-HANDSHAKE = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
+HANDSHAKE = {
+    "Connection": "Upgrade",
+    "Upgrade": "websocket",
+    "Sec-WebSocket-Version": "13",
+    "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
+}
 
 
 class Description(NodeTest):
@@ -64,7 +75,9 @@ class Description(NodeTest):
             for value in ("1", '{"cups":2}', "\x00\xff"):
                 self.publish(topic, value, {"Content-Type": "application/json"}, method="PUT")
         for consumer in ("billing", "0"):
-            self.assertEqual(self.fetch("GET", f"/v1/events?topic=steps&consumer={consumer}&since=earliest").status, 200)
+            self.assertEqual(
+                self.fetch("GET", f"/v1/events?topic=steps&consumer={consumer}&since=earliest").status, 200
+            )
         # The document's cursors belong to another cluster. Use the ID of this one, also for some of the generated cursors.
         text = openapi.DOCUMENT.read_text()
         self.assertIn(CLUSTER, text)
@@ -72,16 +85,38 @@ class Description(NodeTest):
         folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-openapi-"))
         self.addCleanup(shutil.rmtree, folder, ignore_errors=True)
         (folder / "openapi.yaml").write_text(text)
-        print(f"  seed {SEED}, at most {EXAMPLES} examples per operation; excluded: {', '.join(ENDLESS + SLOW)}, events as streams", flush=True)
+        print(
+            f"  seed {SEED}, at most {EXAMPLES} examples per operation; excluded: {', '.join(ENDLESS + SLOW)}, events as streams",
+            flush=True,
+        )
         code, output = openapi.run(
-            self.node.url, folder / "openapi.yaml", folder, "--seed", str(SEED), "--max-examples", str(EXAMPLES), "--checks", ",".join(CHECKS),
-            "--phases", "examples,coverage,fuzzing", "--continue-on-failure", "--request-timeout", "10", "--header", "Accept: application/json",
-            *[part for path in ENDLESS + SLOW for part in ("--exclude-path", path)])
+            self.node.url,
+            folder / "openapi.yaml",
+            folder,
+            "--seed",
+            str(SEED),
+            "--max-examples",
+            str(EXAMPLES),
+            "--checks",
+            ",".join(CHECKS),
+            "--phases",
+            "examples,coverage,fuzzing",
+            "--continue-on-failure",
+            "--request-timeout",
+            "10",
+            "--header",
+            "Accept: application/json",
+            *[part for path in ENDLESS + SLOW for part in ("--exclude-path", path)],
+        )
         self.assertEqual(code, 0, f"seed {SEED}:\n{output[-12000:]}")
         tried = re.search(r"(\d+) generated, \1 passed", output)
         self.assertTrue(tried and int(tried[1]) > 500, output[-3000:])
         operations = re.search(r"Tested: (\d+)", output)
-        self.assertEqual(int(operations[1]), sum(len(self.methods(path)) for path in self.paths if path not in ENDLESS + SLOW), output[-3000:])
+        self.assertEqual(
+            int(operations[1]),
+            sum(len(self.methods(path)) for path in self.paths if path not in ENDLESS + SLOW),
+            output[-3000:],
+        )
         self.assertIsNone(self.node.process.poll(), self.node.log())
 
     def methods(self, path):
@@ -91,7 +126,9 @@ class Description(NodeTest):
         """The examples in the document match its schemas"""
         self.assertEqual(self.wrong, [])
         self.assertGreater(self.examples, 30)
-        self.assertEqual(self.document["info"]["version"], self.fetch("GET", "/v1/cluster").json()["nodes"][0]["version"])
+        self.assertEqual(
+            self.document["info"]["version"], self.fetch("GET", "/v1/cluster").json()["nodes"][0]["version"]
+        )
 
     def test_routes(self):
         """The document describes every route with exactly the methods that the node supports"""
@@ -120,7 +157,9 @@ class Description(NodeTest):
             target = path.replace("{topic}", "orders/42").replace("{name}", "nobody") + "?topic=orders/42"
             get, head = self.fetch("GET", target), self.fetch("HEAD", target)
             self.documented(path, "get", get)
-            self.assertEqual((head.status, head["Content-Type"], head.body), (get.status, get["Content-Type"], b""), path)
+            self.assertEqual(
+                (head.status, head["Content-Type"], head.body), (get.status, get["Content-Type"], b""), path
+            )
         for body in ('{"topic":"orders/42","since":"earliest"}', '{"topic":"orders/42","curser":"1"}', "nonsense"):
             post, query = (self.fetch(method, "/v1/events", (), body) for method in ("POST", "QUERY"))
             self.documented("/v1/events", "post", post)
@@ -128,8 +167,14 @@ class Description(NodeTest):
 
     def test_parameters(self):
         """The document describes exactly the parameters that the node accepts for reading, in the query and in the body"""
-        source = (ROOT / "Sources/Protocols/API/ReadParameters.swift").read_text().split("static func isConsumerName")[0]
-        known = {name for case in re.findall(r"^    case (\".*?\"):", source, re.MULTILINE) for name in re.findall(r'"([^"]+)"', case)}
+        source = (
+            (ROOT / "Sources/Protocols/API/ReadParameters.swift").read_text().split("static func isConsumerName")[0]
+        )
+        known = {
+            name
+            for case in re.findall(r"^    case (\".*?\"):", source, re.MULTILINE)
+            for name in re.findall(r'"([^"]+)"', case)
+        }
         aliases = {"lastEventID", "last-event-id"}
         query = {each["name"] for each in self.paths["/v1/events"]["get"]["parameters"] if each.get("in") == "query"}
         self.assertEqual(query, known - aliases - {"before"})
@@ -141,21 +186,38 @@ class Description(NodeTest):
     def test_statuses(self):
         """The document and http.md list the same errors"""
         table = (ROOT / "docs" / "reference" / "http.md").read_text().split("## Errors")[1].split("\n## ")[0]
-        documented_statuses = {int(status) for row in re.findall(r"^\| ([0-9, ]+) \|", table, re.MULTILINE) for status in row.split(", ")}
-        described = {status for path in self.paths for method in self.methods(path) for status, _ in self.responses(path, method) if status >= 400}
+        documented_statuses = {
+            int(status) for row in re.findall(r"^\| ([0-9, ]+) \|", table, re.MULTILINE) for status in row.split(", ")
+        }
+        described = {
+            status
+            for path in self.paths
+            for method in self.methods(path)
+            for status, _ in self.responses(path, method)
+            if status >= 400
+        }
         self.assertEqual(described | ANYWHERE, documented_statuses)
         for path in self.paths:
             for method in self.methods(path):
                 for status, response in self.responses(path, method):
                     if status >= 400:
-                        self.assertEqual(list(response["content"]), ["application/problem+json"], f"{method} {path} {status}")
+                        self.assertEqual(
+                            list(response["content"]), ["application/problem+json"], f"{method} {path} {status}"
+                        )
 
     def test_endless(self):
         """Endless responses start as documented: event streams, the status stream, waits and WebSockets"""
         for path, headers in (
-            ("/v1/events?topic=endless", {"Accept": "text/event-stream"}), ("/v1/events?topic=endless", {"Accept": "application/x-ndjson"}),
-            ("/v1/cluster/events", {}), ("/v1/ws", HANDSHAKE), ("/v1/ws", {}), ("/v1/ws", {**HANDSHAKE, "Sec-WebSocket-Key": "short"}),
-            ("/v1/events?topic=endless&wait=1", {}), ("/mqtt", {**HANDSHAKE, "Sec-WebSocket-Protocol": "mqtt"}), ("/mqtt", HANDSHAKE), ("/mqtt", {}),
+            ("/v1/events?topic=endless", {"Accept": "text/event-stream"}),
+            ("/v1/events?topic=endless", {"Accept": "application/x-ndjson"}),
+            ("/v1/cluster/events", {}),
+            ("/v1/ws", HANDSHAKE),
+            ("/v1/ws", {}),
+            ("/v1/ws", {**HANDSHAKE, "Sec-WebSocket-Key": "short"}),
+            ("/v1/events?topic=endless&wait=1", {}),
+            ("/mqtt", {**HANDSHAKE, "Sec-WebSocket-Protocol": "mqtt"}),
+            ("/mqtt", HANDSHAKE),
+            ("/mqtt", {}),
         ):
             with self.subTest(f"{path} {headers}"), Wire(self.port) as wire:
                 wire.send(request("GET", path, headers))
@@ -163,7 +225,9 @@ class Description(NodeTest):
                 self.documented(path.split("?")[0], "get", response)
                 expected = 204 if "wait" in path else 200
                 if path in SOCKETS:
-                    is_wrong = "short" in headers.values() or path == "/mqtt" and "Sec-WebSocket-Protocol" not in headers
+                    is_wrong = (
+                        "short" in headers.values() or path == "/mqtt" and "Sec-WebSocket-Protocol" not in headers
+                    )
                     expected = 426 if not headers else 400 if is_wrong else 101
                 self.assertEqual(response.status, expected)
 
@@ -172,7 +236,10 @@ class Description(NodeTest):
         with contextlib.ExitStack() as wires:
             asked = 0
             for wait in (61, 1 << 40, (1 << 63) - 1):
-                for sent in (request("GET", f"/v1/events?topic=endless&wait={wait}"), request("POST", "/v1/events", {}, f'{{"topic":"endless","wait":{wait}}}')):
+                for sent in (
+                    request("GET", f"/v1/events?topic=endless&wait={wait}"),
+                    request("POST", "/v1/events", {}, f'{{"topic":"endless","wait":{wait}}}'),
+                ):
                     wires.enter_context(Wire(self.port)).send(sent)
                     asked += 1
             until(lambda: self.waiting() == asked, 10, "all waits to be pending")
@@ -187,7 +254,10 @@ class Security(TestWithUsers):
         node = self.start("users status\n")
         schemes = openapi.description()["document"]["components"]["securitySchemes"]
         self.assertEqual(node.get("/v1/cluster")[0], 401)
-        sent = [{"bearer": self.bearer("ann"), "basic": basic("ann")}[schemes[name]["scheme"]] for name in ("token", "password")]
+        sent = [
+            {"bearer": self.bearer("ann"), "basic": basic("ann")}[schemes[name]["scheme"]]
+            for name in ("token", "password")
+        ]
         sent += [{"Cookie": f"{schemes['cookie']['name']}={self.token('ann')}"}]
         sent += [{"Cookie": f"{schemes['secureCookie']['name']}={self.token('ann')}", "X-Forwarded-Proto": "https"}]
         for headers in sent:
@@ -200,5 +270,11 @@ class Security(TestWithUsers):
         for path, operations in document["paths"].items():
             for method in operations.keys() & {"get", "post", "put", "delete"}:
                 is_protected = bool(operations[method].get("security", document["security"]))
-                status = node.request(method.upper(), re.sub(r"\{.*?\}", "a", path), None, {"Authorization": "Bearer wrong"})[0]
-                self.assertEqual((status == 401, "401" in operations[method]["responses"]), (is_protected, is_protected), f"{method} {path}: {status}")
+                status = node.request(
+                    method.upper(), re.sub(r"\{.*?\}", "a", path), None, {"Authorization": "Bearer wrong"}
+                )[0]
+                self.assertEqual(
+                    (status == 401, "401" in operations[method]["responses"]),
+                    (is_protected, is_protected),
+                    f"{method} {path}: {status}",
+                )

@@ -29,81 +29,227 @@ SHARD = NODE + ',shard="3"'
 ALERTS = {
     "TidingsNodeDown": (3, {f"up{{{NODE}}}": "0x9"}, {f"up{{{NODE}}}": "1x9"}),
     "TidingsNodesMissing": (
-        40, {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "1x20 stale"}, {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "_x20 1x30"}),
+        40,
+        {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "1x20 stale"},
+        {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "_x20 1x30"},
+    ),
     "TidingsNothingScraped": (7, {'up{job="others"}': "1x9"}, {f"up{{{NODE}}}": "0x9"}),
     "TidingsShardTakesNoPublishes": (
-        3, {f"tidings_shard_healthy{{{SHARD}}}": "1x9", f"tidings_shard_leads{{{SHARD}}}": "0x9"},
-        {f"tidings_shard_healthy{{{SHARD}}}": "1x9", f"tidings_shard_leads{{{SHARD}}}": "1x9",
-         'tidings_shard_healthy{job="tidings",instance="b",shard="3"}': "0x9", 'tidings_shard_leads{job="tidings",instance="b",shard="3"}': "0x9"}),
-    "TidingsNodeCannotPublish": (3, {f"tidings_cluster_refusing_shards{{{NODE}}}": "5x9"}, {f"tidings_cluster_refusing_shards{{{NODE}}}": "5 0x9"}),
+        3,
+        {f"tidings_shard_healthy{{{SHARD}}}": "1x9", f"tidings_shard_leads{{{SHARD}}}": "0x9"},
+        {
+            f"tidings_shard_healthy{{{SHARD}}}": "1x9",
+            f"tidings_shard_leads{{{SHARD}}}": "1x9",
+            'tidings_shard_healthy{job="tidings",instance="b",shard="3"}': "0x9",
+            'tidings_shard_leads{job="tidings",instance="b",shard="3"}': "0x9",
+        },
+    ),
+    "TidingsNodeCannotPublish": (
+        3,
+        {f"tidings_cluster_refusing_shards{{{NODE}}}": "5x9"},
+        {f"tidings_cluster_refusing_shards{{{NODE}}}": "5 0x9"},
+    ),
     "TidingsDiskUnusable": (3, {f"tidings_disk_working{{{NODE}}}": "0x9"}, {f"tidings_disk_working{{{NODE}}}": "1x9"}),
-    "TidingsDiskSlow": (7, {f"tidings_disk_sync_seconds{{{NODE}}}": "0.11x9"}, {f"tidings_disk_sync_seconds{{{NODE}}}": "0.004x9"}),
-    "TidingsBrokerUnreachable": (3, {f"tidings_unreachable_brokers{{{NODE}}}": "1x9"}, {f"tidings_unreachable_brokers{{{NODE}}}": "1 0x9"}),
-    "TidingsClusterDegraded": (25, {f"tidings_cluster_healthy{{{NODE}}}": "0 0 0 1 " * 8 + "0"}, {f"tidings_cluster_healthy{{{NODE}}}": "1x15 0x15"}),
+    "TidingsDiskSlow": (
+        7,
+        {f"tidings_disk_sync_seconds{{{NODE}}}": "0.11x9"},
+        {f"tidings_disk_sync_seconds{{{NODE}}}": "0.004x9"},
+    ),
+    "TidingsBrokerUnreachable": (
+        3,
+        {f"tidings_unreachable_brokers{{{NODE}}}": "1x9"},
+        {f"tidings_unreachable_brokers{{{NODE}}}": "1 0x9"},
+    ),
+    "TidingsClusterDegraded": (
+        25,
+        {f"tidings_cluster_healthy{{{NODE}}}": "0 0 0 1 " * 8 + "0"},
+        {f"tidings_cluster_healthy{{{NODE}}}": "1x15 0x15"},
+    ),
     "TidingsElectionsRepeat": (
-        40, {f"tidings_shard_elections_total{{{SHARD}}}": "0+1x50"}, {f"tidings_shard_elections_total{{{SHARD}}}": "0x20 12x30"}),
-    "TidingsShardUnderReplicated": (20, {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"}, {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"}),
-    "TidingsShardBusy": (20, {f"tidings_shard_busy{{{SHARD}}}": "1x30"}, {f"tidings_shard_busy{{{SHARD}}}": "0x15 1x15"}),
-    "TidingsShardDamaged": (20, {f"tidings_shard_damaged{{{SHARD}}}": "1x30"}, {f"tidings_shard_damaged{{{SHARD}}}": "0x10 1x20"}),
-    "TidingsDiskNotChecked": (1, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "700000x9"}, {f"tidings_shard_check_age_seconds{{{SHARD}}}": "90000x9"}),
-    "TidingsShardDiverged": (1, {f"tidings_shard_diverged{{{SHARD}}}": "1x9"}, {f"tidings_shard_diverged{{{SHARD}}}": "0x9"}),
+        40,
+        {f"tidings_shard_elections_total{{{SHARD}}}": "0+1x50"},
+        {f"tidings_shard_elections_total{{{SHARD}}}": "0x20 12x30"},
+    ),
+    "TidingsShardUnderReplicated": (
+        20,
+        {f"tidings_shard_under_replicated{{{SHARD}}}": "1x30"},
+        {f"tidings_shard_under_replicated{{{SHARD}}}": "0x30"},
+    ),
+    "TidingsShardBusy": (
+        20,
+        {f"tidings_shard_busy{{{SHARD}}}": "1x30"},
+        {f"tidings_shard_busy{{{SHARD}}}": "0x15 1x15"},
+    ),
+    "TidingsShardDamaged": (
+        20,
+        {f"tidings_shard_damaged{{{SHARD}}}": "1x30"},
+        {f"tidings_shard_damaged{{{SHARD}}}": "0x10 1x20"},
+    ),
+    "TidingsDiskNotChecked": (
+        1,
+        {f"tidings_shard_check_age_seconds{{{SHARD}}}": "700000x9"},
+        {f"tidings_shard_check_age_seconds{{{SHARD}}}": "90000x9"},
+    ),
+    "TidingsShardDiverged": (
+        1,
+        {f"tidings_shard_diverged{{{SHARD}}}": "1x9"},
+        {f"tidings_shard_diverged{{{SHARD}}}": "0x9"},
+    ),
     "TidingsMessagesGone": (5, {f"tidings_gaps_total{{{NODE}}}": "0+1x9"}, {f"tidings_gaps_total{{{NODE}}}": "7x9"}),
     "TidingsDeliveriesLate": (
-        15, {f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30" for le, count in (("0.5", 90), ("1", 100), ("+Inf", 100))},
-        {f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30" for le, count in (("0.1", 100), ("0.5", 100), ("+Inf", 100))}),
+        15,
+        {
+            f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30"
+            for le, count in (("0.5", 90), ("1", 100), ("+Inf", 100))
+        },
+        {
+            f'tidings_delivery_latency_seconds_bucket{{{NODE},transport="sse",le="{le}"}}': f"0+{count}x30"
+            for le, count in (("0.1", 100), ("0.5", 100), ("+Inf", 100))
+        },
+    ),
     "TidingsEventLoopBusy": (
-        10, {f'tidings_event_loop_busy_seconds_total{{{NODE},loop="0"}}': "0+58x20"}, {f'tidings_event_loop_busy_seconds_total{{{NODE},loop="0"}}': "0+30x20"}),
+        10,
+        {f'tidings_event_loop_busy_seconds_total{{{NODE},loop="0"}}': "0+58x20"},
+        {f'tidings_event_loop_busy_seconds_total{{{NODE},loop="0"}}': "0+30x20"},
+    ),
     "TidingsFewDescriptors": (
-        7, {f'tidings_connections{{{NODE},transport="sse"}}': "95x9", f"tidings_connections_limit{{{NODE}}}": "100x9"},
-        {f'tidings_connections{{{NODE},transport="sse"}}': "80x9", f"tidings_connections_limit{{{NODE}}}": "100x9",
-         f"tidings_open_files{{{NODE}}}": "300x9", f"tidings_open_files_limit{{{NODE}}}": "400x9"}),
+        7,
+        {f'tidings_connections{{{NODE},transport="sse"}}': "95x9", f"tidings_connections_limit{{{NODE}}}": "100x9"},
+        {
+            f'tidings_connections{{{NODE},transport="sse"}}': "80x9",
+            f"tidings_connections_limit{{{NODE}}}": "100x9",
+            f"tidings_open_files{{{NODE}}}": "300x9",
+            f"tidings_open_files_limit{{{NODE}}}": "400x9",
+        },
+    ),
     "TidingsConnectionsRefused": (
-        5, {f"tidings_connections_refused_total{{{NODE}}}": "0+1x9"}, {f"tidings_connections_refused_total{{{NODE}}}": "9x9", f"tidings_accept_pauses_total{{{NODE}}}": "9x9"}),
+        5,
+        {f"tidings_connections_refused_total{{{NODE}}}": "0+1x9"},
+        {f"tidings_connections_refused_total{{{NODE}}}": "9x9", f"tidings_accept_pauses_total{{{NODE}}}": "9x9"},
+    ),
     "TidingsRefusals": (
-        20, {f'tidings_refusals_total{{{NODE},reason="tls"}}': "0+90x30"},
-        {f'tidings_refusals_total{{{NODE},reason="{reason}"}}': "0+45x30" for reason in ("tls", "limit")}),
-    "TidingsDiskBehind": (5, {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"}, {f"tidings_journal_pending_bytes{{{SHARD}}}": "1000x9"}),
+        20,
+        {f'tidings_refusals_total{{{NODE},reason="tls"}}': "0+90x30"},
+        {f'tidings_refusals_total{{{NODE},reason="{reason}"}}': "0+45x30" for reason in ("tls", "limit")},
+    ),
+    "TidingsDiskBehind": (
+        5,
+        {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"},
+        {f"tidings_journal_pending_bytes{{{SHARD}}}": "1000x9"},
+    ),
     "TidingsSubscribersBehind": (
-        15, {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},
-        {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "300x20"}),
-    "TidingsConsumerLags": (7, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_consumer_lag_seconds{{{SHARD}}}": "60x9"}),
-    "TidingsGroupLags": (7, {f"tidings_group_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_group_lag_seconds{{{SHARD}}}": "60x9"}),
-    "TidingsWebhookFails": (7, {f"tidings_webhooks_failing{{{SHARD}}}": "1x9"}, {f"tidings_webhooks_failing{{{SHARD}}}": "1x3 0 1x9"}),
-    "TidingsWebhookLags": (7, {f"tidings_webhook_lag_seconds{{{SHARD}}}": "1000x9"}, {f"tidings_webhook_lag_seconds{{{SHARD}}}": "60x9"}),
-    "TidingsMessagesGivenUp": (30, {f"tidings_messages_given_up_total{{{NODE}}}": "0 0 1x40"}, {f"tidings_messages_given_up_total{{{NODE}}}": "7x10 0x30"}),
+        15,
+        {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},
+        {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "300x20"},
+    ),
+    "TidingsConsumerLags": (
+        7,
+        {f"tidings_consumer_lag_seconds{{{SHARD}}}": "1000x9"},
+        {f"tidings_consumer_lag_seconds{{{SHARD}}}": "60x9"},
+    ),
+    "TidingsGroupLags": (
+        7,
+        {f"tidings_group_lag_seconds{{{SHARD}}}": "1000x9"},
+        {f"tidings_group_lag_seconds{{{SHARD}}}": "60x9"},
+    ),
+    "TidingsWebhookFails": (
+        7,
+        {f"tidings_webhooks_failing{{{SHARD}}}": "1x9"},
+        {f"tidings_webhooks_failing{{{SHARD}}}": "1x3 0 1x9"},
+    ),
+    "TidingsWebhookLags": (
+        7,
+        {f"tidings_webhook_lag_seconds{{{SHARD}}}": "1000x9"},
+        {f"tidings_webhook_lag_seconds{{{SHARD}}}": "60x9"},
+    ),
+    "TidingsMessagesGivenUp": (
+        30,
+        {f"tidings_messages_given_up_total{{{NODE}}}": "0 0 1x40"},
+        {f"tidings_messages_given_up_total{{{NODE}}}": "7x10 0x30"},
+    ),
     "TidingsDatabaseRowsWait": (
-        5, {f"tidings_postgres_up{{{NODE}}}": "0x9"}, {f"tidings_postgres_up{{{NODE}}}": "0x9", 'tidings_postgres_up{job="tidings",instance="b"}': "1x9"}),
-    "TidingsDatabaseRowsRefused": (2, {f"tidings_postgres_refused_rows{{{NODE}}}": "3x9"}, {f"tidings_postgres_refused_rows{{{NODE}}}": "0x9"}),
+        5,
+        {f"tidings_postgres_up{{{NODE}}}": "0x9"},
+        {f"tidings_postgres_up{{{NODE}}}": "0x9", 'tidings_postgres_up{job="tidings",instance="b"}': "1x9"},
+    ),
+    "TidingsDatabaseRowsRefused": (
+        2,
+        {f"tidings_postgres_refused_rows{{{NODE}}}": "3x9"},
+        {f"tidings_postgres_refused_rows{{{NODE}}}": "0x9"},
+    ),
     "TidingsDiskLow": (
-        7, {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "90000000000x9"},
-        {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "9000000000x9"}),
-    "TidingsDiskFillsUp": (17, {f"tidings_disk_full_in_seconds{{{NODE}}}": "7200x20"}, {f"tidings_disk_full_in_seconds{{{NODE}}}": "7200x5 200000x15"}),
+        7,
+        {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "90000000000x9"},
+        {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "9000000000x9"},
+    ),
+    "TidingsDiskFillsUp": (
+        17,
+        {f"tidings_disk_full_in_seconds{{{NODE}}}": "7200x20"},
+        {f"tidings_disk_full_in_seconds{{{NODE}}}": "7200x5 200000x15"},
+    ),
     "TidingsCertificateExpires": (
-        1, {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "1000000x9"},
-        {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "2000000x9"}),
-    "TidingsPeersRefused": (8, {f"tidings_link_refusals_total{{{NODE}}}": "0+5x20"}, {f"tidings_link_refusals_total{{{NODE}}}": "0 1x20"}),
-    "TidingsRestarts": (20, {f"tidings_uptime_seconds{{{NODE}}}": "9 1 9 1 9 1 9x20"}, {f"tidings_uptime_seconds{{{NODE}}}": "9 1+60x30"}),
+        1,
+        {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "1000000x9"},
+        {f'tidings_certificate_expiry_timestamp_seconds{{{NODE},names="a.example"}}': "2000000x9"},
+    ),
+    "TidingsPeersRefused": (
+        8,
+        {f"tidings_link_refusals_total{{{NODE}}}": "0+5x20"},
+        {f"tidings_link_refusals_total{{{NODE}}}": "0 1x20"},
+    ),
+    "TidingsRestarts": (
+        20,
+        {f"tidings_uptime_seconds{{{NODE}}}": "9 1 9 1 9 1 9x20"},
+        {f"tidings_uptime_seconds{{{NODE}}}": "9 1+60x30"},
+    ),
     "TidingsNodesDiffer": (
-        35, {f"tidings_cluster_differences{{{NODE}}}": "1x50", 'tidings_cluster_differences{job="tidings",instance="b"}': "2x50"},
-        {f"tidings_cluster_differences{{{NODE}}}": "0x15 1x35"}),
+        35,
+        {
+            f"tidings_cluster_differences{{{NODE}}}": "1x50",
+            'tidings_cluster_differences{job="tidings",instance="b"}': "2x50",
+        },
+        {f"tidings_cluster_differences{{{NODE}}}": "0x15 1x35"},
+    ),
     "TidingsVersionsDiffer": (
-        70, {f'tidings_build_info{{{NODE},version="1"}}': "1x90", 'tidings_build_info{job="tidings",instance="b",version="2"}': "1x90"},
-        {f'tidings_build_info{{{NODE},version="1"}}': "1x90", 'tidings_build_info{job="tidings",instance="b",version="1"}': "1x90"}),
+        70,
+        {
+            f'tidings_build_info{{{NODE},version="1"}}': "1x90",
+            'tidings_build_info{job="tidings",instance="b",version="2"}': "1x90",
+        },
+        {
+            f'tidings_build_info{{{NODE},version="1"}}': "1x90",
+            'tidings_build_info{job="tidings",instance="b",version="1"}': "1x90",
+        },
+    ),
 }
 
 # Further cases: all brokers are gone and only an edge, which has no shards, is left; nodes were removed an hour ago.
 MORE = [
-    ("TidingsShardTakesNoPublishes", 20, True, {
-        f"up{{{NODE}}}": "1x30", f"tidings_shard_healthy{{{SHARD}}}": "1x9 stale", f"tidings_shard_leads{{{SHARD}}}": "1x9 stale"}),
-    ("TidingsShardTakesNoPublishes", 20, True, {
-        f"tidings_shard_healthy{{{SHARD}}}": "1x5 0x4 stale", f"tidings_shard_leads{{{SHARD}}}": "1x5 0x4 stale"}),
+    (
+        "TidingsShardTakesNoPublishes",
+        20,
+        True,
+        {
+            f"up{{{NODE}}}": "1x30",
+            f"tidings_shard_healthy{{{SHARD}}}": "1x9 stale",
+            f"tidings_shard_leads{{{SHARD}}}": "1x9 stale",
+        },
+    ),
+    (
+        "TidingsShardTakesNoPublishes",
+        20,
+        True,
+        {f"tidings_shard_healthy{{{SHARD}}}": "1x5 0x4 stale", f"tidings_shard_leads{{{SHARD}}}": "1x5 0x4 stale"},
+    ),
     ("TidingsNodesMissing", 40, True, {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "1x20 0x30"}),
     ("TidingsNodesMissing", 90, False, {f"up{{{NODE}}}": "1x99", 'up{job="tidings",instance="b"}': "1x20 stale"}),
 ]
 
 
 def promtool(*arguments, standard_input=None):
-    done = subprocess.run(["/usr/bin/promtool", *map(str, arguments)], input=standard_input, capture_output=True, text=True, timeout=30)
+    done = subprocess.run(
+        ["/usr/bin/promtool", *map(str, arguments)], input=standard_input, capture_output=True, text=True, timeout=30
+    )
     return done.returncode, done.stdout + done.stderr
 
 
@@ -121,18 +267,32 @@ class Files(unittest.TestCase):
         self.assertEqual(set(names), set(ALERTS))
         text = (ROOT / "docs" / "operate" / "operations.md").read_text()
         with tempfile.TemporaryDirectory() as folder:
-            cases = [(name, minutes, fires, series) for name, (minutes, *both) in ALERTS.items() for series, fires in zip(both, (True, False))]
+            cases = [
+                (name, minutes, fires, series)
+                for name, (minutes, *both) in ALERTS.items()
+                for series, fires in zip(both, (True, False))
+            ]
             for name, minutes, fires, series in cases + MORE:
                 with self.subTest(name, minutes=minutes, fires=fires):
                     self.assertIn(f"`{name}`", text)
                     # Only compare which alert fires, not its labels and text.
                     count = f'count(ALERTS{{alertname="{name}",alertstate="firing"}})'
                     tests = {
-                        "rule_files": [str(RULES)], "evaluation_interval": "30s",
-                        "tests": [{
-                            "interval": "1m", "input_series": [{"series": each, "values": values} for each, values in series.items()],
-                            "promql_expr_test": [{"expr": count, "eval_time": f"{minutes}m", "exp_samples": [{"labels": "{}", "value": 1}] if fires else []}],
-                        }],
+                        "rule_files": [str(RULES)],
+                        "evaluation_interval": "30s",
+                        "tests": [
+                            {
+                                "interval": "1m",
+                                "input_series": [{"series": each, "values": values} for each, values in series.items()],
+                                "promql_expr_test": [
+                                    {
+                                        "expr": count,
+                                        "eval_time": f"{minutes}m",
+                                        "exp_samples": [{"labels": "{}", "value": 1}] if fires else [],
+                                    }
+                                ],
+                            }
+                        ],
                     }
                     path = pathlib.Path(folder) / "tests.yaml"
                     path.write_text(json.dumps(tests))
@@ -147,14 +307,26 @@ class Prometheus:
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-prometheus-"))
         self.port = free_port()
         shutil.copy(RULES, self.folder)
-        (self.folder / "prometheus.yaml").write_text(json.dumps({
-            "global": {"scrape_interval": "1s", "evaluation_interval": "1s"}, "rule_files": ["alerts.yaml"],
-            "scrape_configs": [{"job_name": "tidings", "static_configs": [{"targets": targets}]}],
-        }))
+        (self.folder / "prometheus.yaml").write_text(
+            json.dumps(
+                {
+                    "global": {"scrape_interval": "1s", "evaluation_interval": "1s"},
+                    "rule_files": ["alerts.yaml"],
+                    "scrape_configs": [{"job_name": "tidings", "static_configs": [{"targets": targets}]}],
+                }
+            )
+        )
         self.log = open(self.folder / "log", "wb")
         self.process = subprocess.Popen(
-            ["/usr/bin/prometheus", f"--config.file={self.folder}/prometheus.yaml", f"--storage.tsdb.path={self.folder}/data", f"--web.listen-address=127.0.0.1:{self.port}"],
-            stdout=self.log, stderr=self.log)
+            [
+                "/usr/bin/prometheus",
+                f"--config.file={self.folder}/prometheus.yaml",
+                f"--storage.tsdb.path={self.folder}/data",
+                f"--web.listen-address=127.0.0.1:{self.port}",
+            ],
+            stdout=self.log,
+            stderr=self.log,
+        )
 
     def stop(self):
         self.process.kill()
@@ -164,7 +336,9 @@ class Prometheus:
 
     def fetch(self, path, **parameters):
         try:
-            with urllib.request.urlopen(f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(parameters)}", timeout=ANSWER_WITHIN) as response:
+            with urllib.request.urlopen(
+                f"http://127.0.0.1:{self.port}{path}?{urllib.parse.urlencode(parameters)}", timeout=ANSWER_WITHIN
+            ) as response:
                 return json.load(response)
         except urllib.error.HTTPError as error:
             # While it starts, Prometheus returns 503 with plain text. Errors of queries are JSON.
@@ -190,7 +364,9 @@ class Scraping(unittest.TestCase):
         cls.edge = cls.cluster.edges[0]
         cls.prometheus = Prometheus([node.address for node in cls.cluster.nodes])
         cls.addClassCleanup(cls.prometheus.stop)
-        cls.subscribers = [kind(cls.edge, "watched/#") for kind in (SSESubscriber, WebSocketSubscriber, LongPollSubscriber)]
+        cls.subscribers = [
+            kind(cls.edge, "watched/#") for kind in (SSESubscriber, WebSocketSubscriber, LongPollSubscriber)
+        ]
         for subscriber in cls.subscribers:
             cls.addClassCleanup(subscriber.stop)
             subscriber.start()
@@ -225,7 +401,13 @@ class Scraping(unittest.TestCase):
     def test_queries(self):
         """Every query and rule is valid, and every panel of the dashboard shows data for a working cluster"""
         total = len(self.cluster.nodes)
-        until(lambda: self.prometheus.fetch("/api/v1/query", query=f'count(up == 1) == {total}').get("data", {}).get("result"), 20, "Prometheus to scrape all nodes")
+        until(
+            lambda: (
+                self.prometheus.fetch("/api/v1/query", query=f"count(up == 1) == {total}").get("data", {}).get("result")
+            ),
+            20,
+            "Prometheus to scrape all nodes",
+        )
         expressions = list(self.expressions())
         self.assertGreater(len(expressions), 40)
         left = dict.fromkeys(expressions)
@@ -248,7 +430,11 @@ class Scraping(unittest.TestCase):
             self.prometheus.query(rule["query"])
 
         def active():
-            return [rule["name"] for rule in self.prometheus.fetch("/api/v1/rules")["data"]["groups"][0]["rules"] if rule["alerts"]]
+            return [
+                rule["name"]
+                for rule in self.prometheus.fetch("/api/v1/rules")["data"]["groups"][0]["rules"]
+                if rule["alerts"]
+            ]
 
         # A shard whose leader has just changed may have no leader in one scrape. The alert is then pending, but does not fire.
         try:
@@ -258,7 +444,12 @@ class Scraping(unittest.TestCase):
         for panel, expression in expressions:
             if panel == "Nodes up":
                 self.assertEqual(self.prometheus.query(expression)[0]["value"][1], str(total))
-            elif panel in ("Nodes down", "Shards that refuse publishes", "Shards without a leader", "Shards missing a replica"):
+            elif panel in (
+                "Nodes down",
+                "Shards that refuse publishes",
+                "Shards without a leader",
+                "Shards missing a replica",
+            ):
                 self.assertEqual(self.prometheus.query(expression)[0]["value"][1], "0", panel)
 
     def test_z_loss(self):
@@ -272,4 +463,8 @@ class Scraping(unittest.TestCase):
 
         until(lambda: number("Nodes down") == 1, 10, "the dead node")
         until(lambda: (number("Shards missing a replica") or 0) > 0, 15, "missing replicas")
-        until(lambda: number("Shards without a leader") == 0 and number("Shards that refuse publishes") == 0, 15, "new leaders for all shards")
+        until(
+            lambda: number("Shards without a leader") == 0 and number("Shards that refuse publishes") == 0,
+            15,
+            "new leaders for all shards",
+        )

@@ -26,10 +26,15 @@ PAIRS = [("Unit", "°C & more=%0A+"), ("hop", "1"), ("hop", "2"), ("", ""), ("da
 IN_MQTT = {"user_property": PAIRS, "response_topic": "answers/ä b", "correlation_data": b"\0\xff\r\n"}
 IN_JSON = {
     "properties": {"Unit": PAIRS[0][1], "hop": ["1", "2"], "": "", "data": '"', "traceparent": TRACE},
-    "responseTopic": "answers/ä b", "correlationData_base64": "AP8NCg=="}
+    "responseTopic": "answers/ä b",
+    "correlationData_base64": "AP8NCg==",
+}
 IN_HTTP = {
-    "Tidings-Properties": urllib.parse.urlencode(PAIRS[:-1]), "traceparent": TRACE, "Tidings-Response-Topic": "answers/%C3%A4%20b",
-    "Tidings-Correlation-Data": "%00%FF%0D%0A"}
+    "Tidings-Properties": urllib.parse.urlencode(PAIRS[:-1]),
+    "traceparent": TRACE,
+    "Tidings-Response-Topic": "answers/%C3%A4%20b",
+    "Tidings-Correlation-Data": "%00%FF%0D%0A",
+}
 
 
 @pytest.fixture(scope="module")
@@ -41,7 +46,11 @@ def node():
 
 
 def properties(event):
-    return {name: value for name, value in event.items() if name in ("properties", "responseTopic", "correlationData", "correlationData_base64")}
+    return {
+        name: value
+        for name, value in event.items()
+        if name in ("properties", "responseTopic", "correlationData", "correlationData_base64")
+    }
 
 
 def batch(node, events, headers=None):
@@ -63,14 +72,21 @@ def webhook(node, name, filter):
 
         def log_message(self, *_):
             pass
+
     with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as server:
-        assert node.request("POST", f"/v1/webhooks/{name}", json.dumps({"url": server.url, "topics": [filter]}))[0] == 201
+        assert (
+            node.request("POST", f"/v1/webhooks/{name}", json.dumps({"url": server.url, "topics": [filter]}))[0] == 201
+        )
         yield requests
         node.request("DELETE", f"/v1/webhooks/{name}")
 
 
 def test_every_publisher_and_reader(node):
-    with wire.Client(node.mqtt, "reader") as device, contextlib.closing(WebSocket(node.port)) as page, webhook(node, "all", "all") as requests:
+    with (
+        wire.Client(node.mqtt, "reader") as device,
+        contextlib.closing(WebSocket(node.port)) as page,
+        webhook(node, "all", "all") as requests,
+    ):
         device.subscribe(("all", 0))
         page.subscribe("all")
         with wire.Client(node.mqtt, "writer") as writer:
@@ -88,13 +104,34 @@ def test_every_publisher_and_reader(node):
             writer.message("published")
         connection = http2.Connection(node.port)
         with connection.socket:
-            connection.body(connection.request("/v1/topics/all", "POST", b"h2", **{name.lower(): value for name, value in IN_HTTP.items()}))
+            connection.body(
+                connection.request(
+                    "/v1/topics/all", "POST", b"h2", **{name.lower(): value for name, value in IN_HTTP.items()}
+                )
+            )
         node.publish("all", "value", IN_HTTP, "PUT")
 
-        texts = ["mqtt", "http", "leased", "split", "batch", "headers of a batch", "received", "socket", "binary", "h2", "value"]
+        texts = [
+            "mqtt",
+            "http",
+            "leased",
+            "split",
+            "batch",
+            "headers of a batch",
+            "received",
+            "socket",
+            "binary",
+            "h2",
+            "value",
+        ]
         expected = [(text, IN_JSON) for text in texts]
         posts = [requests.get(timeout=20) for _ in texts]
-        for events in (read(node, "all"), node.json("/v1/history?topic=all")["events"][::-1], [page.message("event") for _ in texts], [event for _, event in posts]):
+        for events in (
+            read(node, "all"),
+            node.json("/v1/history?topic=all")["events"][::-1],
+            [page.message("event") for _ in texts],
+            [event for _, event in posts],
+        ):
             assert [(event["data"], properties(event)) for event in events] == expected
         assert {headers["traceparent"] for headers, _ in posts} == {TRACE}
         for text in texts:
@@ -119,19 +156,40 @@ def test_requests_on_one_connection(node):
     with socket.create_connection(("127.0.0.1", node.port)) as connection:
         connection.sendall((plain.format("") + traced * 2 + plain.format("") * 2).encode())
         events = until(lambda: len(found := read(node, "pipeline")) == 5 and found)
-    assert [event.get("properties") for event in events] == [None, {"baggage": "a=1,b=2"}, {"baggage": "a=1,b=2"}, None, None]
+    assert [event.get("properties") for event in events] == [
+        None,
+        {"baggage": "a=1,b=2"},
+        {"baggage": "a=1,b=2"},
+        None,
+        None,
+    ]
 
 
 def test_unknown_fields(node):
     """Unknown fields of an event are properties, and a message's own trace takes precedence over that of its request"""
-    batch(node, [
-        {"topic": "fields", "id": "7", "time": "noon", "count": 3, "new": True, "unset": None, "sender": "forged"},
-        {"topic": "fields", "specversion": "1.0", "position": "left", "sender": "shop", "traceparent": "own"},
-        {"topic": "fields", "traceparent": "own", "correlationData": "text"}], {"traceparent": TRACE, "tracestate": "a=1"})
+    batch(
+        node,
+        [
+            {"topic": "fields", "id": "7", "time": "noon", "count": 3, "new": True, "unset": None, "sender": "forged"},
+            {"topic": "fields", "specversion": "1.0", "position": "left", "sender": "shop", "traceparent": "own"},
+            {"topic": "fields", "traceparent": "own", "correlationData": "text"},
+        ],
+        {"traceparent": TRACE, "tracestate": "a=1"},
+    )
     assert [properties(event) for event in read(node, "fields")] == [
-        {"properties": {"id": "7", "time": "noon", "count": "3", "new": "true", "traceparent": TRACE, "tracestate": "a=1"}},
+        {
+            "properties": {
+                "id": "7",
+                "time": "noon",
+                "count": "3",
+                "new": "true",
+                "traceparent": TRACE,
+                "tracestate": "a=1",
+            }
+        },
         {"properties": {"specversion": "1.0", "position": "left", "sender": "shop", "traceparent": "own"}},
-        {"properties": {"traceparent": "own"}, "correlationData": "text"}]
+        {"properties": {"traceparent": "own"}, "correlationData": "text"},
+    ]
 
 
 def test_without_a_message(node):
@@ -140,24 +198,49 @@ def test_without_a_message(node):
     node.publish("silent", "", traced | {"Tidings-Lease": "1h"})
     node.publish("silent", None, traced, "DELETE")
     node.publish("silent", "", traced | {"Tidings-Close": "true"})
-    assert [(event["type"], event["properties"]) for event in read(node, "silent")] == [("tidings.cleared", traced), ("tidings.closed", traced)]
+    assert [(event["type"], event["properties"]) for event in read(node, "silent")] == [
+        ("tidings.cleared", traced),
+        ("tidings.closed", traced),
+    ]
     with wire.Client(node.mqtt, "cleared") as device:
         device.subscribe(("cleared", 1))
         node.publish("cleared", None, traced, "DELETE")
         message = device.message()
-        assert (message.qos, message.properties["user_property"]) == (1, [("tidings-event", "tidings.cleared"), ("traceparent", TRACE)])
+        assert (message.qos, message.properties["user_property"]) == (
+            1,
+            [("tidings-event", "tidings.cleared"), ("traceparent", TRACE)],
+        )
     node.publish("abandoned", "", {"Tidings-Lease": "1s", "ce-step": "1"})
-    events = until(lambda: len(found := node.json("/v1/events?topic=abandoned&since=earliest")["events"]) == 3 and found, 30)
-    assert [(event.get("type"), event.get("properties")) for event in events] == [(None, {"step": "1"}), ("failed", None), ("tidings.closed", None)]
+    events = until(
+        lambda: len(found := node.json("/v1/events?topic=abandoned&since=earliest")["events"]) == 3 and found, 30
+    )
+    assert [(event.get("type"), event.get("properties")) for event in events] == [
+        (None, {"step": "1"}),
+        ("failed", None),
+        ("tidings.closed", None),
+    ]
 
 
 def test_headers_that_would_harm(node):
     """What cannot be a header is only in the body of a webhook. A current value says that its properties are too large for headers"""
     with wire.Client(node.mqtt, "hostile") as device, webhook(node, "hostile", "hostile") as requests:
         for value in ("x\r\nX-Evil: 1", "x\nX-Evil: 1", "é", "", "x" * 60_000):
-            assert device.publish("hostile", "x", 1, retain=True, user_property=[("traceparent", value), ("webhook-id", "forged"), ("tidings-grant", "secret")]) == 0
+            assert (
+                device.publish(
+                    "hostile",
+                    "x",
+                    1,
+                    retain=True,
+                    user_property=[("traceparent", value), ("webhook-id", "forged"), ("tidings-grant", "secret")],
+                )
+                == 0
+            )
             headers, event = requests.get(timeout=20)
-            assert (event["properties"]["traceparent"], headers["traceparent"], headers["X-Evil"]) == (value, None, None)
+            assert (event["properties"]["traceparent"], headers["traceparent"], headers["X-Evil"]) == (
+                value,
+                None,
+                None,
+            )
             assert "forged" not in str(headers) and "secret" not in str(event)
             assert "X-Evil" not in node.get("/v1/topics/hostile")[1]
     _, headers, body = node.get("/v1/topics/hostile")
@@ -167,13 +250,23 @@ def test_headers_that_would_harm(node):
 def test_bad_input(node):
     """Each error says what is wrong, nothing is stored, and the connection and its subscription continue"""
     cases = [
-        ({"properties": {str(number): "" for number in range(257)}}, "at most 256"), ({"many": [""] * 257}, "at most 256"),
-        ({"properties": {"a": "x" * 65_385}}, "at most 65390 bytes"), ({"correlationData": "x" * 70_000}, "at most 65390 bytes"),
-        ({"x" * 70_000: ["a"] * 200}, "at most 65390 bytes"), ({"properties": {"a": "\0"}}, "control characters"), ({"properties": []}, "an object"),
-        ({"payload": {"a": 1}}, "'payload' must be a string"), ({"properties": {"a": [[]]}}, "must be a string"),
-        ({"properties": {"tidings-sender": "ann"}}, "reserved"), ({"responseTopic": "a/#"}, "wildcards"), ({"responseTopic": ""}, "response topic"),
-        *(({"a": text}, "control characters") for text in ("one\ntwo", "\x85", "\ufeff", "\uffff")), ({"token": "secret"}, "Sign in"),
-        ({"properties": {"tidings-grant": "secret"}}, "reserved"), ({"correlationData_base64": "?"}, "base64")]
+        ({"properties": {str(number): "" for number in range(257)}}, "at most 256"),
+        ({"many": [""] * 257}, "at most 256"),
+        ({"properties": {"a": "x" * 65_385}}, "at most 65390 bytes"),
+        ({"correlationData": "x" * 70_000}, "at most 65390 bytes"),
+        ({"x" * 70_000: ["a"] * 200}, "at most 65390 bytes"),
+        ({"properties": {"a": "\0"}}, "control characters"),
+        ({"properties": []}, "an object"),
+        ({"payload": {"a": 1}}, "'payload' must be a string"),
+        ({"properties": {"a": [[]]}}, "must be a string"),
+        ({"properties": {"tidings-sender": "ann"}}, "reserved"),
+        ({"responseTopic": "a/#"}, "wildcards"),
+        ({"responseTopic": ""}, "response topic"),
+        *(({"a": text}, "control characters") for text in ("one\ntwo", "\x85", "\ufeff", "\uffff")),
+        ({"token": "secret"}, "Sign in"),
+        ({"properties": {"tidings-grant": "secret"}}, "reserved"),
+        ({"correlationData_base64": "?"}, "base64"),
+    ]
     with contextlib.closing(WebSocket(node.port)) as page, wire.Client(node.mqtt, "bad") as device:
         page.subscribe("bad")
         device.subscribe(("bad", 0))
@@ -184,11 +277,25 @@ def test_bad_input(node):
             error = page.message("error")
             assert (error["code"], reason in error["detail"]) == ("bad-request", True), error
         for headers in (
-                {"Tidings-Properties": "a&" * 257}, {"Tidings-Properties": "a=%zz"}, {"Tidings-Properties": "a=%ff"}, {"ce-a": "%0A"}, {"ce-tidings-sender": "ann"},
-                {"Tidings-Response-Topic": "%2B"}, {"Tidings-Response-Topic": "%00"}, {"Tidings-Correlation-Data": "%"}, {"traceparent": b"\xff"}):
-            for path, more in (("/v1/topics/bad", {}), ("/v1/topics/bad", {"Tidings-Split": "lines"}), ("/v1/publish", {})):
+            {"Tidings-Properties": "a&" * 257},
+            {"Tidings-Properties": "a=%zz"},
+            {"Tidings-Properties": "a=%ff"},
+            {"ce-a": "%0A"},
+            {"ce-tidings-sender": "ann"},
+            {"Tidings-Response-Topic": "%2B"},
+            {"Tidings-Response-Topic": "%00"},
+            {"Tidings-Correlation-Data": "%"},
+            {"traceparent": b"\xff"},
+        ):
+            for path, more in (
+                ("/v1/topics/bad", {}),
+                ("/v1/topics/bad", {"Tidings-Split": "lines"}),
+                ("/v1/publish", {}),
+            ):
                 assert node.request("POST", path, '{"topic":"bad"}', headers | more)[0] == 400, headers
-        assert node.request("POST", "/v1/publish", json.dumps([{"topic": "bad"}] * 1_000), {"ce-a": "x" * 3_000})[0] == 413
+        assert (
+            node.request("POST", "/v1/publish", json.dumps([{"topic": "bad"}] * 1_000), {"ce-a": "x" * 3_000})[0] == 413
+        )
         assert node.request("PUT", "/v1/streams/bad", "x", {"Content-Type": "text/plain", "ce-id": "1"})[0] == 400
         for pairs in ([("a", "")] * 257, [("", "")] * 70_000, [("a", "x" * 65_385)]):
             assert device.publish("bad", "x", 1, user_property=pairs) == 0x97
@@ -213,6 +320,7 @@ def test_python_callers(node, monkeypatch):
     async def instrumented(transport, request):
         request.headers["baggage"] = f"user={user.get()}"
         return await send(transport, request)
+
     monkeypatch.setattr(httpx.AsyncHTTPTransport, "handle_async_request", instrumented)
 
     async def publish(client, name):
@@ -222,6 +330,7 @@ def test_python_callers(node, monkeypatch):
     async def main():
         async with tidings.AsyncClient(node.url) as client:
             await asyncio.gather(publish(client, "ann"), publish(client, "bob"))
+
     asyncio.run(main())
     assert [event["properties"] for event in read(node, "callers")] == [{"baggage": "user=None"}] * 2
 
@@ -231,11 +340,18 @@ def test_command_line_backup_and_export(tmp_path):
     options = ["--property", "a=1", "--property", "a=2=é", "--response-topic", "answers", "--correlation-data", "7"]
     with Node("--shards", "1") as node:
         succeed("pub", "kept", "one", "--retain", *options, "--url", node.url)
-        subprocess.run([BINARY, "pub", "kept", "-", *options, "--url", node.url], input=b"two\n", check=True, timeout=30)
+        subprocess.run(
+            [BINARY, "pub", "kept", "-", *options, "--url", node.url], input=b"two\n", check=True, timeout=30
+        )
         succeed("backup", tmp_path / "backup", "--url", node.url)
     succeed("restore", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
     lines = run("export", "--data", tmp_path / "data").stdout
     with Node(data=str(tmp_path / "data")) as node:
         assert properties(node.json("/v1/events?topic=kept&retained=true")["events"][0]) == expected
-        subprocess.run([BINARY, "pub", "--events", "--url", node.url], input=lines.replace('"key":"', '"key":"again-').encode(), check=True, timeout=30)
+        subprocess.run(
+            [BINARY, "pub", "--events", "--url", node.url],
+            input=lines.replace('"key":"', '"key":"again-').encode(),
+            check=True,
+            timeout=30,
+        )
         assert [properties(event) for event in read(node, "kept")] == [expected] * 4

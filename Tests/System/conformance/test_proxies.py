@@ -142,7 +142,9 @@ class ProxyTests:
         if self.proxy.has_mqtt_over_tcp:
             devices.append(MQTTPublisher([Address(self.proxy.mqtt)], "drained/tcp", 10, 2))
         edge = self.cluster.edges[0]
-        with Workload(None, ["drained/a", "drained/b"], rate=10, subscribers=6, edges=[self.proxy], more_publishers=devices) as workload:
+        with Workload(
+            None, ["drained/a", "drained/b"], rate=10, subscribers=6, edges=[self.proxy], more_publishers=devices
+        ) as workload:
             workload.wait_for_publishes()
             self.assertEqual(edge.terminate(), 0)
             workload.wait_for_publishes()
@@ -155,11 +157,19 @@ class TLS(ProxyTests):
     def test_tls(self):
         """The proxy terminates TLS for HTTP and MQTT"""
         context = ssl.create_default_context(cafile=self.proxy.certificate)
-        with socket.create_connection(("127.0.0.1", self.proxy.tls), timeout=5) as plain, context.wrap_socket(plain, server_hostname="localhost") as line:
+        with (
+            socket.create_connection(("127.0.0.1", self.proxy.tls), timeout=5) as plain,
+            context.wrap_socket(plain, server_hostname="localhost") as line,
+        ):
             origin = f"https://localhost:{self.proxy.tls}"
-            line.sendall(f"POST /v1/topics/tls HTTP/1.1\r\nHost: localhost:{self.proxy.tls}\r\nOrigin: {origin}\r\nContent-Length: 1\r\n\r\nx".encode())
+            line.sendall(
+                f"POST /v1/topics/tls HTTP/1.1\r\nHost: localhost:{self.proxy.tls}\r\nOrigin: {origin}\r\nContent-Length: 1\r\n\r\nx".encode()
+            )
             self.assertIn(b"200 OK", line.recv(1 << 16))
-        with socket.create_connection(("127.0.0.1", self.proxy.mqtts), timeout=5) as plain, context.wrap_socket(plain, server_hostname="localhost") as line:
+        with (
+            socket.create_connection(("127.0.0.1", self.proxy.mqtts), timeout=5) as plain,
+            context.wrap_socket(plain, server_hostname="localhost") as line,
+        ):
             line.sendall(mqtt.connect("secret"))
             self.assertEqual(line.recv(2)[0] >> 4, mqtt.CONNACK)
 

@@ -36,34 +36,97 @@ class Publishing(NodeTest):
 
     def seconds(self, text):
         import datetime
+
         return datetime.datetime.fromisoformat(text.replace("Z", "+00:00")).timestamp()
 
     def test_topics(self):
         """Topics can be any UTF-8 string of 1 to 1024 bytes, except wildcards and control characters"""
         good = {
-            "a": "a", "a/b/c": "a/b/c", "a%2Fb": "a/b", "a%20b": "a b", "a+b".replace("+", "%20"): "a b", "%E2%82%AC/%F0%9F%98%80": "€/😀", "/leading": "/leading", "trailing/": "trailing/", "a//b": "a//b", "/": "/", "room/{42}/chat": "room/{42}/chat",
-            "a%3Fb%3Dc": "a?b=c", "%25": "%", "a%23b".replace("%23", "%22"): 'a"b', "back%5Cslash": "back\\slash", "dots/../x/.": "dots/../x/.", "x" * 1024: "x" * 1024, "%C3%A9" * 512: "é" * 512, "a$b": "a$b", "~!*'();:@&=,": "~!*'();:@&=,",
+            "a": "a",
+            "a/b/c": "a/b/c",
+            "a%2Fb": "a/b",
+            "a%20b": "a b",
+            "a+b".replace("+", "%20"): "a b",
+            "%E2%82%AC/%F0%9F%98%80": "€/😀",
+            "/leading": "/leading",
+            "trailing/": "trailing/",
+            "a//b": "a//b",
+            "/": "/",
+            "room/{42}/chat": "room/{42}/chat",
+            "a%3Fb%3Dc": "a?b=c",
+            "%25": "%",
+            "a%23b".replace("%23", "%22"): 'a"b',
+            "back%5Cslash": "back\\slash",
+            "dots/../x/.": "dots/../x/.",
+            "x" * 1024: "x" * 1024,
+            "%C3%A9" * 512: "é" * 512,
+            "a$b": "a$b",
+            "~!*'();:@&=,": "~!*'();:@&=,",
         }
         for path, topic in good.items():
             with self.subTest(path[:60]):
                 self.assertEqual(self.publish(path, "x")["topic"], topic)
-        bad = ["", "x" * 1025, "%C3%A9" * 513, "a%00", "a%0Ab", "a%1F", "a%7F", "a%C2%80", "a%C2%9F", "a+b", "+", "a/+/b", "%23", "a/%23", "a%2Bb", "%FF", "%C3", "%ED%A0%80", "%C0%80", "a%", "a%zz", "a%4"]
+        bad = [
+            "",
+            "x" * 1025,
+            "%C3%A9" * 513,
+            "a%00",
+            "a%0Ab",
+            "a%1F",
+            "a%7F",
+            "a%C2%80",
+            "a%C2%9F",
+            "a+b",
+            "+",
+            "a/+/b",
+            "%23",
+            "a/%23",
+            "a%2Bb",
+            "%FF",
+            "%C3",
+            "%ED%A0%80",
+            "%C0%80",
+            "a%",
+            "a%zz",
+            "a%4",
+        ]
         for path in bad:
             for method in ("POST", "PUT", "GET", "DELETE"):
                 with self.subTest(f"{method} {path[:60]}"):
-                    self.assert_problem(self.fetch(method, f"/v1/topics/{path}", body="x" if method in ("POST", "PUT") else None), 400)
+                    self.assert_problem(
+                        self.fetch(method, f"/v1/topics/{path}", body="x" if method in ("POST", "PUT") else None), 400
+                    )
         for path in ("$SYS/a", "$", "%24SYS/uptime", "$share/g/t"):
             for method in ("POST", "PUT", "DELETE"):
                 with self.subTest(f"{method} {path}"):
-                    self.assert_problem(self.fetch(method, f"/v1/topics/{path}", body="x" if method != "DELETE" else None), 403)
+                    self.assert_problem(
+                        self.fetch(method, f"/v1/topics/{path}", body="x" if method != "DELETE" else None), 403
+                    )
 
     def test_bodies(self):
         """Every body is stored unchanged. Events contain JSON as JSON, text as a string, and other data as base64"""
         cases = [
-            ("json", JSON, b'{"a": [1, 2.50, "\xc3\xa9"]}', "data", {"a": [1, 2.5, "é"]}), ("json with charset", {"Content-Type": "application/json; charset=utf-8"}, b"[1]", "data", [1]), ("vendor json", {"Content-Type": "application/vnd.x+json"}, b"null", "data", None), ("broken json", JSON, b'{"a":', "data", '{"a":'),
-            ("json number", JSON, b"12345678901234567890.12345", "data", 12345678901234567890.12345), ("text", {"Content-Type": "text/plain"}, "Grüße\nzwei\r\n".encode(), "data", "Grüße\nzwei\r\n"), ("nothing said", {}, b"plain", "data", "plain"), ("empty", {}, b"", "data", ""), ("quotes", {}, b'say "hi" \\ \x01\x1f', "data", 'say "hi" \\ \x01\x1f'),
-            ("binary", {"Content-Type": "application/octet-stream"}, bytes(range(256)), "data_base64", bytes(range(256))), ("image without a type", {}, b"\x89PNG\r\n\x1a\n\xff", "data_base64", b"\x89PNG\r\n\x1a\n\xff"), ("json in latin-1", JSON, b'"\xe9"', "data_base64", b'"\xe9"'), ("text with NUL", {}, b"a\x00b", "data", "a\x00b"),
-            ("separators", {}, "a\u2028b\u2029\ufeff".encode(), "data", "a\u2028b\u2029\ufeff"), ("largest", {}, b"m" * (1 << 20), "data", "m" * (1 << 20)),
+            ("json", JSON, b'{"a": [1, 2.50, "\xc3\xa9"]}', "data", {"a": [1, 2.5, "é"]}),
+            ("json with charset", {"Content-Type": "application/json; charset=utf-8"}, b"[1]", "data", [1]),
+            ("vendor json", {"Content-Type": "application/vnd.x+json"}, b"null", "data", None),
+            ("broken json", JSON, b'{"a":', "data", '{"a":'),
+            ("json number", JSON, b"12345678901234567890.12345", "data", 12345678901234567890.12345),
+            ("text", {"Content-Type": "text/plain"}, "Grüße\nzwei\r\n".encode(), "data", "Grüße\nzwei\r\n"),
+            ("nothing said", {}, b"plain", "data", "plain"),
+            ("empty", {}, b"", "data", ""),
+            ("quotes", {}, b'say "hi" \\ \x01\x1f', "data", 'say "hi" \\ \x01\x1f'),
+            (
+                "binary",
+                {"Content-Type": "application/octet-stream"},
+                bytes(range(256)),
+                "data_base64",
+                bytes(range(256)),
+            ),
+            ("image without a type", {}, b"\x89PNG\r\n\x1a\n\xff", "data_base64", b"\x89PNG\r\n\x1a\n\xff"),
+            ("json in latin-1", JSON, b'"\xe9"', "data_base64", b'"\xe9"'),
+            ("text with NUL", {}, b"a\x00b", "data", "a\x00b"),
+            ("separators", {}, "a\u2028b\u2029\ufeff".encode(), "data", "a\u2028b\u2029\ufeff"),
+            ("largest", {}, b"m" * (1 << 20), "data", "m" * (1 << 20)),
         ]
         for index, (name, headers, body, member, value) in enumerate(cases):
             with self.subTest(name):
@@ -97,8 +160,26 @@ class Publishing(NodeTest):
         self.assertEqual(self.fetch("POST", "/v1/topics/headers", {"Tidings-Ack": "committed"}, "sure").status, 200)
         self.assertEqual([event["data"] for event in self.history("headers")["events"][:2]], ["sure", "quick"])
         bad = [
-            ({"Tidings-Ack": "maybe"}, 400), ({"Tidings-Ack": ""}, 400), ({"Tidings-TTL": "soon"}, 400), ({"Tidings-TTL": "0s"}, 400), ({"Tidings-TTL": "-5s"}, 400), ({"Tidings-TTL": "1000d"}, 400), ({"Tidings-TTL": ""}, 400), ({"If-Match": "x"}, 400), ({"If-Match": "1.2.3"}, 400), ({"If-Match": ""}, 400),
-            ({"If-Match": "v1~short"}, 400), ({"If-Match": "-1"}, 400), ({"Idempotency-Key": ""}, 400), ({"Idempotency-Key": "k" * 257}, 400), ({"Tidings-Event": "t" * 257}, 400), ({"Tidings-Event": b"\xff".decode("utf-8", "surrogateescape")}, 400), ({"Content-Type": "nonsense"}, 415), ({"Content-Type": "a/b c"}, 415), ({"Content-Type": "x/" + "y" * 300}, 400), ({"Content-Type": ""}, 415),
+            ({"Tidings-Ack": "maybe"}, 400),
+            ({"Tidings-Ack": ""}, 400),
+            ({"Tidings-TTL": "soon"}, 400),
+            ({"Tidings-TTL": "0s"}, 400),
+            ({"Tidings-TTL": "-5s"}, 400),
+            ({"Tidings-TTL": "1000d"}, 400),
+            ({"Tidings-TTL": ""}, 400),
+            ({"If-Match": "x"}, 400),
+            ({"If-Match": "1.2.3"}, 400),
+            ({"If-Match": ""}, 400),
+            ({"If-Match": "v1~short"}, 400),
+            ({"If-Match": "-1"}, 400),
+            ({"Idempotency-Key": ""}, 400),
+            ({"Idempotency-Key": "k" * 257}, 400),
+            ({"Tidings-Event": "t" * 257}, 400),
+            ({"Tidings-Event": b"\xff".decode("utf-8", "surrogateescape")}, 400),
+            ({"Content-Type": "nonsense"}, 415),
+            ({"Content-Type": "a/b c"}, 415),
+            ({"Content-Type": "x/" + "y" * 300}, 400),
+            ({"Content-Type": ""}, 415),
         ]
         count = len(self.history("headers")["events"])
         for headers, status in bad:
@@ -134,7 +215,10 @@ class Publishing(NodeTest):
         self.assertFalse(self.publish("idempotent", "2", {"Idempotency-Key": "order-8"})["duplicate"])
         self.assertFalse(self.publish("idempotent", "3")["duplicate"])
         self.assertEqual([event["data"] for event in self.history("idempotent")["events"]], ["3", "2", "1"])
-        self.assertFalse(self.publish("idempotent/other", "1", {"Idempotency-Key": "order-7"})["duplicate"], "keys must be separate for each topic")
+        self.assertFalse(
+            self.publish("idempotent/other", "1", {"Idempotency-Key": "order-7"})["duplicate"],
+            "keys must be separate for each topic",
+        )
 
     def test_time_to_live(self):
         """Expired messages disappear from every response"""
@@ -157,7 +241,9 @@ class Publishing(NodeTest):
         self.assert_problem(self.fetch("GET", "/v1/topics/value"), 404)
         self.publish("value", '{"v":1}', {**JSON, "Tidings-Event": "set"}, method="PUT")
         response = self.fetch("GET", "/v1/topics/value")
-        self.assertEqual((response.status, response.body, response["Content-Type"]), (200, b'{"v":1}', "application/json"))
+        self.assertEqual(
+            (response.status, response.body, response["Content-Type"]), (200, b'{"v":1}', "application/json")
+        )
         self.assertEqual(response["X-Content-Type-Options"], "nosniff")
         tag = response["ETag"]
         self.assertRegex(tag, r'^"[^"]+"$')
@@ -182,13 +268,32 @@ class Publishing(NodeTest):
     def test_batch(self):
         """A batch, as an array or as NDJSON, returns one result per message, and errors with their index"""
         events = [
-            {"topic": "batch/a", "data": {"n": 1}, "type": "t"}, {"topic": "batch/+", "data": 1}, {"data": 1}, {"topic": "batch/b", "data": "text"}, "no object", {"topic": "$SYS/x", "data": 1}, {"topic": "batch/c", "data_base64": "AP/+"}, {"topic": "batch/c", "data_base64": "no base64!"},
-            {"topic": "batch/d", "data": "kept", "retain": True, "ttl": "1h", "key": "k"}, {"topic": "batch/d", "data": "kept", "retain": True, "key": "k"}, {"topic": "batch/e", "data": None, "datacontenttype": "application/json"}, {"topic": 5}, {"topic": "batch/f", "data": 1, "ttl": "never"}, {"topic": "batch/f", "data": 1, "retain": "yes"}, {"topic": "batch/g", "data": 1, "ifMatch": "7777"},
-            {"topic": "batch/h", "data": 1, "data_base64": "AA=="}, {"topic": "batch/i"},
+            {"topic": "batch/a", "data": {"n": 1}, "type": "t"},
+            {"topic": "batch/+", "data": 1},
+            {"data": 1},
+            {"topic": "batch/b", "data": "text"},
+            "no object",
+            {"topic": "$SYS/x", "data": 1},
+            {"topic": "batch/c", "data_base64": "AP/+"},
+            {"topic": "batch/c", "data_base64": "no base64!"},
+            {"topic": "batch/d", "data": "kept", "retain": True, "ttl": "1h", "key": "k"},
+            {"topic": "batch/d", "data": "kept", "retain": True, "key": "k"},
+            {"topic": "batch/e", "data": None, "datacontenttype": "application/json"},
+            {"topic": 5},
+            {"topic": "batch/f", "data": 1, "ttl": "never"},
+            {"topic": "batch/f", "data": 1, "retain": "yes"},
+            {"topic": "batch/g", "data": 1, "ifMatch": "7777"},
+            {"topic": "batch/h", "data": 1, "data_base64": "AA=="},
+            {"topic": "batch/i"},
         ]
         good = {0, 3, 6, 8, 9, 10, 16}
         statuses = {1: 400, 2: 400, 4: 400, 5: 403, 7: 400, 11: 400, 12: 400, 13: 400, 14: 412, 15: 400}
-        for name, headers, body in (("array", JSON, json.dumps(events)), ("lines", NDJSON, "\n".join(map(json.dumps, events))), ("lines with an end", NDJSON, "".join(json.dumps(event) + "\r\n" for event in events)), ("array without a type", {}, json.dumps(events))):
+        for name, headers, body in (
+            ("array", JSON, json.dumps(events)),
+            ("lines", NDJSON, "\n".join(map(json.dumps, events))),
+            ("lines with an end", NDJSON, "".join(json.dumps(event) + "\r\n" for event in events)),
+            ("array without a type", {}, json.dumps(events)),
+        ):
             with self.subTest(name):
                 response = self.fetch("POST", "/v1/publish", headers, body)
                 self.assertEqual(response.status, 200, response)
@@ -216,21 +321,41 @@ class Publishing(NodeTest):
         self.publish("copy/from", b"\xff\x00")
         self.publish("copy/from", "text")
         events = self.fetch("GET", "/v1/events?topic=copy/from&since=earliest").json()["events"]
-        response = self.fetch("POST", "/v1/publish", JSON, json.dumps([{**event, "topic": "copy/to"} for event in events]))
+        response = self.fetch(
+            "POST", "/v1/publish", JSON, json.dumps([{**event, "topic": "copy/to"} for event in events])
+        )
         self.assertEqual([("error" in result) for result in response.json()["results"]], [False] * 3)
-        kept = lambda event: {name: value for name, value in event.items() if name in ("type", "data", "data_base64", "datacontenttype")}
+        kept = lambda event: {
+            name: value for name, value in event.items() if name in ("type", "data", "data_base64", "datacontenttype")
+        }
         copies = self.fetch("GET", "/v1/events?topic=copy/to&since=earliest").json()["events"]
         self.assertEqual([kept(event) for event in copies], [kept(event) for event in events])
 
     def test_invalid_batches(self):
         """A batch with invalid JSON is refused completely, with line and column"""
-        for body in ("", " ", "{", "[", "[1,", '[{"topic":"a"]', "nonsense", '[{"topic":"none/a","data":1}] x', '[{"topic":"none/a","data":1},]', "\ufeff[]", '[{"topic":"none/a","data":01}]', '[{"topic":"none/a","data":"\x01"}]', "'a'"):
+        for body in (
+            "",
+            " ",
+            "{",
+            "[",
+            "[1,",
+            '[{"topic":"a"]',
+            "nonsense",
+            '[{"topic":"none/a","data":1}] x',
+            '[{"topic":"none/a","data":1},]',
+            "\ufeff[]",
+            '[{"topic":"none/a","data":01}]',
+            '[{"topic":"none/a","data":"\x01"}]',
+            "'a'",
+        ):
             with self.subTest(body):
                 document = self.assert_problem(self.fetch("POST", "/v1/publish", JSON, body), 400)
                 if body.strip():
                     self.assertRegex(document["detail"], r"line \d+")
                     self.assertRegex(document["detail"], r"column \d+")
-        document = self.assert_problem(self.fetch("POST", "/v1/publish", JSON, '[\n  {"topic":"none/a",\n   "data": oops}\n]'), 400)
+        document = self.assert_problem(
+            self.fetch("POST", "/v1/publish", JSON, '[\n  {"topic":"none/a",\n   "data": oops}\n]'), 400
+        )
         self.assertIn("line 3", document["detail"])
         self.assertIn("column 12", document["detail"])
         for body in ('"text"', "5", "null", "true"):
@@ -239,7 +364,9 @@ class Publishing(NodeTest):
         self.assertEqual(self.fetch("POST", "/v1/publish", JSON, "[]").json()["results"], [])
         self.assert_problem(self.fetch("POST", "/v1/publish", JSON, b"[" * 500 + b"]" * 500), 400)
         self.assert_problem(self.fetch("POST", "/v1/publish", JSON, b'[{"topic":"none/a","data":"\xff"}]'), 400)
-        response = self.fetch("POST", "/v1/publish", NDJSON, '{"topic":"lines/a","data":1}\n\n{"topic":\n{"topic":"lines/b","data":2}\n')
+        response = self.fetch(
+            "POST", "/v1/publish", NDJSON, '{"topic":"lines/a","data":1}\n\n{"topic":\n{"topic":"lines/b","data":2}\n'
+        )
         self.assertEqual(response.status, 200, response)
         self.assertEqual(["error" in result for result in response.json()["results"]], [False, True, False])
         self.assertEqual(self.history("none/a")["events"], [])
@@ -258,7 +385,9 @@ class Publishing(NodeTest):
         for index in range(25):
             self.publish("paged", str(index))
             self.publish("paged/else", "x")
-        self.assertEqual([event["data"] for event in self.history("paged")["events"]], [str(index) for index in reversed(range(25))])
+        self.assertEqual(
+            [event["data"] for event in self.history("paged")["events"]], [str(index) for index in reversed(range(25))]
+        )
         for limit in (1, 7, 24, 25, 26):
             found, before, pages = [], None, 0
             while True:
@@ -273,8 +402,23 @@ class Publishing(NodeTest):
             self.assertEqual(found, [str(index) for index in reversed(range(25))])
         cursor = self.history("paged", limit=1)["cursor"]
         self.publish("paged", "next")
-        self.assertEqual([event["data"] for event in self.fetch("GET", f"/v1/events?topic=paged&cursor={cursor}").json()["events"]], ["next"])
+        self.assertEqual(
+            [event["data"] for event in self.fetch("GET", f"/v1/events?topic=paged&cursor={cursor}").json()["events"]],
+            ["next"],
+        )
         self.assertEqual(self.history("never/published"), {"events": []})
-        for query in ("", "topic=a&topic=b", "topic=a/%23", "topic=+", "topic=a&limit=0", "topic=a&limit=x", "topic=a&limit=-1", "topic=a&before=nonsense", "topic=a&before=v1~0123456789ab~0.5", "topic=a&nonsense=1", "topic=%FF"):
+        for query in (
+            "",
+            "topic=a&topic=b",
+            "topic=a/%23",
+            "topic=+",
+            "topic=a&limit=0",
+            "topic=a&limit=x",
+            "topic=a&limit=-1",
+            "topic=a&before=nonsense",
+            "topic=a&before=v1~0123456789ab~0.5",
+            "topic=a&nonsense=1",
+            "topic=%FF",
+        ):
             with self.subTest(query):
                 self.assert_problem(self.fetch("GET", f"/v1/history?{query}"), 400)

@@ -116,7 +116,10 @@ class PublishingBodies(NodeTest):
     def test_refusals(self):
         """Requests that cannot work are refused before the body is sent"""
         self.publish("runs/closed", "x", [("Tidings-Close", "true")])
-        for headers, status in (([("Tidings-Split", "words")], 400), ([("Tidings-Split", "lines"), ("Idempotency-Key", "k")], 400)):
+        for headers, status in (
+            ([("Tidings-Split", "words")], 400),
+            ([("Tidings-Split", "lines"), ("Idempotency-Key", "k")], 400),
+        ):
             with self.subTest(headers):
                 self.assert_problem(self.fetch("POST", "/v1/topics/runs/bad", headers, "a\nb"), status)
         self.assert_problem(self.fetch("POST", "/v1/publish", [("Tidings-Split", "lines")], "x"), 400)

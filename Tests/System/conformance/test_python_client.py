@@ -62,7 +62,10 @@ class PublishingTests(ClientTest):
     def test_outcome(self):
         """Python: a publish that gives up says whether the message may be stored, and has the key to repeat it"""
         nowhere = f"http://127.0.0.1:{free_port()}"
-        for urls, outcome in [(nowhere, "refused"), ([lossy_proxy(self, self.node, lambda _: True), nowhere], "unknown")]:
+        for urls, outcome in [
+            (nowhere, "refused"),
+            ([lossy_proxy(self, self.node, lambda _: True), nowhere], "unknown"),
+        ]:
             with self.assertRaisesRegex(tidings.UnavailableError, f"{nowhere}.*Check the address") as caught:
                 self.connect(urls, retry_for=0).publish("outcome", "once")
             self.assertEqual(caught.exception.outcome, outcome)
@@ -81,6 +84,7 @@ class PublishingTests(ClientTest):
 
     def test_wrong_address(self):
         """Python: an address that is not a node fails at once, unless another address is one"""
+
         class Website(http.server.BaseHTTPRequestHandler):
             def do_POST(self):
                 self.rfile.read(int(self.headers["Content-Length"]))
@@ -116,7 +120,9 @@ class PublishingTests(ClientTest):
             import threading, tidings
             client = tidings.Client("http://localhost:{self.port}", token=lambda: "ignored")
             threading.Thread(target=lambda: (threading.main_thread().join(), client.publish("late", "stored"))).start()"""
-        done = subprocess.run([sys.executable, "-B", "-c", program], cwd=PYTHON_CLIENT, capture_output=True, text=True, timeout=PATIENCE)
+        done = subprocess.run(
+            [sys.executable, "-B", "-c", program], cwd=PYTHON_CLIENT, capture_output=True, text=True, timeout=PATIENCE
+        )
         self.assertEqual((done.stderr, self.stored("late")), ("", ["stored"]))
 
 
@@ -149,11 +155,17 @@ class SubscribingTests(ClientTest):
         """Python: a subscription starts with new messages, the last ones or the current values"""
         for number in range(4):
             self.client.publish(f"start/{number % 2}", number, retain=True)
-        new, last, current = self.subscribe("start/0"), self.subscribe("start/0", last=1), self.subscribe("start/+", retained=True)
+        new, last, current = (
+            self.subscribe("start/0"),
+            self.subscribe("start/0", last=1),
+            self.subscribe("start/+", retained=True),
+        )
         self.client.publish("start/0", 4)
         self.assertEqual((next(new).data, data(take(last, 2))), (4, [2, 4]))
         first, second, live = take(current, 3)
-        self.assertEqual(({first.data, second.data}, live.data, first.retained, live.retained), ({2, 3}, 4, True, False))
+        self.assertEqual(
+            ({first.data, second.data}, live.data, first.retained, live.retained), ({2, 3}, 4, True, False)
+        )
         self.assertCountEqual(data(take(self.subscribe("start/+", retained=True, cursor=first.cursor), 2)), [2, 3])
         self.assertEqual(next(self.subscribe("start/+", retained=True, cursor=second.cursor)).data, 4)
 
@@ -171,11 +183,16 @@ class SubscribingTests(ClientTest):
         live, notified = self.subscribe(["closed/1", "closed/2"]), self.subscribe("closed/+", include_closed=True)
         self.client.publish("closed/1", "last", close=True)
         self.assertEqual(next(live).data, "last")
-        self.assertEqual([(item.data, item.type) for item in take(notified, 2)], [("last", None), (None, "tidings.closed")])
+        self.assertEqual(
+            [(item.data, item.type) for item in take(notified, 2)], [("last", None), (None, "tidings.closed")]
+        )
         self.client.publish("closed/2", "", close=True)
         self.assertEqual(list(live), [])
         (last,) = self.subscribe("closed/1", since="earliest")
-        self.assertEqual((last.data, list(self.subscribe("closed/1", cursor=last.cursor)), list(self.subscribe("closed/1"))), ("last", [], []))
+        self.assertEqual(
+            (last.data, list(self.subscribe("closed/1", cursor=last.cursor)), list(self.subscribe("closed/1"))),
+            ("last", [], []),
+        )
         self.refusal(tidings.TopicClosedError, self.client.publish, "closed/1", "too late")
 
     def test_consumer(self):
@@ -196,6 +213,7 @@ class SubscribingTests(ClientTest):
 
     def test_interruptions(self):
         """Python: a subscription continues after a timeout or a cancellation, and fails when its client is closed"""
+
         async def run():
             async with tidings.AsyncClient(self.node.url) as client:
                 impatient = await client.subscribe("quiet", timeout=0.05)
@@ -214,6 +232,7 @@ class SubscribingTests(ClientTest):
             with self.assertRaisesRegex(tidings.TidingsError, "The client is closed"):
                 await waiting
             self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
+
         asyncio.run(run())
 
 
@@ -224,13 +243,28 @@ class AccessTests(ClientTest):
     def setUpClass(cls):
         cls.folder = folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
         (folder / "secret").write_text(cls.SECRET)
-        (folder / "rules").write_text("user ann publish ann/#\nuser limited messages 1/s\nclaim role=staff publish staff\n")
-        subprocess.run([BINARY, "passwd", folder / "passwords", "ann"], input=b"correct horse", check=True, capture_output=True)
+        (folder / "rules").write_text(
+            "user ann publish ann/#\nuser limited messages 1/s\nclaim role=staff publish staff\n"
+        )
+        subprocess.run(
+            [BINARY, "passwd", folder / "passwords", "ann"], input=b"correct horse", check=True, capture_output=True
+        )
         subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
         cls.https = f"127.0.0.1:{free_port()}"
         cls.options = (
-            "--jwt-secret-file", folder / "secret", "--access", folder / "rules", "--password-file", folder / "passwords",
-            "--https", cls.https, "--certificate", folder / "node.pem", "--key", folder / "node-key.pem")
+            "--jwt-secret-file",
+            folder / "secret",
+            "--access",
+            folder / "rules",
+            "--password-file",
+            folder / "passwords",
+            "--https",
+            cls.https,
+            "--certificate",
+            folder / "node.pem",
+            "--key",
+            folder / "node-key.pem",
+        )
         super().setUpClass()
 
     def token(self, user="bob", **options):
@@ -238,13 +272,20 @@ class AccessTests(ClientTest):
 
     def test_refusal(self):
         """Python: a token allows what it names, and refused credentials fail at once"""
-        bob = self.connect(self.node.url, token=self.token(publish="bob/#", subscribe=["bob/1"], claims={"role": "staff"}))
+        bob = self.connect(
+            self.node.url, token=self.token(publish="bob/#", subscribe=["bob/1"], claims={"role": "staff"})
+        )
         bob.publish("bob/1", "mine")
         bob.publish("staff", "")
         self.assertEqual(next(bob.subscribe("bob/1", last=1)).data, "mine")
         self.refusal(tidings.ForbiddenError, bob.publish, "ann/1", "")
         self.refusal(tidings.ForbiddenError, bob.subscribe, "bob/#")
-        for token in [None, "nonsense", self.token(publish="#", expires_in=-600), tidings.create_token("x" * 32, "bob", publish="#")]:
+        for token in [
+            None,
+            "nonsense",
+            self.token(publish="#", expires_in=-600),
+            tidings.create_token("x" * 32, "bob", publish="#"),
+        ]:
             self.refusal(tidings.AuthenticationError, self.connect(self.node.url, token=token).publish, "bob/1", "")
 
     def test_tls(self):
@@ -267,6 +308,7 @@ class AccessTests(ClientTest):
 
     def test_new_grant(self):
         """Python: after a refusal, the client asks for a new token once"""
+
         async def token():
             calls.append(None)
             return self.token(subscribe=rooms)
@@ -286,6 +328,7 @@ class AccessTests(ClientTest):
 
     def test_token_function(self):
         """Python: a token function is called again after a network error, but not after other errors"""
+
         def token():
             if errors:
                 raise errors.pop()
@@ -299,7 +342,9 @@ class AccessTests(ClientTest):
 
     def test_revocation(self):
         """Python: a waiting subscription fails when its user is revoked"""
-        subscription = self.connect(self.node.url, token=lambda: self.token("eve", subscribe="a")).subscribe("a", timeout=PATIENCE)
+        subscription = self.connect(self.node.url, token=lambda: self.token("eve", subscribe="a")).subscribe(
+            "a", timeout=PATIENCE
+        )
         with open(self.folder / "rules", "a") as rules:
             rules.write("revoke user eve\n")
         with self.assertRaisesRegex(tidings.AuthenticationError, "revoked"):
@@ -307,6 +352,7 @@ class AccessTests(ClientTest):
 
     def test_remove_from_room(self):
         """Python: a server takes one room from a user, whose other room continues"""
+
         def grants(topics):
             return {topic: tidings.create_grant(self.SECRET, 7, topic) for topic in topics if topic in rooms}
 
@@ -332,7 +378,9 @@ class AccessTests(ClientTest):
         self.refusal(tidings.ForbiddenError, member.delete_topic, topic)
         self.assertEqual([server.remove_message(topic, position) for _ in range(2)], [True, False])
         kind, notice = server.history(topic)
-        self.assertEqual((kind.data, notice.type, notice.properties), ("kind", "tidings.removed", {"removed": position}))
+        self.assertEqual(
+            (kind.data, notice.type, notice.properties), ("kind", "tidings.removed", {"removed": position})
+        )
         self.assertEqual([server.delete_topic(topic) for _ in range(2)], [True, False])
         self.assertEqual(server.history(topic), [])
 
@@ -341,9 +389,14 @@ class AccessTests(ClientTest):
         server = self.connect(self.node.url, token=self.token("server", server=True, manage="a"))
         user = "kim & co/1"
         request = urllib.request.Request(
-            f"{self.node.url}/v1/events?topic=a", headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token(user, subscribe='a')}"})
+            f"{self.node.url}/v1/events?topic=a",
+            headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token(user, subscribe='a')}"},
+        )
         with urllib.request.urlopen(request, timeout=PATIENCE) as stream:
-            self.assertEqual([server.disconnect(name) for name in ("kim", user)], [tidings.Disconnected(0, ()), tidings.Disconnected(1, ())])
+            self.assertEqual(
+                [server.disconnect(name) for name in ("kim", user)],
+                [tidings.Disconnected(0, ()), tidings.Disconnected(1, ())],
+            )
             with contextlib.suppress(http.client.IncompleteRead):
                 stream.read()  # Only returns when the connection has ended.
 
@@ -355,14 +408,20 @@ class AccessTests(ClientTest):
         self.assertRaises(ValueError, server.members, "hall/+")
         request = urllib.request.Request(
             f"{self.node.url}/v1/events?topic=hall%20%C3%A9&enter=hall%20%C3%A9&memberData=7",
-            headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token('joy', subscribe='hall é')}"})
+            headers={"Accept": "text/event-stream", "Authorization": f"Bearer {self.token('joy', subscribe='hall é')}"},
+        )
         with urllib.request.urlopen(request, timeout=PATIENCE):
             until(lambda: server.members("hall é").count == 1, PATIENCE, "the member")
-            self.assertEqual([(each.id, each.data, each.since.tzname()) for each in server.members("hall é").members], [("joy", 7, "UTC")])
+            self.assertEqual(
+                [(each.id, each.data, each.since.tzname()) for each in server.members("hall é").members],
+                [("joy", 7, "UTC")],
+            )
 
     def test_sign_out(self):
         """Python: an administrator revokes the tokens that a user has"""
-        subscription = self.connect(self.node.url, token=self.token("lee", subscribe="a")).subscribe("a", timeout=PATIENCE)
+        subscription = self.connect(self.node.url, token=self.token("lee", subscribe="a")).subscribe(
+            "a", timeout=PATIENCE
+        )
         self.connect(self.node.url, token=self.token("server", admin=True)).sign_out("lee")
         self.refusal(tidings.AuthenticationError, next, subscription)
 
@@ -371,8 +430,12 @@ class AccessTests(ClientTest):
         server = self.connect(self.node.url, token=self.token("server", admin=True))
         for missing in (None, ""):
             for call, *arguments in [
-                (tidings.create_token, self.SECRET, missing), (tidings.create_grant, self.SECRET, missing, "a"), (server.sign_out, missing),
-                (server.disconnect, missing), (server.remove_from_room, missing, "a"), (server.remove_from_room, "max", missing),
+                (tidings.create_token, self.SECRET, missing),
+                (tidings.create_grant, self.SECRET, missing, "a"),
+                (server.sign_out, missing),
+                (server.disconnect, missing),
+                (server.remove_from_room, missing, "a"),
+                (server.remove_from_room, "max", missing),
             ]:
                 self.assertRaises(ValueError, call, *arguments)
 
@@ -387,7 +450,9 @@ class AccessTests(ClientTest):
         """Python: a relay that may not subscribe to its stop topic fails before it reads its source, and tells its readers"""
         client = self.connect(self.node.url, token=self.token(manage="run", subscribe="run"))
         self.refusal(tidings.ForbiddenError, client.relay, "run", ["unread"])
-        self.assertEqual([item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["started", "failed"])
+        self.assertEqual(
+            [item.type for item in client.subscribe("run", since="earliest", timeout=PATIENCE)], ["started", "failed"]
+        )
 
 
 if __name__ == "__main__":

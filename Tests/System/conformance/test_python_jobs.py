@@ -54,10 +54,13 @@ class JobTests(NodeTest):
             run.progress(100)
         runs = [ending(self.client, topic) for topic in ("failed", "obeys", "ignores")]
         self.assertEqual(
-            [(each.state, each.reason or each.progress) for each in runs], [("failed", "Out of paper."), ("stopped", "cleaned up"), ("complete", 100)])
+            [(each.state, each.reason or each.progress) for each in runs],
+            [("failed", "Out of paper."), ("stopped", "cleaned up"), ("complete", 100)],
+        )
 
     def test_one_writer(self):
         """Python: of writers that begin together one gets the run, also a queued one, and the others are told and leave it alone"""
+
         def work(topic, name):
             try:
                 with self.client.write_run(topic, wait=PATIENCE) as run:
@@ -95,6 +98,7 @@ class JobTests(NodeTest):
 
     def test_blocked_loop(self):
         """Python: while the application's event loop is blocked, its runs keep their leases and show progress"""
+
         async def token():
             loops.add(asyncio.get_running_loop())
             return "ignored"
@@ -120,7 +124,9 @@ class JobTests(NodeTest):
 
         loops, has_begun, may_answer = set(), asyncio.Event(), asyncio.Event()
         asyncio.run(main())
-        self.assertEqual([ending(self.client, topic).state for topic in ("blocked/other", "blocked/job")], ["complete"] * 2)
+        self.assertEqual(
+            [ending(self.client, topic).state for topic in ("blocked/other", "blocked/job")], ["complete"] * 2
+        )
 
 
 class OutageTests(unittest.TestCase):
@@ -141,7 +147,10 @@ class OutageTests(unittest.TestCase):
                 if step == 64:
                     until(lambda: len(self.retries.records) > 6, PATIENCE, "many retries")
         self.assertIsInstance(run.error, tidings.UnavailableError)
-        self.assertRegex("\n".join(self.retries.warnings), r"\ANo answer from .*Retrying.*\nThe run job has ended\. No node has stored its end yet.*\Z")
+        self.assertRegex(
+            "\n".join(self.retries.warnings),
+            r"\ANo answer from .*Retrying.*\nThe run job has ended\. No node has stored its end yet.*\Z",
+        )
         self.node.start()
         result = ending(self.reader, "job")
         self.assertEqual((result.state, result.progress), ("complete", 80))
@@ -152,7 +161,9 @@ class OutageTests(unittest.TestCase):
         self.node.kill()
         self.assertIsInstance(self.client.relay("answer", iter(words), wait=0.1).error, tidings.UnavailableError)
         self.node.start()
-        self.assertEqual(ending(self.reader, "answer"), tidings.Run("complete", (tidings.Piece("text", "".join(words)),)))
+        self.assertEqual(
+            ending(self.reader, "answer"), tidings.Run("complete", (tidings.Piece("text", "".join(words)),))
+        )
 
     def test_full_buffer(self):
         """Python: output that no longer fits into the buffer fails the run for its readers, and the job continues"""

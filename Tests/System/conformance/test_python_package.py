@@ -34,7 +34,13 @@ class PackageTests(unittest.TestCase):
         self.folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
 
     def run_module(self, *arguments, cwd=PYTHON_CLIENT, **variables):
-        done = subprocess.run([sys.executable, "-B", "-m", *arguments], cwd=cwd, env=os.environ | variables, capture_output=True, text=True)
+        done = subprocess.run(
+            [sys.executable, "-B", "-m", *arguments],
+            cwd=cwd,
+            env=os.environ | variables,
+            capture_output=True,
+            text=True,
+        )
         self.assertEqual(done.returncode, 0, done.stdout + done.stderr)
         return done.stdout
 
@@ -44,22 +50,35 @@ class PackageTests(unittest.TestCase):
 
     def test_same_interface(self):
         """Python: the plain client has the methods, parameters and defaults of the one for asyncio"""
+
         def methods(kind):
             return {
-                name.replace("aclose", "close"): [(each.name, each.kind, each.default) for each in inspect.signature(method).parameters.values()]
-                for name, method in inspect.getmembers(kind, inspect.isfunction) if name == "__init__" or not name.startswith("_")}
+                name.replace("aclose", "close"): [
+                    (each.name, each.kind, each.default) for each in inspect.signature(method).parameters.values()
+                ]
+                for name, method in inspect.getmembers(kind, inspect.isfunction)
+                if name == "__init__" or not name.startswith("_")
+            }
+
         self.assertEqual(methods(tidings.Client), methods(tidings.AsyncClient))
 
     def test_wheel(self):
         """Python: the wheel has the server's version and its types, and gives pytest a new node for each test"""
         self.run_module("build", "--wheel", "--no-isolation", "--outdir", self.folder)
-        version = re.search(r"\d+\.\d+\.\d+", subprocess.run([BINARY, "--version"], capture_output=True, text=True).stdout)[0]
+        version = re.search(
+            r"\d+\.\d+\.\d+", subprocess.run([BINARY, "--version"], capture_output=True, text=True).stdout
+        )[0]
         with zipfile.ZipFile(self.folder / f"tidings-{version}-py3-none-any.whl") as wheel:
             self.assertIn("tidings/py.typed", wheel.namelist())
             wheel.extractall(self.folder / "installed")
         (self.folder / "test_application.py").write_text(APPLICATION_TESTS)
         output = self.run_module(
-            "pytest", "test_application.py", cwd=self.folder, PYTHONPATH=str(self.folder / "installed"), TIDINGS_BINARY=str(BINARY))
+            "pytest",
+            "test_application.py",
+            cwd=self.folder,
+            PYTHONPATH=str(self.folder / "installed"),
+            TIDINGS_BINARY=str(BINARY),
+        )
         self.assertIn("2 passed", output)
 
 

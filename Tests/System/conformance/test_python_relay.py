@@ -28,6 +28,7 @@ class RelayTests(NodeTest):
             async with tidings.AsyncClient(self.node.url) as client:
                 await asyncio.wait_for(function(client), PATIENCE)
             self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
+
         asyncio.run(run())
 
     def test_complete(self):
@@ -45,18 +46,26 @@ class RelayTests(NodeTest):
         self.run_async(relay)
         self.assertEqual(self.read("long"), ("".join(words), None))
         result = self.client.relay("mixed", ["a", None, "", {"tool": 1}, {"tool": 2}, "b"])
-        messages = [(item.data, item.type) for item in self.client.subscribe("mixed", since="earliest", timeout=PATIENCE)]
-        self.assertEqual((messages, result.messages), ([("", "started")] + [(value, None) for value in ["a", {"tool": 1}, {"tool": 2}, "b"]], 4))
+        messages = [
+            (item.data, item.type) for item in self.client.subscribe("mixed", since="earliest", timeout=PATIENCE)
+        ]
+        self.assertEqual(
+            (messages, result.messages),
+            ([("", "started")] + [(value, None) for value in ["a", {"tool": 1}, {"tool": 2}, "b"]], 4),
+        )
 
     def test_lost_responses(self):
         """Python: a relay repeats no text when the response to each publish is lost once, including the first and the one that closes"""
         proxy = lossy_proxy(self, self.node, lambda response: b'"duplicate":false' in response)
         with tidings.Client(proxy) as client:
             result = client.relay("lossy", ["one ", "two ", "three"])
-        self.assertEqual((self.read("lossy"), len(self.retries.records)), (("one two three", None), result.messages + 2))
+        self.assertEqual(
+            (self.read("lossy"), len(self.retries.records)), (("one two three", None), result.messages + 2)
+        )
 
     def test_failure(self):
         """Python: if the source fails or is interrupted, readers get its text and `failed`, and the caller gets the exception"""
+
         def source(error):
             yield "so far"
             raise error
@@ -79,18 +88,26 @@ class RelayTests(NodeTest):
     def test_large_pieces(self):
         """Python: text that is too large is divided, and readers are told of any other piece that cannot be stored"""
         text = "é🙂" * 200_000
-        refused = [tidings.Piece("tool-result", value) for value in ({"a": "x" * 1_200_000}, bytes(12 << 20), bytes(70 << 20), {1, 2})]
+        refused = [
+            tidings.Piece("tool-result", value)
+            for value in ({"a": "x" * 1_200_000}, bytes(12 << 20), bytes(70 << 20), {1, 2})
+        ]
         self.assertIsNone(self.client.relay("large", [text, *refused, "after"]).error)
         *_, run = self.client.read_run("large")
         omitted = tidings.Piece("omitted", {"type": "tool-result"})
-        self.assertEqual(run, tidings.Run("complete", (tidings.Piece("text", text), *[omitted] * 4, tidings.Piece("text", "after"))))
+        self.assertEqual(
+            run, tidings.Run("complete", (tidings.Piece("text", text), *[omitted] * 4, tidings.Piece("text", "after")))
+        )
         self.assertEqual(len(self.retries.warnings), 1, self.retries.warnings)
         with Node("--max-message", "2KiB") as node, tidings.Client(node.url) as client:
             client.relay("small", [text[:3_000]])
-            self.assertEqual(list(client.read_run("small"))[-1], tidings.Run("complete", (tidings.Piece("text", text[:3_000]),)))
+            self.assertEqual(
+                list(client.read_run("small"))[-1], tidings.Run("complete", (tidings.Piece("text", text[:3_000]),))
+            )
 
     def test_refused_piece(self):
         """Python: if a piece is refused, a relay publishes nothing after it, lets its source finish, and returns the reason"""
+
         def source():
             self.client.publish("refused", "before", close=True)
             yield "refused"
@@ -104,6 +121,7 @@ class RelayTests(NodeTest):
 
     def test_stop_and_cancel(self):
         """Python: stop or a cancellation interrupts a source that waits, and readers are told which it was"""
+
         async def source():
             try:
                 yield "thinking"
@@ -127,10 +145,14 @@ class RelayTests(NodeTest):
 
         closed = []
         self.run_async(relay)
-        self.assertEqual((self.read("stopped"), self.read("cancelled"), closed), (("thinking", "stopped"), ("thinking", "failed"), [True, True]))
+        self.assertEqual(
+            (self.read("stopped"), self.read("cancelled"), closed),
+            (("thinking", "stopped"), ("thinking", "failed"), [True, True]),
+        )
 
     def test_shutdown(self):
         """Python: readers get `failed` when the program ends or closes its client during a relay"""
+
         async def source():
             yield "thinking"
             await asyncio.Future()
@@ -153,6 +175,7 @@ class RelayTests(NodeTest):
 
     def test_stop_in_plain_code(self):
         """Python: after stop, the topic is closed while a plain source still blocks, and an earlier stop keeps it from starting"""
+
         def source():
             try:
                 yield "first"
@@ -172,6 +195,7 @@ class RelayTests(NodeTest):
 
     def test_back_pressure(self):
         """Python: while nothing can be stored, a relay stops reading its source"""
+
         async def source():
             self.node.pause()
             for number in range(3_000):
@@ -262,7 +286,11 @@ class ClusterTests(unittest.TestCase):
         publish(client)
         wait_for_consumer()
         self.assertEqual(first.request("POST", f"/v1/cluster/nodes/{first.name}/drain")[0], 202)
-        until(lambda: any(first.url in record.getMessage() for record in self.retries.records), PATIENCE, "the consumer to leave")
+        until(
+            lambda: any(first.url in record.getMessage() for record in self.retries.records),
+            PATIENCE,
+            "the consumer to leave",
+        )
         publish(client)
         wait_for_consumer()
 

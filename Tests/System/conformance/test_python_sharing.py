@@ -18,7 +18,9 @@ async def take(subscription, count):
 async def wait_together(subscriptions):
     """Returns tasks for the next item of each subscription, when all of them wait in a shared poll."""
     tasks = [asyncio.ensure_future(anext(subscription, None)) for subscription in subscriptions]
-    await asyncio.to_thread(until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait")
+    await asyncio.to_thread(
+        until, lambda: all(each._inbox.poll for each in subscriptions), PATIENCE, "the subscriptions to wait"
+    )
     return tasks
 
 
@@ -31,24 +33,32 @@ class SharingTests(unittest.TestCase):
             async with tidings.AsyncClient(url, **options) as client:
                 await asyncio.wait_for(function(client), 2 * PATIENCE)
             self.assertEqual(asyncio.all_tasks(), {asyncio.current_task()})
+
         asyncio.run(run())
 
     def test_many_answers(self):
         """Python: 100 answers that wait for a stop hold one request, their readers another, and each stop reaches only its own"""
+
         async def source(number):
             yield str(number)
             await asyncio.Future()
 
         async def run(client):
             topics = [f"runs/{number}" for number in range(100)]
-            relays = [asyncio.create_task(client.relay(topic, source(number), lease=600)) for number, topic in enumerate(topics)]
+            relays = [
+                asyncio.create_task(client.relay(topic, source(number), lease=600))
+                for number, topic in enumerate(topics)
+            ]
             readers = await asyncio.gather(*(client.subscribe(topic, since="earliest") for topic in topics))
             beginnings = await asyncio.gather(*(take(reader, 2) for reader in readers))
             self.assertEqual([data(each) for each in beginnings], [["", str(number)] for number in range(100)])
             endings = await wait_together(readers)
             await asyncio.to_thread(until, lambda: len(balancer.reading) == 2, PATIENCE, "two long-polls")
             await client.stop(topics[7])
-            self.assertEqual(((await endings[7]).type, (await relays[7]).stopped, await anext(readers[7], None)), ("stopped", True, None))
+            self.assertEqual(
+                ((await endings[7]).type, (await relays[7]).stopped, await anext(readers[7], None)),
+                ("stopped", True, None),
+            )
             self.assertEqual(sum(task.done() for task in relays + endings), 2)
             await asyncio.gather(*map(client.stop, topics))
             self.assertEqual({message.type for message in await asyncio.gather(*endings)}, {"stopped"})
@@ -59,18 +69,29 @@ class SharingTests(unittest.TestCase):
 
     def test_batches(self):
         """Python: publishes that are made together share a request, have their own results, and fit a small --max-message"""
+
         async def run(client):
             await client.publish("closed", "", close=True)
             # A request that is lost costs each of its messages one retry.
             balancer.loses = b'"published":3,"failed":3'
             results = asyncio.gather(
-                client.publish("a", "text"), client.publish("a/+", ""), client.publish("closed", "late"), client.publish("a", b"\xff", retain=True),
-                client.publish("b", "", if_match="9"), client.publish("c", {"a": 1}), return_exceptions=True)
+                client.publish("a", "text"),
+                client.publish("a/+", ""),
+                client.publish("closed", "late"),
+                client.publish("a", b"\xff", retain=True),
+                client.publish("b", "", if_match="9"),
+                client.publish("c", {"a": 1}),
+                return_exceptions=True,
+            )
             await asyncio.to_thread(until, lambda: self.retries.records, PATIENCE, "the loss")
             balancer.loses = None
             self.assertEqual(
-                [result.duplicate if isinstance(result, tidings.Published) else type(result) for result in await results],
-                [True, tidings.InvalidRequestError, tidings.TopicClosedError, True, tidings.ConflictError, True])
+                [
+                    result.duplicate if isinstance(result, tidings.Published) else type(result)
+                    for result in await results
+                ],
+                [True, tidings.InvalidRequestError, tidings.TopicClosedError, True, tidings.ConflictError, True],
+            )
             payloads = [f"{number} " * 20 for number in range(60)] + ["x" * 2_000]
             await asyncio.gather(*(client.publish("many", payload) for payload in payloads))
             self.assertCountEqual(data(await client.history("many", limit=100)), payloads)
@@ -80,8 +101,11 @@ class SharingTests(unittest.TestCase):
 
     def test_overlap(self):
         """Python: subscriptions with overlapping filters each get their messages once, while others join, are slow and are dropped"""
+
         async def run(client):
-            everything, one, slow = [await client.subscribe(filters) for filters in ("many/#", ["many/1", "many/+/none"], "many/+")]
+            everything, one, slow = [
+                await client.subscribe(filters) for filters in ("many/#", ["many/1", "many/+/none"], "many/+")
+            ]
             firsts = await wait_together([everything, one, slow])
             await client.publish("many/1", "first")
             self.assertEqual(data(await asyncio.gather(*firsts)), ["first"] * 3)
@@ -100,13 +124,16 @@ class SharingTests(unittest.TestCase):
                 self.assertCountEqual(data(await task), [text for _, text in sent[number:]])
             self.assertIsNone(slow._inbox.poll)
             self.assertCountEqual(data(await take(slow, 60)), data(received))
-            self.assertCountEqual(data(await take(await client.subscribe("many/#", cursor=received[29].cursor), 30)), data(received[30:]))
+            self.assertCountEqual(
+                data(await take(await client.subscribe("many/#", cursor=received[29].cursor), 30)), data(received[30:])
+            )
 
         with Node() as node:
             self.run_client(node.url, run)
 
     def test_busy_topic(self):
         """Python: a subscription that always finds a new message shares its poll too"""
+
         async def run(client):
             subscription = await client.subscribe("busy", last=1)
             # It must come back within a second, which a busy machine can miss.
@@ -120,6 +147,7 @@ class SharingTests(unittest.TestCase):
 
     def test_too_many_filters(self):
         """Python: subscriptions whose filters do not fit into one request are divided"""
+
         async def run(client):
             topics = [f"{'long' * 25}/{number}" for number in range(40)]
             tasks = await wait_together([await client.subscribe(topic) for topic in topics])
@@ -132,6 +160,7 @@ class SharingTests(unittest.TestCase):
 
     def test_revocation_and_gap(self):
         """Python: a revocation ends only its own subscription, and each of the others gets its own gap"""
+
         async def run(client):
             lost, *kept = [await client.subscribe(topic) for topic in ("lost", "kept/1", "kept/2")]
             refused, *gaps = await wait_together([lost, *kept])

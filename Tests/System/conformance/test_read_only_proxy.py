@@ -41,7 +41,8 @@ class ReadOnlyProxyTests(unittest.TestCase):
         return {
             "messages": [shard["committed"] for shard in status["shards"]],
             "consumers": [{**each, "lag": None} for each in self.node.json("/v1/consumers")["items"]],
-            "present": self.node.json("/v1/presence?topic=%23"), "nodes": [(node["name"], node["state"]) for node in status["nodes"]],
+            "present": self.node.json("/v1/presence?topic=%23"),
+            "nodes": [(node["name"], node["state"]) for node in status["nodes"]],
         }
 
     def test_reading(self):
@@ -63,18 +64,60 @@ class ReadOnlyProxyTests(unittest.TestCase):
         get = "GET {} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".format
         body = json.dumps({"consumer": "billing"})
         requests = [
-            *(f"{method} /v1/topics/orders/1 HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx" for method in ("POST", "PUT", "DELETE")),
-            "POST /v1/publish HTTP/1.1\r\nHost: a\r\nContent-Length: 26\r\n\r\n{\"topic\":\"a\",\"data\":\"b\"}",
-            *(f"{method} /v1/events HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n{body}" for method in ("POST", "QUERY")),
+            *(
+                f"{method} /v1/topics/orders/1 HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx"
+                for method in ("POST", "PUT", "DELETE")
+            ),
+            'POST /v1/publish HTTP/1.1\r\nHost: a\r\nContent-Length: 26\r\n\r\n{"topic":"a","data":"b"}',
+            *(
+                f"{method} /v1/events HTTP/1.1\r\nHost: a\r\nContent-Length: {len(body)}\r\n\r\n{body}"
+                for method in ("POST", "QUERY")
+            ),
             # Both protocols could publish after the handshake.
-            *(f"GET {path} HTTP/1.1\r\nHost: a\r\n{UPGRADE}Sec-WebSocket-Protocol: {name}\r\n\r\n" for path, name in (("/v1/ws", "tidings.v1"), ("/mqtt", "mqtt"))),
+            *(
+                f"GET {path} HTTP/1.1\r\nHost: a\r\n{UPGRADE}Sec-WebSocket-Protocol: {name}\r\n\r\n"
+                for path, name in (("/v1/ws", "tidings.v1"), ("/mqtt", "mqtt"))
+            ),
             # Reading as a consumer advances its position, however its name is encoded.
-            *(get(f"/v1/events?{query}") for query in (
-                "consumer=billing", "topic=a&consumer=billing", "%63onsumer=billing", "topic=a&&consumer=billing", "consumer=new&topic=a", "Consumer=billing",
-                "enter=orders/1&member=me&wait=1", "%65nter=orders/1&member=me&wait=1", "topic=a&ente%72=orders/1&member=me&wait=1")),
-            *(get(path) for path in ("//v1/events?consumer=billing", "/v1/%65vents?consumer=billing", "/v1/x/../events?consumer=billing", "/v1/topics/../events?consumer=billing")),
-            *(get(path) for path in ("/", "/metrics", "/v1/cluster", "/v1/cluster/events", "/v1/consumers", "/v1/consumers/billing", "/v1/echo")),
-            *(f"POST /v1/cluster/nodes/{urllib.parse.quote(name)}/drain HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n" for name, _ in before["nodes"]),
+            *(
+                get(f"/v1/events?{query}")
+                for query in (
+                    "consumer=billing",
+                    "topic=a&consumer=billing",
+                    "%63onsumer=billing",
+                    "topic=a&&consumer=billing",
+                    "consumer=new&topic=a",
+                    "Consumer=billing",
+                    "enter=orders/1&member=me&wait=1",
+                    "%65nter=orders/1&member=me&wait=1",
+                    "topic=a&ente%72=orders/1&member=me&wait=1",
+                )
+            ),
+            *(
+                get(path)
+                for path in (
+                    "//v1/events?consumer=billing",
+                    "/v1/%65vents?consumer=billing",
+                    "/v1/x/../events?consumer=billing",
+                    "/v1/topics/../events?consumer=billing",
+                )
+            ),
+            *(
+                get(path)
+                for path in (
+                    "/",
+                    "/metrics",
+                    "/v1/cluster",
+                    "/v1/cluster/events",
+                    "/v1/consumers",
+                    "/v1/consumers/billing",
+                    "/v1/echo",
+                )
+            ),
+            *(
+                f"POST /v1/cluster/nodes/{urllib.parse.quote(name)}/drain HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n"
+                for name, _ in before["nodes"]
+            ),
         ]
         for request in requests:
             with self.subTest(request.split("\r\n")[0]):
@@ -83,9 +126,15 @@ class ReadOnlyProxyTests(unittest.TestCase):
 
     def test_document(self):
         """The lines that docs/operate/access/proxy.md shows are in the configuration file"""
-        shown = [block for block in blocks(ROOT / "docs" / "operate" / "access" / "proxy.md") if block.kind == "nginx" and "$is_reading" in block.lines[0]]
+        shown = [
+            block
+            for block in blocks(ROOT / "docs" / "operate" / "access" / "proxy.md")
+            if block.kind == "nginx" and "$is_reading" in block.lines[0]
+        ]
         self.assertEqual(len(shown), 1)
-        lines = [line.strip() for line in (pathlib.Path(proxies.FILES) / proxies.ReadOnlyNginx.file).read_text().splitlines()]
+        lines = [
+            line.strip() for line in (pathlib.Path(proxies.FILES) / proxies.ReadOnlyNginx.file).read_text().splitlines()
+        ]
         for line in shown[0].lines:
             self.assertIn(line.strip(), lines)
 

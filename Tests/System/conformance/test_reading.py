@@ -67,7 +67,12 @@ class Reading(NodeTest):
                 self.assertEqual(onward.status, 304)
                 self.publish("tags", "more")
                 self.assertEqual(self.fetch("GET", f"/v1/events?{query}", {"If-None-Match": tag}).status, 200)
-                self.assertEqual(self.fetch("GET", f"/v1/events?topic=tags&cursor={cursor}", {"If-None-Match": f'"{cursor}"'}).status, 200)
+                self.assertEqual(
+                    self.fetch(
+                        "GET", f"/v1/events?topic=tags&cursor={cursor}", {"If-None-Match": f'"{cursor}"'}
+                    ).status,
+                    200,
+                )
 
     def test_starts(self):
         """since and last start at the requested position"""
@@ -86,11 +91,15 @@ class Reading(NodeTest):
         self.assertEqual(self.data("topic=starts/a&since=5m"), [f"a{index}" for index in range(6)])
         self.assertEqual(self.data(f"topic=starts/a&since={stamp}"), ["a5"])
         self.assertEqual(self.data("topic=starts/a&since=2001-01-01T00:00:00Z"), [f"a{index}" for index in range(6)])
-        self.assertEqual(self.data("topic=starts/a&since=2001-01-01T01:00:00%2B01:00"), [f"a{index}" for index in range(6)])
+        self.assertEqual(
+            self.data("topic=starts/a&since=2001-01-01T01:00:00%2B01:00"), [f"a{index}" for index in range(6)]
+        )
         self.assertEqual(self.data("topic=starts/a&since=2999-01-01T00:00:00Z"), [])
         self.assertEqual(self.data("topic=starts/a&last=2"), ["a4", "a5"])
         self.assertEqual(self.data("topic=starts/a&last=0"), [])
-        self.assertEqual(sorted(self.data("topic=starts/%23&last=2")), ["a4", "a5", "b0"], "`last` must count per topic")
+        self.assertEqual(
+            sorted(self.data("topic=starts/%23&last=2")), ["a4", "a5", "b0"], "`last` must count per topic"
+        )
         self.assertEqual(sorted(self.data("topic=starts/a&topic=starts/b&last=1")), ["a5", "b0"])
 
     def test_wildcards(self):
@@ -98,11 +107,23 @@ class Reading(NodeTest):
         for topic in ("w", "w/a", "w/a/b", "w/c/b", "w/", "w//b", "other/a"):
             self.publish(topic, topic)
         cases = {
-            "w/%23": ["w", "w/", "w//b", "w/a", "w/a/b", "w/c/b"], "w/%2B": ["w/", "w/a"], "w/+": ["w/", "w/a"], "w/%2B/b": ["w//b", "w/a/b", "w/c/b"], "%2B/a": ["other/a", "w/a"], "w/a/%23": ["w/a", "w/a/b"], "w/a&topic=w/%2B&topic=w/%23": ["w", "w/", "w//b", "w/a", "w/a/b", "w/c/b"], "w": ["w"], "w%2F": ["w/"],
+            "w/%23": ["w", "w/", "w//b", "w/a", "w/a/b", "w/c/b"],
+            "w/%2B": ["w/", "w/a"],
+            "w/+": ["w/", "w/a"],
+            "w/%2B/b": ["w//b", "w/a/b", "w/c/b"],
+            "%2B/a": ["other/a", "w/a"],
+            "w/a/%23": ["w/a", "w/a/b"],
+            "w/a&topic=w/%2B&topic=w/%23": ["w", "w/", "w//b", "w/a", "w/a/b", "w/c/b"],
+            "w": ["w"],
+            "w%2F": ["w/"],
         }
         for query, topics in cases.items():
             with self.subTest(query):
-                found = sorted(event["topic"] for event in self.events(f"topic={query}&since=earliest")["events"] if event["topic"].split("/")[0] in ("w", "other"))
+                found = sorted(
+                    event["topic"]
+                    for event in self.events(f"topic={query}&since=earliest")["events"]
+                    if event["topic"].split("/")[0] in ("w", "other")
+                )
                 self.assertEqual(found, topics)
         for topic in ("w%23", "%23/a", "w/%23/a", "a%2Bb", "", "a%00", "x" * 1025, "%FF"):
             with self.subTest(topic):
@@ -111,10 +132,46 @@ class Reading(NodeTest):
     def test_wrong_parameters(self):
         """Invalid parameters are refused by name. Reading never starts silently at another position"""
         bad = [
-            "", "since=earliest", "topic=a&cursor=x", "topic=a&cursor=v2~0123456789ab", "topic=a&cursor=v1", "topic=a&cursor=v1~xyz", "topic=a&cursor=v1~0123456789ab~", "topic=a&cursor=v1~0123456789ab~1", "topic=a&cursor=v1~0123456789ab~1.x", "topic=a&cursor=v1~0123456789ab~2.1~1.1~2.2",
-            "topic=a&cursor=v1~0123456789ab~1.1~1.2", "topic=a&cursor=v1~0123456789ab~99999.1", "topic=a&cursor=v1~0123456789ab~1.99999999999999999999", "topic=a&cursor=v1~0123456789ab~-1.5", "topic=a&cursor=v1~0123456789AB!~1.1", "topic=a&since=yesterday", "topic=a&since=",
-            "topic=a&since=5", "topic=a&since=-5m", "topic=a&since=2001-13-01T00:00:00Z", "topic=a&last=x", "topic=a&last=-1", "topic=a&last=99999999", "topic=a&last=1&since=5m", "topic=a&retained=true&last=1", "topic=a&retained=maybe", "topic=a&wait=x", "topic=a&wait=-1", "topic=a&limit=0", "topic=a&limit=x", "topic=a&format=xml", "topic=a&ack=never",
-            "topic=a&consumer=", "topic=a&consumer=a/b", "topic=a&consumer=" + "c" * 129, "topic=a&curser=v1~0123456789ab", "topics=a&nonsense", "topic=$share/g/a", "topic=%zz", "topic=a&%zz=1",
+            "",
+            "since=earliest",
+            "topic=a&cursor=x",
+            "topic=a&cursor=v2~0123456789ab",
+            "topic=a&cursor=v1",
+            "topic=a&cursor=v1~xyz",
+            "topic=a&cursor=v1~0123456789ab~",
+            "topic=a&cursor=v1~0123456789ab~1",
+            "topic=a&cursor=v1~0123456789ab~1.x",
+            "topic=a&cursor=v1~0123456789ab~2.1~1.1~2.2",
+            "topic=a&cursor=v1~0123456789ab~1.1~1.2",
+            "topic=a&cursor=v1~0123456789ab~99999.1",
+            "topic=a&cursor=v1~0123456789ab~1.99999999999999999999",
+            "topic=a&cursor=v1~0123456789ab~-1.5",
+            "topic=a&cursor=v1~0123456789AB!~1.1",
+            "topic=a&since=yesterday",
+            "topic=a&since=",
+            "topic=a&since=5",
+            "topic=a&since=-5m",
+            "topic=a&since=2001-13-01T00:00:00Z",
+            "topic=a&last=x",
+            "topic=a&last=-1",
+            "topic=a&last=99999999",
+            "topic=a&last=1&since=5m",
+            "topic=a&retained=true&last=1",
+            "topic=a&retained=maybe",
+            "topic=a&wait=x",
+            "topic=a&wait=-1",
+            "topic=a&limit=0",
+            "topic=a&limit=x",
+            "topic=a&format=xml",
+            "topic=a&ack=never",
+            "topic=a&consumer=",
+            "topic=a&consumer=a/b",
+            "topic=a&consumer=" + "c" * 129,
+            "topic=a&curser=v1~0123456789ab",
+            "topics=a&nonsense",
+            "topic=$share/g/a",
+            "topic=%zz",
+            "topic=a&%zz=1",
         ]
         for query in bad:
             for accept in ("application/json", "text/event-stream"):
@@ -135,13 +192,39 @@ class Reading(NodeTest):
             response = self.fetch(method, "/v1/events", JSON, body)
             self.assertEqual(response.status, 200, response)
             self.assertEqual(sorted(event["data"] for event in response.json()["events"]), ["0", "1", "2"])
-            response = self.fetch(method, "/v1/events", JSON, json.dumps({"topic": "query/1", "last": 1, "wait": 5, "retained": False}))
+            response = self.fetch(
+                method, "/v1/events", JSON, json.dumps({"topic": "query/1", "last": 1, "wait": 5, "retained": False})
+            )
             self.assertEqual(response.json()["events"][0]["data"], "1")
-            many = self.fetch(method, "/v1/events", JSON, json.dumps({"topics": [f"query/{index}" for index in range(1000)], "since": "earliest"}))
+            many = self.fetch(
+                method,
+                "/v1/events",
+                JSON,
+                json.dumps({"topics": [f"query/{index}" for index in range(1000)], "since": "earliest"}),
+            )
             self.assertEqual(len(many.json()["events"]), 3)
-            with SSEStream(self.port, "", method=method, body=json.dumps({"topics": ["query/0"], "since": "earliest"}), headers=JSON) as stream:
+            with SSEStream(
+                self.port,
+                "",
+                method=method,
+                body=json.dumps({"topics": ["query/0"], "since": "earliest"}),
+                headers=JSON,
+            ) as stream:
                 self.assertEqual(stream.kind_and_data(), ("message", "0"))
-            bad = ["", "{", "[]", "5", '{"topics":[1]}', '{"topics":[]}', '{"topics":["a"],"cursor":5}', '{"topics":["a"],"nonsense":1}', '{"topics":["a/#/b"]}', '{"topics":"a","since":{}}', '{"topics":["a"]} x', json.dumps({"topics": [f"t{index}" for index in range(1025)]})]
+            bad = [
+                "",
+                "{",
+                "[]",
+                "5",
+                '{"topics":[1]}',
+                '{"topics":[]}',
+                '{"topics":["a"],"cursor":5}',
+                '{"topics":["a"],"nonsense":1}',
+                '{"topics":["a/#/b"]}',
+                '{"topics":"a","since":{}}',
+                '{"topics":["a"]} x',
+                json.dumps({"topics": [f"t{index}" for index in range(1025)]}),
+            ]
             for body in bad:
                 with self.subTest(f"{method} {body[:60]}"):
                     self.assert_problem(self.fetch(method, "/v1/events", JSON, body), 400)
@@ -171,7 +254,11 @@ class Reading(NodeTest):
             response = wire.send(request("GET", f"/v1/events?topic=longpoll/%23&wait=30&cursor={cursor}")).response()
             self.assertEqual([event["data"] for event in response.json()["events"]], ["was there"])
             self.assertLess(time.monotonic() - began, 1)
-        tagged = self.fetch("GET", f"/v1/events?topic=longpoll/%23&wait=1&cursor={response.json()['cursor']}", {"If-None-Match": f'"{response.json()["cursor"]}"'})
+        tagged = self.fetch(
+            "GET",
+            f"/v1/events?topic=longpoll/%23&wait=1&cursor={response.json()['cursor']}",
+            {"If-None-Match": f'"{response.json()["cursor"]}"'},
+        )
         self.assertEqual(tagged.status, 204)
         self.assertRegex(tagged["Tidings-Cursor"], CURSOR)
 
@@ -182,7 +269,13 @@ class Reading(NodeTest):
 
         def wait(index):
             query = f"topic=together/{index % 10}" + ("" if index < 50 else "&topic=together/all&limit=5")
-            responses[index] = self.fetch("GET", f"/v1/events?{query}&wait=20&cursor={cursor}", {} if index % 3 else {"Origin": "http://localhost"}, timeout=25)
+            responses[index] = self.fetch(
+                "GET",
+                f"/v1/events?{query}&wait=20&cursor={cursor}",
+                {} if index % 3 else {"Origin": "http://localhost"},
+                timeout=25,
+            )
+
         threads = [threading.Thread(target=wait, args=(index,)) for index in range(100)]
         for thread in threads:
             thread.start()
@@ -200,7 +293,14 @@ class Reading(NodeTest):
         """A stream immediately sends its headers, a retry time, and its start position if the client did not choose one"""
         cursor = self.events("topic=begin")["cursor"]
         retries = set()
-        for query in ("topic=begin", "topic=begin/%23", f"topic=begin&cursor={cursor}", "topic=begin&since=earliest", "topic=begin&last=3", "topic=begin&format=json") * 2:
+        for query in (
+            "topic=begin",
+            "topic=begin/%23",
+            f"topic=begin&cursor={cursor}",
+            "topic=begin&since=earliest",
+            "topic=begin&last=3",
+            "topic=begin&format=json",
+        ) * 2:
             with self.subTest(query), SSEStream(self.port, query) as stream:
                 head = stream.response_head
                 self.assertEqual((head.status, head["Content-Type"]), (200, "text/event-stream"))
@@ -225,10 +325,28 @@ class Reading(NodeTest):
     def test_stream_formats(self):
         """Events have one `data` field per line, a type, and binary data as base64. With format=json, `data` contains the whole event"""
         bodies = [
-            (b"one line", "one line"), (b"two\nlines", "two\nlines"), (b"ends\n", "ends\n"), (b"\n", "\n"), (b"", ""), (b"\n\nafter", "\n\nafter"), (b"dos\r\nlines", "dos\nlines"), (b"mac\rlines", "mac\nlines"), (b"mixed\n\r\r\nx", "mixed\n\n\nx"), (b" leading space", " leading space"), (b": colon", ": colon"),
-            (b"data: fake\n\nevent: x", "data: fake\n\nevent: x"), ("\u2028\u0085€".encode(), "\u2028\u0085€"), (b"nul\x00", "nul\x00"), (bytes(range(256)), base64.b64encode(bytes(range(256))).decode()), (b"x" * 100_000, "x" * 100_000), (b"\n" * 1000, "\n" * 1000),
+            (b"one line", "one line"),
+            (b"two\nlines", "two\nlines"),
+            (b"ends\n", "ends\n"),
+            (b"\n", "\n"),
+            (b"", ""),
+            (b"\n\nafter", "\n\nafter"),
+            (b"dos\r\nlines", "dos\nlines"),
+            (b"mac\rlines", "mac\nlines"),
+            (b"mixed\n\r\r\nx", "mixed\n\n\nx"),
+            (b" leading space", " leading space"),
+            (b": colon", ": colon"),
+            (b"data: fake\n\nevent: x", "data: fake\n\nevent: x"),
+            ("\u2028\u0085€".encode(), "\u2028\u0085€"),
+            (b"nul\x00", "nul\x00"),
+            (bytes(range(256)), base64.b64encode(bytes(range(256))).decode()),
+            (b"x" * 100_000, "x" * 100_000),
+            (b"\n" * 1000, "\n" * 1000),
         ]
-        with SSEStream(self.port, "topic=formats/%23") as live, SSEStream(self.port, "topic=formats/%23&format=json") as whole:
+        with (
+            SSEStream(self.port, "topic=formats/%23") as live,
+            SSEStream(self.port, "topic=formats/%23&format=json") as whole,
+        ):
             live.wait_for_start()
             whole.wait_for_start()
             for index, (body, _) in enumerate(bodies):
@@ -267,14 +385,17 @@ class Reading(NodeTest):
                 ids.append(stream.id)
         self.assertEqual(sorted(map(int, order)), list(range(12)))
         for index, cursor in enumerate(ids):
-            rest = sorted(order[index + 1:])
+            rest = sorted(order[index + 1 :])
             self.assertEqual(sorted(self.data(f"topic=resume/%23&cursor={cursor}")), rest)
             with SSEStream(self.port, "topic=resume/%23", {"Last-Event-ID": cursor}) as again:
                 self.assertEqual(sorted(again.kind_and_data()[1] for _ in rest), rest)
 
     def test_heartbeat(self):
         """An idle stream sends a heartbeat at the configured interval"""
-        with SSEStream(self.port, "topic=idle/%23", timeout=3) as stream, HTTPStream(self.port, "topic=idle/%23", LINES, timeout=3) as lines:
+        with (
+            SSEStream(self.port, "topic=idle/%23", timeout=3) as stream,
+            HTTPStream(self.port, "topic=idle/%23", LINES, timeout=3) as lines,
+        ):
             stream.wait_for_start()
             began = time.monotonic()
             while stream.comments < 2:
@@ -287,7 +408,9 @@ class Reading(NodeTest):
         """NDJSON has one complete event per line"""
         self.publish("lines/a", '{"n":\n1}', JSON)
         with HTTPStream(self.port, "topic=lines/%23&since=earliest", LINES) as stream:
-            self.assertEqual((stream.response_head.status, stream.response_head["Content-Type"]), (200, "application/x-ndjson"))
+            self.assertEqual(
+                (stream.response_head.status, stream.response_head["Content-Type"]), (200, "application/x-ndjson")
+            )
             event = json.loads(stream.read_line())
             self.assertEqual((event["topic"], event["data"]), ("lines/a", {"n": 1}))
             self.publish("lines/b", b"\xff")
@@ -327,6 +450,7 @@ class Reading(NodeTest):
                     last[0] += 1
                     wire.send(request("PUT", "/v1/topics/fast/value", body=str(last[0])))
                     wire.response()
+
         thread = threading.Thread(target=writer)
         thread.start()
         try:

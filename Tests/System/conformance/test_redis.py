@@ -18,7 +18,7 @@ from harness.sse import SSEStream
 # Each is sent on a connection of its own, and followed by QUIT.
 SAME_AS_REDIS = [
     b"PING\r\nping a\nPING a b\r\nECHO\r\nEcho ''\r\n\r\n*0\r\n*-10\r\n" + command("ECHO", b"\0\r\n\xff"),
-    b'ECHO "a\\x41\\n\\"\\xzz\\q"\r\n  ECHO \t b\'c\\\' \\n\'  \r\n',
+    b"ECHO \"a\\x41\\n\\\"\\xzz\\q\"\r\n  ECHO \t b'c\\' \\n'  \r\n",
     b"SELECT 3\r\nSELECT x\r\nSELECT 03\r\nSELECT\r\nCLUSTER NODES\r\nCLUSTER\r\nCONFIG GET nothing\r\nCONFIG GET\r\nGET __Booksleeve_TieBreak\r\n",
     b"HELLO\r\nHELLO 4\r\nHELLO x\r\nHELLO 3 SETNAME\r\nHELLO 3 SETNAME a\r\nCLIENT GETNAME\r\nCONFIG GET nothing\r\nINFO cluster\r\nRESET\r\nCLIENT GETNAME\r\n",
     b"AUTH default a\r\nAUTH a b c\r\nAUTH\r\nHELLO 2 AUTH default a\r\nINFO cluster\r\nINFO nothing\r\n",
@@ -29,8 +29,17 @@ SAME_AS_REDIS = [
     b"SUBSCRIBE a\r\nPUBLISH a b\r\nPUBLISH a\r\nCLIENT ID\r\nHELLO 3\r\nPUBSUB NUMPAT\r\nRESET\r\nPUBLISH a b\r\nPUBSUB NUMSUB a\r\n",
     b"HELLO 3\r\nSUBSCRIBE n/1#\r\nPSUBSCRIBE n/* n/?\r\nSSUBSCRIBE n/2\r\nPUBSUB NUMSUB n/1# n/2 n/1#\r\nPUBSUB SHARDNUMSUB n/1# n/2\r\nPUBSUB NUMPAT\r\n"
     b"PUBSUB CHANNELS n/[0-9]#\r\nPUBSUB SHARDCHANNELS n*\r\nPUBSUB NUMSUB\r\nPUBSUB NUMPAT 1\r\nPUBSUB CHANNELS a b\r\nPUBSUB\r\nRESET\r\n",
-    b"PUBLISH a b\r\n*3000000000\r\n", b"*x\r\n", b"*1\r\nfoo\r\n", b"*1\r\n$-10\r\n", b"*1\r\n$2000000000\r\n", b"*1\r\n$99999999999999999999999\r\n",
-    b"*1\r\n$+4\r\nPING\r\n", b'ECHO "a"b\r\n', b"ECHO 'a\r\n", b"POST / HTTP/1.1\r\nHost: a\r\n\r\nPING\r\n", b"Host: a\r\nPING\r\n",
+    b"PUBLISH a b\r\n*3000000000\r\n",
+    b"*x\r\n",
+    b"*1\r\nfoo\r\n",
+    b"*1\r\n$-10\r\n",
+    b"*1\r\n$2000000000\r\n",
+    b"*1\r\n$99999999999999999999999\r\n",
+    b"*1\r\n$+4\r\nPING\r\n",
+    b'ECHO "a"b\r\n',
+    b"ECHO 'a\r\n",
+    b"POST / HTTP/1.1\r\nHost: a\r\n\r\nPING\r\n",
+    b"Host: a\r\nPING\r\n",
 ]
 
 
@@ -46,30 +55,40 @@ class RedisTest(NodeTest):
 
     def start_redis(self):
         port = free_port()
-        server = subprocess.Popen(["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""], stdout=subprocess.DEVNULL)
+        server = subprocess.Popen(
+            ["redis-server", "--port", str(port), "--bind", "127.0.0.1", "--save", ""], stdout=subprocess.DEVNULL
+        )
         self.addCleanup(server.wait)
         self.addCleanup(server.kill)
 
         def answers():
             with contextlib.suppress(OSError), RedisConnection(port) as client:
                 return client.call("PING")
+
         until(answers, what="Redis")
         return port
 
     def test_replies_and_messages_have_the_bytes_of_redis(self):
         """Replies, errors and messages have the same bytes as those of Redis"""
+
         def comparable(output):
             return re.sub(rb"(id\r\n:)\d+|(version\r\n)\$\d+\r\n[\d.]+", rb"\1\2", output)
 
         def messages(port, version):
             subscriber, publisher = self.connect(port), self.connect(port)
             channels = [b"socket.io#/#", b"", b"$SYS/+/%41", b"\0\xff\xc2\x80 \xc3\xa9/\xc3", b"x%shard"]
-            subscriber.send(command("HELLO", version) + command("SUBSCRIBE", *channels) + command("SSUBSCRIBE", "x", "")).replies(8)
+            subscriber.send(
+                command("HELLO", version) + command("SUBSCRIBE", *channels) + command("SSUBSCRIBE", "x", "")
+            ).replies(8)
             output = []
             for pattern in (None, b"socket.io#/#*", b"*\xa9/?"):
                 if pattern:
                     subscriber.call("PSUBSCRIBE", pattern)
-                counts = [publisher.call(name, channel, b"\r\n\xff") for name in ("PUBLISH", "SPUBLISH") for channel in [*channels, "x"]]
+                counts = [
+                    publisher.call(name, channel, b"\r\n\xff")
+                    for name in ("PUBLISH", "SPUBLISH")
+                    for channel in [*channels, "x"]
+                ]
                 publisher.call("PUBLISH", "", "end")
                 output += [counts, subscriber.read_until(b"$3\r\nend\r\n")]
             output.append(re.findall(rb"pubsub\w*_(?:channels|patterns):\d+", publisher.call("INFO")))
@@ -119,7 +138,9 @@ class RedisTest(NodeTest):
                 client.send(b"SUBSCRIBE news\r\nPSUBSCRIBE n*\r\n").replies(2)
                 self.assertEqual(self.connect(port).call("PUBSUB", "CHANNELS"), [b"news"])
                 node.publish(topic, "hi")
-                self.assertEqual(client.replies(2), [[b"message", b"news", b"hi"], [b"pmessage", b"n*", b"news", b"hi"]])
+                self.assertEqual(
+                    client.replies(2), [[b"message", b"news", b"hi"], [b"pmessage", b"n*", b"news", b"hi"]]
+                )
 
     def test_invalid_prefixes(self):
         """A --redis-prefix that would lose the order of the channels, or act as a pattern, is refused"""
@@ -130,15 +151,31 @@ class RedisTest(NodeTest):
     def test_limits(self):
         """Requests beyond a limit get an error, and large ones within the limits succeed"""
         client, names = self.connect(), [f"many/{number}" for number in range(2000)]
-        client.send(command("PUBLISH", "a", 1) + command("PUBLISH", "a", b"x" * (16 * 2**20 + 1)) + command("PUBLISH", "#" * 342, 1) + command("PUBLISH", "a", 2))
-        self.assertEqual([reply if reply == 0 else reply[:14] for reply in client.replies(4)], [0, b"-ERR A message", b"-ERR The topic", 0])
+        client.send(
+            command("PUBLISH", "a", 1)
+            + command("PUBLISH", "a", b"x" * (16 * 2**20 + 1))
+            + command("PUBLISH", "#" * 342, 1)
+            + command("PUBLISH", "a", 2)
+        )
+        self.assertEqual(
+            [reply if reply == 0 else reply[:14] for reply in client.replies(4)],
+            [0, b"-ERR A message", b"-ERR The topic", 0],
+        )
         subscriber = self.connect().send(command("SUBSCRIBE", *names))
-        self.assertEqual(subscriber.replies(2000), [[b"subscribe", name.encode(), count] for count, name in enumerate(names, 1)])
+        self.assertEqual(
+            subscriber.replies(2000), [[b"subscribe", name.encode(), count] for count, name in enumerate(names, 1)]
+        )
         self.assertEqual(client.call("PUBSUB", "NUMSUB", "x" * 2000, *names)[1::2], [0] + [1] * 2000)
-        self.assertEqual([client.call("PUBLISH", "many/1999", "hi"), subscriber.reply()], [1, [b"message", b"many/1999", b"hi"]])
-        self.assertEqual([reply[2] for reply in subscriber.send(b"UNSUBSCRIBE\r\n").replies(2000)], list(range(1999, -1, -1)))
+        self.assertEqual(
+            [client.call("PUBLISH", "many/1999", "hi"), subscriber.reply()], [1, [b"message", b"many/1999", b"hi"]]
+        )
+        self.assertEqual(
+            [reply[2] for reply in subscriber.send(b"UNSUBSCRIBE\r\n").replies(2000)], list(range(1999, -1, -1))
+        )
         replies = subscriber.send(command("PSUBSCRIBE", *(f"big/[a{number}]" for number in range(1025)))).replies(1025)
-        self.assertEqual(replies[-2:], [[b"psubscribe", b"big/[a1023]", 1024], b"-ERR A connection can have at most 1024 patterns."])
+        self.assertEqual(
+            replies[-2:], [[b"psubscribe", b"big/[a1023]", 1024], b"-ERR A connection can have at most 1024 patterns."]
+        )
         self.assertEqual(client.call("PUBLISH", "big/a", "x" * 5000), 1024)
         self.assertEqual({reply[3] for reply in subscriber.replies(1024)}, {b"x" * 5000})
         subscriber.call("RESET")
@@ -158,14 +195,27 @@ class RedisTest(NodeTest):
 class AccessTest(unittest.TestCase):
     def test_large_answers(self):
         """Socket.IO's answer about 20,000 clients reaches the other server. Only clients that have signed in may send so much"""
-        folder, port, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), free_port(), b"a secret of 32 bytes for the tests"
+        folder, port, secret = (
+            pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())),
+            free_port(),
+            b"a secret of 32 bytes for the tests",
+        )
         (folder / "secret").write_bytes(secret)
         (folder / "rules").write_text("anyone publish @redis/#, subscribe @redis/#\n")
-        options = ["--redis", f"127.0.0.1:{port}", "--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret")]
+        options = [
+            "--redis",
+            f"127.0.0.1:{port}",
+            "--access",
+            str(folder / "rules"),
+            "--jwt-secret-file",
+            str(folder / "secret"),
+        ]
         answer = b"x" * 700 * 20_000
         with Node(*options), RedisConnection(port) as asking, RedisConnection(port) as answering:
             asking.call("SUBSCRIBE", "socket.io-response#/#")
-            self.assertEqual(answering.call("PUBLISH", "a", answer[:2**20 + 1]), b"-ERR A message can have at most 1048576 bytes.")
+            self.assertEqual(
+                answering.call("PUBLISH", "a", answer[: 2**20 + 1]), b"-ERR A message can have at most 1048576 bytes."
+            )
             answering.call("AUTH", create_token(secret, "app", 600))
             self.assertEqual(answering.call("PUBLISH", "socket.io-response#/#", answer), 1)
             self.assertTrue(asking.reply()[2] == answer)
@@ -174,16 +224,33 @@ class AccessTest(unittest.TestCase):
 
     def test_grants_over_tls(self):
         """Over TLS, a client signs in with a token, and gets what its grants allow under any spelling of a channel"""
-        folder, port, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), free_port(), b"a secret of 32 bytes for the tests"
+        folder, port, secret = (
+            pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())),
+            free_port(),
+            b"a secret of 32 bytes for the tests",
+        )
         subprocess.run([BINARY, "certificate", "--out", folder], check=True, capture_output=True)
         (folder / "secret").write_bytes(secret)
-        (folder / "rules").write_text("user app publish @redis/chat/#, subscribe @redis/chat/#, subscribe @redis/room%23\n")
-        options = ["--certificate", folder / "node.pem", "--key", folder / "node-key.pem", "--access", folder / "rules", "--jwt-secret-file", folder / "secret"]
+        (folder / "rules").write_text(
+            "user app publish @redis/chat/#, subscribe @redis/chat/#, subscribe @redis/room%23\n"
+        )
+        options = [
+            "--certificate",
+            folder / "node.pem",
+            "--key",
+            folder / "node-key.pem",
+            "--access",
+            folder / "rules",
+            "--jwt-secret-file",
+            folder / "secret",
+        ]
         token = create_token(secret, "app", 600)
 
         def connect():
             client = self.enterContext(RedisConnection(port))
-            client.socket = ssl.create_default_context(cafile=folder / "ca.pem").wrap_socket(client.socket, server_hostname="localhost")
+            client.socket = ssl.create_default_context(cafile=folder / "ca.pem").wrap_socket(
+                client.socket, server_hostname="localhost"
+            )
             return client
 
         def code(*words):
@@ -192,13 +259,38 @@ class AccessTest(unittest.TestCase):
 
         with Node("--redis-tls", f"127.0.0.1:{port}", *map(str, options)):
             client = connect()
-            self.assertEqual([code("PUBLISH", "chat/1", "a"), code("HELLO", 3), code("AUTH", token[:-4] + "AAAA")], ["-NOAUTH", "-NOAUTH", "-WRONGPASS"])
-            self.assertEqual(connect().send(b"*11\r\n").rest(), b"-ERR Protocol error: unauthenticated multibulk length\r\n")
+            self.assertEqual(
+                [code("PUBLISH", "chat/1", "a"), code("HELLO", 3), code("AUTH", token[:-4] + "AAAA")],
+                ["-NOAUTH", "-NOAUTH", "-WRONGPASS"],
+            )
+            self.assertEqual(
+                connect().send(b"*11\r\n").rest(), b"-ERR Protocol error: unauthenticated multibulk length\r\n"
+            )
             self.assertEqual(code("HELLO", 3, "AUTH", "default", token), "allowed")
-            for words in (["PUBLISH", "room#", "a"], ["SPUBLISH", "room#", "a"], ["SUBSCRIBE", "room%23"], ["SUBSCRIBE", "chat/1", "#"], ["PSUBSCRIBE", "chat*"]):
+            for words in (
+                ["PUBLISH", "room#", "a"],
+                ["SPUBLISH", "room#", "a"],
+                ["SUBSCRIBE", "room%23"],
+                ["SUBSCRIBE", "chat/1", "#"],
+                ["PSUBSCRIBE", "chat*"],
+            ):
                 self.assertEqual(code(*words), "-NOPERM", words)
             self.assertEqual([client.call("SUBSCRIBE", "room#")[2], client.call("PSUBSCRIBE", "chat/*")[2]], [1, 2])
-            cli = ["redis-cli", "--tls", "--cacert", folder / "ca.pem", "-h", "localhost", "-p", str(port), "-a", token, "PUBLISH", "chat/1", "hi"]
+            cli = [
+                "redis-cli",
+                "--tls",
+                "--cacert",
+                folder / "ca.pem",
+                "-h",
+                "localhost",
+                "-p",
+                str(port),
+                "-a",
+                token,
+                "PUBLISH",
+                "chat/1",
+                "hi",
+            ]
             self.assertEqual(subprocess.run(cli, capture_output=True, text=True, timeout=20).stdout, "1\n")
             self.assertEqual(client.reply(), [b"pmessage", b"chat/*", b"chat/1", b"hi"])
             self.assertEqual([code("RESET"), code("PING")], ["+RESET", "-NOAUTH"])
@@ -209,7 +301,12 @@ class ClusterTest(unittest.TestCase):
         """Messages of one connection keep their order across channels and nodes"""
         cluster = Cluster(broker_options=("--shards", "4"))
         ports = cluster.serve_redis()
-        with cluster, RedisConnection(ports[0]) as publisher, RedisConnection(ports[1]) as channels, RedisConnection(ports[1]) as pattern:
+        with (
+            cluster,
+            RedisConnection(ports[0]) as publisher,
+            RedisConnection(ports[1]) as channels,
+            RedisConnection(ports[1]) as pattern,
+        ):
             names = [f"room.{number}" for number in range(8)]
             channels.send(command("SUBSCRIBE", *names)).replies(8)
             pattern.call("PSUBSCRIBE", "room.*")

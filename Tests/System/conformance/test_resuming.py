@@ -30,7 +30,10 @@ class Resuming(NodeTest):
         cluster = mine.split("~")[1]
         shard = self.publish("gap/a", "second")["position"].split(".")[0]
         future = f"v1~{cluster}~{shard}.900000"
-        for name, cursor, reason, data in (("foreign", FOREIGN, "foreign", ["first", "second"]), ("future", future, "future", [])):
+        for name, cursor, reason, data in (
+            ("foreign", FOREIGN, "foreign", ["first", "second"]),
+            ("future", future, "future", []),
+        ):
             with self.subTest(f"poll {name}"):
                 page = self.events(f"topic=gap/a&cursor={cursor}")
                 self.assertEqual(page["gap"]["reason"], reason)
@@ -41,7 +44,10 @@ class Resuming(NodeTest):
             with self.subTest(f"long-poll {name}"):
                 response = self.fetch("GET", f"/v1/events?topic=gap/a&cursor={cursor}&wait=5")
                 self.assertEqual((response.status, response.json()["gap"]["reason"]), (200, reason))
-            with self.subTest(f"stream {name}"), SSEStream(self.port, "topic=gap/a", {"Last-Event-ID": cursor}) as stream:
+            with (
+                self.subTest(f"stream {name}"),
+                SSEStream(self.port, "topic=gap/a", {"Last-Event-ID": cursor}) as stream,
+            ):
                 kind, text = stream.kind_and_data()
                 self.assertEqual(kind, "tidings.gap")
                 gap = json.loads(text)
@@ -67,7 +73,9 @@ class Resuming(NodeTest):
         self.assertEqual(self.data("consumer=worker-1"), [])
         self.assertEqual(self.data("consumer=worker-2&topic=jobs/%23&since=earliest&ack=explicit"), list("0123"))
         page = self.events("consumer=worker-2&ack=explicit&limit=3")
-        self.assertEqual([event["data"] for event in page["events"]], list("012"), "unacknowledged events must be returned again")
+        self.assertEqual(
+            [event["data"] for event in page["events"]], list("012"), "unacknowledged events must be returned again"
+        )
         response = self.fetch("POST", "/v1/consumers/worker-2/ack", JSON, json.dumps({"cursor": page["cursor"]}))
         self.assertEqual(response.status, 200, response)
         self.assertEqual(response.json()["cursor"], page["cursor"])
@@ -81,9 +89,17 @@ class Resuming(NodeTest):
         self.assertEqual(self.fetch("DELETE", "/v1/consumers/worker-2").status, 204)
         self.assert_problem(self.fetch("GET", "/v1/consumers/worker-2"), 404)
         self.assert_problem(self.fetch("DELETE", "/v1/consumers/worker-2"), 404)
-        for body, status in (("", 400), ("{}", 400), ('{"cursor":"x"}', 400), ('{"cursor":5}', 400), (json.dumps({"cursor": FOREIGN}), 409)):
+        for body, status in (
+            ("", 400),
+            ("{}", 400),
+            ('{"cursor":"x"}', 400),
+            ('{"cursor":5}', 400),
+            (json.dumps({"cursor": FOREIGN}), 409),
+        ):
             self.assert_problem(self.fetch("POST", "/v1/consumers/worker-1/ack", JSON, body), status)
-        self.assert_problem(self.fetch("POST", "/v1/consumers/unheard-of/ack", JSON, json.dumps({"cursor": page["cursor"]})), 404)
+        self.assert_problem(
+            self.fetch("POST", "/v1/consumers/unheard-of/ack", JSON, json.dumps({"cursor": page["cursor"]})), 404
+        )
 
     def place(self, name, topic):
         cursor = self.fetch("GET", f"/v1/consumers/{name}").json()["cursor"]
@@ -117,6 +133,7 @@ class Resuming(NodeTest):
             for _ in range(count):
                 self.publish(f"move/{sent % 4}", str(sent))
                 sent += 1
+
         for round in range(4):
             publish(3)
             with SSEStream(self.port, "topic=move/%23", {"Last-Event-ID": cursor}) as stream:
@@ -157,6 +174,7 @@ class Retention(NodeTest):
             self.publish("old", body)
             page = fetch(self.port, "GET", f"/v1/events?topic=old&cursor={first}").json()
             return page if "gap" in page else None
+
         page = until(expired, 15, "retention to delete the first events")
         gap = page["gap"]
         # The gap begins at the cursor, or later if some of the events could still be read while the others were deleted.

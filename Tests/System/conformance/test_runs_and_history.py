@@ -34,24 +34,50 @@ class RunTests(LibraryTest):
         """Returns the state, the pieces and the reason at the end of a run, on which both libraries must agree."""
         *_, run = self.client.read_run(topic, start_within=start_within)
         pieces = [{"type": piece.type, "data": piece.data} for piece in run.pieces]
-        expected = {"state": run.state, "text": run.text, "pieces": pieces} | ({"reason": run.reason} if run.reason else {})
-        self.assertEqual(self.js.evaluate(f"ending(client.readRun('{topic}', {{ startWithin: {start_within * 1000} }}))"), expected)
+        expected = {"state": run.state, "text": run.text, "pieces": pieces} | (
+            {"reason": run.reason} if run.reason else {}
+        )
+        self.assertEqual(
+            self.js.evaluate(f"ending(client.readRun('{topic}', {{ startWithin: {start_within * 1000} }}))"), expected
+        )
         return run.state, [(piece.type, piece.data) for piece in run.pieces], run.reason
 
     def relay(self, name, pieces):
         """Relays pairs of type and data, and plain values, with both libraries. Returns the topics."""
-        self.client.relay(f"{name}/python", [tidings.Piece(*piece) if isinstance(piece, tuple) else piece for piece in pieces])
-        self.js.run(f"await client.relay('{name}/js', {json.dumps(pieces)}.map((piece) => (Array.isArray(piece) ? new Piece(...piece) : piece)))")
+        self.client.relay(
+            f"{name}/python", [tidings.Piece(*piece) if isinstance(piece, tuple) else piece for piece in pieces]
+        )
+        self.js.run(
+            f"await client.relay('{name}/js', {json.dumps(pieces)}.map((piece) => (Array.isArray(piece) ? new Piece(...piece) : piece)))"
+        )
         return f"{name}/python", f"{name}/js"
 
     def test_pieces(self):
         """Text and reasoning are joined, each by itself, and other pieces stay apart and in order"""
         written = [
-            ("reasoning", "I "), ("reasoning", None), ("reasoning", "multiply."), "One ", ("text", "moment."), ("tool-call", CALL),
-            ("tool-result", "4"), ("tool-result", "2"), ("tool-result", ""), {"plain": 1}, "", " It is 42."]
+            ("reasoning", "I "),
+            ("reasoning", None),
+            ("reasoning", "multiply."),
+            "One ",
+            ("text", "moment."),
+            ("tool-call", CALL),
+            ("tool-result", "4"),
+            ("tool-result", "2"),
+            ("tool-result", ""),
+            {"plain": 1},
+            "",
+            " It is 42.",
+        ]
         expected = [
-            ("reasoning", "I multiply."), ("text", "One moment."), ("tool-call", CALL), ("tool-result", "4"), ("tool-result", "2"),
-            ("tool-result", ""), ("data", {"plain": 1}), ("text", " It is 42.")]
+            ("reasoning", "I multiply."),
+            ("text", "One moment."),
+            ("tool-call", CALL),
+            ("tool-result", "4"),
+            ("tool-result", "2"),
+            ("tool-result", ""),
+            ("data", {"plain": 1}),
+            ("text", " It is 42."),
+        ]
         for topic in self.relay("pieces", written):
             self.assertEqual(self.read(topic), ("complete", expected, None))
             self.assertEqual(list(self.client.read_run(topic))[-1].text, "One moment. It is 42.")
@@ -60,10 +86,13 @@ class RunTests(LibraryTest):
         """A piece cannot pose as an ending"""
         with self.assertRaisesRegex(ValueError, "RunError"):
             tidings.Piece("failed", "")
-        self.assertIn("RunError", self.js.run("try { new Piece('stopped', ''); } catch (error) { return error.message; }"))
+        self.assertIn(
+            "RunError", self.js.run("try { new Piece('stopped', ''); } catch (error) { return error.message; }")
+        )
 
     def test_reasons(self):
         """Readers get the text of a RunError, and only the class of any other error"""
+
         def source(error):
             yield "half"
             raise error
@@ -75,7 +104,9 @@ class RunTests(LibraryTest):
         ]:
             with self.assertRaises(type(python)):
                 self.client.relay(f"{name}/python", source(python))
-            self.js.run(f"await client.relay('{name}/js', function* () {{ yield 'half'; throw new {js}; }}).catch(() => {{}})")
+            self.js.run(
+                f"await client.relay('{name}/js', function* () {{ yield 'half'; throw new {js}; }}).catch(() => {{}})"
+            )
             for library in ("python", "js"):
                 self.assertEqual(self.read(f"{name}/{library}"), ("failed", [("text", "half")], reason))
 
@@ -104,13 +135,16 @@ class RunTests(LibraryTest):
 
     def test_beginning_expired(self):
         """The rest of a run whose beginning has expired does not pass for the complete answer"""
+
         def source():
             until(lambda: not self.client.history("rest/python"), PATIENCE, "the beginning to expire")
             self.client.publish("rest/python", "safe.")
             yield from ()
 
         self.client.relay("rest/python", source(), ttl=0.001)
-        self.js.run("await client.relay('rest/js', async function* () { await client.publish('rest/js', 'safe.'); }, { ttl: '1ms' })")
+        self.js.run(
+            "await client.relay('rest/js', async function* () { await client.publish('rest/js', 'safe.'); }, { ttl: '1ms' })"
+        )
         for topic in ("rest/python", "rest/js"):
             until(lambda: data(self.client.history(topic)) == ["safe."], PATIENCE, "the beginning to expire")
             self.assertEqual(self.read(topic), ("expired", [("text", "safe.")], EXPIRED), topic)
@@ -120,6 +154,7 @@ class RunTests(LibraryTest):
 
     def test_thinking(self):
         """A relay whose source has yielded nothing yet is running, and has no pieces"""
+
         def source():
             seen.append(next(self.client.read_run("thinking/python", start_within=PATIENCE)))
             seen.append([message.type for message in self.client.history("thinking/python")])
@@ -128,10 +163,13 @@ class RunTests(LibraryTest):
         seen = []
         self.client.relay("thinking/python", source())
         self.assertEqual(seen, [tidings.Run("running"), ["started"]])
-        self.assertEqual(self.js.run(f"""
+        self.assertEqual(
+            self.js.run(f"""
           let first;
           await client.relay("thinking/js", async function* () {{ for await (first of client.readRun("thinking/js", {{ startWithin: {PATIENCE}_000 }})) break; }});
-          return first;"""), {"state": "running", "text": "", "pieces": []})
+          return first;"""),
+            {"state": "running", "text": "", "pieces": []},
+        )
 
     def test_current_value(self):
         """A subscription that starts with the current value of a closed topic also gets its last message, once"""
@@ -142,22 +180,32 @@ class RunTests(LibraryTest):
         self.client.publish("job/quiet", "not the last message")
         self.client.publish("job/quiet", "", close=True)
         for topic, expected in [("job/died", ["30 %", "failed"]), ("job/done", ["100 %"]), ("job/quiet", ["50 %"])]:
-            self.assertEqual([item.type or item.data for item in self.client.subscribe(topic, retained=True, timeout=PATIENCE)], expected)
-            self.assertEqual(self.js.run(f"""
+            self.assertEqual(
+                [item.type or item.data for item in self.client.subscribe(topic, retained=True, timeout=PATIENCE)],
+                expected,
+            )
+            self.assertEqual(
+                self.js.run(f"""
               const got = [];
               for await (const {{ type, data }} of client.events("{topic}", {{ retained: true }})) got.push(type ?? data);
-              return got;"""), expected)
+              return got;"""),
+                expected,
+            )
 
     def test_late_without_a_library(self):
         """A page that opens with retained=true after the lease has ended gets the value, the failure and the close, on SSE, a poll and a WebSocket"""
         self.client.publish("job/late", "30 %", retain=True, lease=1)
         until(lambda: self.node.json("/v1/events?topic=job/late&wait=0").get("closed"), PATIENCE, "the lease to end")
         stream = self.node.get("/v1/events?topic=job/late&retained=true", {"Accept": "text/event-stream"})[2].decode()
-        self.assertEqual(re.findall(r"^(?:event|data): (.+)", stream, re.M), ["30 %", "failed", "tidings.closed", "job/late"])
+        self.assertEqual(
+            re.findall(r"^(?:event|data): (.+)", stream, re.M), ["30 %", "failed", "tidings.closed", "job/late"]
+        )
         expected = ["30 %", "failed", "tidings.closed"]
         for path in ("/v1/events?topic=job/late&retained=true", "/v1/events?topic=job/late&retained=true&wait=10"):
             answer = self.node.json(path)
-            self.assertEqual(([event.get("type") or event["data"] for event in answer["events"]], answer["closed"]), (expected, True))
+            self.assertEqual(
+                ([event.get("type") or event["data"] for event in answer["events"]], answer["closed"]), (expected, True)
+            )
         with contextlib.closing(WebSocket(self.node.port)) as socket:
             socket.send({"op": "subscribe", "id": "1", "topics": ["job/late"], "retained": True})
             frames = itertools.takewhile(lambda frame: frame.get("op") != "closed", iter(socket.message, None))
@@ -171,19 +219,27 @@ class HistoryTests(LibraryTest):
     def history(self, topic, **options):
         """Returns the messages, on which both libraries must agree."""
         messages = self.client.history(topic, **options)
-        positions = self.js.evaluate(f"(await client.history('{topic}', {json.dumps(options)})).map(({{ position }}) => position)")
+        positions = self.js.evaluate(
+            f"(await client.history('{topic}', {json.dumps(options)})).map(({{ position }}) => position)"
+        )
         self.assertEqual(positions, [message.position for message in messages])
         return messages
 
     def test_pages(self):
         """Pages follow each other without a hole or a repeat, whatever else the log contains"""
         topic = "a b/é"
-        events = [event for number in range(120) for event in ({"topic": topic, "data": number}, {"topic": topic, "lease": "1h"})]
+        events = [
+            event
+            for number in range(120)
+            for event in ({"topic": topic, "data": number}, {"topic": topic, "lease": "1h"})
+        ]
         self.node.request("POST", "/v1/publish", json.dumps([*events, {"topic": topic, "close": True}]))
         pages = [self.history(topic)]
         while pages[-1]:
             pages.append(self.history(topic, before=pages[-1][0].position))
-        self.assertEqual([data(page) for page in pages], [list(range(70, 120)), list(range(20, 70)), list(range(20)), []])
+        self.assertEqual(
+            [data(page) for page in pages], [list(range(70, 120)), list(range(20, 70)), list(range(20)), []]
+        )
         self.assertEqual(next(self.client.subscribe(topic, cursor=pages[1][-1].cursor)).data, 70)
 
     def test_large(self):
@@ -198,7 +254,10 @@ class HistoryTests(LibraryTest):
         for before in ("nonsense", f"{shard + 1}.1"):
             with self.assertRaisesRegex(tidings.InvalidRequestError, "the position of a message"):
                 self.client.history("wrong", before=before)
-            self.assertEqual(self.js.evaluate(f"client.history('wrong', {{ before: '{before}' }}).catch((error) => error.name)"), "InvalidRequestError")
+            self.assertEqual(
+                self.js.evaluate(f"client.history('wrong', {{ before: '{before}' }}).catch((error) => error.name)"),
+                "InvalidRequestError",
+            )
 
 
 if __name__ == "__main__":

@@ -88,7 +88,10 @@ class Protocol(NodeTest):
                 self.publish(f"{root}/b", "text €")
                 self.publish(f"{root}/c", b"\xff\x00")
                 first, second, third = sorted(client.events(3), key=lambda event: event["topic"])
-                self.assertEqual((first["topic"], first["type"], first["datacontenttype"], first["data"]), (f"{root}/a", "t", "application/json", {"n": 1}))
+                self.assertEqual(
+                    (first["topic"], first["type"], first["datacontenttype"], first["data"]),
+                    (f"{root}/a", "t", "application/json", {"n": 1}),
+                )
                 self.assertRegex(first["position"], POSITION)
                 self.assertRegex(first["time"], TIME)
                 self.assertEqual(second["data"], "text €")
@@ -119,7 +122,14 @@ class Protocol(NodeTest):
         for index in range(4):
             self.publish("begin/a", f"a{index}", method="PUT")
         self.publish("begin/b", "b0")
-        cases = [({"since": "earliest"}, ["a0", "a1", "a2", "a3", "b0"]), ({"last": 1}, ["a3", "b0"]), ({"since": "5m"}, ["a0", "a1", "a2", "a3", "b0"]), ({"retained": True}, ["a3"]), ({"last": 2}, ["a2", "a3", "b0"]), ({"since": "2001-01-01T00:00:00Z"}, ["a0", "a1", "a2", "a3", "b0"])]
+        cases = [
+            ({"since": "earliest"}, ["a0", "a1", "a2", "a3", "b0"]),
+            ({"last": 1}, ["a3", "b0"]),
+            ({"since": "5m"}, ["a0", "a1", "a2", "a3", "b0"]),
+            ({"retained": True}, ["a3"]),
+            ({"last": 2}, ["a2", "a3", "b0"]),
+            ({"since": "2001-01-01T00:00:00Z"}, ["a0", "a1", "a2", "a3", "b0"]),
+        ]
         for start, expected in cases:
             with self.subTest(start), Client(self.port) as client:
                 client.say({"op": "subscribe", "id": "s", "topics": ["begin/#"], **start})
@@ -171,6 +181,7 @@ class Protocol(NodeTest):
                 while not stop.is_set() and sent[0] < 3000:
                     self.publish(f"storm/{sent[0] % 5}", str(sent[0]))
                     sent[0] += 1
+
             thread = threading.Thread(target=storm)
             thread.start()
             for index in range(40):
@@ -195,34 +206,85 @@ class Protocol(NodeTest):
     def test_publish(self):
         """Publishing returns ref, position and duplicate. Values can be stored, and binary frames can contain any data"""
         with Client(self.port) as client:
-            client.say({"op": "publish", "ref": "p1", "topic": "pub/a", "data": {"n": 1}, "type": "t", "key": "k"}, {"op": "publish", "ref": 2, "topic": "pub/a", "data": {"n": 1}, "type": "t", "key": "k"})
+            client.say(
+                {"op": "publish", "ref": "p1", "topic": "pub/a", "data": {"n": 1}, "type": "t", "key": "k"},
+                {"op": "publish", "ref": 2, "topic": "pub/a", "data": {"n": 1}, "type": "t", "key": "k"},
+            )
             first, second = client.next("published"), client.next("published")
-            self.assertEqual((first["ref"], first["duplicate"], second["ref"], second["duplicate"]), ("p1", False, 2, True))
+            self.assertEqual(
+                (first["ref"], first["duplicate"], second["ref"], second["duplicate"]), ("p1", False, 2, True)
+            )
             self.assertEqual(first["position"], second["position"])
             self.assertRegex(first["position"], POSITION)
             client.say({"op": "publish", "ref": "r", "topic": "pub/value", "data": "kept", "retain": True})
             client.next("published")
             self.assertEqual(self.fetch("GET", "/v1/topics/pub/value").body, b"kept")
-            client.send(frame(BINARY, json.dumps({"topic": "pub/binary", "ref": "b", "datacontenttype": "image/png"}).encode() + b"\n" + bytes(range(256))))
+            client.send(
+                frame(
+                    BINARY,
+                    json.dumps({"topic": "pub/binary", "ref": "b", "datacontenttype": "image/png"}).encode()
+                    + b"\n"
+                    + bytes(range(256)),
+                )
+            )
             self.assertEqual(client.next("published")["ref"], "b")
             event = self.fetch("GET", "/v1/history?topic=pub/binary").json()["events"][0]
-            self.assertEqual((base64.b64decode(event["data_base64"]), event["datacontenttype"]), (bytes(range(256)), "image/png"))
+            self.assertEqual(
+                (base64.b64decode(event["data_base64"]), event["datacontenttype"]), (bytes(range(256)), "image/png")
+            )
             client.say({"op": "publish", "topic": "pub/none"})
             self.assertNotIn("ref", client.next("published"))
             client.say({"op": "publish", "ref": "c", "topic": "pub/a", "data": 1, "ifMatch": "0"})
             error = client.next("error")
             self.assertEqual((error["ref"], error["code"]), ("c", "precondition-failed"))
             count = 1000
-            client.say(*[{"op": "publish", "ref": index, "topic": f"pub/many/{index % 7}", "data": index} for index in range(count)])
+            client.say(
+                *[
+                    {"op": "publish", "ref": index, "topic": f"pub/many/{index % 7}", "data": index}
+                    for index in range(count)
+                ]
+            )
             self.assertEqual(sorted(client.next("published")["ref"] for _ in range(count)), list(range(count)))
 
     def test_wrong_operations(self):
         """Each invalid operation returns an error that refers to it, and the connection stays open"""
         cases = [
-            ("nonsense", None), ("{", None), ("[]", None), ("5", None), ('"subscribe"', None), ("{}", None), ('{"op":5}', None), ('{"op":"dance","ref":"r"}', "r"), ('{"op":"subscribe"}', None), ('{"op":"subscribe","id":"s"}', "s"), ('{"op":"subscribe","id":"s","topics":[]}', "s"), ('{"op":"subscribe","id":"s","topics":[5]}', "s"),
-            ('{"op":"subscribe","id":"s","topics":["a/#/b"]}', "s"), ('{"op":"subscribe","id":"s","topics":["a"],"cursor":"x"}', "s"), ('{"op":"subscribe","id":"s","topics":["a"],"since":"then"}', "s"), ('{"op":"subscribe","id":"s","topics":["a"],"last":-1}', "s"), ('{"op":"subscribe","id":"s","topics":["a"],"curser":"x"}', "s"), ('{"op":"subscribe","topics":["a"]}', None),
-            ('{"op":"unsubscribe","id":"never"}', "never"), ('{"op":"unsubscribe"}', None), ('{"op":"publish","ref":"r"}', "r"), ('{"op":"publish","ref":"r","topic":"a/#","data":1}', "r"), ('{"op":"publish","ref":"r","topic":"","data":1}', "r"), ('{"op":"publish","ref":"r","topic":"$SYS/a","data":1}', "r"), ('{"op":"publish","ref":"r","topic":"a","data_base64":"!"}', "r"),
-            ('{"op":"publish","ref":"r","topic":"a","data":1,"data_base64":"AA=="}', "r"), ('{"op":"publish","ref":"r","topic":5,"data":1}', "r"), ('{"op":"ack","ref":"r"}', "r"), ('{"op":"ack","ref":"r","consumer":"c","cursor":"x"}', "r"), ('{"op":"subscribe","id":"s","topics":["a"]} trailing', None), ('{"op":"subscribe","id":"' + "i" * 300 + '","topics":["a"]}', None), ('{"op":"presence","ref":"r"}', "r"), ("", None), (" ", None), ("\u0000", None), ("[" * 1000, None),
+            ("nonsense", None),
+            ("{", None),
+            ("[]", None),
+            ("5", None),
+            ('"subscribe"', None),
+            ("{}", None),
+            ('{"op":5}', None),
+            ('{"op":"dance","ref":"r"}', "r"),
+            ('{"op":"subscribe"}', None),
+            ('{"op":"subscribe","id":"s"}', "s"),
+            ('{"op":"subscribe","id":"s","topics":[]}', "s"),
+            ('{"op":"subscribe","id":"s","topics":[5]}', "s"),
+            ('{"op":"subscribe","id":"s","topics":["a/#/b"]}', "s"),
+            ('{"op":"subscribe","id":"s","topics":["a"],"cursor":"x"}', "s"),
+            ('{"op":"subscribe","id":"s","topics":["a"],"since":"then"}', "s"),
+            ('{"op":"subscribe","id":"s","topics":["a"],"last":-1}', "s"),
+            ('{"op":"subscribe","id":"s","topics":["a"],"curser":"x"}', "s"),
+            ('{"op":"subscribe","topics":["a"]}', None),
+            ('{"op":"unsubscribe","id":"never"}', "never"),
+            ('{"op":"unsubscribe"}', None),
+            ('{"op":"publish","ref":"r"}', "r"),
+            ('{"op":"publish","ref":"r","topic":"a/#","data":1}', "r"),
+            ('{"op":"publish","ref":"r","topic":"","data":1}', "r"),
+            ('{"op":"publish","ref":"r","topic":"$SYS/a","data":1}', "r"),
+            ('{"op":"publish","ref":"r","topic":"a","data_base64":"!"}', "r"),
+            ('{"op":"publish","ref":"r","topic":"a","data":1,"data_base64":"AA=="}', "r"),
+            ('{"op":"publish","ref":"r","topic":5,"data":1}', "r"),
+            ('{"op":"ack","ref":"r"}', "r"),
+            ('{"op":"ack","ref":"r","consumer":"c","cursor":"x"}', "r"),
+            ('{"op":"subscribe","id":"s","topics":["a"]} trailing', None),
+            ('{"op":"subscribe","id":"' + "i" * 300 + '","topics":["a"]}', None),
+            ('{"op":"presence","ref":"r"}', "r"),
+            ("", None),
+            (" ", None),
+            ("\u0000", None),
+            ("[" * 1000, None),
         ]
         with Client(self.port) as client:
             for text, name in cases:
@@ -267,7 +329,10 @@ class Protocol(NodeTest):
         cursor = self.publish("acked/a", "1")["cursor"]
 
         def unread():
-            return [event["data"] for event in self.fetch("GET", "/v1/events?consumer=by-socket&ack=explicit").json()["events"]]
+            return [
+                event["data"]
+                for event in self.fetch("GET", "/v1/events?consumer=by-socket&ack=explicit").json()["events"]
+            ]
 
         self.assertEqual(len(unread()), 1)
         with Client(self.port) as client:
@@ -283,7 +348,13 @@ class Protocol(NodeTest):
                 began = time.monotonic()
                 self.assertEqual(client.message()[0], PING)
                 self.assertLess(time.monotonic() - began, 3)
-        for data, code in ((frame(TEXT, b"", length=(1 << 20) + 1, form=64), 1009), (frame(TEXT, b"{}", mask=None), 1002), (frame(TEXT, b"\xff"), 1007), (closing(1000), 1000), (closing(1001, b"bye"), 1001)):
+        for data, code in (
+            (frame(TEXT, b"", length=(1 << 20) + 1, form=64), 1009),
+            (frame(TEXT, b"{}", mask=None), 1002),
+            (frame(TEXT, b"\xff"), 1007),
+            (closing(1000), 1000),
+            (closing(1001, b"bye"), 1001),
+        ):
             with self.subTest(code), Client(self.port) as client:
                 client.send(data)
                 self.assertEqual(client.read_to_close()[-1][:2], (CLOSE, code))
@@ -293,6 +364,7 @@ class Protocol(NodeTest):
 
     def test_binary_events(self):
         """With binary=true, a binary frame replaces each event with data_base64: live, from the past, and for a worker"""
+
         def connect(*more):
             return self.enterContext(Client(self.port, *more, path="/v1/ws?binary=true"))
 
@@ -302,7 +374,15 @@ class Protocol(NodeTest):
         worker.say('{"op":"subscribe","id":[1,\n2],"group":"g","topic":"bytes/a","limit":10}').next("subscribed")
         payloads = [b"\xff\n\x00", "text", bytes(range(256)) * 300]
         for payload in payloads:
-            self.publish("bytes/a", payload, {"Content-Type": "application/octet-stream", "Tidings-Event": "piece", "Tidings-Close": str(payload is payloads[-1]).lower()})
+            self.publish(
+                "bytes/a",
+                payload,
+                {
+                    "Content-Type": "application/octet-stream",
+                    "Tidings-Event": "piece",
+                    "Tidings-Close": str(payload is payloads[-1]).lower(),
+                },
+            )
         expected = plain.events(4)
         for event in (expected[0], expected[2]):
             event["payload"] = base64.b64decode(event.pop("data_base64"))
@@ -312,8 +392,15 @@ class Protocol(NodeTest):
         for client in (*live, late):
             self.assertEqual(client.events(4), expected)
         self.assertEqual(worker.events(3), [{**event, "id": [1, 2]} for event in expected[:3]])
-        upgrade = {"Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ=="}
-        self.assertIn("'true' or 'false'", self.assert_problem(self.fetch("GET", "/v1/ws?binary=yes", upgrade), 400)["detail"])
+        upgrade = {
+            "Connection": "Upgrade",
+            "Upgrade": "websocket",
+            "Sec-WebSocket-Version": "13",
+            "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
+        }
+        self.assertIn(
+            "'true' or 'false'", self.assert_problem(self.fetch("GET", "/v1/ws?binary=yes", upgrade), 400)["detail"]
+        )
 
     def test_slow_client(self):
         """A client that stops reading for a while receives everything in order afterwards, and delays no one else"""

@@ -15,13 +15,38 @@ def test_reference(tmp_path):
     graphs = tmp_path / "graphs"
     graphs.mkdir()
     run(
-        "swiftc", *SOURCES.glob("*.swift"), "-module-name", "Tidings", "-swift-version", "6", "-module-cache-path", ROOT / ".build/swift-reference",
-        "-emit-module", "-emit-symbol-graph", "-emit-symbol-graph-dir", graphs, cwd=tmp_path)
+        "swiftc",
+        *SOURCES.glob("*.swift"),
+        "-module-name",
+        "Tidings",
+        "-swift-version",
+        "6",
+        "-module-cache-path",
+        ROOT / ".build/swift-reference",
+        "-emit-module",
+        "-emit-symbol-graph",
+        "-emit-symbol-graph-dir",
+        graphs,
+        cwd=tmp_path,
+    )
     # What the compiler has generated has no location.
-    declared = [symbol for symbol in json.loads((graphs / "Tidings.symbols.json").read_text())["symbols"] if "location" in symbol]
+    declared = [
+        symbol
+        for symbol in json.loads((graphs / "Tidings.symbols.json").read_text())["symbols"]
+        if "location" in symbol
+    ]
     assert declared
     assert [symbol["pathComponents"] for symbol in declared if "docComment" not in symbol] == []
-    run("docc", "convert", SOURCES / "Tidings.docc", "--additional-symbol-graph-dir", graphs, "--warnings-as-errors", "--output-path", tmp_path / "reference")
+    run(
+        "docc",
+        "convert",
+        SOURCES / "Tidings.docc",
+        "--additional-symbol-graph-dir",
+        graphs,
+        "--warnings-as-errors",
+        "--output-path",
+        tmp_path / "reference",
+    )
 
 
 def test_by_url(tmp_path, monkeypatch):
@@ -34,13 +59,19 @@ def test_by_url(tmp_path, monkeypatch):
     dependency = run(*publish).strip()
     assert subprocess.run(publish, capture_output=True).returncode == 1
 
-    (manifest,) = ["\n".join(block.lines) for block in blocks(ROOT / "docs/guides/swift.md") if "Package.swift" in block.words]
+    (manifest,) = [
+        "\n".join(block.lines) for block in blocks(ROOT / "docs/guides/swift.md") if "Package.swift" in block.words
+    ]
     (project / "Sources/Shop").mkdir(parents=True)
     (project / "Sources/Shop/main.swift").touch()
     (project / "Package.swift").write_text(
-        manifest.replace('.package(name: "Tidings", path: "tidings-swift")', dependency)
-        .replace('["Tidings"]', '[.product(name: "Tidings", package: "tidings-swift")]'))
+        manifest.replace('.package(name: "Tidings", path: "tidings-swift")', dependency).replace(
+            '["Tidings"]', '[.product(name: "Tidings", package: "tidings-swift")]'
+        )
+    )
     own_folders = [word for name in ("cache", "config", "security") for word in (f"--{name}-path", tmp_path / name)]
-    (found,) = json.loads(run("swift", "package", *own_folders, "show-dependencies", "--format", "json", cwd=project))["dependencies"]
+    (found,) = json.loads(run("swift", "package", *own_folders, "show-dependencies", "--format", "json", cwd=project))[
+        "dependencies"
+    ]
     assert dependency == f'.package(url: "{repository.as_uri()}", from: "{found["version"]}")'
     run("diff", "--recursive", SOURCES, f"{found['path']}/Sources/Tidings")

@@ -9,7 +9,21 @@ import random
 import time
 
 from harness.frames import (
-    BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, Socket, chopped, closing, fragments, frame, handshake, key, accept_of)
+    BINARY,
+    CLOSE,
+    CONTINUATION,
+    PING,
+    PONG,
+    TEXT,
+    Socket,
+    chopped,
+    closing,
+    fragments,
+    frame,
+    handshake,
+    key,
+    accept_of,
+)
 from harness.node_test import NodeTest
 from harness.wire import Wire
 
@@ -18,22 +32,57 @@ SMALL = 700  # cases up to this size in bytes are also sent byte by byte
 
 # Valid and invalid UTF-8, from Markus Kuhn's stress test, the Unicode standard and RFC 3629.
 GOOD_TEXT = {
-    "Greek": "κόσμε".encode(), "mixed": "Hello-µ@ßöäüàá-UTF-8!!".encode(), "two bytes, first": b"\xc2\x80", "two bytes, last": b"\xdf\xbf",
-    "three bytes, first": b"\xe0\xa0\x80", "three bytes, last": b"\xef\xbf\xbf", "before surrogates": b"\xed\x9f\xbf",
-    "after surrogates": b"\xee\x80\x80", "replacement": b"\xef\xbf\xbd", "four bytes, first": b"\xf0\x90\x80\x80",
-    "last of all": b"\xf4\x8f\xbf\xbf", "noncharacter": b"\xef\xbf\xbe", "NUL": b"\x00", "DEL": b"\x7f", "byte order mark": b"\xef\xbb\xbfx",
+    "Greek": "κόσμε".encode(),
+    "mixed": "Hello-µ@ßöäüàá-UTF-8!!".encode(),
+    "two bytes, first": b"\xc2\x80",
+    "two bytes, last": b"\xdf\xbf",
+    "three bytes, first": b"\xe0\xa0\x80",
+    "three bytes, last": b"\xef\xbf\xbf",
+    "before surrogates": b"\xed\x9f\xbf",
+    "after surrogates": b"\xee\x80\x80",
+    "replacement": b"\xef\xbf\xbd",
+    "four bytes, first": b"\xf0\x90\x80\x80",
+    "last of all": b"\xf4\x8f\xbf\xbf",
+    "noncharacter": b"\xef\xbf\xbe",
+    "NUL": b"\x00",
+    "DEL": b"\x7f",
+    "byte order mark": b"\xef\xbb\xbfx",
     "plane ends": b"\xf0\x9f\xbf\xbe\xf3\xbf\xbf\xbf",
 }
 BAD_TEXT = {
-    "lone continuation": b"\x80", "last continuation": b"\xbf", "six continuations": b"\x80\xbf\x80\xbf\x80\xbf", "lonely start of two": b"\xc3 ",
-    "lonely start of three": b"\xe2 ", "lonely start of four": b"\xf0 ", "overlong slash in two": b"\xc0\xaf", "overlong slash in three": b"\xe0\x80\xaf",
-    "overlong slash in four": b"\xf0\x80\x80\xaf", "overlong NUL": b"\xc0\x80", "overlong, highest in two": b"\xc1\xbf",
-    "overlong, highest in three": b"\xe0\x9f\xbf", "overlong, highest in four": b"\xf0\x8f\xbf\xbf", "first surrogate": b"\xed\xa0\x80",
-    "last surrogate": b"\xed\xbf\xbf", "pair of surrogates": b"\xed\xa0\x80\xed\xb0\x80", "past the end": b"\xf4\x90\x80\x80", "five bytes": b"\xf8\x88\x80\x80\x80",
-    "six bytes": b"\xfc\x84\x80\x80\x80\x80", "FE": b"\xfe", "FF": b"\xff", "in the middle": "κόσμε".encode() + b"\xed\xa0\x80" + b"edited",
-    "third byte wrong": b"\xe2\x82\x28", "fourth byte wrong": b"\xf0\x9f\x98\x28",
+    "lone continuation": b"\x80",
+    "last continuation": b"\xbf",
+    "six continuations": b"\x80\xbf\x80\xbf\x80\xbf",
+    "lonely start of two": b"\xc3 ",
+    "lonely start of three": b"\xe2 ",
+    "lonely start of four": b"\xf0 ",
+    "overlong slash in two": b"\xc0\xaf",
+    "overlong slash in three": b"\xe0\x80\xaf",
+    "overlong slash in four": b"\xf0\x80\x80\xaf",
+    "overlong NUL": b"\xc0\x80",
+    "overlong, highest in two": b"\xc1\xbf",
+    "overlong, highest in three": b"\xe0\x9f\xbf",
+    "overlong, highest in four": b"\xf0\x8f\xbf\xbf",
+    "first surrogate": b"\xed\xa0\x80",
+    "last surrogate": b"\xed\xbf\xbf",
+    "pair of surrogates": b"\xed\xa0\x80\xed\xb0\x80",
+    "past the end": b"\xf4\x90\x80\x80",
+    "five bytes": b"\xf8\x88\x80\x80\x80",
+    "six bytes": b"\xfc\x84\x80\x80\x80\x80",
+    "FE": b"\xfe",
+    "FF": b"\xff",
+    "in the middle": "κόσμε".encode() + b"\xed\xa0\x80" + b"edited",
+    "third byte wrong": b"\xe2\x82\x28",
+    "fourth byte wrong": b"\xf0\x9f\x98\x28",
 }
-CUT_TEXT = {"one of two": b"\xc3", "one of three": b"\xe2", "two of three": b"\xe2\x82", "one of four": b"\xf0", "two of four": b"\xf0\x9f", "three of four": b"\xf0\x9f\x98"}
+CUT_TEXT = {
+    "one of two": b"\xc3",
+    "one of three": b"\xe2",
+    "two of three": b"\xe2\x82",
+    "one of four": b"\xf0",
+    "two of four": b"\xf0\x9f",
+    "three of four": b"\xf0\x9f\x98",
+}
 
 
 def end(code=NORMAL, reason=b""):
@@ -73,7 +122,30 @@ class Framing(Echo):
     def test_sizes(self):
         """Messages with every form of length are returned unchanged"""
         cases = []
-        for size in (0, 1, 2, 7, 64, 124, 125, 126, 127, 128, 129, 254, 255, 256, 1023, 4096, 65533, 65534, 65535, 65536, 65537, 131072):
+        for size in (
+            0,
+            1,
+            2,
+            7,
+            64,
+            124,
+            125,
+            126,
+            127,
+            128,
+            129,
+            254,
+            255,
+            256,
+            1023,
+            4096,
+            65533,
+            65534,
+            65535,
+            65536,
+            65537,
+            131072,
+        ):
             text, data = b"*" * size, bytes(index * 7 & 0xFF for index in range(size))
             cases.append((f"text of {size}", frame(TEXT, text) + end(), [(TEXT, text), NORMAL]))
             cases.append((f"binary of {size}", frame(BINARY, data) + end(), [(BINARY, data), NORMAL]))
@@ -82,13 +154,33 @@ class Framing(Echo):
     def test_chopped_writes(self):
         """Frames may be split anywhere by the network"""
         cases = []
-        for size, step in ((300, 1), (4096, 13), (65535, 997), (65536, 997), (65536, 16384), (200_000, 65536), (200_000, 1460)):
+        for size, step in (
+            (300, 1),
+            (4096, 13),
+            (65535, 997),
+            (65536, 997),
+            (65536, 16384),
+            (200_000, 65536),
+            (200_000, 1460),
+        ):
             for opcode in (TEXT, BINARY):
                 payload = bytes(0x20 + (index * 31) % 95 for index in range(size))
-                cases.append((f"{opcode} of {size} by {step}", chopped(frame(opcode, payload) + end(), step), [(opcode, payload), NORMAL]))
+                cases.append(
+                    (
+                        f"{opcode} of {size} by {step}",
+                        chopped(frame(opcode, payload) + end(), step),
+                        [(opcode, payload), NORMAL],
+                    )
+                )
         whole = frame(TEXT, b"abc" * 50) + frame(PING, b"p") + frame(BINARY, b"\x00") + end()
         for cut in range(1, len(whole), 3):
-            cases.append((f"cut at {cut}", [whole[:cut], whole[cut:]], [(TEXT, b"abc" * 50), (PONG, b"p"), (BINARY, b"\x00"), NORMAL]))
+            cases.append(
+                (
+                    f"cut at {cut}",
+                    [whole[:cut], whole[cut:]],
+                    [(TEXT, b"abc" * 50), (PONG, b"p"), (BINARY, b"\x00"), NORMAL],
+                )
+            )
         self.run_cases(cases)
 
     def test_invalid_lengths(self):
@@ -102,19 +194,37 @@ class Framing(Echo):
         for length in ((1 << 63) - 1, 1 << 40, 1 << 33, (32 << 20) + 1):
             cases.append((f"length {length:x}", frame(BINARY, b"", length=length, form=64), [TOO_BIG]))
         half = frame(BINARY, b"x" * 70000, final=False)
-        cases.append(("too big in the second frame", half + frame(CONTINUATION, b"", length=32 << 20, form=64), [TOO_BIG]))
-        cases.append(("overflowing in the second frame", half + frame(CONTINUATION, b"", length=(1 << 63) - 1, form=64), [TOO_BIG]))
+        cases.append(
+            ("too big in the second frame", half + frame(CONTINUATION, b"", length=32 << 20, form=64), [TOO_BIG])
+        )
+        cases.append(
+            (
+                "overflowing in the second frame",
+                half + frame(CONTINUATION, b"", length=(1 << 63) - 1, form=64),
+                [TOO_BIG],
+            )
+        )
         self.run_cases(cases)
 
     def test_masks(self):
         """Every mask is accepted. An unmasked frame ends the connection"""
         cases = [
-            (f"mask {mask.hex()}", frame(TEXT, b"masked, whatever the key", mask=mask) + end(), [(TEXT, b"masked, whatever the key"), NORMAL])
+            (
+                f"mask {mask.hex()}",
+                frame(TEXT, b"masked, whatever the key", mask=mask) + end(),
+                [(TEXT, b"masked, whatever the key"), NORMAL],
+            )
             for mask in (b"\0\0\0\0", b"\xff\xff\xff\xff", b"\0\0\0\1", b"\x80\0\0\0", b"abcd")
         ]
         for opcode in (TEXT, BINARY, CLOSE, PING, PONG):
             cases.append((f"opcode {opcode} unmasked", frame(opcode, b"", mask=None), [PROTOCOL_ERROR]))
-            cases.append((f"opcode {opcode} unmasked after a message", frame(TEXT, b"a") + frame(opcode, b"\x03\xe8", mask=None), [(TEXT, b"a"), PROTOCOL_ERROR]))
+            cases.append(
+                (
+                    f"opcode {opcode} unmasked after a message",
+                    frame(TEXT, b"a") + frame(opcode, b"\x03\xe8", mask=None),
+                    [(TEXT, b"a"), PROTOCOL_ERROR],
+                )
+            )
         self.run_cases(cases)
 
     def test_reserved_bits(self):
@@ -123,8 +233,20 @@ class Framing(Echo):
         for bits in range(1, 8):
             for opcode in (TEXT, BINARY, PING, PONG, CLOSE):
                 cases.append((f"bits {bits} on {opcode}", frame(opcode, b"", reserved=bits) + end(), [PROTOCOL_ERROR]))
-            cases.append((f"bits {bits} on a continuation", frame(TEXT, b"a", final=False) + frame(CONTINUATION, b"b", reserved=bits), [PROTOCOL_ERROR]))
-            cases.append((f"bits {bits} after messages", frame(TEXT, b"a") + frame(TEXT, b"b", reserved=bits) + frame(PING), [(TEXT, b"a"), PROTOCOL_ERROR]))
+            cases.append(
+                (
+                    f"bits {bits} on a continuation",
+                    frame(TEXT, b"a", final=False) + frame(CONTINUATION, b"b", reserved=bits),
+                    [PROTOCOL_ERROR],
+                )
+            )
+            cases.append(
+                (
+                    f"bits {bits} after messages",
+                    frame(TEXT, b"a") + frame(TEXT, b"b", reserved=bits) + frame(PING),
+                    [(TEXT, b"a"), PROTOCOL_ERROR],
+                )
+            )
         self.run_cases(cases)
 
     def test_reserved_opcodes(self):
@@ -133,8 +255,20 @@ class Framing(Echo):
         for opcode in (3, 4, 5, 6, 7, 11, 12, 13, 14, 15):
             cases.append((f"opcode {opcode}", frame(opcode), [PROTOCOL_ERROR]))
             cases.append((f"opcode {opcode} with a payload", frame(opcode, b"x") + frame(PING), [PROTOCOL_ERROR]))
-            cases.append((f"opcode {opcode} after a message", frame(TEXT, b"a") + frame(opcode, b"x") + frame(PING), [(TEXT, b"a"), PROTOCOL_ERROR]))
-            cases.append((f"opcode {opcode} in a message", frame(TEXT, b"a", final=False) + frame(opcode, b"x"), [PROTOCOL_ERROR]))
+            cases.append(
+                (
+                    f"opcode {opcode} after a message",
+                    frame(TEXT, b"a") + frame(opcode, b"x") + frame(PING),
+                    [(TEXT, b"a"), PROTOCOL_ERROR],
+                )
+            )
+            cases.append(
+                (
+                    f"opcode {opcode} in a message",
+                    frame(TEXT, b"a", final=False) + frame(opcode, b"x"),
+                    [PROTOCOL_ERROR],
+                )
+            )
         self.run_cases(cases)
 
 
@@ -145,19 +279,45 @@ class Control(Echo):
         for size in (1, 2, 50, 124, 125):
             payload = bytes(range(256))[-size:]
             cases.append((f"of {size}", frame(PING, payload) + end(), [(PONG, payload), NORMAL]))
-        cases.append(("ten", b"".join(frame(PING, b"%d" % index) for index in range(10)) + end(), [(PONG, b"%d" % index) for index in range(10)] + [NORMAL]))
-        cases.append((
-            "between fragments", frame(TEXT, b"one ", final=False) + frame(PING, b"a") + frame(CONTINUATION, b"two ", final=False)
-            + frame(PING, b"b") + frame(CONTINUATION, b"three") + end(), [(PONG, b"a"), (PONG, b"b"), (TEXT, b"one two three"), NORMAL]))
-        cases.append(("within a character", frame(TEXT, b"\xe2", final=False) + frame(PING, b"\xff") + frame(CONTINUATION, b"\x82\xac") + end(), [(PONG, b"\xff"), (TEXT, "€".encode()), NORMAL]))
+        cases.append(
+            (
+                "ten",
+                b"".join(frame(PING, b"%d" % index) for index in range(10)) + end(),
+                [(PONG, b"%d" % index) for index in range(10)] + [NORMAL],
+            )
+        )
+        cases.append(
+            (
+                "between fragments",
+                frame(TEXT, b"one ", final=False)
+                + frame(PING, b"a")
+                + frame(CONTINUATION, b"two ", final=False)
+                + frame(PING, b"b")
+                + frame(CONTINUATION, b"three")
+                + end(),
+                [(PONG, b"a"), (PONG, b"b"), (TEXT, b"one two three"), NORMAL],
+            )
+        )
+        cases.append(
+            (
+                "within a character",
+                frame(TEXT, b"\xe2", final=False) + frame(PING, b"\xff") + frame(CONTINUATION, b"\x82\xac") + end(),
+                [(PONG, b"\xff"), (TEXT, "€".encode()), NORMAL],
+            )
+        )
         self.run_cases(cases)
 
     def test_pongs(self):
         """Unexpected pongs are ignored"""
         cases = [
-            ("empty", frame(PONG) + end(), [NORMAL]), ("with a payload", frame(PONG, b"unasked") + end(), [NORMAL]),
+            ("empty", frame(PONG) + end(), [NORMAL]),
+            ("with a payload", frame(PONG, b"unasked") + end(), [NORMAL]),
             ("then a ping", frame(PONG, b"unasked") + frame(PING, b"asked") + end(), [(PONG, b"asked"), NORMAL]),
-            ("between fragments", frame(TEXT, b"a", final=False) + frame(PONG, b"x" * 125) + frame(CONTINUATION, b"b") + end(), [(TEXT, b"ab"), NORMAL]),
+            (
+                "between fragments",
+                frame(TEXT, b"a", final=False) + frame(PONG, b"x" * 125) + frame(CONTINUATION, b"b") + end(),
+                [(TEXT, b"ab"), NORMAL],
+            ),
         ]
         self.run_cases(cases)
 
@@ -167,8 +327,20 @@ class Control(Echo):
         for opcode in (PING, PONG, CLOSE):
             cases.append((f"{opcode} of 126", frame(opcode, b"\x03\xe8" + b"x" * 124), [PROTOCOL_ERROR]))
             cases.append((f"{opcode} of 65536", frame(opcode, b"\x03\xe8" + b"x" * 65534), [PROTOCOL_ERROR]))
-            cases.append((f"{opcode} in two", frame(opcode, b"\x03\xe8", final=False) + frame(CONTINUATION, b"x"), [PROTOCOL_ERROR]))
-            cases.append((f"{opcode} in two within a message", frame(TEXT, b"x", final=False) + frame(opcode, b"", final=False), [PROTOCOL_ERROR]))
+            cases.append(
+                (
+                    f"{opcode} in two",
+                    frame(opcode, b"\x03\xe8", final=False) + frame(CONTINUATION, b"x"),
+                    [PROTOCOL_ERROR],
+                )
+            )
+            cases.append(
+                (
+                    f"{opcode} in two within a message",
+                    frame(TEXT, b"x", final=False) + frame(opcode, b"", final=False),
+                    [PROTOCOL_ERROR],
+                )
+            )
         self.run_cases(cases)
 
 
@@ -179,25 +351,69 @@ class Fragmentation(Echo):
         text = "Grüße, κόσμε, €, 😀.".encode()
         for size in range(1, len(text)):
             cases.append((f"text by {size}", fragments(TEXT, chopped(text, size)) + end(), [(TEXT, text), NORMAL]))
-            cases.append((f"binary by {size}", fragments(BINARY, chopped(text, size)) + end(), [(BINARY, text), NORMAL]))
+            cases.append(
+                (f"binary by {size}", fragments(BINARY, chopped(text, size)) + end(), [(BINARY, text), NORMAL])
+            )
         for cut in range(len(text) + 1):
             cases.append((f"text at {cut}", fragments(TEXT, [text[:cut], text[cut:]]) + end(), [(TEXT, text), NORMAL]))
         for pieces in ([b"", b""], [b"", b"", b""], [b"", b"middle", b""], [b"first", b"", b"last"], [b"a", b"", b""]):
             cases.append((f"pieces {pieces}", fragments(TEXT, pieces) + end(), [(TEXT, b"".join(pieces)), NORMAL]))
-        cases.append(("a thousand", fragments(BINARY, [b"%04d" % index for index in range(1000)]) + end(), [(BINARY, b"".join(b"%04d" % index for index in range(1000))), NORMAL]))
-        cases.append(("two messages", fragments(TEXT, [b"a", b"b"]) + fragments(BINARY, [b"c", b"d"]) + end(), [(TEXT, b"ab"), (BINARY, b"cd"), NORMAL]))
+        cases.append(
+            (
+                "a thousand",
+                fragments(BINARY, [b"%04d" % index for index in range(1000)]) + end(),
+                [(BINARY, b"".join(b"%04d" % index for index in range(1000))), NORMAL],
+            )
+        )
+        cases.append(
+            (
+                "two messages",
+                fragments(TEXT, [b"a", b"b"]) + fragments(BINARY, [b"c", b"d"]) + end(),
+                [(TEXT, b"ab"), (BINARY, b"cd"), NORMAL],
+            )
+        )
         self.run_cases(cases)
 
     def test_wrong_order(self):
         """A continuation without a message, or a new message within one, ends the connection"""
         cases = []
         for final in (True, False):
-            cases.append((f"continuation first, {final}", frame(CONTINUATION, b"x", final=final) + frame(TEXT, b"y"), [PROTOCOL_ERROR]))
-            cases.append((f"continuation after a message, {final}", frame(TEXT, b"a") + frame(CONTINUATION, b"x", final=final), [(TEXT, b"a"), PROTOCOL_ERROR]))
-            cases.append((f"continuation after fragments, {final}", fragments(TEXT, [b"a", b"b"]) + frame(CONTINUATION, b"x", final=final), [(TEXT, b"ab"), PROTOCOL_ERROR]))
+            cases.append(
+                (
+                    f"continuation first, {final}",
+                    frame(CONTINUATION, b"x", final=final) + frame(TEXT, b"y"),
+                    [PROTOCOL_ERROR],
+                )
+            )
+            cases.append(
+                (
+                    f"continuation after a message, {final}",
+                    frame(TEXT, b"a") + frame(CONTINUATION, b"x", final=final),
+                    [(TEXT, b"a"), PROTOCOL_ERROR],
+                )
+            )
+            cases.append(
+                (
+                    f"continuation after fragments, {final}",
+                    fragments(TEXT, [b"a", b"b"]) + frame(CONTINUATION, b"x", final=final),
+                    [(TEXT, b"ab"), PROTOCOL_ERROR],
+                )
+            )
             for first, second in itertools.product((TEXT, BINARY), (TEXT, BINARY)):
-                cases.append((f"{second} within {first}, {final}", frame(first, b"a", final=False) + frame(second, b"b", final=final), [PROTOCOL_ERROR]))
-            cases.append((f"empty text within text, {final}", frame(TEXT, b"", final=False) + frame(TEXT, b"", final=final), [PROTOCOL_ERROR]))
+                cases.append(
+                    (
+                        f"{second} within {first}, {final}",
+                        frame(first, b"a", final=False) + frame(second, b"b", final=final),
+                        [PROTOCOL_ERROR],
+                    )
+                )
+            cases.append(
+                (
+                    f"empty text within text, {final}",
+                    frame(TEXT, b"", final=False) + frame(TEXT, b"", final=final),
+                    [PROTOCOL_ERROR],
+                )
+            )
         self.run_cases(cases)
 
 
@@ -229,7 +445,13 @@ class Text(Echo):
             cases.append((f"{name}, message unfinished", frame(TEXT, started, final=False), [BAD_DATA]))
         for split in (1, 2, 3):
             bad = b"\xf4\x90\x80\x80"
-            cases.append((f"over two fragments at {split}", frame(TEXT, bad[:split], final=False) + frame(CONTINUATION, bad[split:], length=5000, form=16), [BAD_DATA]))
+            cases.append(
+                (
+                    f"over two fragments at {split}",
+                    frame(TEXT, bad[:split], final=False) + frame(CONTINUATION, bad[split:], length=5000, form=16),
+                    [BAD_DATA],
+                )
+            )
         self.run_cases(cases)
 
     def test_waits_for_the_rest_of_a_character(self):
@@ -255,8 +477,10 @@ class Closing(Echo):
     def test_payloads(self):
         """A close frame may be empty. Otherwise it needs a complete code and valid UTF-8"""
         cases = [
-            ("empty", closing(), [None]), ("half a code", frame(CLOSE, b"\x03"), [PROTOCOL_ERROR]),
-            ("reason of 123", closing(1000, b"*" * 123), [1000]), ("reason of 124", closing(1000, b"*" * 124), [PROTOCOL_ERROR]),
+            ("empty", closing(), [None]),
+            ("half a code", frame(CLOSE, b"\x03"), [PROTOCOL_ERROR]),
+            ("reason of 123", closing(1000, b"*" * 123), [1000]),
+            ("reason of 124", closing(1000, b"*" * 124), [PROTOCOL_ERROR]),
         ]
         for name, text in BAD_TEXT.items():
             cases.append((f"reason {name}", closing(1000, text), [BAD_DATA]))
@@ -268,10 +492,13 @@ class Closing(Echo):
         """Messages before a close frame are answered first, and those after it are ignored"""
         cases = [
             ("message before", frame(TEXT, b"a") + closing(1000), [(TEXT, b"a"), 1000]),
-            ("ping after", closing(1000) + frame(PING, b"late"), [1000]), ("message after", closing(1000) + frame(TEXT, b"late"), [1000]),
-            ("two closes", closing(1000) + closing(1001), [1000]), ("within a message", frame(TEXT, b"a", final=False) + closing(1000) + frame(CONTINUATION, b"b"), [1000]),
+            ("ping after", closing(1000) + frame(PING, b"late"), [1000]),
+            ("message after", closing(1000) + frame(TEXT, b"late"), [1000]),
+            ("two closes", closing(1000) + closing(1001), [1000]),
+            ("within a message", frame(TEXT, b"a", final=False) + closing(1000) + frame(CONTINUATION, b"b"), [1000]),
             ("big message before", frame(BINARY, b"x" * 262144) + closing(1000), [(BINARY, b"x" * 262144), 1000]),
-            ("rubbish after", closing(1000) + b"\xff" * 500, [1000]), ("after an error", frame(3) + frame(TEXT, b"late"), [PROTOCOL_ERROR]),
+            ("rubbish after", closing(1000) + b"\xff" * 500, [1000]),
+            ("after an error", frame(3) + frame(TEXT, b"late"), [PROTOCOL_ERROR]),
         ]
         self.run_cases(cases)
 
@@ -320,7 +547,9 @@ class Limits(Echo):
                 began = time.monotonic()
                 batch = 50
                 for start in range(0, 1000, batch):
-                    socket.send(b"".join(frame(BINARY, b"%08d" % index + b"x" * size) for index in range(start, start + batch)))
+                    socket.send(
+                        b"".join(frame(BINARY, b"%08d" % index + b"x" * size) for index in range(start, start + batch))
+                    )
                     for index in range(start, start + batch):
                         self.assertEqual(socket.message(), (BINARY, b"%08d" % index + b"x" * size))
                 self.assertLess(time.monotonic() - began, 5)
@@ -352,7 +581,11 @@ class Handshake(Echo):
         """An invalid handshake is refused with a status that shows the mistake"""
         nonce = key()
         good = {
-            "Host": "127.0.0.1", "Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Key": nonce, "Sec-WebSocket-Version": "13",
+            "Host": "127.0.0.1",
+            "Upgrade": "websocket",
+            "Connection": "Upgrade",
+            "Sec-WebSocket-Key": nonce,
+            "Sec-WebSocket-Version": "13",
         }
 
         def data(method="GET", version="HTTP/1.1", path="/v1/ws", drop=(), **changed):
@@ -365,21 +598,44 @@ class Handshake(Echo):
             return ("\r\n".join(lines) + "\r\n\r\n").encode()
 
         cases = [
-            ("good", data(), 101), ("lower case", data(Upgrade="WEBSOCKET", Connection="upgrade"), 101),
-            ("keep-alive beside upgrade", data(Connection="keep-alive, Upgrade"), 101), ("two Connection lines", data(Connection=["keep-alive", "Upgrade"]), 101),
-            ("Upgrade names more", data(Upgrade="h2c, websocket"), 101), ("no Upgrade", data(drop=["Upgrade"]), 426), ("other Upgrade", data(Upgrade="h2c"), 426),
-            ("no Connection", data(drop=["Connection"]), 400), ("other Connection", data(Connection="keep-alive"), 400),
-            ("no key", data(drop=["Sec-WebSocket-Key"]), 400), ("empty key", data(Sec_WebSocket_Key=""), 400), ("short key", data(Sec_WebSocket_Key="c2hvcnQ="), 400),
-            ("long key", data(Sec_WebSocket_Key=nonce + "AAAA"), 400), ("key that is no base64", data(Sec_WebSocket_Key="!" * 24), 400),
-            ("two keys", data(Sec_WebSocket_Key=[nonce, nonce]), 400), ("no version", data(drop=["Sec-WebSocket-Version"]), 426),
-            ("version 8", data(Sec_WebSocket_Version="8"), 426), ("version 14", data(Sec_WebSocket_Version="14"), 426), ("version x", data(Sec_WebSocket_Version="x"), 426),
-            ("HTTP/1.0", data(version="HTTP/1.0"), 426), ("POST", data(method="POST"), 405), ("HEAD", data(method="HEAD"), 405),
-            *((f"{method} {path}", data(method=method, path=path), 405) for method in ("POST", "HEAD", "PUT") for path in ("/v1/echo", "/mqtt")),
+            ("good", data(), 101),
+            ("lower case", data(Upgrade="WEBSOCKET", Connection="upgrade"), 101),
+            ("keep-alive beside upgrade", data(Connection="keep-alive, Upgrade"), 101),
+            ("two Connection lines", data(Connection=["keep-alive", "Upgrade"]), 101),
+            ("Upgrade names more", data(Upgrade="h2c, websocket"), 101),
+            ("no Upgrade", data(drop=["Upgrade"]), 426),
+            ("other Upgrade", data(Upgrade="h2c"), 426),
+            ("no Connection", data(drop=["Connection"]), 400),
+            ("other Connection", data(Connection="keep-alive"), 400),
+            ("no key", data(drop=["Sec-WebSocket-Key"]), 400),
+            ("empty key", data(Sec_WebSocket_Key=""), 400),
+            ("short key", data(Sec_WebSocket_Key="c2hvcnQ="), 400),
+            ("long key", data(Sec_WebSocket_Key=nonce + "AAAA"), 400),
+            ("key that is no base64", data(Sec_WebSocket_Key="!" * 24), 400),
+            ("two keys", data(Sec_WebSocket_Key=[nonce, nonce]), 400),
+            ("no version", data(drop=["Sec-WebSocket-Version"]), 426),
+            ("version 8", data(Sec_WebSocket_Version="8"), 426),
+            ("version 14", data(Sec_WebSocket_Version="14"), 426),
+            ("version x", data(Sec_WebSocket_Version="x"), 426),
+            ("HTTP/1.0", data(version="HTTP/1.0"), 426),
+            ("POST", data(method="POST"), 405),
+            ("HEAD", data(method="HEAD"), 405),
+            *(
+                (f"{method} {path}", data(method=method, path=path), 405)
+                for method in ("POST", "HEAD", "PUT")
+                for path in ("/v1/echo", "/mqtt")
+            ),
             ("plain GET", data(drop=["Upgrade", "Connection", "Sec-WebSocket-Key", "Sec-WebSocket-Version"]), 426),
-            ("no such protocol", data(Sec_WebSocket_Protocol="mqtt"), 400), ("ours among protocols", data(Sec_WebSocket_Protocol="mqtt, tidings.v1"), 101),
-            ("ours on a second line", data(Sec_WebSocket_Protocol=["mqtt", "tidings.v1"]), 101), ("foreign origin", data(Origin="https://evil.example"), 403),
-            ("loopback origin", data(Origin="http://localhost:3000"), 101), ("null origin", data(Origin="null"), 403),
-            ("unknown parameter", data(path="/v1/ws?nonsense=1"), 400), ("parameter of reading", data(path="/v1/ws?topic=a"), 400), ("no Host", data(drop=["Host"]), 400), ("space in key", data(Sec_WebSocket_Key=nonce[:12] + " " + nonce[13:]), 400),
+            ("no such protocol", data(Sec_WebSocket_Protocol="mqtt"), 400),
+            ("ours among protocols", data(Sec_WebSocket_Protocol="mqtt, tidings.v1"), 101),
+            ("ours on a second line", data(Sec_WebSocket_Protocol=["mqtt", "tidings.v1"]), 101),
+            ("foreign origin", data(Origin="https://evil.example"), 403),
+            ("loopback origin", data(Origin="http://localhost:3000"), 101),
+            ("null origin", data(Origin="null"), 403),
+            ("unknown parameter", data(path="/v1/ws?nonsense=1"), 400),
+            ("parameter of reading", data(path="/v1/ws?topic=a"), 400),
+            ("no Host", data(drop=["Host"]), 400),
+            ("space in key", data(Sec_WebSocket_Key=nonce[:12] + " " + nonce[13:]), 400),
         ]
         for name, sent, status in cases:
             with self.subTest(name), Wire(self.port) as wire:
@@ -412,8 +668,10 @@ class Handshake(Echo):
     def test_handshake_after_requests(self):
         """A connection can be upgraded after other requests, which are answered first"""
         with Wire(self.port) as wire:
-            wire.send(b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\nPOST /v1/topics/before/upgrade HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx" + handshake("/v1/echo", key()))
+            wire.send(
+                b"GET /healthz HTTP/1.1\r\nHost: a\r\n\r\nPOST /v1/topics/before/upgrade HTTP/1.1\r\nHost: a\r\nContent-Length: 1\r\n\r\nx"
+                + handshake("/v1/echo", key())
+            )
             self.assertEqual(wire.response().body, b"alive\n")
             self.assertEqual(wire.response().status, 200)
             self.assertEqual(self.status_of(wire)[0], 101)
-

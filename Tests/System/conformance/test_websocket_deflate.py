@@ -7,13 +7,30 @@ import time
 import zlib
 
 from harness.frames import (
-    BINARY, CLOSE, CONTINUATION, PING, PONG, TEXT, Socket, chopped, closing, deflated, fragments, frame)
+    BINARY,
+    CLOSE,
+    CONTINUATION,
+    PING,
+    PONG,
+    TEXT,
+    Socket,
+    chopped,
+    closing,
+    deflated,
+    fragments,
+    frame,
+)
 from test_websocket import BAD_DATA, NORMAL, PROTOCOL_ERROR, TOO_BIG, Echo
 
 PLAIN = "permessage-deflate"
 OFFERS = [
-    PLAIN, f"{PLAIN}; client_max_window_bits", f"{PLAIN}; client_no_context_takeover", f"{PLAIN}; server_no_context_takeover",
-    f"{PLAIN}; client_no_context_takeover; server_no_context_takeover", f"{PLAIN}; client_max_window_bits=9", f"{PLAIN}; client_max_window_bits=15",
+    PLAIN,
+    f"{PLAIN}; client_max_window_bits",
+    f"{PLAIN}; client_no_context_takeover",
+    f"{PLAIN}; server_no_context_takeover",
+    f"{PLAIN}; client_no_context_takeover; server_no_context_takeover",
+    f"{PLAIN}; client_max_window_bits=9",
+    f"{PLAIN}; client_max_window_bits=15",
     *[f"{PLAIN}; server_max_window_bits={bits}" for bits in range(9, 16)],
     f"{PLAIN}; server_no_context_takeover; server_max_window_bits=9; client_max_window_bits=9",
     f"{PLAIN}; server_max_window_bits=8, {PLAIN}; client_max_window_bits",
@@ -35,14 +52,32 @@ class Compression(Echo):
     def test_offers(self):
         """The node accepts offers as RFC 7692 allows, or declines them"""
         met = [
-            *OFFERS, f"{PLAIN}; server_max_window_bits=\"10\"", f"{PLAIN};client_max_window_bits", f"x-webkit-deflate-frame, {PLAIN}", f"foo; bar=baz, {PLAIN}; client_max_window_bits",
-            f"{PLAIN}; unknown=1, {PLAIN}", f"{PLAIN}; server_max_window_bits=16, {PLAIN}",
+            *OFFERS,
+            f'{PLAIN}; server_max_window_bits="10"',
+            f"{PLAIN};client_max_window_bits",
+            f"x-webkit-deflate-frame, {PLAIN}",
+            f"foo; bar=baz, {PLAIN}; client_max_window_bits",
+            f"{PLAIN}; unknown=1, {PLAIN}",
+            f"{PLAIN}; server_max_window_bits=16, {PLAIN}",
         ]
         declined = [
-            f"{PLAIN}; server_max_window_bits=7", f"{PLAIN}; server_max_window_bits=16", f"{PLAIN}; server_max_window_bits", f"{PLAIN}; server_max_window_bits=010",
-            f"{PLAIN}; client_max_window_bits=7", f"{PLAIN}; client_max_window_bits=16", f"{PLAIN}; server_no_context_takeover=1", f"{PLAIN}; client_no_context_takeover=true",
-            f"{PLAIN}; server_no_context_takeover; server_no_context_takeover", f"{PLAIN}; unknown", "x-webkit-deflate-frame", "permessage-bzip2", f"{PLAIN}; ; x",
-            f"{PLAIN}; client_max_window_bits=abc", "", ",", f"{PLAIN}; server_max_window_bits=10; server_max_window_bits=10",
+            f"{PLAIN}; server_max_window_bits=7",
+            f"{PLAIN}; server_max_window_bits=16",
+            f"{PLAIN}; server_max_window_bits",
+            f"{PLAIN}; server_max_window_bits=010",
+            f"{PLAIN}; client_max_window_bits=7",
+            f"{PLAIN}; client_max_window_bits=16",
+            f"{PLAIN}; server_no_context_takeover=1",
+            f"{PLAIN}; client_no_context_takeover=true",
+            f"{PLAIN}; server_no_context_takeover; server_no_context_takeover",
+            f"{PLAIN}; unknown",
+            "x-webkit-deflate-frame",
+            "permessage-bzip2",
+            f"{PLAIN}; ; x",
+            f"{PLAIN}; client_max_window_bits=abc",
+            "",
+            ",",
+            f"{PLAIN}; server_max_window_bits=10; server_max_window_bits=10",
         ]
         for offer in met:
             with self.subTest(offer), Socket(self.port, offer=offer) as socket:
@@ -61,12 +96,24 @@ class Compression(Echo):
         self.assertEqual(name, PLAIN)
         values = dict(part.partition("=")[::2] for part in parameters)
         self.assertEqual(len(values), len(parameters), "a parameter is repeated")
-        self.assertLessEqual(values.keys(), {"server_no_context_takeover", "client_no_context_takeover", "server_max_window_bits", "client_max_window_bits"})
+        self.assertLessEqual(
+            values.keys(),
+            {
+                "server_no_context_takeover",
+                "client_no_context_takeover",
+                "server_max_window_bits",
+                "client_max_window_bits",
+            },
+        )
         if "client_max_window_bits" not in offer:
             self.assertNotIn("client_max_window_bits", values, "a limit that the client did not offer")
         if "server_no_context_takeover" in offer:
             self.assertIn("server_no_context_takeover", values)
-        asked = [part.partition("=")[2].strip('"') for part in offer.replace(",", ";").split(";") if "server_max_window_bits=" in part]
+        asked = [
+            part.partition("=")[2].strip('"')
+            for part in offer.replace(",", ";").split(";")
+            if "server_max_window_bits=" in part
+        ]
         if "server_max_window_bits" in values:
             self.assertIn(values["server_max_window_bits"], asked)
             self.assertIn(int(values["server_max_window_bits"]), range(8, 16))
@@ -85,7 +132,13 @@ class Compression(Echo):
                         self.assertTrue(socket.message() == (opcode, payload), "sent uncompressed")
                         if len(packed) > 3:
                             third = len(packed) // 3
-                            socket.send(fragments(opcode, [packed[:third], packed[third:2 * third], packed[2 * third:]], reserved=COMPRESSED))
+                            socket.send(
+                                fragments(
+                                    opcode,
+                                    [packed[:third], packed[third : 2 * third], packed[2 * third :]],
+                                    reserved=COMPRESSED,
+                                )
+                            )
                             self.assertTrue(socket.message() == (opcode, payload), "in three fragments")
                 socket.send(closing(1000))
                 self.assertEqual(socket.read_to_close(), [(CLOSE, 1000, "")])
@@ -97,11 +150,19 @@ class Compression(Echo):
         finished = final.compress(text) + final.flush(zlib.Z_FINISH)
         first = deflated(b"first ", tail=True)
         cases = [
-            ("stored", deflated(text, level=0), text), ("fixed codes", deflated(text, strategy=zlib.Z_FIXED), text), ("huffman alone", deflated(text, strategy=zlib.Z_HUFFMAN_ONLY), text),
-            ("best", deflated(text, level=9), text), ("small window", deflated(text, bits=9), text), ("final block and a zero", finished + b"\x00", text),
-            ("two blocks", first + deflated(b"second"), b"first second"), ("RFC 7692 7.2.3.1", bytes.fromhex("f248cdc9c90700"), b"Hello"),
-            ("RFC 7692 7.2.3.3", bytes.fromhex("000500faff48656c6c6f00"), b"Hello"), ("RFC 7692 7.2.3.4", bytes.fromhex("f348cdc9c9070000"), b"Hello"),
-            ("RFC 7692 7.2.3.5", bytes.fromhex("f24805000000ffffcac9c90700"), b"Hello"), ("empty, 7.2.3.6", b"\x00", b""), ("empty, fixed", b"\x02\x00", b""),
+            ("stored", deflated(text, level=0), text),
+            ("fixed codes", deflated(text, strategy=zlib.Z_FIXED), text),
+            ("huffman alone", deflated(text, strategy=zlib.Z_HUFFMAN_ONLY), text),
+            ("best", deflated(text, level=9), text),
+            ("small window", deflated(text, bits=9), text),
+            ("final block and a zero", finished + b"\x00", text),
+            ("two blocks", first + deflated(b"second"), b"first second"),
+            ("RFC 7692 7.2.3.1", bytes.fromhex("f248cdc9c90700"), b"Hello"),
+            ("RFC 7692 7.2.3.3", bytes.fromhex("000500faff48656c6c6f00"), b"Hello"),
+            ("RFC 7692 7.2.3.4", bytes.fromhex("f348cdc9c9070000"), b"Hello"),
+            ("RFC 7692 7.2.3.5", bytes.fromhex("f24805000000ffffcac9c90700"), b"Hello"),
+            ("empty, 7.2.3.6", b"\x00", b""),
+            ("empty, fixed", b"\x02\x00", b""),
         ]
         for name, packed, plain in cases:
             with self.subTest(name), Socket(self.port, offer=PLAIN) as socket:
@@ -118,15 +179,39 @@ class Compression(Echo):
         before = (packer.compress(sentence) + packer.flush(zlib.Z_SYNC_FLUSH))[:-4]
         leaning = (packer.compress(sentence) + packer.flush(zlib.Z_SYNC_FLUSH))[:-4]
         cases = [
-            ("not deflate data", frame(TEXT, b"\xff\xff\xff\xff", reserved=COMPRESSED), [BAD_DATA]), ("reserved block", frame(TEXT, b"\x07", reserved=COMPRESSED), [BAD_DATA]),
-            ("stored lengths differ", frame(BINARY, b"\x00\x05\x00\x00\x00hello", reserved=COMPRESSED), [BAD_DATA]), ("cut short", frame(BINARY, deflated(os.urandom(500))[:-40], reserved=COMPRESSED), [BAD_DATA]),
-            ("not text inside", squeeze(b"\xed\xa0\x80"), [BAD_DATA]), ("half a character inside", squeeze(b"abc\xe2\x82"), [BAD_DATA]), ("a bomb", frame(BINARY, bomb, reserved=COMPRESSED), [TOO_BIG]),
-            ("referring to the previous message", frame(TEXT, before, reserved=COMPRESSED) + frame(TEXT, leaning, reserved=COMPRESSED), [(TEXT, sentence), BAD_DATA]),
-            ("bit on a continuation", frame(TEXT, deflated(b"a"), final=False, reserved=COMPRESSED) + frame(CONTINUATION, b"", reserved=COMPRESSED), [PROTOCOL_ERROR]),
-            ("bit on a later continuation", frame(TEXT, b"a", final=False) + frame(CONTINUATION, b"", reserved=COMPRESSED), [PROTOCOL_ERROR]),
-            ("bit on a ping", frame(PING, b"a", reserved=COMPRESSED), [PROTOCOL_ERROR]), ("bit on a close", frame(CLOSE, b"\x03\xe8", reserved=COMPRESSED), [PROTOCOL_ERROR]),
-            ("another reserved bit", frame(TEXT, b"a", reserved=2), [PROTOCOL_ERROR]), ("another reserved bit together with it", frame(TEXT, deflated(b"a"), reserved=COMPRESSED | 1), [PROTOCOL_ERROR]),
-            ("plain text that is not text", frame(TEXT, b"\xff"), [BAD_DATA]), ("plain text, unfinished", frame(TEXT, b"\xff", length=5000, form=16), [BAD_DATA]),
+            ("not deflate data", frame(TEXT, b"\xff\xff\xff\xff", reserved=COMPRESSED), [BAD_DATA]),
+            ("reserved block", frame(TEXT, b"\x07", reserved=COMPRESSED), [BAD_DATA]),
+            ("stored lengths differ", frame(BINARY, b"\x00\x05\x00\x00\x00hello", reserved=COMPRESSED), [BAD_DATA]),
+            ("cut short", frame(BINARY, deflated(os.urandom(500))[:-40], reserved=COMPRESSED), [BAD_DATA]),
+            ("not text inside", squeeze(b"\xed\xa0\x80"), [BAD_DATA]),
+            ("half a character inside", squeeze(b"abc\xe2\x82"), [BAD_DATA]),
+            ("a bomb", frame(BINARY, bomb, reserved=COMPRESSED), [TOO_BIG]),
+            (
+                "referring to the previous message",
+                frame(TEXT, before, reserved=COMPRESSED) + frame(TEXT, leaning, reserved=COMPRESSED),
+                [(TEXT, sentence), BAD_DATA],
+            ),
+            (
+                "bit on a continuation",
+                frame(TEXT, deflated(b"a"), final=False, reserved=COMPRESSED)
+                + frame(CONTINUATION, b"", reserved=COMPRESSED),
+                [PROTOCOL_ERROR],
+            ),
+            (
+                "bit on a later continuation",
+                frame(TEXT, b"a", final=False) + frame(CONTINUATION, b"", reserved=COMPRESSED),
+                [PROTOCOL_ERROR],
+            ),
+            ("bit on a ping", frame(PING, b"a", reserved=COMPRESSED), [PROTOCOL_ERROR]),
+            ("bit on a close", frame(CLOSE, b"\x03\xe8", reserved=COMPRESSED), [PROTOCOL_ERROR]),
+            ("another reserved bit", frame(TEXT, b"a", reserved=2), [PROTOCOL_ERROR]),
+            (
+                "another reserved bit together with it",
+                frame(TEXT, deflated(b"a"), reserved=COMPRESSED | 1),
+                [PROTOCOL_ERROR],
+            ),
+            ("plain text that is not text", frame(TEXT, b"\xff"), [BAD_DATA]),
+            ("plain text, unfinished", frame(TEXT, b"\xff", length=5000, form=16), [BAD_DATA]),
             ("distance too far back", frame(BINARY, bytes.fromhex("4a04020000ffff"), reserved=COMPRESSED), [BAD_DATA]),
         ]
         self.run_cases(cases, offer=PLAIN)
@@ -135,20 +220,30 @@ class Compression(Echo):
         """Pings between the fragments of a compressed message are answered immediately"""
         packed = deflated(b"between " * 100)
         with Socket(self.port, offer=PLAIN) as socket:
-            socket.send(frame(TEXT, packed[:5], final=False, reserved=COMPRESSED) + frame(PING, b"x") + frame(CONTINUATION, packed[5:]))
+            socket.send(
+                frame(TEXT, packed[:5], final=False, reserved=COMPRESSED)
+                + frame(PING, b"x")
+                + frame(CONTINUATION, packed[5:])
+            )
             self.assertEqual(socket.message(), (PONG, b"x"))
             self.assertEqual(socket.message(), (TEXT, b"between " * 100))
 
     def test_a_thousand(self):
         """A thousand compressed messages are returned in order, within 5 s"""
-        for offer in (PLAIN, f"{PLAIN}; server_max_window_bits=9", f"{PLAIN}; client_no_context_takeover; client_max_window_bits"):
+        for offer in (
+            PLAIN,
+            f"{PLAIN}; server_max_window_bits=9",
+            f"{PLAIN}; client_no_context_takeover; client_max_window_bits",
+        ):
             for size in (16, 1024, 8192):
                 with self.subTest(f"{offer}, {size}"), Socket(self.port, offer=offer, timeout=20) as socket:
                     text = json.dumps({"payload": "tidings " * (size // 8)})
                     began = time.monotonic()
                     for start in range(0, 1000, 100):
                         messages = [f"{index}{text}".encode() for index in range(start, start + 100)]
-                        socket.send(b"".join(frame(TEXT, deflated(each, level=1), reserved=COMPRESSED) for each in messages))
+                        socket.send(
+                            b"".join(frame(TEXT, deflated(each, level=1), reserved=COMPRESSED) for each in messages)
+                        )
                         for each in messages:
                             self.assertTrue(socket.message() == (TEXT, each))
                     self.assertLess(time.monotonic() - began, 5)

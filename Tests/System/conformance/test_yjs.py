@@ -82,6 +82,7 @@ class YjsTests(unittest.TestCase):
         def is_deleted():  # Retention deletes whole files, and only after further messages.
             self.node.publish("filler", "x" * 200_000)
             return self.node.json("/v1/cluster")["shards"][0]["first"] > last
+
         until(is_deleted, PATIENCE, "retention to delete the messages")
 
     def until(self, script):
@@ -98,7 +99,9 @@ class YjsTests(unittest.TestCase):
 
     def stored_text(self):
         """Returns what a new editor gets."""
-        return self.js.run("const { provider, text, doc } = open(url); await provider.whenSynced(); doc.destroy(); return text.toString()")
+        return self.js.run(
+            "const { provider, text, doc } = open(url); await provider.whenSynced(); doc.destroy(); return text.toString()"
+        )
 
     def assert_no_errors(self):
         self.assertEqual(self.js.evaluate("editors.flatMap(({ errors }) => errors.map(String))"), [])
@@ -113,7 +116,9 @@ class YjsTests(unittest.TestCase):
           await ann.type("Both see this. ");
         """)
         self.until("bob.text.length > 0")
-        self.js.run("line.cut(); bob.text.delete(0, 5); for (const letter of 'Offline. '.repeat(20)) bob.text.insert(bob.text.length, letter)")
+        self.js.run(
+            "line.cut(); bob.text.delete(0, 5); for (const letter of 'Offline. '.repeat(20)) bob.text.insert(bob.text.length, letter)"
+        )
         self.js.run("await ann.type('Before the kill. ')")
         self.node.kill()
         self.js.run("ann.text.insert(0, 'Without a node. ')")
@@ -126,7 +131,13 @@ class YjsTests(unittest.TestCase):
         self.js.run("line.isCut = false")
         self.until("bob.loads > 1 && bob.provider.status.isLoaded && bob.provider.status.isSaved")
         text = self.js.evaluate("bob.text.toString()")
-        self.assertIn(text, ["Without a node. see this. " + end for end in ("Offline. " * 20 + "Before the kill. ", "Before the kill. " + "Offline. " * 20)])
+        self.assertIn(
+            text,
+            [
+                "Without a node. see this. " + end
+                for end in ("Offline. " * 20 + "Before the kill. ", "Before the kill. " + "Offline. " * 20)
+            ],
+        )
         self.js.run("bob.doc.destroy()")
         self.expire()
         self.assertEqual(self.stored_text(), text)
@@ -145,7 +156,9 @@ class YjsTests(unittest.TestCase):
     def test_snapshot(self):
         """Yjs: a snapshot replaces values whose messages have expired, but not one that has changed meanwhile"""
         self.start_with_short_log()
-        self.js.run("globalThis.ann = open(url); globalThis.bob = open(url); await bob.provider.whenSynced(); await bob.type('early '); await typeLines(ann, 90)")
+        self.js.run(
+            "globalThis.ann = open(url); globalThis.bob = open(url); await bob.provider.whenSynced(); await bob.type('early '); await typeLines(ann, 90)"
+        )
         self.expire()
         self.js.run("holdAt(ann, isClear); while (!ann.release) await typeLines(ann, 1)")
         before = len(self.values())
@@ -188,8 +201,14 @@ class YjsTests(unittest.TestCase):
           for (const index of [1, 2, 3]) await connect(url).publish(`doc/updates/${index}`, updates[index], { retain: true });
           await typeLines(open(url), 105);
         """)
-        until(lambda: not self.values() & {f"doc/updates/{index}" for index in (1, 2, 3)}, PATIENCE, "the values to be cleared")
-        self.js.run("await connect(url).publish('doc/updates/0', updates[0], { retain: true }); globalThis.late = open(url)")
+        until(
+            lambda: not self.values() & {f"doc/updates/{index}" for index in (1, 2, 3)},
+            PATIENCE,
+            "the values to be cleared",
+        )
+        self.js.run(
+            "await connect(url).publish('doc/updates/0', updates[0], { retain: true }); globalThis.late = open(url)"
+        )
         self.until("late.doc.getText('other').toString() === 'irst second third'")
 
     def test_large(self):
@@ -212,7 +231,9 @@ class YjsTests(unittest.TestCase):
         unfinished = self.values()
         self.assertEqual(len(unfinished), 4)
         self.js.run("globalThis.bob = open(url); await typeLines(bob, 105)")
-        until(lambda: len(values := self.values()) < 20 and not values & unfinished, PATIENCE, "the pieces to be cleared")
+        until(
+            lambda: len(values := self.values()) < 20 and not values & unfinished, PATIENCE, "the pieces to be cleared"
+        )
         # A snapshot of Ann would hide the loss.
         self.js.run("ann.hold = (topic, data) => data.pieces > 3 && new Promise(() => {})")
         self.js.run("ann.release(); await ann.provider.whenSynced(); globalThis.late = open(url)")
@@ -255,7 +276,7 @@ class YjsTests(unittest.TestCase):
           };
           ann.text.insert(ann.text.length, "Offline.");
         """)
-        sent, = self.js.evaluate("visit()")
+        (sent,) = self.js.evaluate("visit()")
         self.assertNotIn("longer", sent)
         self.assertEqual(self.js.evaluate("visit()"), [])
         self.assertEqual(self.stored_text(), "tored, and longer than the rest. Offline.")
@@ -276,7 +297,10 @@ class YjsTests(unittest.TestCase):
           await publish("awareness/1", "nonsense");
         """)
         self.until("ann.errors.length === 4")
-        self.assertIn("The value of 'doc/updates/cut' is not a Yjs update, and is ignored. Clear it.", self.js.evaluate("ann.errors.map(({ message }) => message)"))
+        self.assertIn(
+            "The value of 'doc/updates/cut' is not a Yjs update, and is ignored. Clear it.",
+            self.js.evaluate("ann.errors.map(({ message }) => message)"),
+        )
         self.assertEqual(self.stored_text(), "good")
         self.js.run("await typeLines(ann, 105)")
         until(lambda: len(self.values()) < 20, PATIENCE, "the values to be cleared")
@@ -297,10 +321,16 @@ class YjsTests(unittest.TestCase):
         self.start()
         names = "[...bob.provider.awareness.getStates().values()].map(({ name }) => name).join('')"
         self.js.run("globalThis.ann = open(url); ann.provider.awareness.setLocalState({ name: 'Ann' })")
-        until(lambda: self.node.json("/v1/events?topic=doc/awareness/%2B&retained=true")["events"], PATIENCE, "the state to be stored")
+        until(
+            lambda: self.node.json("/v1/events?topic=doc/awareness/%2B&retained=true")["events"],
+            PATIENCE,
+            "the state to be stored",
+        )
         self.js.run("globalThis.bob = open(url); await bob.provider.whenSynced()")
         self.assertEqual(self.js.evaluate(names), "Ann")
-        self.js.run("for (let count = 1; count <= 50; count++) ann.provider.awareness.setLocalState({ name: `Ann ${count}` })")
+        self.js.run(
+            "for (let count = 1; count <= 50; count++) ann.provider.awareness.setLocalState({ name: `Ann ${count}` })"
+        )
         self.until(f"{names} === 'Ann 50'")
         self.js.run("ann.provider.destroy()")
         self.until(f"{names} === ''")
@@ -311,9 +341,15 @@ class YjsTests(unittest.TestCase):
         secret = self.project / "token.secret"
         secret.write_text(secrets.token_hex(32))
         self.start("--jwt-secret-file", str(secret))
-        tokens = {name: create_token(secret.read_bytes(), name, 3600, tidings=permissions) for name, permissions in {
-            "ann": {"subscribe": ["doc/#"], "publish": ["doc/#"]}, "bob": {"subscribe": ["doc/#"]}, "eve": {"subscribe": ["other"]},
-            "fay": {"subscribe": ["doc/awareness/+"]}}.items()}
+        tokens = {
+            name: create_token(secret.read_bytes(), name, 3600, tidings=permissions)
+            for name, permissions in {
+                "ann": {"subscribe": ["doc/#"], "publish": ["doc/#"]},
+                "bob": {"subscribe": ["doc/#"]},
+                "eve": {"subscribe": ["other"]},
+                "fay": {"subscribe": ["doc/awareness/+"]},
+            }.items()
+        }
         self.js.run(f"""
           for (const [name, token] of Object.entries({json.dumps(tokens)})) globalThis[name] = open(url, {{ token }});
           bob.provider.awareness.setLocalState(null);
@@ -321,9 +357,14 @@ class YjsTests(unittest.TestCase):
         """)
         self.until("bob.text.length > 0")
         self.assertEqual(self.js.evaluate("bob.errors.map(String)"), [])
-        self.assertEqual(self.js.evaluate("bob.type('No.').catch(({ name }) => [name, bob.provider.status.isSaved])"), ["ForbiddenError", False])
+        self.assertEqual(
+            self.js.evaluate("bob.type('No.').catch(({ name }) => [name, bob.provider.status.isSaved])"),
+            ["ForbiddenError", False],
+        )
         for name in ("eve", "fay"):
-            self.assertEqual(self.js.evaluate(f"{name}.provider.whenSynced().catch(({{ name }}) => name)"), "ForbiddenError")
+            self.assertEqual(
+                self.js.evaluate(f"{name}.provider.whenSynced().catch(({{ name }}) => name)"), "ForbiddenError"
+            )
         self.assertEqual(self.js.evaluate("fay.client.subscriptions.size"), 0)
 
     def test_token_fails(self):
@@ -341,7 +382,21 @@ class YjsTests(unittest.TestCase):
         """Yjs: the program of the guide passes tsc --strict, and works"""
         self.start()
         program = next(block for block in blocks(ROOT / "docs/guides/yjs.md") if block.kind == "js")
-        (self.project / "guide.ts").write_text("\n".join(program.lines).replace("http://127.0.0.1:8080", self.node.url).replace("docs/42", "doc"))
-        javascript.run("tsc", "--strict", "--skipLibCheck", "--target", "es2022", "--module", "node16", "--typeRoots", "none", "guide.ts", cwd=self.project)
+        (self.project / "guide.ts").write_text(
+            "\n".join(program.lines).replace("http://127.0.0.1:8080", self.node.url).replace("docs/42", "doc")
+        )
+        javascript.run(
+            "tsc",
+            "--strict",
+            "--skipLibCheck",
+            "--target",
+            "es2022",
+            "--module",
+            "node16",
+            "--typeRoots",
+            "none",
+            "guide.ts",
+            cwd=self.project,
+        )
         javascript.run("timeout", "30", "node", "guide.js", cwd=self.project)
         self.assertEqual(self.stored_text(), "Hello")

@@ -25,7 +25,10 @@ VALUE, LIVE = b"the value", b"a new message"
 # What the answers of the protocols mean. Any other answer is reported as it is, and no test expects it.
 STATUSES = {200: ALLOWED, 202: ALLOWED, 204: ALLOWED, 401: NOT_SIGNED_IN, 403: REFUSED}
 ERROR_CODES = {"forbidden": REFUSED, "unauthorized": NOT_SIGNED_IN}
-CONNACK_CODES = {MQTT_3: {0: ALLOWED, 4: NOT_SIGNED_IN, 5: REFUSED}, MQTT_5: {0: ALLOWED, 0x86: NOT_SIGNED_IN, 0x87: REFUSED}}
+CONNACK_CODES = {
+    MQTT_3: {0: ALLOWED, 4: NOT_SIGNED_IN, 5: REFUSED},
+    MQTT_5: {0: ALLOWED, 0x86: NOT_SIGNED_IN, 0x87: REFUSED},
+}
 ACK_CODES = {MQTT_3: {0: ALLOWED, 1: ALLOWED, 0x80: REFUSED}, MQTT_5: {0: ALLOWED, 1: ALLOWED, 0x87: REFUSED}}
 CONNACK_CODES[MQTT_WEBSOCKET], ACK_CODES[MQTT_WEBSOCKET] = CONNACK_CODES[MQTT_5], ACK_CODES[MQTT_5]
 
@@ -35,10 +38,16 @@ ANSWERS = {"publish": "published", "subscribe": "subscribed", "ack": "pong", "en
 
 def create_token(secret, user, lifetime, **claims):
     """Signs a token for a user, or for none. It has no grants of its own unless `claims` has. The lifetime is in seconds; a negative one has passed."""
+
     def encode(data):
         return base64.urlsafe_b64encode(data).rstrip(b"=")
+
     expiry = {} if lifetime is None else {"exp": time.time() + lifetime}
-    text = encode(b'{"alg":"HS256"}') + b"." + encode(json.dumps(expiry | claims | ({} if user is None else {"sub": user})).encode())
+    text = (
+        encode(b'{"alg":"HS256"}')
+        + b"."
+        + encode(json.dumps(expiry | claims | ({} if user is None else {"sub": user})).encode())
+    )
     return (text + b"." + encode(hmac.digest(secret, text, hashlib.sha256))).decode()
 
 
@@ -52,7 +61,9 @@ class HTTPExchange:
 
     def __init__(self, port, method, path, body, headers):
         self.socket = socket.create_connection(("127.0.0.1", port), timeout=10)
-        headers = {"Host": "localhost", "Connection": "close", **headers} | ({} if body is None else {"Content-Length": len(body)})
+        headers = {"Host": "localhost", "Connection": "close", **headers} | (
+            {} if body is None else {"Content-Length": len(body)}
+        )
         lines = [f"{method} {path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items())]
         self.socket.sendall("\r\n".join([*lines, "", body or ""]).encode())
         self.data = b""
@@ -80,7 +91,9 @@ class HTTP2Exchange:
     def __init__(self, port, method, path, body, headers):
         self.connection = HTTP2Connection(port)
         self.socket = self.connection.socket
-        self.stream = self.connection.request(path, method, body and body.encode(), **{name.lower(): value for name, value in headers.items()})
+        self.stream = self.connection.request(
+            path, method, body and body.encode(), **{name.lower(): value for name, value in headers.items()}
+        )
 
     @property
     def has_input(self):
@@ -199,7 +212,12 @@ class Client:
             return [self.fill(each) for each in value]
         if not isinstance(value, str):
             return value
-        for name, text in {"{topic}": self.topic, "{name}": self.name, "{cursor}": self.cursor, "{node}": self.node.name}.items():
+        for name, text in {
+            "{topic}": self.topic,
+            "{name}": self.name,
+            "{cursor}": self.cursor,
+            "{node}": self.node.name,
+        }.items():
             value = value.replace(name, text or "")
         return value
 
@@ -214,11 +232,16 @@ class Client:
         self.cursor = self.node.json(f"/v1/events?topic={self.topic}", self.observer)["cursor"]
         self.node.publish(self.topic, VALUE, self.observer | {"Content-Type": "text/plain"}, "PUT")
         if consumer_owner:
-            self.node.json(f"/v1/events?topic={self.topic}&consumer={self.name}&cursor={self.cursor}&ack=explicit", consumer_owner)
+            self.node.json(
+                f"/v1/events?topic={self.topic}&consumer={self.name}&cursor={self.cursor}&ack=explicit", consumer_owner
+            )
 
     def stored(self):
         """Returns the data of all messages of the topic."""
-        return [event.get("data", "") for event in self.node.json(f"/v1/history?topic={self.topic}", self.observer)["events"]]
+        return [
+            event.get("data", "")
+            for event in self.node.json(f"/v1/history?topic={self.topic}", self.observer)["events"]
+        ]
 
     def is_member(self):
         return self.node.json(f"/v1/presence?topic={self.topic}", self.observer)["count"] > 0
@@ -227,6 +250,7 @@ class Client:
 
     def wait_for(self, mark):
         """Waits until `mark` arrives, or the connection ends. Returns the outcome."""
+
         def is_finished():
             # Not every transport says when it begins to deliver new messages, so one message is not enough.
             if mark == LIVE:
@@ -237,6 +261,7 @@ class Client:
                 if not self.connection.receive():
                     return True
             return True
+
         until(is_finished, 10, mark)
         return ALLOWED if mark in self.connection.data else f"ended after {self.connection.data[-500:]}"
 
@@ -265,7 +290,9 @@ class Client:
     def read(self, path, mark):
         """Reads events until `mark` arrives. Returns the outcome."""
         path += "&wait=30" if self.transport == LONG_POLL else ""
-        accepted = {SSE: "text/event-stream", HTTP2_SSE: "text/event-stream", NDJSON: "application/x-ndjson"}.get(self.transport, "*/*")
+        accepted = {SSE: "text/event-stream", HTTP2_SSE: "text/event-stream", NDJSON: "application/x-ndjson"}.get(
+            self.transport, "*/*"
+        )
         self.close()
         self.connection = self.request("GET", path, Accept=accepted)
         received = self.wait_for(mark)
@@ -309,7 +336,11 @@ class Client:
     def connect(self, **values):
         """Connects with MQTT. Returns the outcome. A client that connects again takes over its session."""
         is_framed = self.transport == MQTT_WEBSOCKET
-        connection = MQTTOverWebSocket(self.node.port, self.version, 10) if is_framed else MQTTPackets(self.node.mqtt, self.version, 10)
+        connection = (
+            MQTTOverWebSocket(self.node.port, self.version, 10)
+            if is_framed
+            else MQTTPackets(self.node.mqtt, self.version, 10)
+        )
         credentials = {"user": "", "password": self.token} if self.token else {}
         code = connection.answer(wire.connect(self.name, self.version, **credentials, **values)).code
         self.close()
@@ -322,7 +353,9 @@ class Client:
         if outcome != ALLOWED:
             return outcome
         answer = self.connection.answer(encode(*fields, version=self.version, **values))
-        return ACK_CODES[self.transport].get(answer.codes[0] if answer.kind == wire.SUBACK else answer.code, str(answer))
+        return ACK_CODES[self.transport].get(
+            answer.codes[0] if answer.kind == wire.SUBACK else answer.code, str(answer)
+        )
 
     def publish(self, payload, retain=False):
         count = len(self.stored())

@@ -21,9 +21,20 @@ class Browser:
     def __enter__(self):
         # The headless shell needs half of the processor time of the whole browser. Its script in /usr/bin would not pass on signals.
         command = [
-            "/usr/lib/chromium/chromium-headless-shell", "--no-sandbox", "--disable-gpu", "--disable-dev-shm-usage", "--no-first-run", "--no-proxy-server",
-            "--disable-background-networking", "--disable-component-update", "--disable-extensions", "--mute-audio", "--hide-scrollbars",
-            "--remote-debugging-port=0", f"--user-data-dir={self.folder}", "about:blank",
+            "/usr/lib/chromium/chromium-headless-shell",
+            "--no-sandbox",
+            "--disable-gpu",
+            "--disable-dev-shm-usage",
+            "--no-first-run",
+            "--no-proxy-server",
+            "--disable-background-networking",
+            "--disable-component-update",
+            "--disable-extensions",
+            "--mute-audio",
+            "--hide-scrollbars",
+            "--remote-debugging-port=0",
+            f"--user-data-dir={self.folder}",
+            "about:blank",
         ]
         self.process = subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL)
         port_file = pathlib.Path(self.folder) / "DevToolsActivePort"
@@ -60,7 +71,13 @@ class Browser:
         if before:
             page.call("Page.addScriptToEvaluateOnNewDocument", source=before)
         if size:
-            page.call("Emulation.setDeviceMetricsOverride", width=size[0], height=size[1], deviceScaleFactor=1, mobile=size[0] < 600)
+            page.call(
+                "Emulation.setDeviceMetricsOverride",
+                width=size[0],
+                height=size[1],
+                deviceScaleFactor=1,
+                mobile=size[0] < 600,
+            )
         page.navigate(url)
         return page
 
@@ -109,11 +126,19 @@ class Page:
             details = message["params"]["exceptionDetails"]
             self.console.append(details.get("exception", {}).get("description", details["text"]))
         elif message.get("method") == "Runtime.consoleAPICalled" and message["params"]["type"] in ("error", "warning"):
-            self.console.append(" ".join(str(each.get("value", each.get("description"))) for each in message["params"]["args"]))
+            self.console.append(
+                " ".join(str(each.get("value", each.get("description"))) for each in message["params"]["args"])
+            )
 
     def navigate(self, url):
         self.call("Page.navigate", url=url)
-        until(lambda: self.evaluate("document.readyState") == "complete" and self.evaluate("location.href") != "about:blank", 20, f"{url} to load")
+        until(
+            lambda: (
+                self.evaluate("document.readyState") == "complete" and self.evaluate("location.href") != "about:blank"
+            ),
+            20,
+            f"{url} to load",
+        )
 
     def wait_for_load(self, number):
         """Waits until this many documents have begun to load."""
@@ -140,4 +165,5 @@ class Page:
 
     def screenshot(self, path):
         import base64
+
         pathlib.Path(path).write_bytes(base64.b64decode(self.call("Page.captureScreenshot", format="png")["data"]))

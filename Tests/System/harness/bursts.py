@@ -30,6 +30,7 @@ def http(node, topics, subscribers=()):
         receive(connection, b'"duplicate":false}', BURST)
         for subscriber in subscribers:
             receive(subscriber, PAYLOAD)
+
     return publish_burst
 
 
@@ -41,6 +42,7 @@ def batch(node, topics):
     def publish_burst():
         connection.sendall(request)
         receive(connection, b'"failed":0}')
+
     return publish_burst
 
 
@@ -48,16 +50,21 @@ def mqtt(node):
     connection = connect(node.mqtt)
     connection.sendall(b"\x10\x0d\x00\x04MQTT\x04\x02\x00\x00\x00\x01c")
     receive(connection, b"\x20\x02\x00\x00")
-    packets = b"".join(bytes([0x32, 7 + len(PAYLOAD)]) + b"\x00\x03one" + bytes([1, number]) + PAYLOAD for number in range(BURST))
+    packets = b"".join(
+        bytes([0x32, 7 + len(PAYLOAD)]) + b"\x00\x03one" + bytes([1, number]) + PAYLOAD for number in range(BURST)
+    )
 
     def publish_burst():
         connection.sendall(packets)
         receive(connection, b"\x40\x02\x01", BURST)
+
     return publish_burst
 
 
 def subscribe(node, topic, token=None):
     connection, credentials = connect(node.port), f"Authorization: Bearer {token}\r\n" if token else ""
-    connection.sendall(f"GET /v1/events?topic={topic} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n{credentials}\r\n".encode())
+    connection.sendall(
+        f"GET /v1/events?topic={topic} HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n{credentials}\r\n".encode()
+    )
     receive(connection, b"id: ")
     return connection

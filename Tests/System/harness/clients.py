@@ -53,7 +53,9 @@ def driver_commands(test_class, swift_products):
     """Returns the command of each driver, by name. JavaScript counts once for each of its transports."""
     project = javascript.install(test_class)
     shutil.copy(DRIVERS / "driver.js", project)
-    commands = {f"js-{transport}": ["node", project / "driver.js", transport] for transport in ("websocket", "sse", "longpoll")}
+    commands = {
+        f"js-{transport}": ["node", project / "driver.js", transport] for transport in ("websocket", "sse", "longpoll")
+    }
     return commands | {"python": [sys.executable, "-B", DRIVERS / "driver.py"], "swift": [swift_products / "Driver"]}
 
 
@@ -74,7 +76,9 @@ class Library:
         self.waiting = {}
         self.lock = threading.Lock()
         environment = os.environ | {"PYTHONPATH": str(PYTHON_CLIENT)}
-        self.process = subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment)
+        self.process = subprocess.Popen(
+            command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
+        )
         self.reader = threading.Thread(target=self.read_replies)
         self.reader.start()
 
@@ -89,7 +93,9 @@ class Library:
     def read_replies(self):
         for reply in map(json.loads, self.process.stdout):
             future = self.waiting.pop(reply["id"])
-            future.set_exception(Failure(**reply["error"])) if "error" in reply else future.set_result(reply.get("value"))
+            future.set_exception(Failure(**reply["error"])) if "error" in reply else future.set_result(
+                reply.get("value")
+            )
         for future in list(self.waiting.values()):
             future.set_exception(AssertionError(f"the driver has ended with code {self.process.wait()}"))
 
@@ -158,9 +164,12 @@ def running(server):
 
 def website(answer):
     """A web server. `answer(request)` gets the path and the body as one text, and returns the status, the headers and the body."""
+
     class Handler(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
-            status, headers, body = answer(self.path + self.rfile.read(int(self.headers["Content-Length"] or 0)).decode())
+            status, headers, body = answer(
+                self.path + self.rfile.read(int(self.headers["Content-Length"] or 0)).decode()
+            )
             with contextlib.suppress(ConnectionError):  # The request may have been cancelled.
                 self.send_response(status)
                 for name, value in (headers | {"Content-Length": len(body), "Connection": "close"}).items():
@@ -172,6 +181,7 @@ def website(answer):
 
         def log_message(self, *_):
             pass
+
     return running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
 
 

@@ -35,7 +35,10 @@ class LibrariesTestCase(unittest.TestCase):
         cls.node = Node()  # for the program of the Swift manual
         cls.addClassCleanup(cls.node.stop)
         cls.swift_products = build_swift(cls.node.port)
-        cls.libraries = {name: cls.enterClassContext(Library(name, command)) for name, command in driver_commands(cls, cls.swift_products).items()}
+        cls.libraries = {
+            name: cls.enterClassContext(Library(name, command))
+            for name, command in driver_commands(cls, cls.swift_products).items()
+        }
         cls.enterClassContext(cls.cluster)
         # Clients use the first edge while it runs. The tests publish and look through the second one.
         cls.first, cls.second = cls.cluster.edges
@@ -55,12 +58,14 @@ class LibrariesTestCase(unittest.TestCase):
 
     def each(self, step, only=None):
         """Runs a step for all libraries at once. A failure names its library."""
+
         def run(library):
             try:
                 step(library)
             except Exception as error:
                 error.add_note(f"library: {library.name}")
                 raise
+
         with concurrent.futures.ThreadPoolExecutor(len(self.libraries)) as pool:
             list(pool.map(run, [self.libraries[name] for name in only or self.libraries]))
 
@@ -77,18 +82,21 @@ class LibrariesTestCase(unittest.TestCase):
 
     def store(self, events):
         """Publishes in small batches. If a busy shard refuses a part of one, that part is stored later than the rest."""
+
         def is_stored():
             return json.loads(self.second.request("POST", "/v1/publish", batch, timeout=PATIENCE)[2]).get("failed") == 0
 
         for start in range(0, len(events), 200):
-            batch = json.dumps([event | {"key": secrets.token_hex(8)} for event in events[start:start + 200]])
+            batch = json.dumps([event | {"key": secrets.token_hex(8)} for event in events[start : start + 200]])
             until(is_stored, PATIENCE, "the messages to be stored")
 
     def sign_in(self, library, issue):
         """Returns a client whose token function returns `issue()`. `library.issued` lists the tokens."""
+
         def answer(_):
             library.issued.append(issue())
             return 200, {}, library.issued[-1]
+
         library.issued = []
         return library.connect(library.url, token_url=self.enterContext(website(answer)).url)
 
@@ -101,6 +109,7 @@ class LibrariesTestCase(unittest.TestCase):
 
     def exchange_during(self, *failures):
         """Each library publishes on several shards without a pause, and must receive exactly that. It makes progress after each failure."""
+
         def publish(library):
             while not is_over:
                 library.client.publish(f"{library.topic}/{library.sent % 7}", str(library.sent))
@@ -114,7 +123,13 @@ class LibrariesTestCase(unittest.TestCase):
 
         def wait_for_progress():
             goals = {library: library.sent + 15 for library in self.libraries.values()}
-            until(lambda: any(job.done() for job in jobs) or all(len(each.received) >= goal for each, goal in goals.items()), PATIENCE, "messages")
+            until(
+                lambda: (
+                    any(job.done() for job in jobs) or all(len(each.received) >= goal for each, goal in goals.items())
+                ),
+                PATIENCE,
+                "messages",
+            )
 
         self.each(self.subscribe)
         for library in self.libraries.values():
@@ -134,4 +149,6 @@ class LibrariesTestCase(unittest.TestCase):
         for library in self.libraries.values():
             received = [int(text) for text in library.received if text != "end"]
             # The sort keeps the order within each topic.
-            self.assertEqual(*(sorted(each, key=lambda number: number % 7) for each in (received, range(library.sent))), library.name)
+            self.assertEqual(
+                *(sorted(each, key=lambda number: number % 7) for each in (received, range(library.sent))), library.name
+            )

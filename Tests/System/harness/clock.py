@@ -21,4 +21,11 @@ class Clock:
     def prefix(self):
         [library] = glob.glob("/usr/lib/*/faketime/libfaketimeMT.so.1")
         # libfaketime changes the environment and restarts the process. The inner `env` absorbs that, so that the node keeps its arguments.
-        return ("env", f"LD_PRELOAD={library}", "DONT_FAKE_MONOTONIC=1", f"FAKETIME_TIMESTAMP_FILE={self.path}", "FAKETIME_NO_CACHE=1", "env")
+        return (
+            "env",
+            f"LD_PRELOAD={library}",
+            "DONT_FAKE_MONOTONIC=1",
+            f"FAKETIME_TIMESTAMP_FILE={self.path}",
+            "FAKETIME_NO_CACHE=1",
+            "env",
+        )

@@ -35,8 +35,24 @@ class ClusterNode(Node):
         own = ["--data", self.data] if self.data else []
         joins = ["--join", ",".join(self.join)] if self.join else []
         return [
-            *self.prefix, str(self.program), "serve", "--role", self.role, "--node", self.name, "--http", self.address, "--cluster", self.cluster_address,
-            *(() if "--mqtt" in self.options else ("--mqtt", "off")), *self.heartbeat, "--log-format", "text", *own, *joins, *self.options,
+            *self.prefix,
+            str(self.program),
+            "serve",
+            "--role",
+            self.role,
+            "--node",
+            self.name,
+            "--http",
+            self.address,
+            "--cluster",
+            self.cluster_address,
+            *(() if "--mqtt" in self.options else ("--mqtt", "off")),
+            *self.heartbeat,
+            "--log-format",
+            "text",
+            *own,
+            *joins,
+            *self.options,
         ]
 
     @property
@@ -52,7 +68,11 @@ class ClusterNode(Node):
 
     def committed_offset(self, shard):
         """Returns the shard's highest offset that this broker knows to be committed."""
-        found = re.search(rf'^tidings_journal_committed_offset{{shard="{shard}"}} (\d+)', self.get("/metrics")[2].decode(), re.MULTILINE)
+        found = re.search(
+            rf'^tidings_journal_committed_offset{{shard="{shard}"}} (\d+)',
+            self.get("/metrics")[2].decode(),
+            re.MULTILINE,
+        )
         return int(found[1]) if found else 0
 
 
@@ -63,7 +83,9 @@ class Cluster:
     With fewer than three brokers, it has as many replicas as brokers. If it `grows`, it wants three, and starts degraded.
     """
 
-    def __init__(self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=4, grows=False):
+    def __init__(
+        self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=4, grows=False
+    ):
         self.grows = grows
         if brokers < 3 and not grows and "--replicas" not in (*options, *broker_options):
             broker_options = ("--replicas", str(brokers), *broker_options)
@@ -74,10 +96,22 @@ class Cluster:
         self.join = [f"127.0.0.1:{port}" for port in ports]
         expect = ["--bootstrap-expect", str(brokers)]
         self.brokers = [
-            ClusterNode(f"broker-{number}", "broker", self.folder, self.join, *expect, *options, *broker_options, cluster_port=port)
+            ClusterNode(
+                f"broker-{number}",
+                "broker",
+                self.folder,
+                self.join,
+                *expect,
+                *options,
+                *broker_options,
+                cluster_port=port,
+            )
             for number, port in enumerate(ports, 1)
         ]
-        self.edges = [ClusterNode(f"edge-{number}", "edge", self.folder, self.join, *options, *edge_options) for number in range(1, edges + 1)]
+        self.edges = [
+            ClusterNode(f"edge-{number}", "edge", self.folder, self.join, *options, *edge_options)
+            for number in range(1, edges + 1)
+        ]
         self.extra = []
 
     @property
@@ -115,12 +149,18 @@ class Cluster:
 
     def _wait_for_missing_brokers(self):
         for node in self.nodes:
+
             def serves_but_lacks_brokers():
                 try:
                     status = node.status()["cluster"]
                 except OSError:
                     return False
-                return status["publishing"] == "ok" and status["state"] == "degraded" and any("need 3 brokers" in reason for reason in status["why"])
+                return (
+                    status["publishing"] == "ok"
+                    and status["state"] == "degraded"
+                    and any("need 3 brokers" in reason for reason in status["why"])
+                )
+
             until(serves_but_lacks_brokers, 30, f"{node.name} to serve, and to ask for more brokers")
 
     def stop(self):
@@ -185,14 +225,17 @@ class Cluster:
 
     def wait_for_leaders(self):
         """Waits until a running broker leads each shard. Right after a kill, the status still names the old leaders."""
+
         def are_elected():
             status, names = self.edges[0].status(), [node.name for node in self.running(self.brokers + self.extra)]
             running = [node["id"] for node in status["nodes"] if node["name"] in names]
             return all(shard.get("leader") in running for shard in status["shards"])
+
         until(are_elected, 30, "a leader for each shard")
 
     def leader_of(self, shard):
         """Returns the shard's leader. If the running brokers disagree, the one with the highest term counts."""
+
         def found():
             best = (0, None)
             for broker in self.running(self.brokers):
@@ -206,6 +249,7 @@ class Cluster:
                         best = (each["term"], names.get(each["leader"]))
             leader = next((broker for broker in self.brokers if broker.name == best[1]), None)
             return leader if leader in self.running() else None
+
         return until(found, 20, f"a leader of shard {shard}")
 
     def shards_of(self, broker):
@@ -266,7 +310,9 @@ def is_balanced(node, names):
     """Returns whether exactly these nodes store three replicas of each shard, evenly distributed, and the cluster is healthy."""
     counts, status = replica_counts(node), node.status()
     return (
-        set(counts) == set(names) and sum(counts.values()) == 3 * len(status["shards"]) and max(counts.values()) - min(counts.values()) <= 1
+        set(counts) == set(names)
+        and sum(counts.values()) == 3 * len(status["shards"])
+        and max(counts.values()) - min(counts.values()) <= 1
         and status["cluster"]["state"] == "healthy"
     )
 

@@ -43,7 +43,14 @@ def in_parts(count, size):
 
 def total(node, metric):
     """The sum over all labels."""
-    return sum(map(float, re.findall(rf"^{metric}(?:{{.*}})? (\S+)", node.get("/metrics", timeout=PATIENCE)[2].decode(), re.MULTILINE)))
+    return sum(
+        map(
+            float,
+            re.findall(
+                rf"^{metric}(?:{{.*}})? (\S+)", node.get("/metrics", timeout=PATIENCE)[2].decode(), re.MULTILINE
+            ),
+        )
+    )
 
 
 class Listeners(threading.Thread):
@@ -90,8 +97,21 @@ class Crowd:
         options = pusher_clients.configure(pathlib.Path(folder))
         self.rules.write_text(RULES)
         pathlib.Path(folder, "secret").write_text(SECRET)
-        options += ("--jwt-secret-file", f"{folder}/secret", "--event-loops", "1", "--memory", "16GiB", "--log-level", "debug", "--redis-prefix", "none")
-        self.cluster = Cluster(shards=1, options=options, edge_options=("--max-connections", "19000", "--drain-window", "2s"))
+        options += (
+            "--jwt-secret-file",
+            f"{folder}/secret",
+            "--event-loops",
+            "1",
+            "--memory",
+            "16GiB",
+            "--log-level",
+            "debug",
+            "--redis-prefix",
+            "none",
+        )
+        self.cluster = Cluster(
+            shards=1, options=options, edge_options=("--max-connections", "19000", "--drain-window", "2s")
+        )
         for edge, mqtt, redis in zip(self.cluster.edges, self.cluster.serve_mqtt(), self.cluster.serve_redis()):
             edge.mqtt, edge.redis = mqtt, redis
         for node in self.cluster.nodes:
@@ -120,13 +140,17 @@ class Crowd:
         return sorted(turns, reverse=True), [] if is_planned else deposed
 
     def call(self, method, path, fields=None):
-        status, _, body = self.quiet.request(method, path, fields and json.dumps(fields), bearer("app") | JSON, PATIENCE)
+        status, _, body = self.quiet.request(
+            method, path, fields and json.dumps(fields), bearer("app") | JSON, PATIENCE
+        )
         assert status < 300, body
         return json.loads(body or "null")
 
     def publish(self, count, event):
         for numbers in in_parts(count, min(1000, 500_000 // len(json.dumps(event(0))))):
-            assert not (answer := self.call("POST", "/v1/publish", [event(number) for number in numbers]))["failed"], str(answer)[:500]
+            assert not (answer := self.call("POST", "/v1/publish", [event(number) for number in numbers]))["failed"], (
+                str(answer)[:500]
+            )
 
     def request_all(self, count, make):
         """The requests of one connection wait for each other's commits, so it uses many."""
@@ -137,32 +161,46 @@ class Crowd:
                     assert (response := wire.response()).status < 300, response
 
     def wait_for(self, metric, condition):
-        until(lambda: condition(sum(total(broker, metric) for broker in self.cluster.running(self.cluster.brokers))), PATIENCE, metric)
+        until(
+            lambda: condition(sum(total(broker, metric) for broker in self.cluster.running(self.cluster.brokers))),
+            PATIENCE,
+            metric,
+        )
 
     def wait_for_clients(self, are_there):
         """Waits until the leaders know all that the clients hold, or nothing of it."""
         last = self.count - 1
         with RedisConnection(self.quiet.redis, PATIENCE) as redis:
             redis.call("AUTH", token("app"))
-            until(lambda: redis.call("PUBSUB", "NUMSUB", f"rooms/{last}")[1] == int(are_there), PATIENCE, "the channels")
+            until(
+                lambda: redis.call("PUBSUB", "NUMSUB", f"rooms/{last}")[1] == int(are_there), PATIENCE, "the channels"
+            )
         self.wait_for("tidings_presence_members", lambda members: members >= self.count if are_there else members == 0)
 
     # -- The events, in an order in which each can follow the previous one
 
     def topics_are_stored(self):
         self.publish(7 * self.count, lambda number: {"topic": f"topics/{number % 1000}/{number}", "data": "x"})
-        self.publish(self.count, lambda number: {"topic": f"values/{number}", "data": "x", "retain": True, "key": str(number)})
+        self.publish(
+            self.count, lambda number: {"topic": f"values/{number}", "data": "x", "retain": True, "key": str(number)}
+        )
         self.publish(self.count, lambda number: {"topic": f"runs/{number}", "data": "x", "lease": "1h"})
         headers = bearer("app") | {"Content-Type": "text/plain"}
         self.request_all(self.count, lambda number: request("PUT", f"/v1/streams/streams/{number}", headers, "x"))
 
     def consumers_and_sessions_are_stored(self):
         headers, password = bearer("app"), token("app")
-        self.request_all(self.count, lambda number: request("GET", f"/v1/events?consumer=c{number}&topic=inboxes/{number}", headers))
+        self.request_all(
+            self.count, lambda number: request("GET", f"/v1/events?consumer=c{number}&topic=inboxes/{number}", headers)
+        )
         for numbers in in_parts(self.count, 500):
             devices = [Wire(self.quiet.mqtt, PATIENCE) for _ in numbers]
             for number, device in zip(numbers, devices):
-                device.send(mqtt_packets.connect(f"device-{number}", mqtt_packets.V311, clean=False, user="app", password=password))
+                device.send(
+                    mqtt_packets.connect(
+                        f"device-{number}", mqtt_packets.V311, clean=False, user="app", password=password
+                    )
+                )
             for device in devices:
                 assert device.read_exactly(4) == b"\x20\x02\x00\x00"
                 # A reset frees the port at once.
@@ -175,16 +213,26 @@ class Crowd:
         headers, streams = bearer(f"crowd-{self.visits}"), int(self.count * CONNECTIONS_PER_ITEM)
         for numbers in in_parts(streams, 500):
             queries = ["&".join(f"topic=pages/{number}/{part}" for part in range(7)) for number in numbers]
-            for wire in [Wire(self.edge.port, PATIENCE).send(request("GET", f"/v1/events?topic=all&{query}", headers | SSE)) for query in queries]:
+            for wire in [
+                Wire(self.edge.port, PATIENCE).send(request("GET", f"/v1/events?topic=all&{query}", headers | SSE))
+                for query in queries
+            ]:
                 assert wire.head().status == 200
                 self.listeners.add(wire.socket)
         for numbers in in_parts(self.count, 250):
-            member = frames.Socket(self.edge.port, "/v1/ws", headers=[f"Authorization: {headers['Authorization']}"], timeout=PATIENCE)
-            entries = ({"op": "presence", "ref": 1, "topic": f"lobbies/{number}", "member": {"id": "ann"}, "events": True} for number in numbers)
+            member = frames.Socket(
+                self.edge.port, "/v1/ws", headers=[f"Authorization: {headers['Authorization']}"], timeout=PATIENCE
+            )
+            entries = (
+                {"op": "presence", "ref": 1, "topic": f"lobbies/{number}", "member": {"id": "ann"}, "events": True}
+                for number in numbers
+            )
             member.socket.sendall(b"".join(frames.frame(frames.TEXT, json.dumps(entry).encode()) for entry in entries))
             self.listeners.add(member.socket, is_websocket=True)
         for numbers in in_parts(self.count, 10_000):
-            page = frames.Socket(self.edge.port, f"/app/{pusher_clients.SHOP['key']}?protocol=7", protocol=None, timeout=PATIENCE)
+            page = frames.Socket(
+                self.edge.port, f"/app/{pusher_clients.SHOP['key']}?protocol=7", protocol=None, timeout=PATIENCE
+            )
             self.listeners.add(page.socket)
             entries = ({"event": "pusher:subscribe", "data": {"channel": f"news-{number}"}} for number in numbers)
             page.socket.sendall(b"".join(frames.frame(frames.TEXT, json.dumps(entry).encode()) for entry in entries))
@@ -192,12 +240,18 @@ class Crowd:
             redis = RedisConnection(self.edge.redis, PATIENCE)
             assert redis.call("AUTH", token(f"crowd-{self.visits}")) == b"+OK"
             self.listeners.add(redis.socket)
-            redis.send(b"".join(command("SUBSCRIBE", *(f"rooms/{numbers[index]}" for index in part)) for part in in_parts(len(numbers), 100)))
+            redis.send(
+                b"".join(
+                    command("SUBSCRIBE", *(f"rooms/{numbers[index]}" for index in part))
+                    for part in in_parts(len(numbers), 100)
+                )
+            )
         self.wait_for_clients(True)
 
     def a_burst_for_everybody(self):
         def delivered():
             return total(self.edge, "tidings_delivered_total")
+
         goal = delivered() + 200 * int(self.count * CONNECTIONS_PER_ITEM)
         self.publish(200, lambda number: {"topic": "all", "data": number})
         until(lambda: delivered() >= goal, PATIENCE, "all deliveries")
@@ -208,7 +262,10 @@ class Crowd:
         def have_snapshots():
             self.publish(1000, lambda number: {"topic": f"topics/{number}/{number}", "data": "x"})
             self.publish(400, lambda _: {"topic": "bulk", "data": "x" * 10_000})
-            return all(total(broker, "tidings_snapshots_total") > count for broker, count in zip(self.cluster.brokers, before))
+            return all(
+                total(broker, "tidings_snapshots_total") > count for broker, count in zip(self.cluster.brokers, before)
+            )
+
         until(have_snapshots, PATIENCE, "a snapshot on each broker")
 
     def new_access_rules(self):
@@ -226,8 +283,16 @@ class Crowd:
     def erasing(self):
         # A deletion that is smaller than the snapshot would wait for an hour.
         self.publish(self.count // 5, lambda _: {"topic": "bulk", "data": "x" * 10_000})
-        subprocess.run([BINARY, "topics", "delete", "bulk", "--yes", "--url", self.quiet.url, "--token", token("app")], check=True, capture_output=True)
-        until(lambda: all(total(broker, "tidings_journal_erased_bytes_total") for broker in self.cluster.brokers), PATIENCE, "erased bytes")
+        subprocess.run(
+            [BINARY, "topics", "delete", "bulk", "--yes", "--url", self.quiet.url, "--token", token("app")],
+            check=True,
+            capture_output=True,
+        )
+        until(
+            lambda: all(total(broker, "tidings_journal_erased_bytes_total") for broker in self.cluster.brokers),
+            PATIENCE,
+            "erased bytes",
+        )
 
     def a_split(self):
         self.call("POST", splitting.SHARDS, {"to": 2})
@@ -240,6 +305,7 @@ class Crowd:
         def have_forgotten():
             self.publish(100, lambda number: {"topic": f"filler/{number}", "data": "x" * 10_000})
             return all(total(broker, "tidings_shard_topics") < 5 * self.count for broker in self.cluster.brokers)
+
         until(have_forgotten, PATIENCE, "the brokers to forget the old topics")
 
     def everybody_leaves_at_once(self):
@@ -264,6 +330,21 @@ class Crowd:
 
 
 EVENTS = [
-    Crowd.topics_are_stored, Crowd.consumers_and_sessions_are_stored, Crowd.clients_arrive, Crowd.a_burst_for_everybody, Crowd.a_snapshot,
-    Crowd.new_access_rules, Crowd.the_leader_dies_and_restarts, Crowd.erasing, Crowd.a_split, Crowd.retention, Crowd.everybody_leaves_at_once,
-    Crowd.clients_arrive, Crowd.a_revocation, Crowd.clients_arrive, Crowd.a_drain, Crowd.clients_arrive, Crowd.the_edge_dies]
+    Crowd.topics_are_stored,
+    Crowd.consumers_and_sessions_are_stored,
+    Crowd.clients_arrive,
+    Crowd.a_burst_for_everybody,
+    Crowd.a_snapshot,
+    Crowd.new_access_rules,
+    Crowd.the_leader_dies_and_restarts,
+    Crowd.erasing,
+    Crowd.a_split,
+    Crowd.retention,
+    Crowd.everybody_leaves_at_once,
+    Crowd.clients_arrive,
+    Crowd.a_revocation,
+    Crowd.clients_arrive,
+    Crowd.a_drain,
+    Crowd.clients_arrive,
+    Crowd.the_edge_dies,
+]

@@ -17,19 +17,26 @@ class Dashboard:
     def wait_for(self, words, selector="#page", seconds=30):
         """Waits until a visible element contains the words, and returns its text."""
         try:
-            return self.page.until(VISIBLE % json.dumps(selector) + f".map((each) => each.innerText).find((text) => text.includes({json.dumps(words)}))", seconds)
+            return self.page.until(
+                VISIBLE % json.dumps(selector)
+                + f".map((each) => each.innerText).find((text) => text.includes({json.dumps(words)}))",
+                seconds,
+            )
         except AssertionError as error:
             raise AssertionError(f"{error}; the page shows: {self.texts('dialog, main')}") from None
 
     def click(self, words, row=""):
         """Clicks the first link or button with these words: in the open dialog, or else in a row that contains `row`."""
-        x, y = self.page.until(f"""{{
+        x, y = self.page.until(
+            f"""{{
           const found = [...(document.querySelector("dialog[open]") ?? document).querySelectorAll("a, button")].find((each) => each.checkVisibility()
             && each.innerText.trim() === {json.dumps(words)} && (each.closest("tr")?.innerText ?? "").includes({json.dumps(row)}));
           found?.scrollIntoView({{ block: "nearest", inline: "nearest" }});
           const box = found?.getClientRects()[0];
           box && [box.x + box.width / 2, box.y + box.height / 2]
-        }}""", 30)
+        }}""",
+            30,
+        )
         for kind in ("mousePressed", "mouseReleased"):
             self.page.call("Input.dispatchMouseEvent", type=kind, x=x, y=y, button="left", clickCount=1)
         self.clicks += 1
@@ -46,7 +53,9 @@ class Dashboard:
 
     def submit_credentials(self, user, secret, keep=False):
         self.wait_for("Sign in", "#login")
-        self.page.run(f"const {{ user, keep }} = document.getElementById('login').elements; user.form.reset(); keep.checked = {json.dumps(keep)}; user.focus()")
+        self.page.run(
+            f"const {{ user, keep }} = document.getElementById('login').elements; user.form.reset(); keep.checked = {json.dumps(keep)}; user.focus()"
+        )
         self.type(user)
         self.press("Tab")
         self.type(secret)

@@ -106,6 +106,7 @@ class Document:
         listeners = []
         if any("$PGDATABASE" in line for line in console):
             from .postgres import Postgres  # The checks of the chart and the packages run without psycopg.
+
             self.postgres = Postgres().__enter__()
             self.variables |= self.postgres.variables
         if needs_node and not starts_own_node:
@@ -167,21 +168,35 @@ class Document:
 
     def environment(self):
         plain = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
-        return plain | self.variables | {
-            "PATH": f"{BINARY.parent}:/usr/bin:/bin:{os.environ['PATH']}",
-            "TIDINGS_HTTP": f"127.0.0.1:{self.port}", "TIDINGS_URL": f"http://127.0.0.1:{self.port}",
-            # These two have the effect of installing the Python library.
-            "PYTHONPATH": str(PYTHON_CLIENT), "PYTEST_PLUGINS": "tidings.pytest_plugin",
-        }
+        return (
+            plain
+            | self.variables
+            | {
+                "PATH": f"{BINARY.parent}:/usr/bin:/bin:{os.environ['PATH']}",
+                "TIDINGS_HTTP": f"127.0.0.1:{self.port}",
+                "TIDINGS_URL": f"http://127.0.0.1:{self.port}",
+                # These two have the effect of installing the Python library.
+                "PYTHONPATH": str(PYTHON_CLIENT),
+                "PYTEST_PLUGINS": "tidings.pytest_plugin",
+            }
+        )
 
     def start(self, command):
         """Starts a command with bash. Returns the process and the file with its output."""
         output = self.directory / f".output-{len(self.groups)}"
-        script = f"set -a; [ -f .state ] && . ./.state; {self.localize(command)}\ncode=$?; export -p >.state; exit $code"
+        script = (
+            f"set -a; [ -f .state ] && . ./.state; {self.localize(command)}\ncode=$?; export -p >.state; exit $code"
+        )
         with open(output, "wb") as sink:
             process = subprocess.Popen(
-                ["bash", "-c", script], stdin=subprocess.DEVNULL, stdout=sink, stderr=subprocess.STDOUT, cwd=self.directory,
-                env=self.environment(), start_new_session=True)
+                ["bash", "-c", script],
+                stdin=subprocess.DEVNULL,
+                stdout=sink,
+                stderr=subprocess.STDOUT,
+                cwd=self.directory,
+                env=self.environment(),
+                start_new_session=True,
+            )
         self.groups.append(process.pid)
         return process, output
 
@@ -195,12 +210,19 @@ class Document:
                 return urllib.request.urlopen(address, timeout=2).close() is None
             except OSError:
                 return False
+
         until(is_served, 20, "the web server")
         return address
 
     def command_with(self, part):
         """Returns the only command of the document that contains `part`."""
-        commands = [command for block in self.blocks if block.kind == "console" for command, _ in block.steps() if part in command]
+        commands = [
+            command
+            for block in self.blocks
+            if block.kind == "console"
+            for command, _ in block.steps()
+            if part in command
+        ]
         assert len(commands) == 1, f"{self.path} has {len(commands)} commands that contain {part!r}"
         return commands[0]
 
@@ -219,7 +241,9 @@ class Document:
                 if shown and (code := re.fullmatch(r"\(exit (\d+)\)", shown[-1])):
                     expected, shown = int(code[1]), shown[:-1]
                 code = process.wait(TIMEOUT)
-                assert code == expected, f"{location}\nexited with code {code}, expected {expected}:\n{self.text(output)}"
+                assert code == expected, (
+                    f"{location}\nexited with code {code}, expected {expected}:\n{self.text(output)}"
+                )
                 if shown:
                     assert pattern(shown).fullmatch(self.text(output)), self.difference(location, shown, output)
 
@@ -237,7 +261,11 @@ class Document:
         return text if text.endswith("\n") or not text else text + "\n"
 
     def difference(self, location, shown, output):
-        return f"{location}\n-- expected by the document\n" + "\n".join(shown) + f"\n-- output of the command\n{self.text(output)}"
+        return (
+            f"{location}\n-- expected by the document\n"
+            + "\n".join(shown)
+            + f"\n-- output of the command\n{self.text(output)}"
+        )
 
     # -- WebSocket
 
@@ -251,13 +279,18 @@ class Document:
                 elif line.startswith("< "):
                     received = socket.receive()[1].decode()
                     assert pattern([line[2:]]).fullmatch(received + "\n"), (
-                        f"{block.location}\n-- expected by the document\n{line[2:]}\n-- sent by the node\n{received}")
+                        f"{block.location}\n-- expected by the document\n{line[2:]}\n-- sent by the node\n{received}"
+                    )
         finally:
             socket.close()
 
 
 def routes_in_source():
     """The paths that the plug-ins add to the HTTP server, each up to its first name."""
-    lines = [line for path in (ROOT / "Sources/Protocols").rglob("*.swift") for line in path.read_text().replace("(\n", "(").splitlines()
-             if "http.add(" in line or '"/index.html",' in line]
+    lines = [
+        line
+        for path in (ROOT / "Sources/Protocols").rglob("*.swift")
+        for line in path.read_text().replace("(\n", "(").splitlines()
+        if "http.add(" in line or '"/index.html",' in line
+    ]
     return set(re.findall(r'"(/[a-z0-9./-]+)[*"]', "\n".join(lines))) - {"/index.html"}

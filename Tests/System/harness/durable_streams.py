@@ -50,7 +50,13 @@ class StreamTest(NodeTest):
         return path
 
     def append(self, path, body, headers=TEXT, status=204, **more):
-        return self.call("POST", path, {**headers, **{name.replace("_", "-"): str(value) for name, value in more.items()}}, body, status)
+        return self.call(
+            "POST",
+            path,
+            {**headers, **{name.replace("_", "-"): str(value) for name, value in more.items()}},
+            body,
+            status,
+        )
 
     def read(self, path, status=200, **query):
         return self.call("GET", path, status=status, **query)

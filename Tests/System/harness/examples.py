@@ -18,7 +18,10 @@ class Example(Document):
 
     def published(self, filters):
         """Returns all stored messages that match the filters, in order, as (topic, data)."""
-        return [(each["topic"], each.get("data")) for each in self.node.json(f"/v1/events?topic={filters}&since=earliest")["events"]]
+        return [
+            (each["topic"], each.get("data"))
+            for each in self.node.json(f"/v1/events?topic={filters}&since=earliest")["events"]
+        ]
 
     def kill_node(self):
         self.node.kill()
@@ -30,7 +33,7 @@ class Example(Document):
 def bundle_editor(example, project):
     """Bundles the script of the shared text with the command of its README. `project` has the packages, in place of npm."""
     (example.directory / "node_modules").symlink_to(project / "node_modules")
-    command, = [line for block in example.blocks for line in block.lines if line.startswith("npx ")]
+    (command,) = [line for block in example.blocks for line in block.lines if line.startswith("npx ")]
     example.run_command(command.removeprefix("npx "))
 
 

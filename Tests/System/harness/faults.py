@@ -17,7 +17,9 @@ class FaultyCluster(Cluster):
     def __init__(self, **options):
         super().__init__(**options)
         library = self.folder / "faults.so"
-        subprocess.run(["clang", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_suffix(".c")], check=True)
+        subprocess.run(
+            ["clang", "-shared", "-fPIC", "-o", library, pathlib.Path(__file__).with_suffix(".c")], check=True
+        )
         for node in self.nodes:
             self._file(node).write_bytes(bytes(4 * (CUT_PORTS + MAXIMUM_PORTS)))
             node.prefix = ("env", f"LD_PRELOAD={library}", f"FAULTS={self._file(node)}")

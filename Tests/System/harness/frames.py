@@ -41,8 +41,11 @@ def fragments(opcode, pieces, reserved=0):
     """Returns a message in several frames."""
     last = len(pieces) - 1
     return b"".join(
-        frame(opcode if index == 0 else CONTINUATION, piece, final=index == last, reserved=reserved if index == 0 else 0)
-        for index, piece in enumerate(pieces))
+        frame(
+            opcode if index == 0 else CONTINUATION, piece, final=index == last, reserved=reserved if index == 0 else 0
+        )
+        for index, piece in enumerate(pieces)
+    )
 
 
 def closing(code=None, reason=b""):
@@ -51,7 +54,7 @@ def closing(code=None, reason=b""):
 
 
 def chopped(payload, size):
-    return [payload[start:start + size] for start in range(0, len(payload), size)] or [b""]
+    return [payload[start : start + size] for start in range(0, len(payload), size)] or [b""]
 
 
 def deflated(payload, level=6, bits=15, strategy=zlib.Z_DEFAULT_STRATEGY, tail=False):
@@ -79,8 +82,13 @@ def accept_of(key):
 
 def handshake(path, nonce, offer=None, protocol=None, headers=(), host="127.0.0.1"):
     lines = [
-        f"GET {path} HTTP/1.1", f"Host: {host}", "Upgrade: websocket", "Connection: Upgrade",
-        f"Sec-WebSocket-Key: {nonce}", "Sec-WebSocket-Version: 13", *headers,
+        f"GET {path} HTTP/1.1",
+        f"Host: {host}",
+        "Upgrade: websocket",
+        "Connection: Upgrade",
+        f"Sec-WebSocket-Key: {nonce}",
+        "Sec-WebSocket-Version: 13",
+        *headers,
     ]
     if offer:
         lines.append(f"Sec-WebSocket-Extensions: {offer}")
@@ -92,7 +100,9 @@ def handshake(path, nonce, offer=None, protocol=None, headers=(), host="127.0.0.
 class Socket(Wire):
     """An open WebSocket."""
 
-    def __init__(self, port, path="/v1/echo", offer=None, protocol=None, headers=(), timeout=10.0, early=b"", receive_buffer=None):
+    def __init__(
+        self, port, path="/v1/echo", offer=None, protocol=None, headers=(), timeout=10.0, early=b"", receive_buffer=None
+    ):
         super().__init__(port, timeout, receive_buffer)
         nonce = key()
         self.send(handshake(path, nonce, offer, protocol, headers, f"127.0.0.1:{port}") + early)

@@ -32,7 +32,11 @@ class GuardedNode(Node):
 
     def __init__(self, folder, *options, rules=None, applications=None, has_tls=False, data=None):
         folder = pathlib.Path(folder)
-        files = {"jwt-secret-file": SECRET.decode(), "access": rules, "applications": applications and json.dumps(applications)}
+        files = {
+            "jwt-secret-file": SECRET.decode(),
+            "access": rules,
+            "applications": applications and json.dumps(applications),
+        }
         for name, text in files.items():
             if text:
                 (folder / name).write_text(text)

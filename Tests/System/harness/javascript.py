@@ -54,7 +54,9 @@ def install_with_yjs(test_class):
     """Like `install`. These packages are copies, because an ES module looks for its imports beside its real path."""
     folder = install(test_class)
     for name in ("yjs", "y-protocols", "lib0", "isomorphic.js"):
-        shutil.copytree(DEBIAN_MODULES / name, folder / "node_modules" / name, ignore=shutil.ignore_patterns("*.map", "*.cjs"))
+        shutil.copytree(
+            DEBIAN_MODULES / name, folder / "node_modules" / name, ignore=shutil.ignore_patterns("*.map", "*.cjs")
+        )
     return folder
 
 
@@ -63,7 +65,14 @@ class NodeJS:
 
     def __init__(self, project):
         self.errors = tempfile.TemporaryFile("w+")
-        self.process = subprocess.Popen(["node", "shell.js"], cwd=project, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=self.errors, text=True)
+        self.process = subprocess.Popen(
+            ["node", "shell.js"],
+            cwd=project,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self.errors,
+            text=True,
+        )
 
     def __enter__(self):
         return self

@@ -5,7 +5,14 @@ import threading
 
 from . import tools
 
-REQUIREMENTS = ("requests==2.34.2", "httpx==0.29.0", "aiohttp==3.14.5", "httpx-sse==0.4.3", "sseclient-py==2.1.2", "aiohttp-sse-client==0.2.1")
+REQUIREMENTS = (
+    "requests==2.34.2",
+    "httpx==0.29.0",
+    "aiohttp==3.14.5",
+    "httpx-sse==0.4.3",
+    "sseclient-py==2.1.2",
+    "aiohttp-sse-client==0.2.1",
+)
 
 REQUESTS = """
 import requests, sys
@@ -96,7 +103,9 @@ class Library:
     """Runs one of the clients with `url`. `wait_for_line` returns whether a line that contains a text arrives in time."""
 
     def __init__(self, command, url, *arguments):
-        self.process = subprocess.Popen([*command, url, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen(
+            [*command, url, *arguments], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
+        )
         self.lines = []
         self.arrived = threading.Condition()
         self.thread = threading.Thread(target=self._read, daemon=True)

@@ -13,7 +13,10 @@ found = []
 
 def find(log):
     """Returns (milliseconds, work) of the turns in a log."""
-    return [(int(milliseconds), work) for work, milliseconds in re.findall(r'mostly for ([^.\n]*)\..*processor-ms\W+(\d+)', log)]
+    return [
+        (int(milliseconds), work)
+        for work, milliseconds in re.findall(r"mostly for ([^.\n]*)\..*processor-ms\W+(\d+)", log)
+    ]
 
 
 def collect(log):

@@ -25,7 +25,9 @@ class Client:
         self.paho.on_message = lambda client, data, message: self.messages.put(message)
         self.paho.on_connect = lambda client, data, flags, code, *rest: self.acks.put(("connect", code, rest))
         self.paho.on_disconnect = lambda client, data, code, *rest: self.disconnects.put(code)
-        self.paho.on_subscribe = lambda client, data, mid, codes, *rest: self.acks.put(("subscribe", [getattr(code, "value", code) for code in codes], rest))
+        self.paho.on_subscribe = lambda client, data, mid, codes, *rest: self.acks.put(
+            ("subscribe", [getattr(code, "value", code) for code in codes], rest)
+        )
         if transport == "websockets":
             self.paho.ws_set_options("/mqtt")
         if will:
@@ -37,7 +39,9 @@ class Client:
 
     def subscribe(self, filter, qos=1, cursor=None, positions=False):
         properties = None
-        user_properties = ([("tidings-cursor", cursor)] if cursor else []) + ([("tidings-position", "1")] if positions else [])
+        user_properties = ([("tidings-cursor", cursor)] if cursor else []) + (
+            [("tidings-position", "1")] if positions else []
+        )
         if user_properties:
             properties = Properties(PacketTypes.SUBSCRIBE)
             properties.UserProperty = user_properties

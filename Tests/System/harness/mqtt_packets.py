@@ -16,14 +16,33 @@ PONG = b"\xd0\x00"
 NO_LOCAL, RETAIN_AS_PUBLISHED, RETAIN_IF_NEW, RETAIN_NEVER = 0x04, 0x08, 0x10, 0x20
 
 PROPERTIES = {
-    0x01: ("payload_format", "byte"), 0x02: ("message_expiry", "four"), 0x03: ("content_type", "text"), 0x08: ("response_topic", "text"),
-    0x09: ("correlation_data", "data"), 0x0B: ("subscription_identifier", "variable"), 0x11: ("session_expiry", "four"),
-    0x12: ("assigned_client_identifier", "text"), 0x13: ("server_keep_alive", "two"), 0x15: ("authentication_method", "text"),
-    0x16: ("authentication_data", "data"), 0x17: ("request_problem_information", "byte"), 0x18: ("will_delay", "four"),
-    0x19: ("request_response_information", "byte"), 0x1A: ("response_information", "text"), 0x1C: ("server_reference", "text"),
-    0x1F: ("reason_string", "text"), 0x21: ("receive_maximum", "two"), 0x22: ("topic_alias_maximum", "two"), 0x23: ("topic_alias", "two"),
-    0x24: ("maximum_qos", "byte"), 0x25: ("retain_available", "byte"), 0x26: ("user_property", "pair"), 0x27: ("maximum_packet_size", "four"),
-    0x28: ("wildcard_available", "byte"), 0x29: ("identifiers_available", "byte"), 0x2A: ("shared_available", "byte"),
+    0x01: ("payload_format", "byte"),
+    0x02: ("message_expiry", "four"),
+    0x03: ("content_type", "text"),
+    0x08: ("response_topic", "text"),
+    0x09: ("correlation_data", "data"),
+    0x0B: ("subscription_identifier", "variable"),
+    0x11: ("session_expiry", "four"),
+    0x12: ("assigned_client_identifier", "text"),
+    0x13: ("server_keep_alive", "two"),
+    0x15: ("authentication_method", "text"),
+    0x16: ("authentication_data", "data"),
+    0x17: ("request_problem_information", "byte"),
+    0x18: ("will_delay", "four"),
+    0x19: ("request_response_information", "byte"),
+    0x1A: ("response_information", "text"),
+    0x1C: ("server_reference", "text"),
+    0x1F: ("reason_string", "text"),
+    0x21: ("receive_maximum", "two"),
+    0x22: ("topic_alias_maximum", "two"),
+    0x23: ("topic_alias", "two"),
+    0x24: ("maximum_qos", "byte"),
+    0x25: ("retain_available", "byte"),
+    0x26: ("user_property", "pair"),
+    0x27: ("maximum_packet_size", "four"),
+    0x28: ("wildcard_available", "byte"),
+    0x29: ("identifiers_available", "byte"),
+    0x2A: ("shared_available", "byte"),
 }
 IDENTIFIERS = {name: (number, form) for number, (name, form) in PROPERTIES.items()}
 REPEATED = {"user_property", "subscription_identifier"}
@@ -88,12 +107,24 @@ def packet(kind, flags, body):
     return bytes([kind << 4 | flags]) + variable(len(body)) + body
 
 
-def connect(client="", version=V5, clean=True, keep_alive=60, will=None, user=None, password=None, flags=None, name=None, level=None, **values):
+def connect(
+    client="",
+    version=V5,
+    clean=True,
+    keep_alive=60,
+    will=None,
+    user=None,
+    password=None,
+    flags=None,
+    name=None,
+    level=None,
+    **values,
+):
     """`will` is (topic, payload, qos, retain, properties)."""
     bits = 0x02 if clean else 0
     body = data(client)
     if will:
-        topic, payload, qos, retain, more = (*will, *(b"", 0, False, {})[len(will) - 1:])
+        topic, payload, qos, retain, more = (*will, *(b"", 0, False, {})[len(will) - 1 :])
         bits |= 0x04 | qos << 3 | (0x20 if retain else 0)
         body += version_properties(version, encode_properties(**more)) + data(topic) + data(payload)
     if user is not None:
@@ -103,7 +134,11 @@ def connect(client="", version=V5, clean=True, keep_alive=60, will=None, user=No
         bits |= 0x40
         body += data(password)
     name = name if name is not None else "MQIsdp" if version == V31 else "MQTT"
-    head = data(name) + bytes([version if level is None else level, bits if flags is None else flags]) + struct.pack("!H", keep_alive)
+    head = (
+        data(name)
+        + bytes([version if level is None else level, bits if flags is None else flags])
+        + struct.pack("!H", keep_alive)
+    )
     return packet(CONNECT, 0, head + version_properties(version, encode_properties(**values)) + body)
 
 
@@ -111,7 +146,14 @@ def publish(topic, payload=b"", qos=0, mid=0, retain=False, dup=False, version=V
     flags = (0x08 if dup else 0) | qos << 1 | retain
     payload = payload.encode() if isinstance(payload, str) else payload
     identifier = struct.pack("!H", mid) if qos else b""
-    return packet(PUBLISH, flags, data(topic) + identifier + version_properties(version, encode_properties(**values) if raw is None else raw) + payload)
+    return packet(
+        PUBLISH,
+        flags,
+        data(topic)
+        + identifier
+        + version_properties(version, encode_properties(**values) if raw is None else raw)
+        + payload,
+    )
 
 
 def ack(kind, mid, code=None, **values):
@@ -122,11 +164,21 @@ def ack(kind, mid, code=None, **values):
 
 def subscribe(mid, *subscriptions, version=V5, **values):
     """Each subscription is (filter, options)."""
-    return packet(SUBSCRIBE, 2, struct.pack("!H", mid) + version_properties(version, encode_properties(**values)) + b"".join(data(name) + bytes([options]) for name, options in subscriptions))
+    return packet(
+        SUBSCRIBE,
+        2,
+        struct.pack("!H", mid)
+        + version_properties(version, encode_properties(**values))
+        + b"".join(data(name) + bytes([options]) for name, options in subscriptions),
+    )
 
 
 def unsubscribe(mid, *names, version=V5, **values):
-    return packet(UNSUBSCRIBE, 2, struct.pack("!H", mid) + version_properties(version, encode_properties(**values)) + b"".join(map(data, names)))
+    return packet(
+        UNSUBSCRIBE,
+        2,
+        struct.pack("!H", mid) + version_properties(version, encode_properties(**values)) + b"".join(map(data, names)),
+    )
 
 
 def suback(mid, *codes, version=V5):
@@ -192,8 +244,13 @@ class Reader:
                 raise Malformed(f"property {number}")
             name, form = PROPERTIES[number]
             read = {
-                "byte": lambda: reader.number(1), "two": lambda: reader.number(2), "four": lambda: reader.number(4), "variable": reader.variable,
-                "text": reader.text, "data": reader.data, "pair": lambda: (reader.text(), reader.text()),
+                "byte": lambda: reader.number(1),
+                "two": lambda: reader.number(2),
+                "four": lambda: reader.number(4),
+                "variable": reader.variable,
+                "text": reader.text,
+                "data": reader.data,
+                "pair": lambda: (reader.text(), reader.text()),
             }[form]()
             if name in REPEATED:
                 found.setdefault(name, []).append(read)

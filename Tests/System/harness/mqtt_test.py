@@ -40,7 +40,11 @@ class MQTTTest(NodeTest):
     def assert_message(self, message, **expected):
         """Checks fields and properties of a message, and returns it."""
         for name, value in expected.items():
-            found = getattr(message, name) if name in ("topic", "payload", "qos", "retain", "dup", "mid") else message.properties.get(name)
+            found = (
+                getattr(message, name)
+                if name in ("topic", "payload", "qos", "retain", "dup", "mid")
+                else message.properties.get(name)
+            )
             self.assertEqual(found, value, f"{name} of {message}")
         return message
 

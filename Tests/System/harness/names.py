@@ -61,7 +61,11 @@ def http():
         for name, field in part.get("properties", {}).items():
             yield f"{place} .{name}"
             yield from within(field, f"{place} .{name}")
-        yield from within([part.get(key) for key in ("schema", "items", "allOf", "anyOf", "oneOf")] + list(part.get("content", {}).values()), place)
+        yield from within(
+            [part.get(key) for key in ("schema", "items", "allOf", "anyOf", "oneOf")]
+            + list(part.get("content", {}).values()),
+            place,
+        )
 
     yield from within(document["components"]["schemas"]["Problem"], "error")
     for path, methods in document["paths"].items():
@@ -71,24 +75,36 @@ def http():
         for method in methods.keys() - {"summary", "description", "parameters"}:
             route, operation = f"{method.upper()} {path}", methods[method]
             yield route
-            yield from within([methods.get("parameters"), operation.get("parameters"), operation.get("requestBody")], route)
-            yield from within([response for status, response in operation["responses"].items() if status < "400"], f"{route} ->")
+            yield from within(
+                [methods.get("parameters"), operation.get("parameters"), operation.get("requestBody")], route
+            )
+            yield from within(
+                [response for status, response in operation["responses"].items() if status < "400"], f"{route} ->"
+            )
 
 
 def websocket_operations():
     source = text_of("Sources/Protocols/WebSocketAPI/*.swift")
-    return {*re.findall(r'(?:\\"op\\":\\|send\(|operation: )"([a-z]+)', source), *re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE)}
+    return {
+        *re.findall(r'(?:\\"op\\":\\|send\(|operation: )"([a-z]+)', source),
+        *re.findall(r'^    case "([a-z]+)":', source, re.MULTILINE),
+    }
 
 
 def websocket_errors():
     source = text_of("Sources/Protocols/WebSocketAPI/*.swift")
-    return {*re.findall(r'code: "([a-z-]+)"', source), *re.findall(r'^    case \.\w+: "([a-z-]+)"', source, re.MULTILINE)}
+    return {
+        *re.findall(r'code: "([a-z-]+)"', source),
+        *re.findall(r'^    case \.\w+: "([a-z-]+)"', source, re.MULTILINE),
+    }
 
 
 def reserved_words():
     """System topics, event types, headers and MQTT properties. The others that begin like them are not documented."""
     word = r"(\$tidings/[a-z-]+|tidings[.-][a-z0-9-]+)"
-    return set(re.findall(f'"{word}"', text_of("Sources/**/*.swift").lower())) & set(re.findall(f"`{word}`", text_of("docs/**/*.md").lower()))
+    return set(re.findall(f'"{word}"', text_of("Sources/**/*.swift").lower())) & set(
+        re.findall(f"`{word}`", text_of("docs/**/*.md").lower())
+    )
 
 
 def metrics_page():
@@ -117,7 +133,11 @@ def alerts():
 
 
 def sql():
-    for name, parts in re.findall(r"(?:FUNCTION|TABLE) (tidings\.(?:publish|cursor|failures)) ?\((.*?)\)(?:;|\sRETURNS)", output("postgres", "schema"), re.DOTALL):
+    for name, parts in re.findall(
+        r"(?:FUNCTION|TABLE) (tidings\.(?:publish|cursor|failures)) ?\((.*?)\)(?:;|\sRETURNS)",
+        output("postgres", "schema"),
+        re.DOTALL,
+    ):
         yield name
         yield from (f"{name} {part.split()[0]}" for part in parts.split(",") if part)
 
@@ -128,6 +148,7 @@ def chart_values():
             yield key
             if isinstance(value, dict):
                 yield from (f"{key} .{inner}" for inner in keys(value))
+
     return keys(yaml.safe_load(text_of("cluster/chart/values.yaml")))
 
 
@@ -139,7 +160,9 @@ def javascript():
             body += re.sub(r"^  ", "", parameters, flags=re.MULTILINE)
             place = f"{path.name.removesuffix('.d.ts')} {name}"
             yield place
-            yield from (f"{place} .{member}" for member in re.findall(r"^  (?:readonly |static )*(\w+)", body, re.MULTILINE))
+            yield from (
+                f"{place} .{member}" for member in re.findall(r"^  (?:readonly |static )*(\w+)", body, re.MULTILINE)
+            )
 
 
 def python():
@@ -163,13 +186,26 @@ def python():
 def swift():
     source = text_of("Sources/Clients/Swift/Sources/**/*.swift")
     for name, body in re.findall(r"^(?:public \w+|extension) (\w+).*\{\n((?:  .*\n|\n)*)", source, re.MULTILINE):
-        members = re.findall(r"^  (?:public .*?\b(?:let|var|func|enum|struct|typealias)|case) (\w+)", body, re.MULTILINE)
+        members = re.findall(
+            r"^  (?:public .*?\b(?:let|var|func|enum|struct|typealias)|case) (\w+)", body, re.MULTILINE
+        )
         yield from (f"{name} .{member}" for member in members)
 
 
 KINDS = {
-    "tidings": command_line, "variable": client_variables, "http": http, "operation": websocket_operations, "code": websocket_errors,
-    "word": reserved_words, "metric": metrics, "alert": alerts, "sql": sql, "chart": chart_values, "javascript": javascript, "python": python, "swift": swift,
+    "tidings": command_line,
+    "variable": client_variables,
+    "http": http,
+    "operation": websocket_operations,
+    "code": websocket_errors,
+    "word": reserved_words,
+    "metric": metrics,
+    "alert": alerts,
+    "sql": sql,
+    "chart": chart_values,
+    "javascript": javascript,
+    "python": python,
+    "swift": swift,
 }
 
 
@@ -187,5 +223,6 @@ def gone_too_early(kept, present, changelog, today):
         f"{name} "
         for date, entry in re.findall(r"^## \S+, (\d{4}-\d\d-\d\d)\n((?:(?!## ).*\n)*)", changelog, re.MULTILINE)
         if datetime.date.fromisoformat(date) + NOTICE <= today
-        for name in re.findall(r"^- Deprecated: `([^`]+)`", entry, re.MULTILINE))
+        for name in re.findall(r"^- Deprecated: `([^`]+)`", entry, re.MULTILINE)
+    )
     return sorted(name for name in kept - present if not f"{name} ".startswith(withdrawn))

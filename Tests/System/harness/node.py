@@ -19,7 +19,10 @@ from . import long_turns
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 # TIDINGS_BINARY selects another build, for example .build/debug/tidings, which compiles much faster.
-BINARY = pathlib.Path(os.environ.get("TIDINGS_BINARY") or ROOT / ".build" / os.environ.get("TIDINGS_BUILD", "").removeprefix("release") / "release" / "tidings")
+BINARY = pathlib.Path(
+    os.environ.get("TIDINGS_BINARY")
+    or ROOT / ".build" / os.environ.get("TIDINGS_BUILD", "").removeprefix("release") / "release" / "tidings"
+)
 LAB = BINARY.with_name("tidings-lab")
 
 
@@ -61,7 +64,9 @@ class Node:
     host = "127.0.0.1"
     program = BINARY
     group = None  # The control group of `confine`.
-    shards = 16  # For a new directory, unless the options say otherwise. Several find more mistakes than the default of one.
+    shards = (
+        16  # For a new directory, unless the options say otherwise. Several find more mistakes than the default of one.
+    )
 
     def __init__(self, *options, data=None):
         self.port = free_port()
@@ -90,7 +95,11 @@ class Node:
         """Makes the node start in a control group with this limit of memory. Raises `OSError` where it may not create one."""
         paths = dict(line.split(":", 2)[1:] for line in pathlib.Path("/proc/self/cgroup").read_text().splitlines())
         # In cgroup v2, a group that has processes cannot limit its children. So the new group is a sibling of this one.
-        parent, file = (f"/memory{paths['memory']}", "memory.limit_in_bytes") if "memory" in paths else (os.path.dirname(paths.get("", "")), "memory.max")
+        parent, file = (
+            (f"/memory{paths['memory']}", "memory.limit_in_bytes")
+            if "memory" in paths
+            else (os.path.dirname(paths.get("", "")), "memory.max")
+        )
         group = pathlib.Path(f"/sys/fs/cgroup{parent}/tidings-test-{os.getpid()}-{self.port}")
         group.mkdir()
         try:
@@ -116,6 +125,7 @@ class Node:
                 return self.get("/readyz", timeout=2)[0] == 200
             except OSError:
                 return False
+
         until(ready, seconds, "the node to become ready")
 
     def kill(self):
@@ -198,7 +208,11 @@ class Node:
         """Returns the names of all files in the data directory that contain the text."""
         while True:
             with contextlib.suppress(FileNotFoundError):
-                return [path.name for path in pathlib.Path(self.data).rglob("*") if path.is_file() and text in path.read_bytes()]
+                return [
+                    path.name
+                    for path in pathlib.Path(self.data).rglob("*")
+                    if path.is_file() and text in path.read_bytes()
+                ]
 
     def _number(self, file, name):
         lines = pathlib.Path(f"/proc/{self.process.pid}/{file}").read_text().splitlines()
@@ -237,6 +251,8 @@ class Node:
 
     def publish(self, topic, body, headers=None, method="POST"):
         path = "/v1/topics/" + urllib.parse.quote(topic)
-        status, _, response = self.request(method, path, body=body.encode() if isinstance(body, str) else body, headers=headers)
+        status, _, response = self.request(
+            method, path, body=body.encode() if isinstance(body, str) else body, headers=headers
+        )
         assert status == 200, f"publish to {topic}: {status} {response[:500]}"
         return json.loads(response)

@@ -54,5 +54,7 @@ def run(url, document, folder, *options):
     try:
         done = subprocess.run(command, capture_output=True, text=True, env=environment, cwd=folder, timeout=RUN_WITHIN)
     except subprocess.TimeoutExpired as error:
-        raise AssertionError(f"schemathesis did not finish within {RUN_WITHIN} s: {(error.stdout or b'')[-2000:]}") from None
+        raise AssertionError(
+            f"schemathesis did not finish within {RUN_WITHIN} s: {(error.stdout or b'')[-2000:]}"
+        ) from None
     return done.returncode, done.stdout + done.stderr

@@ -29,10 +29,28 @@ class Postgres:
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-postgres-"))
         self.folder.chmod(0o777)
         if self.primary:
-            self.run("pg_basebackup", "--host", self.primary.folder, "--port", str(self.primary.port), "--username=postgres", "--write-recovery-conf", "--checkpoint=fast", "--no-sync")
+            self.run(
+                "pg_basebackup",
+                "--host",
+                self.primary.folder,
+                "--port",
+                str(self.primary.port),
+                "--username=postgres",
+                "--write-recovery-conf",
+                "--checkpoint=fast",
+                "--no-sync",
+            )
             self.start()
             return self
-        self.run("initdb", "--no-sync", "--auth-local=trust", "--auth-host=scram-sha-256", "--username=postgres", "--no-locale", "--encoding=UTF8")
+        self.run(
+            "initdb",
+            "--no-sync",
+            "--auth-local=trust",
+            "--auth-host=scram-sha-256",
+            "--username=postgres",
+            "--no-locale",
+            "--encoding=UTF8",
+        )
         self.start()
         with psycopg.connect(host=str(self.folder), port=self.port, user="postgres", autocommit=True) as connection:
             connection.execute(f"CREATE ROLE shop LOGIN CREATEDB PASSWORD '{PASSWORD}'")
@@ -45,11 +63,19 @@ class Postgres:
         shutil.rmtree(self.folder)
 
     def run(self, program, *arguments):
-        subprocess.run([PROGRAMS / program, "--pgdata", self.folder / "data", *arguments], user=USER, cwd=self.folder, check=True, stdout=subprocess.DEVNULL)
+        subprocess.run(
+            [PROGRAMS / program, "--pgdata", self.folder / "data", *arguments],
+            user=USER,
+            cwd=self.folder,
+            check=True,
+            stdout=subprocess.DEVNULL,
+        )
 
     def start(self):
         settings = " ".join(f"-c {each}" for each in ("listen_addresses=127.0.0.1", *self.settings))
-        self.run("pg_ctl", "start", "--log", self.folder / "log", "--options", f"-k {self.folder} -p {self.port} {settings}")
+        self.run(
+            "pg_ctl", "start", "--log", self.folder / "log", "--options", f"-k {self.folder} -p {self.port} {settings}"
+        )
 
     def crash(self):
         self.run("pg_ctl", "stop", "--mode", "immediate")
@@ -59,7 +85,9 @@ class Postgres:
         return {"PGHOST": str(self.folder), "PGPORT": str(self.port), "PGUSER": "shop", "PGDATABASE": "shop"}
 
     def connect(self, **options):
-        return psycopg.connect(**{"host": str(self.folder), "port": self.port, "user": "shop", "dbname": "shop"} | options)
+        return psycopg.connect(
+            **{"host": str(self.folder), "port": self.port, "user": "shop", "dbname": "shop"} | options
+        )
 
     def query(self, text, values=None):
         with self.connect() as connection:
@@ -85,8 +113,27 @@ def pooled(postgres):
     """Runs PgBouncer in transaction mode, with TLS. Yields the URL."""
     folder, port = postgres.folder, free_port()
     subprocess.run(
-        ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-subj", "/CN=localhost", "-keyout", "key", "-out", "certificate"],
-        user=USER, cwd=folder, check=True, capture_output=True)
+        [
+            "openssl",
+            "req",
+            "-x509",
+            "-newkey",
+            "ec",
+            "-pkeyopt",
+            "ec_paramgen_curve:P-256",
+            "-nodes",
+            "-subj",
+            "/CN=localhost",
+            "-keyout",
+            "key",
+            "-out",
+            "certificate",
+        ],
+        user=USER,
+        cwd=folder,
+        check=True,
+        capture_output=True,
+    )
     (folder / "users").write_text(f'"shop" "{PASSWORD}"\n')
     (folder / "pgbouncer.ini").write_text(f"""[databases]
 shop = host={folder} port={postgres.port}
@@ -114,7 +161,10 @@ class Writers(contextlib.AbstractContextManager):
 
     def __init__(self, postgres, count, write, pause=0.1):
         self.commits, self.stopped, self.errors = 0, threading.Event(), []
-        self.threads = [threading.Thread(target=self.run, args=(postgres, write, pause, random.Random(seed))) for seed in range(count)]
+        self.threads = [
+            threading.Thread(target=self.run, args=(postgres, write, pause, random.Random(seed)))
+            for seed in range(count)
+        ]
         for thread in self.threads:
             thread.start()
 

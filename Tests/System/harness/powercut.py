@@ -34,11 +34,11 @@ class GroupLog:
         """Returns (shard, kind, offset, position, bytes) of all writes, in order."""
         log = self.path.read_bytes()
         for start, count in self.rounds():
-            body = b"".join(log[start + n * SECTOR + SECTOR_HEADER:start + (n + 1) * SECTOR] for n in range(count))
+            body = b"".join(log[start + n * SECTOR + SECTOR_HEADER : start + (n + 1) * SECTOR] for n in range(count))
             at = 0
             while at + 24 <= len(body) and body[at + 2]:
                 shard, kind, _, length, offset, position = struct.unpack_from("<HBBIQQ", body, at)
-                yield shard, kind, offset, position, body[at + 24:at + 24 + length]
+                yield shard, kind, offset, position, body[at + 24 : at + 24 + length]
                 at += 24 + length
 
     def flip_bit_of_last_message(self):

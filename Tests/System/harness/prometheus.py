@@ -54,7 +54,14 @@ def read(text):
         if not match:
             raise FormatError(f"sample {line!r}")
         name, value = match[1], float(match[3])
-        base = next((name.removesuffix(end) for end in ("_bucket", "_sum", "_count") if kinds.get(name.removesuffix(end)) in ("histogram", "summary")), name)
+        base = next(
+            (
+                name.removesuffix(end)
+                for end in ("_bucket", "_sum", "_count")
+                if kinds.get(name.removesuffix(end)) in ("histogram", "summary")
+            ),
+            name,
+        )
         if base not in kinds or base not in helped:
             raise FormatError(f"{name} has no TYPE or no HELP before it")
         if base != family:

@@ -29,11 +29,36 @@ class Proxy:
         self.key = self.folder / "tidings.key"
         pem = self.folder / "tidings.pem"
         subprocess.run(
-            ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2", "-subj", "/CN=localhost",
-             "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1", "-keyout", self.key, "-out", self.certificate], check=True, capture_output=True)
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "ec",
+                "-pkeyopt",
+                "ec_paramgen_curve:P-256",
+                "-nodes",
+                "-days",
+                "2",
+                "-subj",
+                "/CN=localhost",
+                "-addext",
+                "subjectAltName=DNS:localhost,IP:127.0.0.1",
+                "-keyout",
+                self.key,
+                "-out",
+                self.certificate,
+            ],
+            check=True,
+            capture_output=True,
+        )
         pem.write_bytes(self.certificate.read_bytes() + self.key.read_bytes())
         text = (FILES / self.file).read_text()
-        behind = {f"10.0.0.1{number}:{port}": f"127.0.0.1:{other}" for number, node in enumerate(nodes, 1) for port, other in ((8080, node.port), (1883, node.mqtt))}
+        behind = {
+            f"10.0.0.1{number}:{port}": f"127.0.0.1:{other}"
+            for number, node in enumerate(nodes, 1)
+            for port, other in ((8080, node.port), (1883, node.mqtt))
+        }
         for shown, put in self.changes(nodes).items():
             assert shown in text, f"{self.file} does not contain '{shown}'"
             text = text.replace(shown, put)
@@ -55,7 +80,9 @@ class Proxy:
 
     def send_proxy_protocol(self):
         """Turns on the line that the file has for it. Call it before the start."""
-        self.path.write_text(re.sub(r"# (proxy_protocol on;|default-server send-proxy-v2)", r"\1", self.path.read_text()))
+        self.path.write_text(
+            re.sub(r"# (proxy_protocol on;|default-server send-proxy-v2)", r"\1", self.path.read_text())
+        )
         return self
 
     @property
@@ -63,12 +90,26 @@ class Proxy:
         return f"{self.host}:{self.port}"
 
     def start(self):
-        environment = {**os.environ, "HOME": str(self.folder), "XDG_DATA_HOME": str(self.folder), "XDG_CONFIG_HOME": str(self.folder)}
+        environment = {
+            **os.environ,
+            "HOME": str(self.folder),
+            "XDG_DATA_HOME": str(self.folder),
+            "XDG_CONFIG_HOME": str(self.folder),
+        }
         with open(self.log_path, "wb") as log:
-            self.process = subprocess.Popen(self.command(), stdout=log, stderr=log, stdin=subprocess.DEVNULL, env=environment, start_new_session=True)
+            self.process = subprocess.Popen(
+                self.command(),
+                stdout=log,
+                stderr=log,
+                stdin=subprocess.DEVNULL,
+                env=environment,
+                start_new_session=True,
+            )
 
         def ready():
-            assert self.process.poll() is None, f"{self.file}: exited with code {self.process.returncode}:\n{self.log()}"
+            assert self.process.poll() is None, (
+                f"{self.file}: exited with code {self.process.returncode}:\n{self.log()}"
+            )
             try:
                 return self.get(self.ready_path, timeout=2)[0] == 200
             except OSError:
@@ -92,12 +133,21 @@ class Nginx(Proxy):
 
     def changes(self, nodes):
         # Without root, nginx cannot write to its own directories.
-        places = "".join(f"{name}_temp_path {self.folder}/{name};" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi"))
+        places = "".join(
+            f"{name}_temp_path {self.folder}/{name};" for name in ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+        )
         return {
-            "listen 80 ": f"listen 127.0.0.1:{self.port} ", "listen 443 ": f"listen 127.0.0.1:{self.tls} ", "listen 1883 ": f"listen 127.0.0.1:{self.mqtt} ",
-            "listen 8883 ": f"listen 127.0.0.1:{self.mqtts} ", "/etc/ssl/tidings.crt": str(self.certificate), "/etc/ssl/private/tidings.key": str(self.key),
-            "error_log /var/log/nginx/error.log": "error_log stderr", "worker_rlimit_nofile 200000": "worker_rlimit_nofile 4096", "worker_connections 65536": "worker_connections 1024",
-            "http {": f"http {{ {places}", "user www-data;": "",
+            "listen 80 ": f"listen 127.0.0.1:{self.port} ",
+            "listen 443 ": f"listen 127.0.0.1:{self.tls} ",
+            "listen 1883 ": f"listen 127.0.0.1:{self.mqtt} ",
+            "listen 8883 ": f"listen 127.0.0.1:{self.mqtts} ",
+            "/etc/ssl/tidings.crt": str(self.certificate),
+            "/etc/ssl/private/tidings.key": str(self.key),
+            "error_log /var/log/nginx/error.log": "error_log stderr",
+            "worker_rlimit_nofile 200000": "worker_rlimit_nofile 4096",
+            "worker_connections 65536": "worker_connections 1024",
+            "http {": f"http {{ {places}",
+            "user www-data;": "",
         }
 
     def command(self):
@@ -110,8 +160,17 @@ class ReadOnlyNginx(Nginx):
 
     def changes(self, nodes):
         # Without TLS, so that tests can send any bytes. The access rules do not depend on TLS.
-        shown = {name: put for name, put in super().changes(nodes).items() if not name.startswith("listen") and "ssl" not in name}
-        return {**shown, "listen 443 ssl;": f"listen 127.0.0.1:{self.port};", "ssl_certificate /etc/ssl/tidings.crt;": "", "ssl_certificate_key /etc/ssl/private/tidings.key;": ""}
+        shown = {
+            name: put
+            for name, put in super().changes(nodes).items()
+            if not name.startswith("listen") and "ssl" not in name
+        }
+        return {
+            **shown,
+            "listen 443 ssl;": f"listen 127.0.0.1:{self.port};",
+            "ssl_certificate /etc/ssl/tidings.crt;": "",
+            "ssl_certificate_key /etc/ssl/private/tidings.key;": "",
+        }
 
 
 class CachingNginx(Nginx):
@@ -119,7 +178,11 @@ class CachingNginx(Nginx):
 
     def changes(self, nodes):
         shown = {name: put for name, put in super().changes(nodes).items() if not name.startswith("listen")}
-        return {**shown, "listen 443 ssl ": f"listen 127.0.0.1:{self.port} ", "/var/lib/nginx/tidings": f"{self.folder}/cache"}
+        return {
+            **shown,
+            "listen 443 ssl ": f"listen 127.0.0.1:{self.port} ",
+            "/var/lib/nginx/tidings": f"{self.folder}/cache",
+        }
 
     def start(self):
         # If nginx is started by root, its workers are not, and must reach the cache.
@@ -139,9 +202,13 @@ class HAProxy(Proxy):
 
     def changes(self, nodes):
         return {
-            "bind :80\n": f"bind 127.0.0.1:{self.port}\n", "bind :443 ": f"bind 127.0.0.1:{self.tls} ", "bind :1883\n": f"bind 127.0.0.1:{self.mqtt}\n",
-            "bind :8883 ": f"bind 127.0.0.1:{self.mqtts} ", "/etc/ssl/private/tidings.pem": str(self.folder / "tidings.pem"),
-            "10.0.0.11:1883 port 8080": f"10.0.0.11:1883 port {nodes[0].port}", "10.0.0.12:1883 port 8080": f"10.0.0.12:1883 port {nodes[1].port}",
+            "bind :80\n": f"bind 127.0.0.1:{self.port}\n",
+            "bind :443 ": f"bind 127.0.0.1:{self.tls} ",
+            "bind :1883\n": f"bind 127.0.0.1:{self.mqtt}\n",
+            "bind :8883 ": f"bind 127.0.0.1:{self.mqtts} ",
+            "/etc/ssl/private/tidings.pem": str(self.folder / "tidings.pem"),
+            "10.0.0.11:1883 port 8080": f"10.0.0.11:1883 port {nodes[0].port}",
+            "10.0.0.12:1883 port 8080": f"10.0.0.12:1883 port {nodes[1].port}",
         }
 
     def command(self):

@@ -38,7 +38,9 @@ class PooledPublisher:
 class PublisherPool:
     def __init__(self, edges, topics, rate, seed):
         self.publishers = [PooledPublisher(topic) for topic in topics]
-        self.plan = json.dumps({"edges": [(edge.host, edge.port) for edge in edges], "topics": topics, "rate": rate, "seed": seed})
+        self.plan = json.dumps(
+            {"edges": [(edge.host, edge.port) for edge in edges], "topics": topics, "rate": rate, "seed": seed}
+        )
         self.process = None
         self.thread = threading.Thread(target=self.read_results, daemon=True)
         for publisher in self.publishers:
@@ -147,7 +149,8 @@ class PoolProcess:
         body = f"{state.index}:{state.number}"
         request = (
             f"POST /v1/topics/{state.topic} HTTP/1.1\r\nHost: {state.edge[0]}:{state.edge[1]}\r\nContent-Length: {len(body)}\r\n"
-            f"Idempotency-Key: {state.topic}-{state.number}\r\n\r\n{body}")
+            f"Idempotency-Key: {state.topic}-{state.number}\r\n\r\n{body}"
+        )
         try:
             if state.socket is None:
                 state.socket = socket.create_connection(state.edge, timeout=2)

@@ -10,8 +10,22 @@ from . import tools
 from .websocket import WebSocket
 
 SECRET = "the secret of the shop"
-SHOP = {"protocol": "pusher", "id": "1", "key": "shop-key", "secrets": [SECRET], "clientEvents": True, "channelWebhooks": True}
-BLOG = {"protocol": "pusher", "id": "2", "key": "blog-key", "secrets": [SECRET], "subscriptionCounts": True, "largeEvents": True}
+SHOP = {
+    "protocol": "pusher",
+    "id": "1",
+    "key": "shop-key",
+    "secrets": [SECRET],
+    "clientEvents": True,
+    "channelWebhooks": True,
+}
+BLOG = {
+    "protocol": "pusher",
+    "id": "2",
+    "key": "blog-key",
+    "secrets": [SECRET],
+    "subscriptionCounts": True,
+    "largeEvents": True,
+}
 
 
 @functools.cache
@@ -23,14 +37,19 @@ def library(name):
 
 def configure(folder, **changes):
     """Writes the files, and returns the options for them. Tests use Tidings' own API without signing in."""
-    for name, text in ("applications", json.dumps({"shop": SHOP | changes, "blog": BLOG})), ("rules", "anyone admin, subscribe #, publish #, writes unlimited"):
+    for name, text in (
+        ("applications", json.dumps({"shop": SHOP | changes, "blog": BLOG})),
+        ("rules", "anyone admin, subscribe #, publish #, writes unlimited"),
+    ):
         (folder / "new").write_text(text)
         (folder / "new").replace(folder / name)
     return "--applications", str(folder / "applications"), "--access", str(folder / "rules")
 
 
 def server(node, application=SHOP, secret=SECRET, **options):
-    return library("pusher").Pusher(application["id"], application["key"], secret, ssl=False, host=node.host, port=node.port, timeout=20, **options)
+    return library("pusher").Pusher(
+        application["id"], application["key"], secret, ssl=False, host=node.host, port=node.port, timeout=20, **options
+    )
 
 
 class PysherPage:
@@ -39,13 +58,21 @@ class PysherPage:
     def __init__(self, node, channel, user, *names):
         self.events, steps = [], queue.Queue()
         self.client = library("pysher").Pusher(
-            SHOP["key"], secure=False, secret=SECRET, custom_host=node.host, port=node.port, user_data={"user_id": user}, reconnect_interval=600)
+            SHOP["key"],
+            secure=False,
+            secret=SECRET,
+            custom_host=node.host,
+            port=node.port,
+            user_data={"user_id": user},
+            reconnect_interval=600,
+        )
 
         def subscribe(_):
             self.channel = self.client.subscribe(channel)
             self.channel.bind("pusher_internal:subscription_succeeded", steps.put)
             for name in names:
                 self.channel.bind(name, lambda data, name: self.events.append((name, data)), name)
+
         self.client.connection.bind("pusher:connection_established", subscribe)
         self.client.connect()
         self.confirmation = json.loads(steps.get(timeout=20))
@@ -59,7 +86,9 @@ class PysherPage:
 
 class Page(WebSocket):
     def __init__(self, node, application=SHOP, secret=SECRET):
-        super().__init__(node.port, f"/app/{application['key']}?protocol=7", protocol=None, headers=["Origin: https://shop.example"])
+        super().__init__(
+            node.port, f"/app/{application['key']}?protocol=7", protocol=None, headers=["Origin: https://shop.example"]
+        )
         self.server = server(node, application, secret)
         self.id = json.loads(self.expect("pusher:connection_established")["data"])["socket_id"]
 
@@ -72,7 +101,11 @@ class Page(WebSocket):
         self.send({"event": event, "data": data})
 
     def join(self, channel, member=None):
-        proof = self.server.authenticate(channel, self.id, member) if channel.startswith(("private-", "presence-")) else {"auth": ""}
+        proof = (
+            self.server.authenticate(channel, self.id, member)
+            if channel.startswith(("private-", "presence-"))
+            else {"auth": ""}
+        )
         self.emit("pusher:subscribe", channel=channel, **proof)
         return json.loads(self.expect("pusher_internal:subscription_succeeded")["data"])
 

@@ -23,7 +23,15 @@ def webhook(node):
             self.wfile.write(b"HTTP/1.1 204 No Content\r\n\r\n")
 
     with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as receiver:
-        assert node.request("POST", "/v1/webhooks/shop", json.dumps({"url": receiver.url, "topics": ["shop/#"], "format": "pusher"}), ADMIN)[0] == 201
+        assert (
+            node.request(
+                "POST",
+                "/v1/webhooks/shop",
+                json.dumps({"url": receiver.url, "topics": ["shop/#"], "format": "pusher"}),
+                ADMIN,
+            )[0]
+            == 201
+        )
         yield events
         assert node.request("DELETE", "/v1/webhooks/shop", None, ADMIN)[0] == 204
 

@@ -59,6 +59,7 @@ def serve(test, server):
 
 def lossy_proxy(test, node, loses):
     """Returns the address of a proxy that closes the connection in place of each response for which `loses(response)` is true."""
+
     class Handler(socketserver.BaseRequestHandler):
         def handle(self):
             with socket.create_connection((node.host, node.port)) as server:
@@ -71,4 +72,5 @@ def lossy_proxy(test, node, loses):
                         (self.request if source is server else server).sendall(received)
                 except ConnectionError:
                     pass
+
     return serve(test, socketserver.ThreadingTCPServer(("127.0.0.1", 0), Handler))

@@ -15,7 +15,10 @@ WITHOUT_TABLE = {0, 5, 22, 25, 30, 251, 254, 255}
 EXCUSED = {
     "flag unstored": "such messages are in no log",
     "command of feature 7 (StreamFeature)": "streams change by messages",
-    **dict.fromkeys(["command split", "command recount", "command eraseDeleted"], "snapshots follow at once; the samples of coded types have its bytes"),
+    **dict.fromkeys(
+        ["command split", "command recount", "command eraseDeleted"],
+        "snapshots follow at once; the samples of coded types have its bytes",
+    ),
     **dict.fromkeys(["file TIDEDIVG", "file TIDEDOUB"], "only a broken replica has it"),
     "snapshot item incomplete": "it needs a crash in the middle of one write",
     "snapshot item forgotten": "it needs an edge that has published for ten minutes",
@@ -24,13 +27,20 @@ EXCUSED = {
 
 def declared():
     """Returns the name of each format, by its place and the number or text that marks it there."""
-    sources = {path: path.read_text() for path in (ROOT / "Sources").rglob("*.swift") if path.relative_to(ROOT).parts[1] != "Clients"}
+    sources = {
+        path: path.read_text()
+        for path in (ROOT / "Sources").rglob("*.swift")
+        if path.relative_to(ROOT).parts[1] != "Clients"
+    }
 
     def find(pattern, within=""):
         """`within` is the beginning of a declaration at the top level."""
         found = [
-            (match, path.stem) for path, text in sources.items() if within in text
-            for match in re.findall(pattern, text.partition(within)[2].partition("\n}")[0] if within else text)]
+            (match, path.stem)
+            for path, text in sources.items()
+            if within in text
+            for match in re.findall(pattern, text.partition(within)[2].partition("\n}")[0] if within else text)
+        ]
         assert found, f"the sources no longer have {pattern} {within}"
         return found
 
@@ -46,7 +56,9 @@ def declared():
     names |= {("command", number): name for number, name in enumerate(re.findall(r"\.(\w+)(?:\(.*?\))?,", blanks))}
     for tag, file in find(r"FeatureTag\((\d+)\)"):
         if int(tag) not in WITHOUT_TABLE:
-            names |= {(place, int(tag)): f"{tag} ({file})" for place in ("command of feature", "snapshot item of feature")}
+            names |= {
+                (place, int(tag)): f"{tag} ({file})" for place in ("command of feature", "snapshot item of feature")
+            }
     return {key: f"{key[0]} {name}" for key, name in names.items()}
 
 
@@ -64,7 +76,7 @@ def in_snapshot(data):
 def in_segment(data, snapshot):
     """See `RecordLayout` and `CommandEntry`. Only the first command of an entry is seen, and only after the snapshot, where a start applies it."""
     position = 0
-    while data[position:position + 4] not in (b"", bytes(4), b"DONE"):
+    while data[position : position + 4] not in (b"", bytes(4), b"DONE"):
         length, kind, flags, offset = struct.unpack_from("<I4xBB6xQ", data, position)
         yield "entry", kind
         if kind == 1:

@@ -36,20 +36,31 @@ ACCESS_OPTIONS = ("access", "applications", "jwt-secret-file", "jwt-keys", "pass
 def write_access_files(sample):
     sample.access.mkdir()
     for kind, options in KEYS.items():
-        subprocess.run(["openssl", "genpkey", "-algorithm", kind, *options, "-out", sample.folder / kind], check=True, capture_output=True)
+        subprocess.run(
+            ["openssl", "genpkey", "-algorithm", kind, *options, "-out", sample.folder / kind],
+            check=True,
+            capture_output=True,
+        )
     for name, text in {
         "access": "user ann subscribe #, publish #, stamp +/messages/#\nclaim team=blue subscribe blue\n",
         "applications": json.dumps({"hub": mercure.HUB, "shop": SHOP}),
         "jwt-secret-file": TOKEN_SECRET,
-        "jwt-keys": "".join(subprocess.check_output(["openssl", "pkey", "-pubout", "-in", sample.folder / kind], text=True) for kind in KEYS),
+        "jwt-keys": "".join(
+            subprocess.check_output(["openssl", "pkey", "-pubout", "-in", sample.folder / kind], text=True)
+            for kind in KEYS
+        ),
     }.items():
         (sample.access / name).write_text(text)
     sample.run("passwd", "access/password-file", "ann", input="the password of ann")
-    (sample.access / "admin.token").write_text(issue_token(sample, "operator", "--admin", "--manage", "#", "--subscribe", "#"))
+    (sample.access / "admin.token").write_text(
+        issue_token(sample, "operator", "--admin", "--manage", "#", "--subscribe", "#")
+    )
 
 
 def issue_token(sample, user, *options):
-    return sample.run("token", "--user", user, *options, *(() if "--key" in options else ("--secret-file", "access/jwt-secret-file")))
+    return sample.run(
+        "token", "--user", user, *options, *(() if "--key" in options else ("--secret-file", "access/jwt-secret-file"))
+    )
 
 
 def basic(user, password):
@@ -108,7 +119,14 @@ class Use:
         return self.node.get(f"/v1/history?topic={topic or self.topic}", headers)[0]
 
     def connect(self, **options):
-        defaults = {"client": self.name, "clean": False, "session_expiry": DAY, "keep_alive": 0, "user": "", "password": self.node.token}
+        defaults = {
+            "client": self.name,
+            "clean": False,
+            "session_expiry": DAY,
+            "keep_alive": 0,
+            "user": "",
+            "password": self.node.token,
+        }
         return mqtt.Client(self.node.mqtt, timeout=PATIENCE, **defaults | options)
 
     def sign(self, user, secret=TOKEN_SECRET, **claims):
@@ -122,10 +140,14 @@ class Messages(Use):
         return sorted(read(self.node, f"{self.topic}/#"), key=lambda event: event["topic"])
 
     def store(self):
-        for number, fields in enumerate([
-            {"data": "grün", "type": "said", "ttl": "1d"}, {"data": {"cups": 2}}, {"data_base64": "AP8=", "datacontenttype": "image/png"},
-            {"data": "", "properties": {"unit": "kg"}, "responseTopic": "answers", "correlationData": "7"},
-        ]):
+        for number, fields in enumerate(
+            [
+                {"data": "grün", "type": "said", "ttl": "1d"},
+                {"data": {"cups": 2}},
+                {"data_base64": "AP8=", "datacontenttype": "image/png"},
+                {"data": "", "properties": {"unit": "kg"}, "responseTopic": "answers", "correlationData": "7"},
+            ]
+        ):
             self.node.call("POST", "/v1/publish", topic=f"{self.topic}/{number}", **fields)
         self.node.publish(f"{self.topic}/stamped", "signed", ANN)
         events = self.events()
@@ -148,7 +170,10 @@ class Values(Use):
 
     def verify(self, etag):
         assert_equal(data(self.node.json(f"/v1/events?topic={self.topic}/%23&retained=true")["events"]), ["on"])
-        assert_equal([self.node.request("PUT", f"/v1/topics/{self.topic}", "new", {"If-Match": etag})[0] for _ in range(2)], [200, 412])
+        assert_equal(
+            [self.node.request("PUT", f"/v1/topics/{self.topic}", "new", {"If-Match": etag})[0] for _ in range(2)],
+            [200, 412],
+        )
 
 
 class Keys(Use):
@@ -166,7 +191,10 @@ class Endings(Use):
         self.node.publish(f"{self.topic}/leased", "first word", {"Tidings-Lease": "1h"})
 
     def verify(self, _):
-        assert_equal([self.node.request("POST", f"/v1/topics/{self.topic}{end}", "more")[0] for end in ("", "/leased")], [409, 200])
+        assert_equal(
+            [self.node.request("POST", f"/v1/topics/{self.topic}{end}", "more")[0] for end in ("", "/leased")],
+            [409, 200],
+        )
 
 
 class Deletions(Use):
@@ -192,7 +220,10 @@ class Brief(Use):
         return cursor
 
     def verify(self, cursor):
-        assert_kept(self.poll(f"cursor={cursor}"), {"events": [], "gap": {"reason": "foreign" if self.node.is_restored else "expired"}})
+        assert_kept(
+            self.poll(f"cursor={cursor}"),
+            {"events": [], "gap": {"reason": "foreign" if self.node.is_restored else "expired"}},
+        )
         assert_equal(self.node.get(f"/v1/topics/{self.topic}")[2], b"value")
 
 
@@ -220,23 +251,31 @@ class Cursors(Use):
         return page.get("gap") or page["events"][0]["data"], page["cursor"]
 
     def over_sse(self, cursor):
-        with SSEStream(self.node.port, {"topic": f"{self.topic}/#"}, bearer(self.node.token) | {"Last-Event-ID": cursor}) as stream:
+        with SSEStream(
+            self.node.port, {"topic": f"{self.topic}/#"}, bearer(self.node.token) | {"Last-Event-ID": cursor}
+        ) as stream:
             cursor, _, text = stream.message()
             return text, cursor
 
     def over_ndjson(self, cursor):
-        with HTTPStream(self.node.port, {"topic": f"{self.topic}/#", "cursor": cursor}, bearer(self.node.token) | LINES) as stream:
+        with HTTPStream(
+            self.node.port, {"topic": f"{self.topic}/#", "cursor": cursor}, bearer(self.node.token) | LINES
+        ) as stream:
             event = next(event for line in stream.lines() if line.strip() and "data" in (event := json.loads(line)))
             return event["data"], advance(cursor, event)
 
     def over_websocket(self, cursor):
-        with contextlib.closing(WebSocket(self.node.port, headers=[f"Authorization: Bearer {self.node.token}"])) as socket:
+        with contextlib.closing(
+            WebSocket(self.node.port, headers=[f"Authorization: Bearer {self.node.token}"])
+        ) as socket:
             cursor, event = socket.subscribe(f"{self.topic}/#", cursor=cursor)["cursor"], socket.message("event")
             return event["data"], advance(cursor, event)
 
     def over_mqtt(self, cursor):
         with self.connect(clean=True, session_expiry=0) as client:
-            _, early = client.subscribe((f"{self.topic}/#", 0), user_property=[("tidings-cursor", cursor), ("tidings-position", "1")])
+            _, early = client.subscribe(
+                (f"{self.topic}/#", 0), user_property=[("tidings-cursor", cursor), ("tidings-position", "1")]
+            )
             message = early[0] if early else client.message()
             return message.payload.decode(), dict(message.properties["user_property"])["tidings-position"]
 
@@ -244,21 +283,33 @@ class Cursors(Use):
 
     def store(self):
         start = self.node.json(f"/v1/events?topic={self.topic}/%23")["cursor"]
-        cursors = {"publish": self.publish("read")["cursor"], "history": self.node.json(f"/v1/history?topic={self.topic}")["cursor"]}
+        cursors = {
+            "publish": self.publish("read")["cursor"],
+            "history": self.node.json(f"/v1/history?topic={self.topic}")["cursor"],
+        }
         self.publish("unread")
         cursors["earliest"] = self.poll("since=earliest&limit=1")["cursor"]
         return {
-            "topic": cursors, "filter": {transport.__name__: transport(self, start)[1] for transport in self.TRANSPORTS},
-            "before": self.node.json(f"/v1/history?topic={self.topic}&limit=1")["before"]}
+            "topic": cursors,
+            "filter": {transport.__name__: transport(self, start)[1] for transport in self.TRANSPORTS},
+            "before": self.node.json(f"/v1/history?topic={self.topic}&limit=1")["before"],
+        }
 
     def verify(self, notes):
-        assert_equal(data(self.node.json(f"/v1/history?topic={self.topic}&before={notes['before']}")["events"]), ["read"])
+        assert_equal(
+            data(self.node.json(f"/v1/history?topic={self.topic}&before={notes['before']}")["events"]), ["read"]
+        )
         for cursor in (notes["topic"] | notes["filter"]).values():
             page = self.poll(f"cursor={cursor}")
-            assert_equal((page.get("gap", {}).get("reason"), data(page["events"])), ("foreign", ["read", "unread"]) if self.node.is_restored else (None, ["unread"]))
+            assert_equal(
+                (page.get("gap", {}).get("reason"), data(page["events"])),
+                ("foreign", ["read", "unread"]) if self.node.is_restored else (None, ["unread"]),
+            )
         if not self.node.is_restored:
             for cursor in notes["filter"].values():
-                assert_equal([transport(self, cursor)[0] for transport in self.TRANSPORTS], ["unread"] * len(self.TRANSPORTS))
+                assert_equal(
+                    [transport(self, cursor)[0] for transport in self.TRANSPORTS], ["unread"] * len(self.TRANSPORTS)
+                )
 
 
 class Rows(Use):
@@ -268,7 +319,9 @@ class Rows(Use):
         database, publish = self.node.database, "SELECT tidings.publish(%s, %s)"
         database.wait_for_nodes()
         with database.connect() as connection:
-            connection.execute("LOCK tidings.position IN EXCLUSIVE MODE")  # The node cannot advance the cursor meanwhile.
+            connection.execute(
+                "LOCK tidings.position IN EXCLUSIVE MODE"
+            )  # The node cannot advance the cursor meanwhile.
             database.query(publish, (self.topic, '"loaded"'))
             [[cursor]] = database.query("SELECT tidings.cursor()")
         database.query(publish, (self.topic, '"later"'))
@@ -284,7 +337,9 @@ class Rows(Use):
 class Mercure(Use):
     def update(self, token, text, **more):
         form = urllib.parse.urlencode({"topic": self.topic, "data": text, "private": "on", **more})
-        status, _, body = self.node.request("POST", mercure.PATH, form, bearer(token) | {"Content-Type": "application/x-www-form-urlencoded"})
+        status, _, body = self.node.request(
+            "POST", mercure.PATH, form, bearer(token) | {"Content-Type": "application/x-www-form-urlencoded"}
+        )
         assert_equal(status, 200)
         return body.decode()
 
@@ -313,10 +368,21 @@ class Members(Use):
     """A member of a Pusher channel stays until the crash. Only the stored roster can then tell the others that it has left."""
 
     def store(self):
-        page = self.node.connected.enter_context(contextlib.closing(WebSocket(self.node.port, f"/app/{SHOP['key']}?protocol=7", protocol=None)))
-        socket, channel, member = json.loads(page.message()["data"])["socket_id"], f"presence-{self.name}", '{"user_id":"ann"}'
+        page = self.node.connected.enter_context(
+            contextlib.closing(WebSocket(self.node.port, f"/app/{SHOP['key']}?protocol=7", protocol=None))
+        )
+        socket, channel, member = (
+            json.loads(page.message()["data"])["socket_id"],
+            f"presence-{self.name}",
+            '{"user_id":"ann"}',
+        )
         signature = hmac.digest(SECRET.encode(), f"{socket}:{channel}:{member}".encode(), "sha256").hex()
-        page.send({"event": "pusher:subscribe", "data": {"channel": channel, "channel_data": member, "auth": f"{SHOP['key']}:{signature}"}})
+        page.send(
+            {
+                "event": "pusher:subscribe",
+                "data": {"channel": channel, "channel_data": member, "auth": f"{SHOP['key']}:{signature}"},
+            }
+        )
         self.wait_for("member_added")
 
     def wait_for(self, kind):
@@ -349,6 +415,7 @@ class Groups(Use):
             if page := self.node.call("GET", f"/v1/events?topic={self.topic}&group={self.name}&ackWait=1&wait=1"):
                 positions.update((event["data"], event["position"]) for event in page["events"])
             return len(positions) >= count
+
         until(has_all, PATIENCE, "the messages of the group")
         return positions
 
@@ -357,7 +424,13 @@ class Groups(Use):
         self.publish("begun", "done", "bad")
         positions = self.work(3)
         self.node.call("POST", f"/v1/groups/{self.name}/ack?topic={self.topic}", positions=[positions["done"]])
-        self.node.call("POST", f"/v1/groups/{self.name}/fail?topic={self.topic}", topic=self.topic, position=positions["bad"], reason="no paper")
+        self.node.call(
+            "POST",
+            f"/v1/groups/{self.name}/fail?topic={self.topic}",
+            topic=self.topic,
+            position=positions["bad"],
+            reason="no paper",
+        )
         self.publish("waiting")
         return self.node.json("/v1/history?topic=$tidings/failures")["events"][0]
 
@@ -365,7 +438,10 @@ class Groups(Use):
         positions = self.work(2)
         assert_equal(sorted(positions), ["begun", "waiting"])
         self.node.call("POST", f"/v1/groups/{self.name}/ack?topic={self.topic}", positions=list(positions.values()))
-        assert_kept([each for each in read(self.node, "$tidings/failures") if each["position"] == failure["position"]], [failure])
+        assert_kept(
+            [each for each in read(self.node, "$tidings/failures") if each["position"] == failure["position"]],
+            [failure],
+        )
         self.node.call("POST", f"/v1/failures/{failure['position']}")
         assert_equal(list(self.work(1)), ["bad"])
 
@@ -392,7 +468,10 @@ class Sessions(Use):
         with self.connect() as client:
             assert client.connack.present
             messages = {message.payload: message for message in (client.message() for _ in range(3))}
-            assert_equal({text: each.properties["subscription_identifier"] for text, each in messages.items()}, {b"in flight": [7], b"queued": [7], b"shared": [7]})
+            assert_equal(
+                {text: each.properties["subscription_identifier"] for text, each in messages.items()},
+                {b"in flight": [7], b"queued": [7], b"shared": [7]},
+            )
             assert_equal((messages[b"in flight"].mid, messages[b"in flight"].dup), (identifier, True))
             self.send_once(client, dup=True)
         assert_equal(data(read(self.node, f"{self.topic}/sent")), ["once"])
@@ -400,12 +479,17 @@ class Sessions(Use):
 
 class Wills(Use):
     def store(self):
-        self.node.connected.enter_context(self.connect(will=(self.topic, b"offline", 1, True, {"will_delay": DAY, "content_type": "text/x-state"})))
+        self.node.connected.enter_context(
+            self.connect(will=(self.topic, b"offline", 1, True, {"will_delay": DAY, "content_type": "text/x-state"}))
+        )
 
     def verify(self, _):
         assert_equal(read(self.node, self.topic), [])
         with self.connect(clean=True):  # The end of the session ends the delay.
-            assert_kept(until(lambda: read(self.node, self.topic), PATIENCE, "the will"), [{"data": "offline", "datacontenttype": "text/x-state"}])
+            assert_kept(
+                until(lambda: read(self.node, self.topic), PATIENCE, "the will"),
+                [{"data": "offline", "datacontenttype": "text/x-state"}],
+            )
         assert_equal(self.node.get(f"/v1/topics/{self.topic}")[2], b"offline")
 
 
@@ -430,7 +514,13 @@ class Streams(Use):
         self.send("POST", "closed", "0", {}, 409)
         self.send("POST", "fork", "6", {}, 204)
         assert_equal(self.send("HEAD", "source", None, {}, 200)["Stream-TTL"], str(DAY))
-        assert_equal([self.node.json(f"/v1/streams/{self.topic}/{end}") for end in (f"source?offset={offset}", "fork", "closed")], [[3, 4], [1, 2, 3, 4, 5, 6], []])
+        assert_equal(
+            [
+                self.node.json(f"/v1/streams/{self.topic}/{end}")
+                for end in (f"source?offset={offset}", "fork", "closed")
+            ],
+            [[3, 4], [1, 2, 3, 4, 5, 6], []],
+        )
 
 
 class Webhooks(Use):
@@ -440,7 +530,9 @@ class Webhooks(Use):
     def store(self):
         path = f"/v1/webhooks/{self.name}"
         with receiver() as (url, _):
-            secret = self.node.call("POST", path, url=url, topics=[self.topic], headers={"X-Key": "kept"}, attempts=77)["secret"]
+            secret = self.node.call("POST", path, url=url, topics=[self.topic], headers={"X-Key": "kept"}, attempts=77)[
+                "secret"
+            ]
             self.publish("delivered")
             until(lambda: self.node.json(path)["delivered"], PATIENCE, "the delivery")
             self.node.call("PUT", path, url=self.NOWHERE)
@@ -455,13 +547,20 @@ class Webhooks(Use):
             self.node.call("PUT", path, url=url)
             headers, body = until(lambda: requests, PATIENCE, "the delivery")[0]
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
-        signature = base64.b64encode(hmac.digest(base64.b64decode(secret.removeprefix("whsec_")), signed, "sha256")).decode()
-        assert_equal((json.loads(body)["data"], headers["X-Key"], headers["webhook-signature"]), ("waiting", "kept", f"v1,{signature}"))
+        signature = base64.b64encode(
+            hmac.digest(base64.b64decode(secret.removeprefix("whsec_")), signed, "sha256")
+        ).decode()
+        assert_equal(
+            (json.loads(body)["data"], headers["X-Key"], headers["webhook-signature"]),
+            ("waiting", "kept", f"v1,{signature}"),
+        )
 
 
 class Devices(Use):
     def store(self):
-        created = self.node.call("POST", "/v1/devices", names=[self.name, f"{self.name}-removed"], permissions="subscribe other")
+        created = self.node.call(
+            "POST", "/v1/devices", names=[self.name, f"{self.name}-removed"], permissions="subscribe other"
+        )
         first, removed = (each["secret"] for each in created["items"])
         self.node.call("DELETE", f"/v1/devices/{self.name}-removed")
         self.node.call("PUT", f"/v1/devices/{self.name}/permissions", permissions=f"subscribe {self.topic}")
@@ -471,8 +570,16 @@ class Devices(Use):
         until(lambda: "lastSeen" in self.node.json(f"/v1/devices/{self.name}"), PATIENCE, "the request to be reported")
         with self.connect(user=self.name, password=second, session_expiry=0) as client:
             leave(client)
-        shown = until(lambda: "reason" in (shown := self.node.json(f"/v1/devices/{self.name}")) and shown, PATIENCE, "the device to be offline")
-        return {"secrets": [first, second], "removed": removed, "shown": {name: shown[name] for name in ("created", "rotated", "lastSeen", "reason")}}
+        shown = until(
+            lambda: "reason" in (shown := self.node.json(f"/v1/devices/{self.name}")) and shown,
+            PATIENCE,
+            "the device to be offline",
+        )
+        return {
+            "secrets": [first, second],
+            "removed": removed,
+            "shown": {name: shown[name] for name in ("created", "rotated", "lastSeen", "reason")},
+        }
 
     def verify(self, notes):
         assert_kept(self.node.json(f"/v1/devices/{self.name}"), notes["shown"])
@@ -484,13 +591,22 @@ class Devices(Use):
 class Tokens(Use):
     def store(self):
         options = (self.node.sample, self.name, "--subscribe", self.topic, "--claim", "team=blue")
-        credentials = {"secret": bearer(issue_token(*options))} | {kind: bearer(issue_token(*options, "--key", kind)) for kind in KEYS}
-        cookie = self.node.request("POST", "/v1/session", None, credentials["secret"])[1]["Set-Cookie"].partition(";")[0]
-        grant = bearer(self.sign(self.name, team="blue")) | {"Tidings-Grant": self.sign(self.name, tidings={"topic": self.topic})}
+        credentials = {"secret": bearer(issue_token(*options))} | {
+            kind: bearer(issue_token(*options, "--key", kind)) for kind in KEYS
+        }
+        cookie = self.node.request("POST", "/v1/session", None, credentials["secret"])[1]["Set-Cookie"].partition(";")[
+            0
+        ]
+        grant = bearer(self.sign(self.name, team="blue")) | {
+            "Tidings-Grant": self.sign(self.name, tidings={"topic": self.topic})
+        }
         return credentials | {"cookie": {"Cookie": cookie}, "grant": grant}
 
     def verify(self, credentials):
-        found = {kind: [self.status(headers, topic) for topic in (self.topic, "blue", "other")] for kind, headers in credentials.items()}
+        found = {
+            kind: [self.status(headers, topic) for topic in (self.topic, "blue", "other")]
+            for kind, headers in credentials.items()
+        }
         assert_equal(found, dict.fromkeys(credentials, [200, 200, 403]))
 
 
@@ -498,17 +614,25 @@ class Revocations(Use):
     def store(self):
         users = {kind: f"{self.name}-{kind}" for kind in ("user", "before", "topic", "token", "undone")}
         credentials = {
-            kind: bearer(self.sign(user, jti=user)) | {"Tidings-Grant": self.sign(user, tidings={"topic": self.topic})} for kind, user in users.items()}
+            kind: bearer(self.sign(user, jti=user)) | {"Tidings-Grant": self.sign(user, tidings={"topic": self.topic})}
+            for kind, user in users.items()
+        }
         for fields in [
-            {"user": users["user"], "reason": "has left"}, {"user": users["before"], "before": "now"}, {"user": users["topic"], "topic": self.topic},
-            {"token": users["token"]}, {"user": users["undone"]},
+            {"user": users["user"], "reason": "has left"},
+            {"user": users["before"], "before": "now"},
+            {"user": users["topic"], "topic": self.topic},
+            {"token": users["token"]},
+            {"user": users["undone"]},
         ]:
             self.node.call("POST", "/v1/revocations", **fields)
         self.node.call("DELETE", f"/v1/revocations?user={users['undone']}")
         return credentials
 
     def verify(self, credentials):
-        assert_equal({kind: self.status(headers) for kind, headers in credentials.items()}, {"user": 401, "before": 401, "topic": 403, "token": 401, "undone": 200})
+        assert_equal(
+            {kind: self.status(headers) for kind, headers in credentials.items()},
+            {"user": 401, "before": 401, "topic": 403, "token": 401, "undone": 200},
+        )
 
 
 USES = {use.__name__: use for use in Use.__subclasses__()}

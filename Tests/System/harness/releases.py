@@ -29,7 +29,12 @@ FOLDER = ROOT / "Tests" / "System" / "releases"
 SUFFIX = ".tar.xz"
 BROKERS = ("broker-1", "broker-2", "broker-3")
 # The ways to start from a sample: the directories to start, and what `tidings restore` gets before.
-STARTS = {"alone": (["alone"], []), "cluster": (BROKERS, []), "backup": (["restored"], ["backup"]), "survivors": (["restored"], BROKERS[:2])}
+STARTS = {
+    "alone": (["alone"], []),
+    "cluster": (BROKERS, []),
+    "backup": (["restored"], ["backup"]),
+    "survivors": (["restored"], BROKERS[:2]),
+}
 
 
 def version():
@@ -38,7 +43,9 @@ def version():
 
 def released_versions():
     """Returns the versions that have a date in the changelog."""
-    return re.findall(r"^## (\d+\.\d+\.\d+), \d{4}-\d\d-\d\d$", (ROOT / "docs" / "changelog.md").read_text(), re.MULTILINE)
+    return re.findall(
+        r"^## (\d+\.\d+\.\d+), \d{4}-\d\d-\d\d$", (ROOT / "docs" / "changelog.md").read_text(), re.MULTILINE
+    )
 
 
 def kept_versions():
@@ -56,7 +63,14 @@ class Sample:
         return time.time() + self.ahead
 
     def run(self, *words, input=""):
-        done = subprocess.run([*self.clock.prefix, BINARY.absolute(), *words], cwd=self.folder, input=input, capture_output=True, text=True, timeout=PATIENCE)
+        done = subprocess.run(
+            [*self.clock.prefix, BINARY.absolute(), *words],
+            cwd=self.folder,
+            input=input,
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE,
+        )
         assert done.returncode == 0, done.stderr
         return done.stdout.strip()
 
@@ -73,10 +87,25 @@ class SampleNode(Node):
         self.connected = contextlib.ExitStack()  # The clients that stay until the crash.
 
     def command(self):
-        files = [word for option in release_uses.ACCESS_OPTIONS for word in (f"--{option}", self.sample.access / option)]
+        files = [
+            word for option in release_uses.ACCESS_OPTIONS for word in (f"--{option}", self.sample.access / option)
+        ]
         return [
-            *self.sample.clock.prefix, self.program, "serve", "--node", self.name, "--http", self.address, "--mqtt", f"127.0.0.1:{self.mqtt}",
-            "--drain-window", "100ms", *(() if self.name == "edge" else ("--data", self.data)), *files, *self.options]
+            *self.sample.clock.prefix,
+            self.program,
+            "serve",
+            "--node",
+            self.name,
+            "--http",
+            self.address,
+            "--mqtt",
+            f"127.0.0.1:{self.mqtt}",
+            "--drain-window",
+            "100ms",
+            *(() if self.name == "edge" else ("--data", self.data)),
+            *files,
+            *self.options,
+        ]
 
     def request(self, method, path, body=None, headers=None, timeout=PATIENCE):
         own = {} if "Cookie" in (headers or {}) else release_uses.bearer(self.token)
@@ -97,9 +126,26 @@ def running(sample, names, broker_options=(), front_options=()):
         addresses = [f"127.0.0.1:{free_port()}" for _ in names]
         join = ("--join", ",".join(addresses))
         brokers = [
-            SampleNode(sample, name, "--role", "broker", "--cluster", address, "--bootstrap-expect", str(len(names)), *join, *broker_options)
-            for name, address in zip(names, addresses)]
-        nodes = [SampleNode(sample, "edge", "--role", "edge", "--cluster", f"127.0.0.1:{free_port()}", *join, *front_options), *brokers]
+            SampleNode(
+                sample,
+                name,
+                "--role",
+                "broker",
+                "--cluster",
+                address,
+                "--bootstrap-expect",
+                str(len(names)),
+                *join,
+                *broker_options,
+            )
+            for name, address in zip(names, addresses)
+        ]
+        nodes = [
+            SampleNode(
+                sample, "edge", "--role", "edge", "--cluster", f"127.0.0.1:{free_port()}", *join, *front_options
+            ),
+            *brokers,
+        ]
     with nodes[0].connected, contextlib.ExitStack() as stack:
         for node in nodes:
             stack.push(node.start(wait=False))
@@ -122,13 +168,22 @@ def change_settings(node, changes):
     """Returns all settings."""
     old = node.json("/v1/settings")["settings"]
     plan(node, "/v1/settings?confirm=true", changes)
-    return until(lambda: (new := node.json("/v1/settings")["settings"]) != old and new, PATIENCE, "the node to use the settings")
+    return until(
+        lambda: (new := node.json("/v1/settings")["settings"]) != old and new, PATIENCE, "the node to use the settings"
+    )
 
 
 def take_snapshots(node, brokers):
     """Restarts the brokers. What is stored afterwards is only in their logs."""
+
     def newest():
-        return set({path.parent: path for broker in brokers for path in sorted(pathlib.Path(broker.data).glob("shards/*/*.snapshot"))}.values())
+        return set(
+            {
+                path.parent: path
+                for broker in brokers
+                for path in sorted(pathlib.Path(broker.data).glob("shards/*/*.snapshot"))
+            }.values()
+        )
 
     for broker in brokers:
         broker.process.terminate()
@@ -146,12 +201,25 @@ def fill(node, brokers):
     change_settings(node, {"retention": "30d,1GiB", "topic-retention": release_uses.RULES, "unstored": "+/typing"})
     uses["split"] = release_uses.store(node, "split")
     split(node, to=5, together=["+/messages"])  # With fewer shards, cursors have no packed part.
-    until(lambda: not any(each.files_with(release_uses.DELETED) for each in brokers), PATIENCE, "the deleted messages to be erased")
+    until(
+        lambda: not any(each.files_with(release_uses.DELETED) for each in brokers),
+        PATIENCE,
+        "the deleted messages to be erased",
+    )
     wait_healthy([node, *brokers])
     uses["snapshot"] = release_uses.store(node, "snapshot")
     take_snapshots(node, brokers)
-    settings = change_settings(node, {"topic-retention": release_uses.RULES + ",+/messages/#=forever:100MiB", "max-message": "2MiB", "replace-after": "1h"})
-    uses["log"] = release_uses.store(node, "log", at_once=1)  # Commands that share an entry would be hidden from `release_formats`.
+    settings = change_settings(
+        node,
+        {
+            "topic-retention": release_uses.RULES + ",+/messages/#=forever:100MiB",
+            "max-message": "2MiB",
+            "replace-after": "1h",
+        },
+    )
+    uses["log"] = release_uses.store(
+        node, "log", at_once=1
+    )  # Commands that share an entry would be hidden from `release_formats`.
     return {"uses": uses, "settings": settings, "shards": node.json(SHARDS)["count"]}
 
 
@@ -176,17 +244,25 @@ def write(file, moment):
 
             # Only the backup has this durability, which would allow the crash to lose messages.
             settings = change_settings(node, {"replicas": "3", "durability": "memory"})
-            assert not (same := [each for each in first if settings[each] == first[each]]), f"`fill` must change the settings {same}"
+            assert not (same := [each for each in first if settings[each] == first[each]]), (
+                f"`fill` must change the settings {same}"
+            )
             sample.run("backup", "backup", "--url", node.url, "--token", node.token)
             notes["backup"] = filled | {"settings": settings, "time": sample.now()}
 
             settings = change_settings(node, {"durability": "fsync"})
-            until(lambda: all(len(shard["replicas"]) == 3 for shard in node.json("/v1/cluster")["shards"]), PATIENCE, "the third replicas")
+            until(
+                lambda: all(len(shard["replicas"]) == 3 for shard in node.json("/v1/cluster")["shards"]),
+                PATIENCE,
+                "the third replicas",
+            )
             wait_healthy([node, *brokers])
         notes["cluster"] = notes["survivors"] = filled | {"settings": settings, "time": sample.now()}
         (sample.folder / "notes.json").write_text(json.dumps(notes, indent=2))
         missing = release_formats.missing(sample.folder)
-        assert not missing, f"The sample lacks {missing}. Add a use to release_uses.py, or a reason to release_formats.py."
+        assert not missing, (
+            f"The sample lacks {missing}. Add a use to release_uses.py, or a reason to release_formats.py."
+        )
         archive = pack(sample.folder, ["alone", *BROKERS, "backup", "access", "notes.json"])
         assert name.encode() not in archive, "the sample has a path of this machine"
         file.write_bytes(lzma.compress(archive))
@@ -196,14 +272,29 @@ def pack(folder, names):
     """Returns a tar archive. Most of a data directory is reserved space, which the archive has as holes."""
     with tempfile.TemporaryDirectory(prefix="tidings-release-") as sparse:
         subprocess.run(["cp", "--recursive", "--sparse=always", *names, sparse], cwd=folder, check=True)
-        return subprocess.check_output(["tar", "--create", "--sparse", "--sort=name", "--numeric-owner", "--owner=0", "--group=0", "--mtime=@1", *names], cwd=sparse)
+        return subprocess.check_output(
+            [
+                "tar",
+                "--create",
+                "--sparse",
+                "--sort=name",
+                "--numeric-owner",
+                "--owner=0",
+                "--group=0",
+                "--mtime=@1",
+                *names,
+            ],
+            cwd=sparse,
+        )
 
 
 def check(file, start):
     """Starts the present program from a sample, in one of the `STARTS`, and lets all clients continue."""
     directories, sources = STARTS[start]
     with tempfile.TemporaryDirectory(prefix="tidings-release-") as name:
-        subprocess.run(["tar", "--extract", "--no-same-owner"], input=lzma.decompress(file.read_bytes()), cwd=name, check=True)
+        subprocess.run(
+            ["tar", "--extract", "--no-same-owner"], input=lzma.decompress(file.read_bytes()), cwd=name, check=True
+        )
         notes = json.loads(pathlib.Path(name, "notes.json").read_text())[start]
         sample = Sample(pathlib.Path(name), notes["time"] + 2)
         if sources:
@@ -215,4 +306,9 @@ def check(file, start):
             for root, uses in notes["uses"].items():
                 release_uses.verify(node, root, uses)
             # Clients would not notice a file that the program cannot read, if the broker copies the shard from the others.
-            assert not [line for broker in brokers for line in broker.whole_log().splitlines() if re.search("damage|set.aside", line, re.IGNORECASE)]
+            assert not [
+                line
+                for broker in brokers
+                for line in broker.whole_log().splitlines()
+                if re.search("damage|set.aside", line, re.IGNORECASE)
+            ]

@@ -12,8 +12,12 @@ class SmallDisk:
 
     def __init__(self, megabytes, inodes=100_000):
         self.folder = tempfile.mkdtemp(prefix="tidings-disk-")
-        script = f"mount -t tmpfs -o size={megabytes}m,nr_inodes={inodes} none {self.folder} && echo mounted && exec cat"
-        self.helper = subprocess.Popen(["unshare", "--map-root-user", "--mount", "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        script = (
+            f"mount -t tmpfs -o size={megabytes}m,nr_inodes={inodes} none {self.folder} && echo mounted && exec cat"
+        )
+        self.helper = subprocess.Popen(
+            ["unshare", "--map-root-user", "--mount", "sh", "-c", script], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+        )
         assert self.helper.stdout.readline() == b"mounted\n", "cannot mount a tmpfs in a user namespace"
         self.root = pathlib.Path(f"/proc/{self.helper.pid}/root{self.folder}")
         self.data = str(self.root / "data")

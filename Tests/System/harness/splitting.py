@@ -25,10 +25,12 @@ PATIENCE = 60
 
 def plan(node, path, fields):
     """Repeats the request while the cluster is not ready for it."""
+
     def is_accepted():
         status, _, body = node.request("POST", path, json.dumps(fields), timeout=PATIENCE)
         assert status in (200, 409, 503), body
         return status == 200 or print(body)
+
     until(is_accepted, PATIENCE, f"the cluster to accept {fields}")
 
 
@@ -54,23 +56,29 @@ def applications(folder):
 
 # Each of these subscribes at `far`, and returns a function that publishes a number at `near`, and one that receives the next.
 
+
 def over_redis(near, far, stack):
     publisher, subscriber = (stack.enter_context(RedisConnection(node.redis, PATIENCE)) for node in (near, far))
     subscriber.call("PSUBSCRIBE", "ticks/*")
 
     def publish(number):
         assert isinstance(reply := publisher.call("PUBLISH", f"ticks/{number % 8}", number), int), reply
+
     return publish, lambda: subscriber.reply()[-1]
 
 
 def over_mqtt(near, far, stack):
     publisher, subscriber = (
-        stack.enter_context(contextlib.closing(mqtt_packets.Client(node.mqtt, name, timeout=PATIENCE, keep_alive=0, session_expiry=600)))
-        for node, name in [(near, "sensor"), (far, "display")])
+        stack.enter_context(
+            contextlib.closing(mqtt_packets.Client(node.mqtt, name, timeout=PATIENCE, keep_alive=0, session_expiry=600))
+        )
+        for node, name in [(near, "sensor"), (far, "display")]
+    )
     subscriber.subscribe(("sensors/+", 2))
 
     def publish(number):
         assert publisher.publish(f"sensors/{number % 8}", str(number), 2) < 0x80
+
     return publish, lambda: subscriber.receive().payload
 
 
@@ -86,13 +94,23 @@ def over_mercure(near, far, stack):
     headers = mercure.bearer(mercure.publisher_token("*")) | {"Content-Type": "application/x-www-form-urlencoded"}
 
     def publish(number):
-        status, _, body = near.request("POST", mercure.PATH, urllib.parse.urlencode({"topic": f"/books/{number % 8}", "data": number}), headers, PATIENCE)
+        status, _, body = near.request(
+            "POST",
+            mercure.PATH,
+            urllib.parse.urlencode({"topic": f"/books/{number % 8}", "data": number}),
+            headers,
+            PATIENCE,
+        )
         assert status == 200, body
+
     return publish, lambda: stream.message()[2]
 
 
 def over_durable_streams(near, far, stack):
-    offsets = {path: near.request("PUT", path, "", TEXT)[1]["Stream-Next-Offset"] for path in (f"/v1/streams/runs/{number}" for number in range(8))}
+    offsets = {
+        path: near.request("PUT", path, "", TEXT)[1]["Stream-Next-Offset"]
+        for path in (f"/v1/streams/runs/{number}" for number in range(8))
+    }
     written, read = itertools.cycle(offsets), itertools.cycle(offsets)
 
     def publish(number):
@@ -105,6 +123,7 @@ def over_durable_streams(near, far, stack):
         assert status == 200, body
         offsets[path] = headers["Stream-Next-Offset"]
         return body
+
     return publish, receive
 
 
@@ -155,7 +174,11 @@ def grow_under_load(folder, kills, fill=lambda edge: None):
         workload = stack.enter_context(Workload(cluster, topics, rate=20, more_publishers=[device]))
         trips = [RoundTrips(protocol, near, far, stack) for protocol in PROTOCOLS]
         workload.wait_for_publishes()
-        for path, fields in [(SHARDS, {"to": 2}), (SHARDS, {"to": 8}), ("/v1/settings?confirm=true", {"topic-retention": "load/audit/#=365d"})]:
+        for path, fields in [
+            (SHARDS, {"to": 2}),
+            (SHARDS, {"to": 8}),
+            ("/v1/settings?confirm=true", {"topic-retention": "load/audit/#=365d"}),
+        ]:
             leader, began = cluster.leader_of(len(steps)), time.monotonic()
             plan(near, path, fields)
             if kills:
@@ -166,7 +189,12 @@ def grow_under_load(folder, kills, fill=lambda edge: None):
             workload.wait_for_publishes(PATIENCE)
             wait_for_all_topics(trips)
             cluster.wait_healthy(5 * PATIENCE)
-            pauses = [later - earlier for each in workload.publishers for earlier, later in itertools.pairwise(each.acknowledged_at[:]) if later > began]
+            pauses = [
+                later - earlier
+                for each in workload.publishers
+                for earlier, later in itertools.pairwise(each.acknowledged_at[:])
+                if later > began
+            ]
             steps.append(Step(json.dumps(fields), seconds, max(pauses)))
         assert [node.json(SHARDS)["count"] for node in cluster.nodes] == [8] * 5
         return steps, workload.finish().check()

@@ -20,7 +20,9 @@ def offsets_of(cursor):
         first, packed = part.split("-", 1)
         width = int(packed[0])
         for shard, start in enumerate(range(1, len(packed), width), int(first)):
-            if number := sum(digits.index(digit) << 6 * place for place, digit in enumerate(reversed(packed[start:start + width]))):
+            if number := sum(
+                digits.index(digit) << 6 * place for place, digit in enumerate(reversed(packed[start : start + width]))
+            ):
                 offsets[shard] = number - 1
     return offsets
 
@@ -40,10 +42,20 @@ class HTTPStream(Wire):
 
     chunked_input = None  # Received bytes that are not decoded yet.
 
-    def __init__(self, port, target, headers=(), method="GET", body=None, timeout=30.0, receive_buffer=None, host="127.0.0.1"):
+    def __init__(
+        self, port, target, headers=(), method="GET", body=None, timeout=30.0, receive_buffer=None, host="127.0.0.1"
+    ):
         super().__init__(port, timeout, receive_buffer, host)
         target = target if isinstance(target, str) else urllib.parse.urlencode(target, doseq=True)
-        self.send(request(method, target if target.startswith("/") else f"/v1/events?{target}", headers or (), body, f"{host}:{port}"))
+        self.send(
+            request(
+                method,
+                target if target.startswith("/") else f"/v1/events?{target}",
+                headers or (),
+                body,
+                f"{host}:{port}",
+            )
+        )
         self.response_head = self.head()
         self.status = self.response_head.status
         if self.response_head["Transfer-Encoding"] == "chunked":
@@ -66,10 +78,10 @@ class HTTPStream(Wire):
         while True:
             size, mark, rest = self.chunked_input.partition(b"\r\n")
             if mark and len(rest) >= (count := int(size, 16)) + 2:
-                if rest[count:count + 2] != b"\r\n":
+                if rest[count : count + 2] != b"\r\n":
                     raise Malformed("a chunk without a line end")
                 self.buffer += rest[:count]
-                self.chunked_input = rest[count + 2:]
+                self.chunked_input = rest[count + 2 :]
                 return count > 0
             body, self.buffer = self.buffer, self.chunked_input
             try:

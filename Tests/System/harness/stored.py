@@ -12,7 +12,9 @@ JSON = {"Content-Type": "application/json"}
 
 def run(*words, **variables):
     plain = {name: value for name, value in os.environ.items() if not name.startswith("AWS_")}
-    return subprocess.run([BINARY, *map(str, words)], env=plain | variables, capture_output=True, text=True, timeout=120)
+    return subprocess.run(
+        [BINARY, *map(str, words)], env=plain | variables, capture_output=True, text=True, timeout=120
+    )
 
 
 def succeed(*words, **variables):

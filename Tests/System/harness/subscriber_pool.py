@@ -39,8 +39,12 @@ class SubscriberPool:
         self.size = sse + websockets
         self.name = f"{sse} × SSE and {websockets} × WebSocket"
         self.plan = {
-            "edges": [(edge.host, edge.port) for edge in edges], "filter": filter, "sse": sse, "websockets": websockets,
-            "connection_seconds": connection_seconds, "seed": seed,
+            "edges": [(edge.host, edge.port) for edge in edges],
+            "filter": filter,
+            "sse": sse,
+            "websockets": websockets,
+            "connection_seconds": connection_seconds,
+            "seed": seed,
         }
         self.process = None
         self.final_report = None
@@ -50,8 +54,12 @@ class SubscriberPool:
 
     def start(self):
         self.process = subprocess.Popen(
-            [sys.executable, "-B", "-m", __name__, json.dumps(self.plan)], cwd=os.path.dirname(os.path.dirname(__file__)),
-            stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
+            [sys.executable, "-B", "-m", __name__, json.dumps(self.plan)],
+            cwd=os.path.dirname(os.path.dirname(__file__)),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         self.lock = threading.Lock()
         deadline = time.monotonic() + 60
         while self.query("state")["started"] < self.size:
@@ -126,7 +134,10 @@ class PoolProcess:
         self.filter = plan["filter"]
         self.connection_seconds = plan["connection_seconds"]
         self.random = random.Random(plan["seed"])
-        self.subscribers = [PooledSubscriber(index, kind) for index, kind in enumerate(["sse"] * plan["sse"] + ["websocket"] * plan["websockets"])]
+        self.subscribers = [
+            PooledSubscriber(index, kind)
+            for index, kind in enumerate(["sse"] * plan["sse"] + ["websocket"] * plan["websockets"])
+        ]
         self.poll = select.epoll()
         self.by_descriptor = {}
         self.waiting = []
@@ -246,7 +257,7 @@ class PoolProcess:
             end = line.end() + int(line[1], 16)
             if len(subscriber.buffer) < end + 2:
                 break
-            subscriber.events += subscriber.buffer[line.end():end]
+            subscriber.events += subscriber.buffer[line.end() : end]
             position = end + 2
         subscriber.buffer = subscriber.buffer[position:]
 
@@ -273,10 +284,12 @@ class PoolProcess:
                 size, start = int.from_bytes(subscriber.buffer[2:10], "big"), 10
             if len(subscriber.buffer) < start + size:
                 return
-            kind, frame = subscriber.buffer[0] & 15, subscriber.buffer[start:start + size]
-            subscriber.buffer = subscriber.buffer[start + size:]
+            kind, frame = subscriber.buffer[0] & 15, subscriber.buffer[start : start + size]
+            subscriber.buffer = subscriber.buffer[start + size :]
             if kind == 9:
-                subscriber.socket.send(b"\x8a\x80\0\0\0\0" if not frame else b"\x8a" + bytes([0x80 | len(frame)]) + b"\0\0\0\0" + frame)
+                subscriber.socket.send(
+                    b"\x8a\x80\0\0\0\0" if not frame else b"\x8a" + bytes([0x80 | len(frame)]) + b"\0\0\0\0" + frame
+                )
             elif kind == 8:
                 return self.disconnect(subscriber, f"closed {int.from_bytes(frame[:2], 'big')}")
             elif kind == 1:
@@ -299,7 +312,9 @@ class PoolProcess:
             subscriber.version = f"{version}~{cluster}~"
             subscriber.offsets = offsets_of(cursor)
         if subscriber.offsets is not None:
-            subscriber.cursor = subscriber.version + "~".join(f"{shard}.{offset}" for shard, offset in sorted(subscriber.offsets.items()))
+            subscriber.cursor = subscriber.version + "~".join(
+                f"{shard}.{offset}" for shard, offset in sorted(subscriber.offsets.items())
+            )
 
     def record(self, subscriber, topic, number):
         now = time.monotonic()
@@ -341,8 +356,11 @@ class PoolProcess:
             "started": sum(subscriber.cursor is not None for subscriber in subscribers),
             "connections": sum(subscriber.connections for subscriber in subscribers),
             "delivered": sum(subscriber.delivered for subscriber in subscribers),
-            "longest_pause": max([0.0, *(subscriber.longest_pause for subscriber in subscribers)]), "errors": self.errors,
-            "edges": collections.Counter(f"{subscriber.edge[0]}:{subscriber.edge[1]}" for subscriber in subscribers if subscriber.is_open),
+            "longest_pause": max([0.0, *(subscriber.longest_pause for subscriber in subscribers)]),
+            "errors": self.errors,
+            "edges": collections.Counter(
+                f"{subscriber.edge[0]}:{subscriber.edge[1]}" for subscriber in subscribers if subscriber.is_open
+            ),
         }
 
     def report_edges(self, edges):
@@ -352,6 +370,7 @@ class PoolProcess:
     def report_behind(self, counts):
         def is_behind(subscriber):
             return any(self.next_number(subscriber, index) < count for index, count in enumerate(counts))
+
         return {"behind": sum(is_behind(subscriber) for subscriber in self.subscribers)}
 
     def next_number(self, subscriber, index):
@@ -366,12 +385,17 @@ class PoolProcess:
             if tail or missing or subscriber.duplicated or subscriber.reordered or subscriber.gaps:
                 problems.append(
                     f"subscriber {index} ({subscriber.kind}): never received {sorted(missing)[:5]} (topic, number) and the last {tail}; "
-                    f"duplicated {subscriber.duplicated}, out of order {subscriber.reordered}, gaps {subscriber.gaps}")
+                    f"duplicated {subscriber.duplicated}, out of order {subscriber.reordered}, gaps {subscriber.gaps}"
+                )
             lost += tail + len(missing)
         self.last_report = {
-            "lost": lost, "problems": problems[:10], **{
-                each: sum(getattr(subscriber, each) for subscriber in self.subscribers) for each in ("delivered", "duplicated", "reordered", "gaps")
-            }}
+            "lost": lost,
+            "problems": problems[:10],
+            **{
+                each: sum(getattr(subscriber, each) for subscriber in self.subscribers)
+                for each in ("delivered", "duplicated", "reordered", "gaps")
+            },
+        }
         return self.last_report
 
     def report_last_result(self):

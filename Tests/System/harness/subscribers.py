@@ -83,7 +83,9 @@ class SSESubscriber(Subscriber):
     read_timeout = 20  # seconds; longer than the node's heartbeat
 
     def run_connection(self):
-        self.stream = SSEStream(self.node.port, self.query(format="json"), timeout=self.read_timeout, host=self.node.host)
+        self.stream = SSEStream(
+            self.node.port, self.query(format="json"), timeout=self.read_timeout, host=self.node.host
+        )
         self.connections += 1
         try:
             if self.stream.status != 200:
@@ -137,7 +139,9 @@ class WebSocketSubscriber(Subscriber):
     async def _run_connection(self):
         uri = f"ws://{self.node.address}/v1/ws"
         # With an unlimited queue, the library decodes a whole backlog before it returns the first message.
-        async with websockets.connect(uri, subprotocols=["tidings.v1"], open_timeout=5, close_timeout=0.2, max_queue=64) as socket:
+        async with websockets.connect(
+            uri, subprotocols=["tidings.v1"], open_timeout=5, close_timeout=0.2, max_queue=64
+        ) as socket:
             self.connections += 1
             start = {"cursor": self.cursor} if self.cursor else {}
             await socket.send(json.dumps({"op": "subscribe", "id": "all", "topics": list(self.filters), **start}))
@@ -174,7 +178,16 @@ class CommandSubscriber(Subscriber):
         self.restarts = 0
 
     def run_connection(self):
-        command = [str(BINARY), "sub", "--url", self.node.url, "--json", "--cursor-file", str(self.cursor_file), *self.filters]
+        command = [
+            str(BINARY),
+            "sub",
+            "--url",
+            self.node.url,
+            "--json",
+            "--cursor-file",
+            str(self.cursor_file),
+            *self.filters,
+        ]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE)
         self.connections += 1
         threading.Thread(target=self._watch_file, daemon=True).start()

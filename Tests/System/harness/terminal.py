@@ -17,7 +17,9 @@ def on_terminal(*words, typed="", **variables):
     with open(ours, "r+b", buffering=0) as terminal:
         terminal.write(typed.encode())
         try:
-            code = subprocess.run([BINARY, *words], stdin=theirs, stdout=theirs, stderr=theirs, env=VARIABLES | variables, timeout=30).returncode
+            code = subprocess.run(
+                [BINARY, *words], stdin=theirs, stdout=theirs, stderr=theirs, env=VARIABLES | variables, timeout=30
+            ).returncode
         finally:
             os.close(theirs)
         shown = b""

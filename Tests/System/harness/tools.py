@@ -28,14 +28,21 @@ def install(place, requirements):
     output = ""
     # The system's pip saves the seconds that installing one in each environment takes.
     pip = ["/usr/bin/python3", "-m", "pip", "--python", place / "bin" / "python"]
-    for command in (["/usr/bin/python3", "-m", "venv", "--without-pip", place], [*pip, "install", "--quiet", *requirements]):
+    for command in (
+        ["/usr/bin/python3", "-m", "venv", "--without-pip", place],
+        [*pip, "install", "--quiet", *requirements],
+    ):
         try:
             done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_WITHIN)
         except subprocess.TimeoutExpired:
-            raise AssertionError(f"{requirement} was not installed within {INSTALL_WITHIN} s; check the connection to PyPI") from None
+            raise AssertionError(
+                f"{requirement} was not installed within {INSTALL_WITHIN} s; check the connection to PyPI"
+            ) from None
         output += done.stdout + done.stderr
         if done.returncode:
             last = (output.strip().splitlines() or ["no output"])[-1]
-            raise AssertionError(f"cannot install {requirement} from PyPI, so its checks did not run. Last line of the output: {last}")
+            raise AssertionError(
+                f"cannot install {requirement} from PyPI, so its checks did not run. Last line of the output: {last}"
+            )
     mark.write_text(requirement)
     return place

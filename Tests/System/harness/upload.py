@@ -11,7 +11,12 @@ class Upload(Wire):
 
     def __init__(self, port, topic, split, headers=(), timeout=30):
         super().__init__(port, timeout)
-        lines = [f"POST /v1/topics/{topic} HTTP/1.1", "Host: 127.0.0.1", "Transfer-Encoding: chunked", f"Tidings-Split: {split}"]
+        lines = [
+            f"POST /v1/topics/{topic} HTTP/1.1",
+            "Host: 127.0.0.1",
+            "Transfer-Encoding: chunked",
+            f"Tidings-Split: {split}",
+        ]
         self.send("\r\n".join(lines + [f"{name}: {value}" for name, value in headers] + ["", ""]).encode())
 
     def piece(self, data):

@@ -1,6 +1,16 @@
 // Uses the declarations of the JavaScript package. test_javascript.py checks this file with `tsc --strict`, and then runs it against a node.
 
-import { connect, Cursor, matches, Published, RefusedError, RemovedEvent, Status, TidingsEvent, TopicClosedError } from "tidings";
+import {
+  connect,
+  Cursor,
+  matches,
+  Published,
+  RefusedError,
+  RemovedEvent,
+  Status,
+  TidingsEvent,
+  TopicClosedError,
+} from "tidings";
 import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
 import { connect as connectServer, createGrants, createToken, Piece } from "tidings/server";
 
@@ -8,30 +18,61 @@ declare const process: { argv: string[] };
 type Order = { cups: number };
 
 const states: Status["state"][] = [];
-const client = connect(process.argv[2], { token: async () => null, member: { id: "ann", data: 4 }, onStatus: ({ state }) => states.push(state) });
+const client = connect(process.argv[2], {
+  token: async () => null,
+  member: { id: "ann", data: 4 },
+  onStatus: ({ state }) => states.push(state),
+});
 const { signal } = new AbortController();
 
-const published: Published = await client.publish("typed/1", { cups: 2 }, { type: "created", key: "first", retain: true, ttl: "1h", signal });
-const event = await new Promise<TidingsEvent<Order>>((resolve) => client.subscribe<Order>(["typed/+"], resolve, { last: 1, signal }));
-console.log(event.data.cups, event.position === published.position, published.duplicate, matches("typed/+", event.topic));
+const published: Published = await client.publish(
+  "typed/1",
+  { cups: 2 },
+  { type: "created", key: "first", retain: true, ttl: "1h", signal },
+);
+const event = await new Promise<TidingsEvent<Order>>((resolve) =>
+  client.subscribe<Order>(["typed/+"], resolve, { last: 1, signal }),
+);
+console.log(
+  event.data.cups,
+  event.position === published.position,
+  published.duplicate,
+  matches("typed/+", event.topic),
+);
 
 const seat = await new Promise<number | undefined>((resolve) =>
-  client.presence<number>("typed/room", (room) => room.count > 0 && resolve(room.members.get("ann")?.data), { enter: true }));
-const server = connectServer(process.argv[2], { token: () => createToken("secret", 7, { server: true, manage: "typed/#" }), grants: (subscribe) => createGrants("secret", 7, { subscribe }) });
-const { stopped } = await server.relay("typed/run", async function* () { yield new Piece("reasoning", "6 × 7"); yield "forty-two"; });
-for await (const { state, text } of client.readRun("typed/run", { timeout: 10_000 })) if (state === "complete") console.log(seat, stopped, text.toUpperCase());
-for await (const { data } of client.events<string>("typed/run", { last: 2, timeout: 10_000 })) console.log(data.length, (await client.history<Order>("typed/1"))[0].data.cups);
+  client.presence<number>("typed/room", (room) => room.count > 0 && resolve(room.members.get("ann")?.data), {
+    enter: true,
+  }),
+);
+const server = connectServer(process.argv[2], {
+  token: () => createToken("secret", 7, { server: true, manage: "typed/#" }),
+  grants: (subscribe) => createGrants("secret", 7, { subscribe }),
+});
+const { stopped } = await server.relay("typed/run", async function* () {
+  yield new Piece("reasoning", "6 × 7");
+  yield "forty-two";
+});
+for await (const { state, text } of client.readRun("typed/run", { timeout: 10_000 }))
+  if (state === "complete") console.log(seat, stopped, text.toUpperCase());
+for await (const { data } of client.events<string>("typed/run", { last: 2, timeout: 10_000 }))
+  console.log(data.length, (await client.history<Order>("typed/1"))[0].data.cups);
 
 try {
   await client.publish("typed/run", "more");
 } catch (error) {
-  if (error instanceof RefusedError) console.log(error instanceof TopicClosedError, error.outcome, new Cursor("v1~c~0.7").has(0, 7n), states[0]);
+  if (error instanceof RefusedError)
+    console.log(error instanceof TopicClosedError, error.outcome, new Cursor("v1~c~0.7").has(0, 7n), states[0]);
 }
 client.close();
 
 export function useAll(): [number, string | undefined, Promise<void>] {
   const { events } = useSubscription<Order>(client, "typed/+", { last: 1, keep: 5, onEvent: ({ data }) => data.cups });
-  return [events[0].data.cups, usePresence<string>(null, null).members[0].data, useRun(client, "typed/run", { timeout: 1 }).stop()];
+  return [
+    events[0].data.cups,
+    usePresence<string>(null, null).members[0].data,
+    useRun(client, "typed/run", { timeout: 1 }).stop(),
+  ];
 }
 
 export function useOlder(): Promise<void> | false {

@@ -11,7 +11,9 @@ from .access import create_token
 from .node import Node, free_port
 
 # The password "secret", as a fast hash in the format of Mosquitto.
-HASH = "$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
+HASH = (
+    "$7$101$wjVHFJtdEneohTGr$5Q1PKeYFDEGyVhUG/ZQq52i5Djaj0yLsvZ+JblfrlVt5wL9OvdmwnfmbXbslpnd/R5HvDeuS6oLouaIi2LZWRg=="
+)
 
 
 def basic(user, password="secret"):
@@ -29,8 +31,20 @@ class TestWithUsers(unittest.TestCase):
         self.set_users("ann", "bob", "eve")
         mqtt = free_port()
         self.node = Node(
-            "--access", f"{self.folder}/rules", "--password-file", f"{self.folder}/users", "--jwt-secret-file", f"{self.folder}/secret",
-            "--shards", "2", "--event-loops", "2", "--mqtt", f"127.0.0.1:{mqtt}", *options)
+            "--access",
+            f"{self.folder}/rules",
+            "--password-file",
+            f"{self.folder}/users",
+            "--jwt-secret-file",
+            f"{self.folder}/secret",
+            "--shards",
+            "2",
+            "--event-loops",
+            "2",
+            "--mqtt",
+            f"127.0.0.1:{mqtt}",
+            *options,
+        )
         self.node.mqtt = mqtt
         self.addCleanup(self.node.stop)
         return self.node.start()

@@ -47,7 +47,10 @@ class SlowReceiver:
 
     async def answer(self, reader, writer):
         # The node may be killed, or the test may end.
-        with contextlib.closing(writer), contextlib.suppress(asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+        with (
+            contextlib.closing(writer),
+            contextlib.suppress(asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError),
+        ):
             while True:
                 length = re.search(rb"(?i)content-length: (\d+)", await reader.readuntil(b"\r\n\r\n"))[1]
                 event = json.loads(await reader.readexactly(int(length)))
@@ -82,10 +85,17 @@ def publish_steadily(node, topics, rate, count):
     for first in range(0, count, size):
         due = began + first / rate
         time.sleep(max(0, due - time.monotonic()))
-        batch = json.dumps([
-            {"topic": f"load/{index % topics}", "data": [index // topics, due], "key": str(index)}
-            for index in range(first, min(count, first + size))])
-        until(lambda: json.loads(node.request("POST", "/v1/publish", batch, timeout=60)[2]).get("failed") == 0, 60, "a batch to be stored")
+        batch = json.dumps(
+            [
+                {"topic": f"load/{index % topics}", "data": [index // topics, due], "key": str(index)}
+                for index in range(first, min(count, first + size))
+            ]
+        )
+        until(
+            lambda: json.loads(node.request("POST", "/v1/publish", batch, timeout=60)[2]).get("failed") == 0,
+            60,
+            "a batch to be stored",
+        )
     return time.monotonic() - due
 
 
@@ -115,5 +125,6 @@ def receiver(status=lambda event: 204, is_raw=False):
 
         def log_message(self, *_):
             pass
+
     with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler)) as server:
         yield f"{server.url}/hook?key=1", accepted

@@ -63,7 +63,11 @@ class DeflatingSocket(WebSocket):
     """Compresses its messages, and counts what it has sent. The node does not compress for a window of 9 bits."""
 
     def __init__(self, port, *headers):
-        super().__init__(port, headers=["Sec-WebSocket-Extensions: permessage-deflate; server_max_window_bits=9", *headers], timeout=60)
+        super().__init__(
+            port,
+            headers=["Sec-WebSocket-Extensions: permessage-deflate; server_max_window_bits=9", *headers],
+            timeout=60,
+        )
         self.sent = 0
 
     def send(self, message, count=1, payload=None):

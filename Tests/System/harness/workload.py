@@ -133,8 +133,18 @@ class Workload:
     """
 
     def __init__(
-            self, cluster, topics, rate=50, subscribers=3, edges=None, connection_seconds=(1.0, 4.0), seed=None, separate_process=False, pools=(),
-            more_publishers=()):
+        self,
+        cluster,
+        topics,
+        rate=50,
+        subscribers=3,
+        edges=None,
+        connection_seconds=(1.0, 4.0),
+        seed=None,
+        separate_process=False,
+        pools=(),
+        more_publishers=(),
+    ):
         """`rate` is the number of messages per second and topic.
 
         With `separate_process`, a separate process publishes, which allows higher rates. `pools` are further subscribers, as (SSE,
@@ -144,10 +154,14 @@ class Workload:
         self.edges = list(edges or cluster.edges)
         self.topics = list(topics)
         self.filter = self.topics[0].split("/")[0] + "/#"
-        self.publisher_pool = PublisherPool(self.edges, self.topics, rate, self.seed) if separate_process or pools else None
-        self.publishers = self.publisher_pool.publishers if self.publisher_pool else [
-            Publisher(self.edges, topic, rate, self.seed + index) for index, topic in enumerate(self.topics)
-        ]
+        self.publisher_pool = (
+            PublisherPool(self.edges, self.topics, rate, self.seed) if separate_process or pools else None
+        )
+        self.publishers = (
+            self.publisher_pool.publishers
+            if self.publisher_pool
+            else [Publisher(self.edges, topic, rate, self.seed + index) for index, topic in enumerate(self.topics)]
+        )
         self.more_publishers = list(more_publishers)
         self.publishers = [*self.publishers, *self.more_publishers]
         self.pools = [
@@ -155,7 +169,9 @@ class Workload:
             for index, (sse, websockets) in enumerate(pools)
         ]
         self.subscribers = [
-            TRANSPORTS[index % len(TRANSPORTS)](self.edges, self.filter, connection_seconds=connection_seconds, seed=self.seed ^ (index + 1))
+            TRANSPORTS[index % len(TRANSPORTS)](
+                self.edges, self.filter, connection_seconds=connection_seconds, seed=self.seed ^ (index + 1)
+            )
             for index in range(subscribers)
         ]
         self.began = time.monotonic()
@@ -200,6 +216,7 @@ class Workload:
                 if publisher.sent_at[index] < moment:
                     return publisher.acknowledged_at[index + 1] if index + 1 < count else None
             return publisher.acknowledged_at[0] if count else None
+
         return until(found, seconds, f"an acknowledged publish to {topic}")
 
     def wait_for_publishes(self, seconds=20.0):
@@ -249,8 +266,12 @@ class DeliveryReport:
         self.compare_subscribers()
 
     def count_pool(self, pool):
-        expected = [publisher.acknowledged[-1] + 1 if publisher.acknowledged else 0 for publisher in self.workload.publishers]
-        excused = [(index, number) for index, publisher in enumerate(self.workload.publishers) for number in publisher.unknown]
+        expected = [
+            publisher.acknowledged[-1] + 1 if publisher.acknowledged else 0 for publisher in self.workload.publishers
+        ]
+        excused = [
+            (index, number) for index, publisher in enumerate(self.workload.publishers) for number in publisher.unknown
+        ]
         found = pool.report(expected, excused)
         self.delivered += found["delivered"]
         self.gaps += found["gaps"]
@@ -278,7 +299,8 @@ class DeliveryReport:
             if lost or duplicated or reordered:
                 self.problems.append(
                     f"{subscriber.name}, {publisher.topic}: {len(publisher.acknowledged)} acknowledged, {len(numbers)} delivered; "
-                    f"lost {lost[:10]}, duplicated {duplicated[:10]}, out of order {reordered}; {subscriber.errors[-3:]}")
+                    f"lost {lost[:10]}, duplicated {duplicated[:10]}, out of order {reordered}; {subscriber.errors[-3:]}"
+                )
 
     def compare_subscribers(self):
         """Checks that all subscribers received the same messages at the same positions."""
@@ -337,7 +359,8 @@ class DeliveryReport:
             f"  lost {self.lost}, duplicated {self.duplicated}, out of order {self.reordered}, gaps {self.gaps}, "
             f"differing subscribers {self.differing}\n"
             f"  longest pause between acknowledgements {self.longest_publish_pause:.2f} s, between deliveries {self.longest_delivery_pause:.2f} s\n"
-            f"  publish errors: {errors}; seed {self.workload.seed}")
+            f"  publish errors: {errors}; seed {self.workload.seed}"
+        )
 
     def check(self):
         assert self.is_good, "\n".join([str(self), *self.problems[:20]])

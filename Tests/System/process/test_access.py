@@ -46,10 +46,17 @@ class AccessTests(unittest.TestCase):
 
     def header(self, user, *options):
         command = [BINARY, "token", "--secret-file", self.folder / "secret", "--user", user, *options]
-        return {"Authorization": f"Bearer {subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()}"}
+        return {
+            "Authorization": f"Bearer {subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()}"
+        }
 
     def open_streams(self, node, topic, headers, count):
-        lines = [f"GET /v1/events?topic={topic} HTTP/1.1", f"Host: {node.address}", "Accept: text/event-stream", *(f"{k}: {v}" for k, v in headers.items())]
+        lines = [
+            f"GET /v1/events?topic={topic} HTTP/1.1",
+            f"Host: {node.address}",
+            "Accept: text/event-stream",
+            *(f"{k}: {v}" for k, v in headers.items()),
+        ]
         streams = []
         for _ in range(count):
             stream = socket.create_connection((node.host, node.port), timeout=20)
@@ -128,7 +135,12 @@ class AccessTests(unittest.TestCase):
             unchanged = self.open_streams(node, "orders/1", self.header("bob", "--expires", "10s"), 1)
             device = MQTTPackets(port, wire.V311, 20)
             self.addCleanup(device.socket.close)
-            self.assertEqual(device.answer(wire.connect("device", wire.V311, user="", password=old["Authorization"].split()[1])).code, 0)
+            self.assertEqual(
+                device.answer(
+                    wire.connect("device", wire.V311, user="", password=old["Authorization"].split()[1])
+                ).code,
+                0,
+            )
             device.answer(wire.subscribe(1, ("orders/1", 0), version=wire.V311))
             while b'"at"' not in device.data:
                 self.assertTrue(device.receive())
@@ -156,13 +168,18 @@ class AccessTests(unittest.TestCase):
 
     def test_keys_at_a_url(self):
         """The node downloads the keys for tokens from the provider, follows their replacement, and continues while the provider is down"""
+
         def create_key(name):
             subprocess.run(["openssl", "genpkey", "-algorithm", "ed25519", "-out", self.folder / name], check=True)
-            return subprocess.run(["openssl", "pkey", "-in", self.folder / name, "-pubout"], check=True, capture_output=True).stdout
+            return subprocess.run(
+                ["openssl", "pkey", "-in", self.folder / name, "-pubout"], check=True, capture_output=True
+            ).stdout
 
         def token(name):
             command = [BINARY, "token", "--key", self.folder / name, "--user", "ann"]
-            return {"Authorization": f"Bearer {subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()}"}
+            return {
+                "Authorization": f"Bearer {subprocess.run(command, check=True, capture_output=True, text=True).stdout.strip()}"
+            }
 
         class Provider(http.server.BaseHTTPRequestHandler):
             keys = create_key("first")
@@ -183,7 +200,9 @@ class AccessTests(unittest.TestCase):
 
         port = free_port()
         path = "/v1/events?topic=orders/1"
-        with Node("--access", str(self.folder / "rules"), "--jwt-keys", f"http://127.0.0.1:{port}/realms/a/certs") as node:
+        with Node(
+            "--access", str(self.folder / "rules"), "--jwt-keys", f"http://127.0.0.1:{port}/realms/a/certs"
+        ) as node:
             self.assertEqual(node.get(path, token("first"))[0], 503)
             until(lambda: "cannot be downloaded" in node.log(), 10, "the report")
             provider = start_provider()
@@ -203,7 +222,10 @@ class AccessTests(unittest.TestCase):
         """A password that a Redis client sends without AUTH does not appear in the log"""
         password, port = secrets.token_hex(16), free_port()
         self.set_rules("users subscribe #\n")
-        with Node(*self.options, "--redis", f"127.0.0.1:{port}") as node, socket.create_connection(("127.0.0.1", port)) as client:
+        with (
+            Node(*self.options, "--redis", f"127.0.0.1:{port}") as node,
+            socket.create_connection(("127.0.0.1", port)) as client,
+        ):
             client.sendall(f"{password}\r\n".encode())
             until(lambda: "unknown command" in node.log(), 10, "the report of the refusal")
             self.assertNotIn(password, node.log())
@@ -212,16 +234,27 @@ class AccessTests(unittest.TestCase):
         """Passwords and tokens never appear in the log, whatever the client does with them"""
         password, users = secrets.token_hex(16), self.folder / "users"
         subprocess.run([BINARY, "passwd", users, "ann"], input=password, text=True, check=True)
-        with Node(*self.options, "--password-file", str(users), "--log-level", "debug", "--mqtt", "127.0.0.1:0") as node:
+        with Node(
+            *self.options, "--password-file", str(users), "--log-level", "debug", "--mqtt", "127.0.0.1:0"
+        ) as node:
             token = self.header("ann")["Authorization"].split()[1]
             requests = [
-                {"Authorization": f"Bearer {token}"}, {"Authorization": f"Bearer {token}x"}, {"Cookie": f"tidings-token={token}"},
-                {"Authorization": f"Basic {password}"}, {"Authorization": password}, {"X-Other": token},
+                {"Authorization": f"Bearer {token}"},
+                {"Authorization": f"Bearer {token}x"},
+                {"Cookie": f"tidings-token={token}"},
+                {"Authorization": f"Basic {password}"},
+                {"Authorization": password},
+                {"X-Other": token},
             ]
             node.get(f"/v1/events?{password}=1", requests[0])
             until(lambda: "Unknown parameter" in node.log(), 10, "the report of the refusal")
             for headers in requests:
-                for path in ("/v1/events?topic=orders/1", f"/v1/events?topic=orders/1&access_token={token}", f"/{token}", f"/v1/events?{password}=1"):
+                for path in (
+                    "/v1/events?topic=orders/1",
+                    f"/v1/events?topic=orders/1&access_token={token}",
+                    f"/{token}",
+                    f"/v1/events?{password}=1",
+                ):
                     node.get(path, headers)
             log = node.log_path.read_text()
             self.assertNotIn(password, log)

@@ -73,8 +73,17 @@ class AccessApplicationTests(unittest.TestCase):
         self.addCleanup(self.application.stop)
         self.mqtt = free_port()
         self.node = Node(
-            "--access", f"{self.folder}/rules", "--password-file", f"{self.folder}/users", "--event-loops", "2", "--mqtt", f"127.0.0.1:{self.mqtt}",
-            "--access-url", f"http://127.0.0.1:{self.application.port}/").start()
+            "--access",
+            f"{self.folder}/rules",
+            "--password-file",
+            f"{self.folder}/users",
+            "--event-loops",
+            "2",
+            "--mqtt",
+            f"127.0.0.1:{self.mqtt}",
+            "--access-url",
+            f"http://127.0.0.1:{self.application.port}/",
+        ).start()
         self.addCleanup(self.node.stop)
         self.ann, self.root = password("ann", "correct horse"), password("root", "administrator")
 
@@ -83,11 +92,30 @@ class AccessApplicationTests(unittest.TestCase):
 
     def test_application(self):
         """The application decides who may sign in over HTTP and MQTT. It can take access back, and clients stay while it does not answer"""
+
         def publish_over_mqtt(text):
-            command = ["mosquitto_pub", "-p", str(self.mqtt), "-V", "5", "-u", "ann", "-P", text, "-t", "orders/1", "-q", "1", "-m", "x"]
+            command = [
+                "mosquitto_pub",
+                "-p",
+                str(self.mqtt),
+                "-V",
+                "5",
+                "-u",
+                "ann",
+                "-P",
+                text,
+                "-t",
+                "orders/1",
+                "-q",
+                "1",
+                "-m",
+                "x",
+            ]
             return subprocess.run(command, capture_output=True, timeout=20).returncode
 
-        self.assertEqual((self.status(self.ann), self.status(password("ann", "wrong")), self.status(None)), (200, 401, 401))
+        self.assertEqual(
+            (self.status(self.ann), self.status(password("ann", "wrong")), self.status(None)), (200, 401, 401)
+        )
         self.assertEqual((publish_over_mqtt("correct horse"), publish_over_mqtt("wrong")), (0, 0x86))
         stream = HTTPStream(self.node.port, "/v1/events?topic=orders/1", self.ann | {"Accept": "text/event-stream"})
         self.addCleanup(stream.close)
@@ -110,7 +138,9 @@ class AccessApplicationTests(unittest.TestCase):
         """A user has as many connections and publishes as many messages as its rule says, over all event loops"""
         streams = []
         for _ in range(8):
-            streams.append(HTTPStream(self.node.port, "/v1/events?topic=orders/1", self.ann | {"Accept": "text/event-stream"}))
+            streams.append(
+                HTTPStream(self.node.port, "/v1/events?topic=orders/1", self.ann | {"Accept": "text/event-stream"})
+            )
             self.addCleanup(streams[-1].close)
         self.assertEqual([stream.status for stream in streams], [200] * 8)
         self.assertEqual([self.status(self.ann) for _ in range(4)], [429] * 4)

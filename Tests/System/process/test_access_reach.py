@@ -35,24 +35,35 @@ class ReachTests(TestWithUsers):
         self.start("users status\n")
         for name in ("Kate", "\u212aate"):
             subprocess.run([BINARY, "passwd", self.folder / "similar", name], input="x", text=True, check=True)
-        self.assertEqual([line.split(":")[0] for line in (self.folder / "similar").read_text().splitlines()], ["Kate", "\u212aate"])
+        self.assertEqual(
+            [line.split(":")[0] for line in (self.folder / "similar").read_text().splitlines()], ["Kate", "\u212aate"]
+        )
 
     def test_delayed_will(self):
         """A delayed will is not published if its client has lost the rule, its password or its token during the delay"""
         rules = "anyone subscribe #\nuser bob publish #\nuser eve publish #\nuser dan publish #\nuser fay publish #\n"
         node = self.start(rules + "user ann publish #\n")
         # The will that remains allowed is the last one.
-        clients = [("ann", "secret", 4), ("bob", "secret", 4), ("dan", self.token("dan"), 4), ("fay", self.token("fay"), 4), ("eve", "secret", 5)]
+        clients = [
+            ("ann", "secret", 4),
+            ("bob", "secret", 4),
+            ("dan", self.token("dan"), 4),
+            ("fay", self.token("fay"), 4),
+            ("eve", "secret", 5),
+        ]
         for user, password, delay in clients:
             client = MQTTPackets(node.mqtt, wire.V5, 10)
             will = ("wills", user, 1, False, {"will_delay": delay})
-            self.assertEqual(client.answer(wire.connect(user, user=user, password=password, will=will, session_expiry=60)).code, 0)
+            self.assertEqual(
+                client.answer(wire.connect(user, user=user, password=password, will=will, session_expiry=60)).code, 0
+            )
             client.socket.close()
         self.set_users("ann", "eve")
         self.replace("rules", rules + "revoke user dan\n")
 
         def wills():
             return sorted(event["data"] for event in node.json("/v1/history?topic=wills")["events"])
+
         until(lambda: {"eve", "fay"} <= set(wills()), 15, "the wills that remain allowed")
         self.assertEqual(wills(), ["eve", "fay"])
 

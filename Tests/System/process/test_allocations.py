@@ -22,7 +22,9 @@ class CountingNode(Node):
         subprocess.run(["clang", "-shared", "-fPIC", "-o", self.library, source], check=True)
         self.counter.write_bytes(bytes(8))
         self.mqtt = free_port()
-        super().__init__("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}")
+        super().__init__(
+            "--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}"
+        )
 
     def command(self):
         return ["env", f"LD_PRELOAD={self.library}", f"ALLOCATION_COUNT={self.counter}", *super().command()]
@@ -66,6 +68,7 @@ class Allocations(unittest.TestCase):
                 self.node.publish(topic, PAYLOAD)
                 for subscriber in subscribers:
                     receive(subscriber, PAYLOAD)
+
             for added in (1, SUBSCRIBERS - 1):
                 subscribers += [self.enterContext(join(topic)) for _ in range(added)]
                 counts.append(self.node.allocations(deliver))
@@ -88,7 +91,9 @@ class Allocations(unittest.TestCase):
 
     def test_publishes(self):
         """Publishes that arrive together share their allocations"""
-        counts = [self.node.allocations(burst) * 1000 / BURST for burst in (http(self.node, ["one"] * BURST), mqtt(self.node))]
+        counts = [
+            self.node.allocations(burst) * 1000 / BURST for burst in (http(self.node, ["one"] * BURST), mqtt(self.node))
+        ]
         print(f"  allocations per 1,000 publishes: HTTP {counts[0]:.0f}, MQTT {counts[1]:.0f}")
         self.assertLess(counts[0], 750)
         # The MQTT channel copies each message once.

@@ -71,7 +71,10 @@ class Original:
             self.producer = JSON | {"Producer-Id": "p", "Producer-Epoch": "0", "Producer-Seq": "0"}
             assert node.request("PUT", "/v1/streams/source", "[1,2]", JSON)[0] == 201
             assert node.request("POST", "/v1/streams/source", "[3,4]", self.producer)[0] == 200
-            assert node.request("PUT", "/v1/streams/fork", "5", JSON | {"Stream-Forked-From": "/v1/streams/source"})[0] == 201
+            assert (
+                node.request("PUT", "/v1/streams/fork", "5", JSON | {"Stream-Forked-From": "/v1/streams/source"})[0]
+                == 201
+            )
             assert node.request("PUT", "/v1/streams/empty", None, JSON)[0] == 201
             self.events = read(node, "#")
             if first_shards < 4:
@@ -95,7 +98,9 @@ def grown(tmp_path_factory):
 
 
 @pytest.mark.parametrize("history", ["original", "grown"])
-@pytest.mark.parametrize(("source", "shards"), [("backup", 4), ("backup", 8), ("backup", 3), ("directory", 4), ("directory", 3)])
+@pytest.mark.parametrize(
+    ("source", "shards"), [("backup", 4), ("backup", 8), ("backup", 3), ("directory", 4), ("directory", 3)]
+)
 def test_everything_is_restored(request, tmp_path, history, source, shards):
     original = request.getfixturevalue(history)
     succeed("restore", "--data", tmp_path, "--shards", shards, getattr(original, source))
@@ -104,7 +109,10 @@ def test_everything_is_restored(request, tmp_path, history, source, shards):
         assert len(node.json("/v1/cluster")["shards"]) == shards
         fields = ["data", "time", *(["position"] if shards == 4 else [])]
         assert by_topic(read(node, "#"), *fields) == by_topic(original.events, *fields)
-        assert [event["data"] for event in node.json("/v1/history?topic=orders/3")["events"]] == ["unread orders/3", "read orders/3"]
+        assert [event["data"] for event in node.json("/v1/history?topic=orders/3")["events"]] == [
+            "unread orders/3",
+            "read orders/3",
+        ]
         assert node.get("/v1/topics/state/kitchen")[2] == b"21"
         assert node.get("/v1/topics/state/hall")[0] == 404
         assert node.request("POST", "/v1/topics/run", "more")[0] == 409
@@ -113,7 +121,11 @@ def test_everything_is_restored(request, tmp_path, history, source, shards):
 
         assert node.request("POST", "/v1/streams/source", "[3,4]", original.producer)[0] == 204
         assert node.request("POST", "/v1/streams/fork", "6", JSON)[0] == 204
-        assert [node.json(f"/v1/streams/{name}") for name in ("source", "fork", "empty")] == [[1, 2, 3, 4], [1, 2, 3, 4, 5, 6], []]
+        assert [node.json(f"/v1/streams/{name}") for name in ("source", "fork", "empty")] == [
+            [1, 2, 3, 4],
+            [1, 2, 3, 4, 5, 6],
+            [],
+        ]
 
         # A crash must not undo anything.
         node.kill()
@@ -143,13 +155,21 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
         node.publish("bulk", "seen")
         consume(node, "slow", "bulk")
         node.publish("bulk", "missed")
-        values = {f"values/{number}": secrets.token_hex(size) for number, size in enumerate([10, 450_000, 100_000, 100_000])}
+        values = {
+            f"values/{number}": secrets.token_hex(size) for number, size in enumerate([10, 450_000, 100_000, 100_000])
+        }
         for topic, value in values.items():
             node.publish(topic, value, method="PUT")
-        until(lambda: node.publish("bulk", "x" * 300_000) and not read(node, "values/#"), 60, "retention to delete the values' messages")
+        until(
+            lambda: node.publish("bulk", "x" * 300_000) and not read(node, "values/#"),
+            60,
+            "retention to delete the values' messages",
+        )
         node.publish("bulk", "newest")
         # A backup that was abandoned after its first page must not keep others out for long.
-        assert [node.get(f"/v1/backup?{query}")[0] for query in ("state=0", "state=1", "shard=1", "offset=-1", "shards=2")] == [200, 409, 400, 400, 503]
+        assert [
+            node.get(f"/v1/backup?{query}")[0] for query in ("state=0", "state=1", "shard=1", "offset=-1", "shards=2")
+        ] == [200, 409, 400, 400, 503]
         succeed("backup", tmp_path / "backup", "--url", node.url)
     for source, shards in [("backup", 1), ("backup", 2), ("directory", 1)]:
         data = tmp_path / f"{source}-{shards}"
@@ -163,7 +183,10 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
 
 def test_leases_run_out_and_wills_are_published_after_a_restore(tmp_path):
     port = free_port()
-    with Node("--shards", "1", "--mqtt", f"127.0.0.1:{port}") as node, wire.Client(port, "sensor", will=("offline", b"sensor"), timeout=30):
+    with (
+        Node("--shards", "1", "--mqtt", f"127.0.0.1:{port}") as node,
+        wire.Client(port, "sensor", will=("offline", b"sensor"), timeout=30),
+    ):
         node.publish("run", "first word", {"Tidings-Lease": "5s"})
         succeed("backup", tmp_path / "backup", "--url", node.url)
     succeed("restore", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
@@ -176,15 +199,22 @@ def test_leases_run_out_and_wills_are_published_after_a_restore(tmp_path):
 def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
     def change(name, how):
         return lambda folder: (path := max(folder.glob(name))).write_bytes(how(path.read_bytes()))
+
     for reason, damage in [
         ("is damaged", change("*-messages-*", lambda data: data[:-1] + bytes([data[-1] ^ 1]))),
         ("is damaged", change("*-state-*", lambda data: data[:-1])),
         ("'manifest' is damaged", change("manifest", lambda data: data.replace(b"shard 0", b"shard 1"))),
-        ("'manifest' is damaged", change("manifest", lambda data: data[:data.rindex(b"shard")])),
+        ("'manifest' is damaged", change("manifest", lambda data: data[: data.rindex(b"shard")])),
         ("incomplete", lambda folder: max(folder.glob("*-messages-*")).unlink()),
         ("not completed", lambda folder: (folder / "manifest").unlink()),
-        ("needs release 7.1.0 or newer", change("manifest", lambda data: b"tidings backup 99\nrelease 7.1.0\nanything\n")),
-        ("development version", change("manifest", lambda data: b"tidings backup 1\nrelease 0.2.0\n" + data.split(b"\n", 2)[2])),
+        (
+            "needs release 7.1.0 or newer",
+            change("manifest", lambda data: b"tidings backup 99\nrelease 7.1.0\nanything\n"),
+        ),
+        (
+            "development version",
+            change("manifest", lambda data: b"tidings backup 1\nrelease 0.2.0\n" + data.split(b"\n", 2)[2]),
+        ),
     ]:
         shutil.copytree(original.backup, tmp_path / "copy", dirs_exist_ok=True)
         damage(tmp_path / "copy")
@@ -229,7 +259,11 @@ class Store(http.server.ThreadingHTTPServer):
     def __init__(self):
         super().__init__(("127.0.0.1", 0), StoreRequest)
         self.objects, self.before, self.ended = {}, lambda method, path: False, threading.Event()
-        self.variables = {"AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}", "AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}
+        self.variables = {
+            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}",
+            "AWS_ACCESS_KEY_ID": "id",
+            "AWS_SECRET_ACCESS_KEY": "secret",
+        }
 
 
 class StoreRequest(http.server.BaseHTTPRequestHandler):
@@ -240,7 +274,10 @@ class StoreRequest(http.server.BaseHTTPRequestHandler):
         if self.server.before(self.command, self.path):
             return self.server.ended.wait()
         status, content = 200, b""
-        if not self.headers["Authorization"].startswith("AWS4-HMAC-SHA256 Credential=id/") or self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest():
+        if (
+            not self.headers["Authorization"].startswith("AWS4-HMAC-SHA256 Credential=id/")
+            or self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest()
+        ):
             status, content = 403, b"<Error><Code>InvalidAccessKeyId</Code><Message>Who?</Message></Error>"
         elif self.command == "PUT":
             objects[self.path] = body
@@ -267,7 +304,14 @@ def store():
 def test_a_store_that_stops_answering(store, tmp_path):
     with Node("--shards", "2") as node:
         publish_round(node, "saved")
-        refuse("InvalidAccessKeyId", "backup", "s3://bucket/a", "--url", node.url, **store.variables | {"AWS_ACCESS_KEY_ID": "other"})
+        refuse(
+            "InvalidAccessKeyId",
+            "backup",
+            "s3://bucket/a",
+            "--url",
+            node.url,
+            **store.variables | {"AWS_ACCESS_KEY_ID": "other"},
+        )
         store.before = lambda method, path: method == "PUT" and "messages" in path
         refuse("timed out", "backup", "s3://bucket/a", "--url", node.url, "--timeout", "2s", **store.variables)
         assert store.objects == {}
@@ -290,6 +334,7 @@ def test_a_consumer_that_is_ahead_of_the_backup_misses_nothing_new(store, tmp_pa
                     publish_round(node, f"late {number}")
                 for name in names:
                     consume(node, name)
+
         store.before = run_ahead
         succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
     store.before = lambda method, path: False
@@ -309,6 +354,7 @@ def test_a_backup_starts_over_when_a_shard_splits_and_a_restore_merges_again(sto
         def split_after_state(method, path):
             if path.endswith("-0-state-0"):
                 split(node, to=2)
+
         store.before = split_after_state
         succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
     store.before = lambda method, path: False
@@ -337,9 +383,20 @@ def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(st
     first, edge = cluster.brokers[0], cluster.edges[0]
     succeed("restore", "--data", first.data, "s3://bucket/cluster", **store.variables)
     with cluster:
-        until(lambda: is_balanced(edge, [broker.name for broker in cluster.brokers]), 90, "the other brokers to copy all shards")
+        until(
+            lambda: is_balanced(edge, [broker.name for broker in cluster.brokers]),
+            90,
+            "the other brokers to copy all shards",
+        )
         first.kill()
-        until(lambda: all(edge.request("POST", f"/v1/topics/{topic}", "new", {"Idempotency-Key": "k"}, 30)[0] == 200 for topic in TOPICS), 60, "new leaders")
+        until(
+            lambda: all(
+                edge.request("POST", f"/v1/topics/{topic}", "new", {"Idempotency-Key": "k"}, 30)[0] == 200
+                for topic in TOPICS
+            ),
+            60,
+            "new leaders",
+        )
         assert {topic: events[:-1] for topic, events in by_topic(read(edge, "#"), "data", "position").items()} == saved
         assert consume(edge, "billing") == ["new"] * len(TOPICS) + unread
 
@@ -360,8 +417,16 @@ def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_p
             other.kill()
             shutil.rmtree(other.data)
         first.start(wait=False)
-        until(lambda: "waits until 3 brokers run" in first.whole_log().rsplit("Stop all nodes", 1)[1], 20, "the broker to wait")
-        assert [first.get("/readyz")[0], first.get("/readyz/cluster")[0], first.request("POST", "/v1/topics/a", "alone", timeout=20)[0]] == [503] * 3
+        until(
+            lambda: "waits until 3 brokers run" in first.whole_log().rsplit("Stop all nodes", 1)[1],
+            20,
+            "the broker to wait",
+        )
+        assert [
+            first.get("/readyz")[0],
+            first.get("/readyz/cluster")[0],
+            first.request("POST", "/v1/topics/a", "alone", timeout=20)[0],
+        ] == [503] * 3
         for other in others:
             other.start(wait=False)
         succeed("status", "--wait", "90s", "--url", first.url)

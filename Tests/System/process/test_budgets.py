@@ -42,7 +42,9 @@ class BudgetTestCase(unittest.TestCase):
 
     def assert_ratio(self, sent, constant):
         held = self.node.peak_memory() - self.before
-        self.assertLess(held, MULTIPLE * sent + constant + NODE, f"{sent // KiB} KiB made the node hold {held // MiB} MiB")
+        self.assertLess(
+            held, MULTIPLE * sent + constant + NODE, f"{sent // KiB} KiB made the node hold {held // MiB} MiB"
+        )
 
 
 class FilterTests(BudgetTestCase):
@@ -52,10 +54,14 @@ class FilterTests(BudgetTestCase):
         filters = deep_filters("a", 200, 1000)
         client = self.keep(DeflatingSocket(self.node.port))
         self.assertIn("fewer levels", client.try_subscribing("all", filters).get("detail", "accepted"))
-        answers = [client.try_subscribing(str(first), filters[first:first + 3]).get("code") for first in range(0, 30, 3)]
+        answers = [
+            client.try_subscribing(str(first), filters[first : first + 3]).get("code") for first in range(0, 30, 3)
+        ]
         self.assertEqual(answers, [None] * 2 + ["too-many"] * 8)
         self.assert_ratio(client.sent, CONNECTION)
-        status, _, body = self.node.request("POST", "/v1/events", json.dumps({"topics": filters}), {"Content-Type": "application/json"})
+        status, _, body = self.node.request(
+            "POST", "/v1/events", json.dumps({"topics": filters}), {"Content-Type": "application/json"}
+        )
         self.assertEqual((status, b"fewer levels" in body), (400, True))
         codes, _ = self.keep(wire.Client(self.mqtt, timeout=60)).subscribe(*[(each, 0) for each in filters])
         self.assertEqual(list(codes), [0] * 8 + [0x97] * 192)
@@ -86,19 +92,32 @@ class FilterTests(BudgetTestCase):
         secret = b"0123456789abcdef" * 2
         (folder / "secret").write_bytes(secret)
         (folder / "rules").write_text("anyone subscribe news/#\n")
-        self.start("--user-memory", "1MiB", "--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret"))
+        self.start(
+            "--user-memory", "1MiB", "--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret")
+        )
 
         def connect(user):
-            return self.keep(DeflatingSocket(self.node.port, *([f"Authorization: Bearer {create_token(secret, user, 600)}"] if user else [])))
+            return self.keep(
+                DeflatingSocket(
+                    self.node.port, *([f"Authorization: Bearer {create_token(secret, user, 600)}"] if user else [])
+                )
+            )
 
         for user in (None, "ann", "bob"):
             clients = [connect(user) for _ in range(4)]
-            answers = [client.try_subscribing("s", deep_filters(f"{user}{number}", 4, 50)) for number, client in enumerate(clients)]
+            answers = [
+                client.try_subscribing("s", deep_filters(f"{user}{number}", 4, 50))
+                for number, client in enumerate(clients)
+            ]
             self.assertEqual([answer.get("code") for answer in answers], [None, None, "too-many", "too-many"])
             self.assertIn("--user-memory", answers[2]["detail"])
             self.assertEqual(clients[2].try_subscribing("small", [f"news/{user}/+"])["op"], "subscribed")
         clients[0].close()
-        until(lambda: clients[3].try_subscribing("s", deep_filters("later", 4, 50))["op"] == "subscribed", 10, "the budget to be returned")
+        until(
+            lambda: clients[3].try_subscribing("s", deep_filters("later", 4, 50))["op"] == "subscribed",
+            10,
+            "the budget to be returned",
+        )
 
 
 class InputTests(BudgetTestCase):
@@ -131,9 +150,13 @@ class InputTests(BudgetTestCase):
         """A split body is read only as fast as its messages are stored"""
         self.start()
         for split, body in [("lines", b"\n" * 70_000), ("events", b"data:\n\n" * 10_000)]:
-            status, _, text = self.node.request("POST", f"/v1/topics/{LONG_TOPIC}", body, {"Tidings-Split": split, "Tidings-Close": "false"}, timeout=60)
+            status, _, text = self.node.request(
+                "POST", f"/v1/topics/{LONG_TOPIC}", body, {"Tidings-Split": split, "Tidings-Close": "false"}, timeout=60
+            )
             self.assertEqual((status, json.loads(text).get("messages")), (200, body.count(b"data") or len(body)), text)
-        self.assertGreaterEqual(int(json.loads(text)["cursor"].rpartition(".")[2]), 80_000, "every message has an offset")
+        self.assertGreaterEqual(
+            int(json.loads(text)["cursor"].rpartition(".")[2]), 80_000, "every message has an offset"
+        )
         self.assert_ratio(140_000, 0)
 
     def test_cluster(self):
@@ -142,12 +165,23 @@ class InputTests(BudgetTestCase):
         [port] = cluster.serve_mqtt()
         with cluster:
             [edge] = cluster.edges
-            status, _, text = edge.request("POST", f"/v1/topics/{LONG_TOPIC}", b"\n" * 10_000, {"Tidings-Split": "lines", "Tidings-Close": "false"}, timeout=30)
+            status, _, text = edge.request(
+                "POST",
+                f"/v1/topics/{LONG_TOPIC}",
+                b"\n" * 10_000,
+                {"Tidings-Split": "lines", "Tidings-Close": "false"},
+                timeout=30,
+            )
             self.assertEqual((status, json.loads(text).get("messages")), (200, 10_000), text)
             clients = [self.keep(wire.Client(port, timeout=30)) for _ in range(10)]
             edge.pause()
             for client in clients:
-                client.send(b"".join(wire.publish("" if mid > 1 else LONG_TOPIC, b"", 1, mid, topic_alias=1) for mid in range(1, 1001)))
+                client.send(
+                    b"".join(
+                        wire.publish("" if mid > 1 else LONG_TOPIC, b"", 1, mid, topic_alias=1)
+                        for mid in range(1, 1001)
+                    )
+                )
             edge.resume()
             self.assertEqual({client.packet().code for client in clients for _ in range(1000)}, {0})
 
@@ -216,7 +250,10 @@ class RandomnessTests(BudgetTestCase):
         def cost(topics):
             before = self.node.processor_time()
             body = json.dumps([{"topic": topic} for topic in topics])
-            self.assertEqual(self.node.request("POST", "/v1/publish", body, {"Content-Type": "application/json"}, timeout=120)[0], 200)
+            self.assertEqual(
+                self.node.request("POST", "/v1/publish", body, {"Content-Type": "application/json"}, timeout=120)[0],
+                200,
+            )
             return self.node.processor_time() - before
 
         usual = cost([f"u{name}" for name in names[:6000]])
@@ -225,7 +262,10 @@ class RandomnessTests(BudgetTestCase):
     def test_assigned_identifiers(self):
         """An assigned client identifier does not reveal the next ones"""
         self.start()
-        first, second = (int(self.keep(wire.Client(self.mqtt)).connack.properties["assigned_client_identifier"][-16:], 16) for _ in range(2))
+        first, second = (
+            int(self.keep(wire.Client(self.mqtt)).connack.properties["assigned_client_identifier"][-16:], 16)
+            for _ in range(2)
+        )
 
         def state(number):
             """Inverts the output function of SplitMix64."""
@@ -243,19 +283,32 @@ class NumberTests(BudgetTestCase):
         self.start()
         _, cluster, position = self.node.publish("n/a", "1")["cursor"].split("~")
         shard = position.split(".")[0]
-        numbers = [0, -1, 2**31, 2**32, 10**10, 2**63 - 1, -2**63, 2**64 - 1, 2**64, "1e308"]
+        numbers = [0, -1, 2**31, 2**32, 10**10, 2**63 - 1, -(2**63), 2**64 - 1, 2**64, "1e308"]
         for number in numbers:
             cursor = f"v1~{cluster}" + "".join(f"~{shard}.{number}" for shard in range(16))
-            starts = [f"cursor={cursor}", f"last={number}", f"limit={number}", f"since=earliest&wait={number}", *(f"since={number}{unit}" for unit in ("ms", "d"))]
+            starts = [
+                f"cursor={cursor}",
+                f"last={number}",
+                f"limit={number}",
+                f"since=earliest&wait={number}",
+                *(f"since={number}{unit}" for unit in ("ms", "d")),
+            ]
             paths = [f"/v1/events?topic=n/%23&{start}" for start in starts] + [
-                f"/v1/history?topic=n/a&before={shard}.{number}", f"/v1/history?topic=n/a&limit={number}", f"/v1/presence?topic=n/a&limit={number}",
-                "/v1/events?topic=n/a&since=9999-12-31T23:59:60-23:59", "/v1/events?topic=n/a&since=0000-01-01T00:00:00%2B23:59"]
+                f"/v1/history?topic=n/a&before={shard}.{number}",
+                f"/v1/history?topic=n/a&limit={number}",
+                f"/v1/presence?topic=n/a&limit={number}",
+                "/v1/events?topic=n/a&since=9999-12-31T23:59:60-23:59",
+                "/v1/events?topic=n/a&since=0000-01-01T00:00:00%2B23:59",
+            ]
             for path in paths:
                 self.assertLess(self.node.get(path)[0], 500, path)
             self.assertIn(self.node.get(f"/v1/events?topic=n/%23&cursor={cursor}~65535.{number}")[0], (200, 400, 503))
             for headers in [{"If-Match": str(number)}, {"Tidings-TTL": f"{number}ms"}, {"Tidings-TTL": f"{number}d"}]:
                 self.assertLess(self.node.request("POST", "/v1/topics/n/b", "x", headers)[0], 500, headers)
-            for framing in [f"Content-Length: {number}\r\n\r\n", f"Transfer-Encoding: chunked\r\n\r\n{abs(int(float(number))):x}\r\n"]:
+            for framing in [
+                f"Content-Length: {number}\r\n\r\n",
+                f"Transfer-Encoding: chunked\r\n\r\n{abs(int(float(number))):x}\r\n",
+            ]:
                 for split in ("", "Tidings-Split: lines\r\nTidings-Close: false\r\n"):
                     with socket.create_connection(("127.0.0.1", self.node.port), timeout=10) as raw:
                         raw.sendall(f"POST /v1/topics/n/c HTTP/1.1\r\nHost: localhost\r\n{split}{framing}x\n".encode())
@@ -268,7 +321,16 @@ class NumberTests(BudgetTestCase):
             client.message("pong")
             longest = 2**32 - 1
             for _ in range(2):
-                device = self.keep(wire.Client(self.mqtt, "device", clean=False, keep_alive=65535, session_expiry=longest, maximum_packet_size=longest))
+                device = self.keep(
+                    wire.Client(
+                        self.mqtt,
+                        "device",
+                        clean=False,
+                        keep_alive=65535,
+                        session_expiry=longest,
+                        maximum_packet_size=longest,
+                    )
+                )
                 device.send(wire.publish("n/d", b"x", message_expiry=longest))
                 device.subscribe(("n/#", 1), user_property=[("tidings-cursor", cursor)])
                 device.send(wire.disconnect())

@@ -14,7 +14,9 @@ class CacheMemoryTests(unittest.TestCase):
             subscriber = SSEStream(node.port, {"topic": "@shop/quiet"}).wait_for_start()
             self.addCleanup(subscriber.close)
             # The @ puts both topics into one shard.
-            batch = json.dumps([{"topic": "@shop/quiet", "data": "small"}, {"topic": "@shop/busy", "data": "x" * 200_000}])
+            batch = json.dumps(
+                [{"topic": "@shop/quiet", "data": "small"}, {"topic": "@shop/busy", "data": "x" * 200_000}]
+            )
             before = node.memory()
             for _ in range(600):
                 self.assertEqual(node.request("POST", "/v1/publish", batch)[0], 200)

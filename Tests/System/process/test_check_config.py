@@ -21,7 +21,14 @@ class CheckConfigTests(unittest.TestCase):
     def run_command(self, *words, environment=None, command="check-config", **more):
         plain = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
         done = subprocess.run(
-            [str(BINARY), command, *map(str, words)], capture_output=True, text=True, timeout=20, cwd=self.folder, env=plain | (environment or {}), **more)
+            [str(BINARY), command, *map(str, words)],
+            capture_output=True,
+            text=True,
+            timeout=20,
+            cwd=self.folder,
+            env=plain | (environment or {}),
+            **more,
+        )
         return done.returncode, done.stdout, done.stderr
 
     def test_touches_nothing(self):
@@ -42,7 +49,9 @@ class CheckConfigTests(unittest.TestCase):
     def test_table(self):
         """The table shows each option's value and where it was set"""
         (self.folder / "node.json5").write_text("{\n  // why\n  heartbeat: '20s',\n  node: 'file' }\n")
-        code, out, err = self.run_command("--config", "node.json5", "--shards=4", environment={"TIDINGS_NODE": "variable"})
+        code, out, err = self.run_command(
+            "--config", "node.json5", "--shards=4", environment={"TIDINGS_NODE": "variable"}
+        )
         self.assertEqual((code, err), (0, "no errors or warnings\n"))
         rows = {line.split()[0]: line.split(None, 1)[1] for line in out.splitlines()}
         self.assertRegex(rows["heartbeat"], r"20s +node.json5, line 3$")
@@ -89,6 +98,7 @@ class CheckConfigTests(unittest.TestCase):
 
     def test_machine(self):
         """It warns if the limit of open files is too low"""
+
         def limit_open_files():
             resource.setrlimit(resource.RLIMIT_NOFILE, (1024, 1024))
 
@@ -103,7 +113,11 @@ class CheckConfigTests(unittest.TestCase):
         web, everywhere = ("--http", f"127.0.0.1:{port}"), ("--http", f"0.0.0.0:{port}", "--auth", "none")
         for words, expected, expected_by_serve in (
             (("--data", "letter.txt"), "--data letter.txt is not a directory", "cannot use letter.txt"),
-            (("--data", "letter.txt/below"), "--data letter.txt/below cannot be created", "cannot use letter.txt/below"),
+            (
+                ("--data", "letter.txt/below"),
+                "--data letter.txt/below cannot be created",
+                "cannot use letter.txt/below",
+            ),
             (("--data", "."), "it holds 'letter.txt'", "it holds 'letter.txt'"),
             (("--data", "/proc/tidings"), "--data /proc/tidings cannot be created", "cannot use /proc/tidings"),
             ((*web, "--mqtt", web[1]), "are the same address", "are the same address"),
@@ -123,7 +137,16 @@ class CheckConfigTests(unittest.TestCase):
     def test_advertised(self):
         """It checks whether other nodes can reach a node through its host name, as the node does"""
         (self.folder / "secret").write_text("correct horse battery staple\n")
-        words = ("--role", "edge", "--join", "127.0.0.1:1", "--cluster", "0.0.0.0:7400", "--cluster-secret-file", "secret")
+        words = (
+            "--role",
+            "edge",
+            "--join",
+            "127.0.0.1:1",
+            "--cluster",
+            "0.0.0.0:7400",
+            "--cluster-secret-file",
+            "secret",
+        )
         try:
             addresses = {entry[4][0] for entry in socket.getaddrinfo(socket.gethostname(), None, socket.AF_INET)}
         except socket.gaierror:

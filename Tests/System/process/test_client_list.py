@@ -75,15 +75,34 @@ class ClientListTests(unittest.TestCase):
         redis.call("HELLO", "2", "AUTH", "default", create_token(SECRET, "ann", 600), "SETNAME", "cache")
 
         clients = {client["transport"]: client for client in self.listed("/v1/clients?user=ann")}
-        self.assertEqual({name: (client.get("clientId"), client["subscriptions"], client["node"]) for name, client in clients.items()}, {
-            "mqtt": ("<b>ann's</b>", 4, self.edge.name), "sse": (None, 1, self.edge.name), "websocket": (None, 1, self.edge.name),
-            "redis": ("cache", 0, self.edge.name)})
+        self.assertEqual(
+            {
+                name: (client.get("clientId"), client["subscriptions"], client["node"])
+                for name, client in clients.items()
+            },
+            {
+                "mqtt": ("<b>ann's</b>", 4, self.edge.name),
+                "sse": (None, 1, self.edge.name),
+                "websocket": (None, 1, self.edge.name),
+                "redis": ("cache", 0, self.edge.name),
+            },
+        )
         self.assertRegex(clients["mqtt"]["address"], r"^127\.0\.0\.1\b")
-        self.assertEqual(sorted(self.call("GET", f"/v1/clients/{clients['mqtt']['id']}")["filters"]), ["a/#", "b", "c", "d"])
+        self.assertEqual(
+            sorted(self.call("GET", f"/v1/clients/{clients['mqtt']['id']}")["filters"]), ["a/#", "b", "c", "d"]
+        )
         for query, transports in (
-                ("search=cach", ["redis"]), ("search=127.0.0.1", sorted(clients)), ("topic=a/1", ["mqtt", "sse"]),
-                ("transport=websocket", ["websocket"]), (f"node={self.other.name}", [])):
-            self.assertEqual(sorted(client["transport"] for client in self.listed(f"/v1/clients?user=ann&{query}")), transports, query)
+            ("search=cach", ["redis"]),
+            ("search=127.0.0.1", sorted(clients)),
+            ("topic=a/1", ["mqtt", "sse"]),
+            ("transport=websocket", ["websocket"]),
+            (f"node={self.other.name}", []),
+        ):
+            self.assertEqual(
+                sorted(client["transport"] for client in self.listed(f"/v1/clients?user=ann&{query}")),
+                transports,
+                query,
+            )
 
         self.call("DELETE", "/v1/clients", 400)
         self.assertEqual(self.call("DELETE", f"/v1/clients/{clients['mqtt']['id']}"), {"disconnected": 1})
@@ -99,7 +118,9 @@ class ClientListTests(unittest.TestCase):
     def test_workers(self):
         """A worker is found by the filter of its group"""
         self.stream("fay", "/v1/events?topic=jobs/%2B&group=crew")
-        self.assertEqual([client["filters"] for client in until(lambda: self.listed("/v1/clients?topic=jobs/1"))], [["jobs/+"]])
+        self.assertEqual(
+            [client["filters"] for client in until(lambda: self.listed("/v1/clients?topic=jobs/1"))], [["jobs/+"]]
+        )
 
     def test_events(self):
         """Connects and disconnects are events with their reasons, which only administrators can read and nobody can publish"""
@@ -118,9 +139,16 @@ class ClientListTests(unittest.TestCase):
             event = json.loads(events.message()[2])
             if event.get("user") == "eve":
                 seen.setdefault(event["clientId"], []).append(event.get("reason", event["event"]))
-        self.assertEqual({name: sorted(reason for reason in found if reason != "connected") for name, found in seen.items()}, {
-            "silent": ["keep-alive-timeout"], "polite": ["client-left"], "gone": ["connection-closed"], "garbled": ["protocol-error"],
-            "twice": ["administrator", "taken-over"]})
+        self.assertEqual(
+            {name: sorted(reason for reason in found if reason != "connected") for name, found in seen.items()},
+            {
+                "silent": ["keep-alive-timeout"],
+                "polite": ["client-left"],
+                "gone": ["connection-closed"],
+                "garbled": ["protocol-error"],
+                "twice": ["administrator", "taken-over"],
+            },
+        )
 
     def test_behind(self):
         """A device that acknowledges nothing is listed as behind, and one that keeps up is not"""
@@ -129,9 +157,15 @@ class ClientListTests(unittest.TestCase):
         publisher = self.device("dan", "publisher")
         for _ in range(5):
             publisher.publish("load", b"x", qos=1)
-        behind = until(lambda: [client for client in self.listed("/v1/clients?user=dan&behind=true") if client["behind"]["entries"] >= 4])
+        behind = until(
+            lambda: [
+                client for client in self.listed("/v1/clients?user=dan&behind=true") if client["behind"]["entries"] >= 4
+            ]
+        )
         self.assertEqual([client["clientId"] for client in behind], ["slow"])
-        self.assertEqual([client["clientId"] for client in self.listed("/v1/clients?user=dan&behind=false")], ["publisher"])
+        self.assertEqual(
+            [client["clientId"] for client in self.listed("/v1/clients?user=dan&behind=false")], ["publisher"]
+        )
 
     def test_sessions(self):
         """The sessions of absent devices are listed, each with the messages that wait for it"""
@@ -143,9 +177,14 @@ class ClientListTests(unittest.TestCase):
             if name != "meter-0":
                 meter.send(wire.disconnect())
         publisher = self.device("cat", "meter-without-session")
-        until(lambda: [device["name"] for device in self.listed("/v1/devices?search=meter-&state=offline")] == names[1:])
+        until(
+            lambda: [device["name"] for device in self.listed("/v1/devices?search=meter-&state=offline")] == names[1:]
+        )
         for topic in ("to/meter-1", "to/all", "elsewhere"):
             publisher.publish(topic, b"12345", qos=1)
-        session, = self.call("GET", "/v1/devices/meter-1")["sessions"]
-        self.assertEqual((sorted(session["filters"]), session["waiting"]), (["to/+", "to/meter-1"], {"messages": 2, "bytes": 10, "more": False}))
+        (session,) = self.call("GET", "/v1/devices/meter-1")["sessions"]
+        self.assertEqual(
+            (sorted(session["filters"]), session["waiting"]),
+            (["to/+", "to/meter-1"], {"messages": 2, "bytes": 10, "more": False}),
+        )
         self.call("GET", "/v1/devices/meter-1?owner=user:ann", 404)

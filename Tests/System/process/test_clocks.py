@@ -56,25 +56,41 @@ class JumpTests(unittest.TestCase):
         until(lambda: cluster.shards_of(wrong), 90, "broker-1 to lead a shard")
         watcher = self.client(port)
         watcher.subscribe(("jump/will/#", 1))
-        first = {number: edge.publish(f"jump/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"] for number in range(COUNT)}
+        first = {
+            number: edge.publish(f"jump/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"]
+            for number in range(COUNT)
+        }
         for number in range(COUNT):
             self.connect_and_lose(port, f"jump-{number}", f"jump/will/{number}", 1200)
-        for ahead, expected in (HOUR, "The clock of broker-1 is 60 min ahead of"), (-HOUR, "The clock of broker-1 is 60 min behind"):
+        for ahead, expected in (
+            (HOUR, "The clock of broker-1 is 60 min ahead of"),
+            (-HOUR, "The clock of broker-1 is 60 min behind"),
+        ):
             clock.set(ahead)
             # Publishing makes a shard delete what has expired.
             deadline = time.monotonic() + 3
             while time.monotonic() < deadline:
                 for number in range(COUNT):
                     edge.publish(f"jump/other/{number}", "x")
-            until(lambda: any(expected in why for why in edge.status()["cluster"]["why"]), 10, "the status to report the wrong clock")
+            until(
+                lambda: any(expected in why for why in edge.status()["cluster"]["why"]),
+                10,
+                "the status to report the wrong clock",
+            )
             self.assertIn(expected, wrong.whole_log())
             clock.set(0)
             cluster.wait_healthy()
-        again = {number: edge.publish(f"jump/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"] for number in range(COUNT)}
+        again = {
+            number: edge.publish(f"jump/key/{number}", "1", {"Idempotency-Key": "one"})["cursor"]
+            for number in range(COUNT)
+        }
         self.assertEqual([number for number in first if again[number] != first[number]], [], "lost idempotency keys")
         watcher.expect_nothing()
         missing = [
-            number for number in range(COUNT) if not self.client(port, f"jump-{number}", clean=False, session_expiry=60).connack.present]
+            number
+            for number in range(COUNT)
+            if not self.client(port, f"jump-{number}", clean=False, session_expiry=60).connack.present
+        ]
         self.assertEqual(missing, [], "lost sessions")
         self.check_expiry(edge, port)
 

@@ -11,10 +11,15 @@ class ClosingTests(unittest.TestCase):
     def test_command_line(self):
         """`tidings pub --close` closes a topic after the last line, and `tidings sub` ends with its topics, also after a restart of the node"""
         with Node() as node:
-            def tidings(*words, **options):
-                return subprocess.run([BINARY, *words, "--url", node.url], capture_output=True, text=True, timeout=20, **options)
 
-            follower = subprocess.Popen([BINARY, "sub", "builds/1", "--since", "earliest", "--url", node.url], stdout=subprocess.PIPE, text=True)
+            def tidings(*words, **options):
+                return subprocess.run(
+                    [BINARY, *words, "--url", node.url], capture_output=True, text=True, timeout=20, **options
+                )
+
+            follower = subprocess.Popen(
+                [BINARY, "sub", "builds/1", "--since", "earliest", "--url", node.url], stdout=subprocess.PIPE, text=True
+            )
             self.addCleanup(follower.stdout.close)
             self.assertEqual(tidings("pub", "builds/1", "-", "--close", input="compiling\nlinking\n").returncode, 0)
             self.assertEqual(follower.communicate(timeout=20)[0], "compiling\nlinking\n")
@@ -25,7 +30,10 @@ class ClosingTests(unittest.TestCase):
             self.assertEqual(late.returncode, 1)
             self.assertIn("This topic is closed", late.stderr)
             again = tidings("sub", "builds/1", "--since", "earliest", "--json")
-            self.assertEqual([json.loads(line).get("data", "closed") for line in again.stdout.splitlines()], ["compiling", "linking", "closed"])
+            self.assertEqual(
+                [json.loads(line).get("data", "closed") for line in again.stdout.splitlines()],
+                ["compiling", "linking", "closed"],
+            )
             self.assertEqual(tidings("sub", "builds/1").returncode, 0)
             self.assertEqual(tidings("pub", "builds/2", "--close", input="").returncode, 0)
             self.assertEqual(tidings("sub", "builds/2", "--since", "earliest").stdout, "")
@@ -33,7 +41,11 @@ class ClosingTests(unittest.TestCase):
     def test_text_without_lines(self):
         """`tidings pub --close` publishes text while a program writes it, without waiting for the end of a line"""
         with Node() as node:
-            follower = subprocess.Popen([BINARY, "sub", "runs/1", "--json", "--since", "earliest", "--url", node.url], stdout=subprocess.PIPE, text=True)
+            follower = subprocess.Popen(
+                [BINARY, "sub", "runs/1", "--json", "--since", "earliest", "--url", node.url],
+                stdout=subprocess.PIPE,
+                text=True,
+            )
             self.addCleanup(follower.stdout.close)
             producer = subprocess.Popen([BINARY, "pub", "runs/1", "--close", "--url", node.url], stdin=subprocess.PIPE)
             for text in ("The answer", " is 4", "2é."):

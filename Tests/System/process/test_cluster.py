@@ -28,7 +28,11 @@ class FormationTests(unittest.TestCase):
             status = a.status()
             self.assertEqual(status["cluster"]["replicas"], 3)
             self.assertEqual({node["role"] for node in status["nodes"]}, {"broker", "edge"})
-            until(lambda: sum(node["shards"]["leader"] for node in a.status()["nodes"] if node["role"] == "broker") == 16, 20, "16 leaders")
+            until(
+                lambda: sum(node["shards"]["leader"] for node in a.status()["nodes"] if node["role"] == "broker") == 16,
+                20,
+                "16 leaders",
+            )
             for shard in status["shards"]:
                 self.assertEqual(len(shard["replicas"]), 3)
 
@@ -116,7 +120,11 @@ class FailureTests(unittest.TestCase):
             position = edge.publish("quorum", "kept")["position"].split(".")
             # The remaining broker must know that the message is committed. It learns this with the next heartbeat.
             survivor = cluster.brokers[0]
-            until(lambda: survivor.committed_offset(position[0]) >= int(position[1]), 10, "the remaining broker to learn that the message is committed")
+            until(
+                lambda: survivor.committed_offset(position[0]) >= int(position[1]),
+                10,
+                "the remaining broker to learn that the message is committed",
+            )
             for broker in cluster.brokers[1:]:
                 broker.kill()
 
@@ -135,7 +143,11 @@ class FailureTests(unittest.TestCase):
                 broker.start(wait=False)
             cluster.wait_healthy()
             # An edge that does not know the new leader yet may return one more 503.
-            until(lambda: edge.request("POST", "/v1/topics/quorum", body=b"again")[0] == 200, 10, "publishing to work again")
+            until(
+                lambda: edge.request("POST", "/v1/topics/quorum", body=b"again")[0] == 200,
+                10,
+                "publishing to work again",
+            )
 
     def test_flipped_byte(self):
         """A broker detects a corrupt byte in its log, reports it, and repairs the shard from the others. No message is lost"""
@@ -173,12 +185,19 @@ class FailureTests(unittest.TestCase):
             broker.start(wait=False)
             until(lambda: "group-0.log is damaged" in broker.whole_log(), 10, "the broker to report the damage")
             until(
-                lambda: all([replica["role"] for replica in shard["replicas"]] == ["voter"] * 3 for shard in cluster.edges[0].status()["shards"]),
-                30, "all shards to be repaired")
+                lambda: all(
+                    [replica["role"] for replica in shard["replicas"]] == ["voter"] * 3
+                    for shard in cluster.edges[0].status()["shards"]
+                ),
+                30,
+                "all shards to be repaired",
+            )
             cluster.wait_healthy()
             for topic in many:
                 self.assertEqual([int(data) for _, data in cluster.read_all(topic)], list(range(20)))
-            self.assertEqual([data for _, data in cluster.read_all("rot")], ["where"] + [f"message {number}" for number in range(50)])
+            self.assertEqual(
+                [data for _, data in cluster.read_all("rot")], ["where"] + [f"message {number}" for number in range(50)]
+            )
 
 
 class ForeignNodeTests(unittest.TestCase):
@@ -201,7 +220,11 @@ class ForeignNodeTests(unittest.TestCase):
                 foreign = cluster.add("foreign", "broker")
                 shutil.copytree(other.brokers[0].data, foreign.data)
             foreign.start(wait=False)
-            until(lambda: "another cluster" in foreign.whole_log() + cluster.brokers[0].whole_log(), 15, "a report of the other cluster")
+            until(
+                lambda: "another cluster" in foreign.whole_log() + cluster.brokers[0].whole_log(),
+                15,
+                "a report of the other cluster",
+            )
             # A copy of a data directory, while the original runs.
             cluster.brokers[2].terminate()
             twin = cluster.add_copy_of(cluster.brokers[2])
@@ -209,8 +232,13 @@ class ForeignNodeTests(unittest.TestCase):
             cluster.wait_healthy()
             twin.start(wait=False)
             until(
-                lambda: "data directory was copied" in twin.whole_log() + "".join(broker.whole_log() for broker in cluster.brokers), 15,
-                "a report of the copied directory")
+                lambda: (
+                    "data directory was copied"
+                    in twin.whole_log() + "".join(broker.whole_log() for broker in cluster.brokers)
+                ),
+                15,
+                "a report of the copied directory",
+            )
             twin.kill()
             for node in (stranger, foreign):
                 node.kill()
@@ -224,7 +252,11 @@ class ForeignNodeTests(unittest.TestCase):
             b = cluster.add("b", "broker", [a.cluster_address], "--bootstrap-expect", "3")
             a.start(wait=False)
             b.start(wait=False)
-            until(lambda: "--bootstrap-expect" in a.whole_log() and "--bootstrap-expect" in b.whole_log(), 20, "both brokers to report the reason")
+            until(
+                lambda: "--bootstrap-expect" in a.whole_log() and "--bootstrap-expect" in b.whole_log(),
+                20,
+                "both brokers to report the reason",
+            )
             status, _, body = a.request("POST", "/v1/topics/x", body=b"1")
             self.assertEqual(status, 503)
             self.assertIn(b"is not in a cluster yet", body)

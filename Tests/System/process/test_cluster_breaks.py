@@ -19,7 +19,11 @@ class ShortFailureTests(unittest.TestCase):
             waiting = cluster.add("waits", "edge", [])
             waiting.join = [f"127.0.0.1:{waiting.cluster_port - 1}"]
             waiting.start(wait=False)
-            until(lambda: "refuses clients until it has joined" in waiting.whole_log(), 10, "the node to wait for its cluster")
+            until(
+                lambda: "refuses clients until it has joined" in waiting.whole_log(),
+                10,
+                "the node to wait for its cluster",
+            )
             early = [socket.create_connection(("127.0.0.1", waiting.port), timeout=15) for _ in range(8)]
             for each in early[::2]:
                 each.sendall(b"GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
@@ -39,11 +43,15 @@ class ShortFailureTests(unittest.TestCase):
         with Cluster(shards=16) as cluster:
             a, b = cluster.edges
             topics = [name for names in cluster.topics_by_shard("storm").values() for name in names]
-            with Workload(cluster, topics, rate=4, subscribers=0, edges=[b], pools=[(200, 100)], connection_seconds=(1e6, 1e6)) as workload:
+            with Workload(
+                cluster, topics, rate=4, subscribers=0, edges=[b], pools=[(200, 100)], connection_seconds=(1e6, 1e6)
+            ) as workload:
                 pool = workload.pools[0]
                 pool.move_to([a])
                 b.kill()
-                until(lambda: pool.state()["edges"].get(a.address) == 300, 15, "all clients to connect to the other edge")
+                until(
+                    lambda: pool.state()["edges"].get(a.address) == 300, 15, "all clients to connect to the other edge"
+                )
                 a.kill()
                 b.start()  # The publishers need it.
                 workload.wait_for_publishes()
@@ -58,7 +66,9 @@ class ShortFailureTests(unittest.TestCase):
     def test_paused(self):
         """When a broker hangs for some seconds and resumes, other brokers take over its shards, and no message is lost or duplicated"""
         with Cluster() as cluster:
-            with Workload(cluster, [f"pause/{number}" for number in range(16)], rate=10, separate_process=True, subscribers=3) as workload:
+            with Workload(
+                cluster, [f"pause/{number}" for number in range(16)], rate=10, separate_process=True, subscribers=3
+            ) as workload:
                 workload.wait_for_publishes()
                 broker = max(cluster.brokers, key=lambda each: len(cluster.shards_of(each)))
                 broker.pause()

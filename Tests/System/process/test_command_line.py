@@ -18,14 +18,28 @@ from harness.terminal import VARIABLES, on_terminal
 
 
 def run(*arguments, input=None, timeout=30, environment=None):
-    done = subprocess.run([str(BINARY), *arguments], input=input, capture_output=True, text=True, timeout=timeout, env={**VARIABLES, **(environment or {})})
+    done = subprocess.run(
+        [str(BINARY), *arguments],
+        input=input,
+        capture_output=True,
+        text=True,
+        timeout=timeout,
+        env={**VARIABLES, **(environment or {})},
+    )
     return done.returncode, done.stdout, done.stderr
 
 
 class UsageTests(unittest.TestCase):
     def test_help(self):
         """Every command has --help, and --version prints the version"""
-        for arguments in [["--help"], ["serve", "--help"], ["pub", "--help"], ["sub", "--help"], ["consumers", "--help"], ["status", "--help"]]:
+        for arguments in [
+            ["--help"],
+            ["serve", "--help"],
+            ["pub", "--help"],
+            ["sub", "--help"],
+            ["consumers", "--help"],
+            ["status", "--help"],
+        ]:
             code, out, err = run(*arguments)
             self.assertEqual((code, err), (0, ""), arguments)
             self.assertIn("Usage: tidings", out)
@@ -36,27 +50,59 @@ class UsageTests(unittest.TestCase):
     def test_help_is_grouped(self):
         """The help lists commands and the options of `tidings serve` under headings"""
         for arguments, heading, entry in [
-            (["--help"], "Publish and subscribe", "tidings sub "), (["--help"], "Operate a cluster", "tidings drain "),
-            (["serve", "--help"], "Options", "--help "), (["serve", "--help"], "Storage", "--data "), (["serve", "--help"], "Cluster", "--join "),
+            (["--help"], "Publish and subscribe", "tidings sub "),
+            (["--help"], "Operate a cluster", "tidings drain "),
+            (["serve", "--help"], "Options", "--help "),
+            (["serve", "--help"], "Storage", "--data "),
+            (["serve", "--help"], "Cluster", "--join "),
         ]:
-            groups = [group for group in run(*arguments)[1].split("\n\n") if re.search(f"^ +(-h, )?{entry}", group, re.MULTILINE)]
+            groups = [
+                group
+                for group in run(*arguments)[1].split("\n\n")
+                if re.search(f"^ +(-h, )?{entry}", group, re.MULTILINE)
+            ]
             self.assertEqual([group.splitlines()[0] for group in groups], [f"{heading}:"])
 
     def test_common_options(self):
         """`tidings serve --help` shows the common options, and says how to see the others"""
-        common, every = (set(re.findall(r"^ +(?:-h, )?(--[a-z-]+)", run("serve", flag)[1], re.MULTILINE)) for flag in ("--help", "--help-all"))
+        common, every = (
+            set(re.findall(r"^ +(?:-h, )?(--[a-z-]+)", run("serve", flag)[1], re.MULTILINE))
+            for flag in ("--help", "--help-all")
+        )
         self.assertTrue({"--data", "--http", "--join", "--access", "--help-all"} < common < every, common)
         self.assertLess(len(common), len(every) / 2)
 
     def test_usage_errors(self):
         """Invalid arguments are named, and the exit code is 2"""
         for arguments, expected in [
-            (["fly"], "fly"), (["serve", "--prot", "1"], "--prot"), (["serve", "--http"], "--http"), (["serve", "--http", "nonsense"], "--http"), (["serve", "--http", "127.0.0.1:99999"], "--http"),
-            (["serve", "--shards", "0"], "--shards"), (["serve", "--shards", "many"], "--shards"), (["serve", "--retention", "soon"], "--retention"), (["serve", "--durability", "maybe"], "--durability"),
-            (["serve", "--auth", "jwt"], "--auth"), (["serve", "--https", "127.0.0.1:1"], "--https"), (["serve", "--role", "edge"], "--join"), (["serve", "extra"], "extra"), (["sub"], "FILTER"), (["sub", "a/#/b"], "last level"),
-            (["pub"], "TOPIC"), (["pub", "a/+", "x"], "wildcards"), (["sub", "a", "--since", "yesterday"], "--since"), (["sub", "a", "--cursor", "x"], "cursor"), (["status", "--url", "ftp://a"], "ftp"), (["status", "--ready", "--watch"], "--watch"),
-            (["pub", "a"], "empty"), (["sub", "a", "--consumer", "c", "--last", "2"], "--consumer"), (["sub", "a", "--consumer", "c", "--since", "yesterday"], "--since"),
-            (["consumers", "rest", "c"], "'reset'?"), (["consumers", "show"], "NAME"), (["consumers", "delete", "c", "--since", "1h"], "--since"), (["status", "--context", "none"], "'none'"),
+            (["fly"], "fly"),
+            (["serve", "--prot", "1"], "--prot"),
+            (["serve", "--http"], "--http"),
+            (["serve", "--http", "nonsense"], "--http"),
+            (["serve", "--http", "127.0.0.1:99999"], "--http"),
+            (["serve", "--shards", "0"], "--shards"),
+            (["serve", "--shards", "many"], "--shards"),
+            (["serve", "--retention", "soon"], "--retention"),
+            (["serve", "--durability", "maybe"], "--durability"),
+            (["serve", "--auth", "jwt"], "--auth"),
+            (["serve", "--https", "127.0.0.1:1"], "--https"),
+            (["serve", "--role", "edge"], "--join"),
+            (["serve", "extra"], "extra"),
+            (["sub"], "FILTER"),
+            (["sub", "a/#/b"], "last level"),
+            (["pub"], "TOPIC"),
+            (["pub", "a/+", "x"], "wildcards"),
+            (["sub", "a", "--since", "yesterday"], "--since"),
+            (["sub", "a", "--cursor", "x"], "cursor"),
+            (["status", "--url", "ftp://a"], "ftp"),
+            (["status", "--ready", "--watch"], "--watch"),
+            (["pub", "a"], "empty"),
+            (["sub", "a", "--consumer", "c", "--last", "2"], "--consumer"),
+            (["sub", "a", "--consumer", "c", "--since", "yesterday"], "--since"),
+            (["consumers", "rest", "c"], "'reset'?"),
+            (["consumers", "show"], "NAME"),
+            (["consumers", "delete", "c", "--since", "1h"], "--since"),
+            (["status", "--context", "none"], "'none'"),
         ]:
             with self.subTest(" ".join(arguments)):
                 code, out, err = run(*arguments)
@@ -65,7 +111,11 @@ class UsageTests(unittest.TestCase):
 
     def test_json_everywhere(self):
         """Every command that prints a result has --json"""
-        for command in set(re.findall(r"^  tidings ([a-z-]+)", run("--help")[1], re.MULTILINE)) - {"serve", "completion", "postgres"}:
+        for command in set(re.findall(r"^  tidings ([a-z-]+)", run("--help")[1], re.MULTILINE)) - {
+            "serve",
+            "completion",
+            "postgres",
+        }:
             self.assertIn(" --json ", run(command, "--help")[1], command)
 
     def test_no_node(self):
@@ -101,7 +151,9 @@ class StartTests(unittest.TestCase):
         """A port that is in use is named, with the option that changes it"""
         with socket.create_server(("127.0.0.1", 0)) as taken:
             port = taken.getsockname()[1]
-            self.assert_refused([str(port), "--http"], "--data", str(self.folder / "data"), "--http", f"127.0.0.1:{port}")
+            self.assert_refused(
+                [str(port), "--http"], "--data", str(self.folder / "data"), "--http", f"127.0.0.1:{port}"
+            )
 
     def test_any_cluster_port(self):
         """With port 0, a node finds a cluster port that is free for both TCP and UDP"""
@@ -122,7 +174,9 @@ class StartTests(unittest.TestCase):
     def test_data_directory_held(self):
         """A second node with the same data directory refuses to start and names the process that uses it"""
         with Node() as node:
-            self.assert_refused([node.data, str(node.process.pid)], "--data", node.data, "--http", f"127.0.0.1:{free_port()}")
+            self.assert_refused(
+                [node.data, str(node.process.pid)], "--data", node.data, "--http", f"127.0.0.1:{free_port()}"
+            )
             self.assertEqual(node.get("/readyz")[0], 200)
 
     def test_foreign_directories(self):
@@ -143,14 +197,26 @@ class StartTests(unittest.TestCase):
         self.assert_refused("--auth none", "--data", str(self.folder / "data"), "--http", f"0.0.0.0:{port}", code=2)
         node = Node("--auth", "none", "--http", f"0.0.0.0:{port}")
         node.port = port
-        node.command = lambda: [str(BINARY), "serve", "--data", node.data, "--http", f"0.0.0.0:{port}", "--auth", "none"]
+        node.command = lambda: [
+            str(BINARY),
+            "serve",
+            "--data",
+            node.data,
+            "--http",
+            f"0.0.0.0:{port}",
+            "--auth",
+            "none",
+        ]
         with node:
             self.assertEqual(node.get("/readyz")[0], 200)
 
     def test_shown_address(self):
         """A node that listens on all addresses shows its host name, or the address at which other nodes reach it"""
         cluster = free_port()
-        for options, host in (((), os.uname().nodename), (("--cluster", f"127.0.0.1:{cluster}", "--advertise", f"127.0.0.7:{cluster}"), "127.0.0.7")):
+        for options, host in (
+            ((), os.uname().nodename),
+            (("--cluster", f"127.0.0.1:{cluster}", "--advertise", f"127.0.0.7:{cluster}"), "127.0.0.7"),
+        ):
             node = Node("--auth", "none", *options)
             node.options += ("--http", f"0.0.0.0:{node.port}")
             with node:
@@ -173,7 +239,12 @@ class StartTests(unittest.TestCase):
                 self.assertEqual(node.json("/v1/cluster")["nodes"][0]["name"], "from-flag")
         finally:
             del os.environ["TIDINGS_NODE"]
-        for text, expected in [("{\n  shrads: 3,\n}", ["shrads", "2"]), ("{\n\n  shards: 'many',\n}", ["shards", "3"]), ("{\n  shards: ,\n}", ["2"]), ("[]", ["tidings.json5"])]:
+        for text, expected in [
+            ("{\n  shrads: 3,\n}", ["shrads", "2"]),
+            ("{\n\n  shards: 'many',\n}", ["shards", "3"]),
+            ("{\n  shards: ,\n}", ["2"]),
+            ("[]", ["tidings.json5"]),
+        ]:
             file.write_text(text)
             self.assert_refused(expected, *self.options("--config", str(file)), code=2)
         self.assert_refused("nowhere.json5", *self.options("--config", str(self.folder / "nowhere.json5")), code=2)
@@ -196,6 +267,7 @@ class StartTests(unittest.TestCase):
             with self.subTest(number), Node("--drain-window", "1s") as node:
                 node.publish("a", "x")
                 from harness.sse import SSEStream
+
                 stream = SSEStream(node.port, "topic=a").wait_for_start()
                 node.process.send_signal(number)
                 with self.assertRaises(ConnectionError):
@@ -205,13 +277,20 @@ class StartTests(unittest.TestCase):
                 node.start()
                 self.assertEqual(len(node.json("/v1/events?topic=a&since=earliest")["events"]), 1)
 
-
     def test_ready(self):
         """`status --ready` exits with 1 and a reason while the node waits for its cluster, and with 0 when it accepts clients"""
         waiting = Node("--cluster", f"127.0.0.1:{free_port()}", "--bootstrap-expect", "2")
         self.addCleanup(waiting.stop)
         waiting.start(wait=False)
-        code, out, _ = until(lambda: (response := run("status", "--ready", "--url", waiting.url)) and "1 of 2 brokers" in response[2] and response, 20, "the node to report that it waits for brokers")
+        code, out, _ = until(
+            lambda: (
+                (response := run("status", "--ready", "--url", waiting.url))
+                and "1 of 2 brokers" in response[2]
+                and response
+            ),
+            20,
+            "the node to report that it waits for brokers",
+        )
         self.assertEqual((code, out), (1, ""))
         with Node() as node:
             self.assertEqual(run("status", "--ready", "--url", node.url), (0, "ready\n", ""))
@@ -230,11 +309,15 @@ class CommandTests(unittest.TestCase):
         """`pub` publishes a message or lines, and `sub` prints them"""
         self.assertEqual(self.run_here("pub", "line/one", "hello")[0], 0)
         self.assertEqual(self.run_here("pub", "line/one", input="all\nof it")[0], 0)
-        self.assertEqual(self.run_here("pub", "line/many", "-", input="".join(f"{number}\n" for number in range(1000)))[0], 0)
+        self.assertEqual(
+            self.run_here("pub", "line/many", "-", input="".join(f"{number}\n" for number in range(1000)))[0], 0
+        )
         code, out, err = self.run_here("sub", "line/one", "--since", "earliest", "-n", "2")
         self.assertEqual((code, out), (0, "hello\nall\nof it\n"), err)
         code, out, _ = self.run_here("sub", "line/many", "--since", "earliest", "-n", "1000", "--json")
-        self.assertEqual([json.loads(line)["data"] for line in out.splitlines()], [str(number) for number in range(1000)])
+        self.assertEqual(
+            [json.loads(line)["data"] for line in out.splitlines()], [str(number) for number in range(1000)]
+        )
         code, out, _ = self.run_here("sub", "line/many", "--last", "3", "-n", "3")
         self.assertEqual(out, "997\n998\n999\n")
 
@@ -253,13 +336,35 @@ class CommandTests(unittest.TestCase):
         code, shown = on_terminal("topics", "delete", "asked/#", "--url", self.node.url, typed="\n")
         self.assertEqual(code, 1)
         self.assertIn("  asked/a\n  asked/b\nDelete 2 topics with up to 3 messages (", shown)
-        self.assertEqual(self.run_here("topics", "delete", "asked/#", "--dry-run", "--json")[1], '{"topic":"asked/a"}\n{"topic":"asked/b"}\n')
-        self.assertEqual(on_terminal("topics", "delete", "asked/a", "--yes", "--json", "--url", self.node.url), (0, '{"deleted":1}\n'))
-        self.assertIn("1 topic deleted", on_terminal("topics", "delete", "asked/#", "--url", self.node.url, typed="y\n")[1])
+        self.assertEqual(
+            self.run_here("topics", "delete", "asked/#", "--dry-run", "--json")[1],
+            '{"topic":"asked/a"}\n{"topic":"asked/b"}\n',
+        )
+        self.assertEqual(
+            on_terminal("topics", "delete", "asked/a", "--yes", "--json", "--url", self.node.url),
+            (0, '{"deleted":1}\n'),
+        )
+        self.assertIn(
+            "1 topic deleted", on_terminal("topics", "delete", "asked/#", "--url", self.node.url, typed="y\n")[1]
+        )
 
     def test_options_of_publish(self):
         """`pub` sets type, event, retention, idempotency key and condition, and checks JSON before it publishes"""
-        response = json.loads(self.run_here("pub", "opt/a", '{"x":1}', "--content-type", "application/json", "--type", "made", "--retain", "--key", "k", "--json")[1])
+        response = json.loads(
+            self.run_here(
+                "pub",
+                "opt/a",
+                '{"x":1}',
+                "--content-type",
+                "application/json",
+                "--type",
+                "made",
+                "--retain",
+                "--key",
+                "k",
+                "--json",
+            )[1]
+        )
         self.assertFalse(response["duplicate"])
         self.assertTrue(json.loads(self.run_here("pub", "opt/a", '{"x":1}', "--key", "k", "--json")[1])["duplicate"])
         event = self.node.json("/v1/events?topic=opt/a&since=earliest")["events"][0]
@@ -280,7 +385,10 @@ class CommandTests(unittest.TestCase):
         with tempfile.TemporaryDirectory() as folder:
             cursor_file = str(pathlib.Path(folder) / "place")
             self.run_here("pub", "place/a", "-", input="1\n2\n3\n")
-            self.assertEqual(self.run_here("sub", "place/#", "--since", "earliest", "--cursor-file", cursor_file, "-n", "2")[1], "1\n2\n")
+            self.assertEqual(
+                self.run_here("sub", "place/#", "--since", "earliest", "--cursor-file", cursor_file, "-n", "2")[1],
+                "1\n2\n",
+            )
             self.run_here("pub", "place/a", "4")
             self.assertEqual(self.run_here("sub", "place/#", "--cursor-file", cursor_file, "-n", "2")[1], "3\n4\n")
             pathlib.Path(cursor_file).write_text("nonsense")
@@ -297,7 +405,9 @@ class CommandTests(unittest.TestCase):
         self.assertIn("billing", self.run_here("consumers")[1])
         # --since applies to a new consumer only. An existing one resumes at its position.
         self.assertEqual(self.run_here("pub", "consumed/new", "first")[0], 0)
-        self.assertEqual(self.run_here("sub", "consumed/new", "--consumer", "fresh", "--since", "earliest", "-n", "1")[1], "first\n")
+        self.assertEqual(
+            self.run_here("sub", "consumed/new", "--consumer", "fresh", "--since", "earliest", "-n", "1")[1], "first\n"
+        )
         self.assertEqual(self.run_here("consumers", "delete", "fresh")[0], 0)
         self.assertEqual(self.run_here("consumers", "reset", "billing", "--since", "earliest")[0], 0)
         self.assertEqual(self.run_here("consumers", "delete", "billing")[0], 0)
@@ -309,7 +419,9 @@ class CommandTests(unittest.TestCase):
     def test_lines_through_kill(self):
         """`pub -` loses and duplicates no line when the node is killed and restarted"""
         with Node() as node:
-            publisher = subprocess.Popen([str(BINARY), "pub", "lines", "-", "--url", node.url], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL)
+            publisher = subprocess.Popen(
+                [str(BINARY), "pub", "lines", "-", "--url", node.url], stdin=subprocess.PIPE, stderr=subprocess.DEVNULL
+            )
             for number in range(2000):
                 publisher.stdin.write(f"{number}\n".encode())
                 publisher.stdin.flush()
@@ -335,24 +447,49 @@ class ContextTests(unittest.TestCase):
     def test_context(self):
         """A context saves address and credentials in a private file. Its credentials go to no other address unless you name it."""
         with tempfile.TemporaryDirectory() as home:
+
             def tidings(*words, **variables):
                 return run(*words, environment={"XDG_CONFIG_HOME": "", "HOME": home, **variables})
+
             secret = pathlib.Path(home, "secret")
             secret.write_text("s" * 32)
-            token = json.loads(tidings("token", "--secret-file", str(secret), "--user", "ann", "--publish", "a", "--json")[1])["token"]
+            token = json.loads(
+                tidings("token", "--secret-file", str(secret), "--user", "ann", "--publish", "a", "--json")[1]
+            )["token"]
             with Node("--jwt-secret-file", str(secret)) as node:
-                self.assertEqual(tidings("context", "save", "other", "--url", f"127.0.0.1:{free_port()}", "--user", "bob", TIDINGS_PASSWORD="hidden")[0], 0)
+                self.assertEqual(
+                    tidings(
+                        "context",
+                        "save",
+                        "other",
+                        "--url",
+                        f"127.0.0.1:{free_port()}",
+                        "--user",
+                        "bob",
+                        TIDINGS_PASSWORD="hidden",
+                    )[0],
+                    0,
+                )
                 self.assertEqual(tidings("context", "save", "here", "--url", node.url, TIDINGS_TOKEN=token)[0], 0)
                 self.assertEqual(pathlib.Path(home, ".config/tidings/contexts.json").stat().st_mode & 0o777, 0o600)
                 self.assertEqual(tidings("pub", "a", "1")[0], 0)
-                for refused in (tidings("pub", "a", "1", "--url", node.url), tidings("pub", "a", "1", TIDINGS_URL=node.url), tidings("pub", "a", "1", "--token", "x")):
+                for refused in (
+                    tidings("pub", "a", "1", "--url", node.url),
+                    tidings("pub", "a", "1", TIDINGS_URL=node.url),
+                    tidings("pub", "a", "1", "--token", "x"),
+                ):
                     self.assertIn("HTTP 401", refused[2])
                 tidings("context", "use", "other")
                 self.assertIn("cannot reach", tidings("pub", "a", "1")[2])
-                self.assertEqual(tidings("pub", "a", "1", "--context", "here", TIDINGS_URL="ftp://a", TIDINGS_TOKEN="x")[0], 0)
+                self.assertEqual(
+                    tidings("pub", "a", "1", "--context", "here", TIDINGS_URL="ftp://a", TIDINGS_TOKEN="x")[0], 0
+                )
             self.assertRegex(tidings("context")[1], r"^NAME .*\nhere +\S+ +token\nother +\S+ +password of bob +yes\n$")
             tidings("context", "delete", "other")
-            self.assertEqual(json.loads(tidings("context", "--json")[1]), {"name": "here", "url": node.url, "credentials": "token", "current": False})
+            self.assertEqual(
+                json.loads(tidings("context", "--json")[1]),
+                {"name": "here", "url": node.url, "credentials": "token", "current": False},
+            )
 
 
 class StandaloneTests(unittest.TestCase):

@@ -29,14 +29,18 @@ class DeletionTests(unittest.TestCase):
             until(lambda: not node.files_with(b"secret-"), 40, "no file to contain deleted data")
             node.kill()
             node.start()
-            self.assertEqual([event["data"] for event in node.json("/v1/events?topic=%23&since=earliest")["events"]], ["visible"])
+            self.assertEqual(
+                [event["data"] for event in node.json("/v1/events?topic=%23&since=earliest")["events"]], ["visible"]
+            )
 
     def test_many_topics(self):
         """`tidings topics delete` finds all topics, also if they need several pages"""
         with Node("--shards", "2") as node:
             topics = sorted(f"many/{number}/" + "x" * 200 for number in range(3000))
             body = "".join(f'{{"topic":"{topic}","data":1}}\n' for topic in topics)
-            self.assertEqual(node.request("POST", "/v1/publish", body, {"Content-Type": "application/x-ndjson"})[0], 200)
+            self.assertEqual(
+                node.request("POST", "/v1/publish", body, {"Content-Type": "application/x-ndjson"})[0], 200
+            )
             self.assertEqual(tidings(node, "topics", "delete", "many/#", "--dry-run").stdout.split(), topics)
 
     def test_cut_off(self):
@@ -44,7 +48,12 @@ class DeletionTests(unittest.TestCase):
         with Cluster(brokers=3, edges=0, options=("--shards", "1")) as cluster:
             alone = cluster.brokers[0]
             alone.publish("lamp", "on", method="PUT")
-            paths = ("/v1/topics/lamp", "/v1/topics/unknown", "/v1/events?topic=lamp&since=earliest", "/v1/history?topic=lamp")
+            paths = (
+                "/v1/topics/lamp",
+                "/v1/topics/unknown",
+                "/v1/events?topic=lamp&since=earliest",
+                "/v1/history?topic=lamp",
+            )
             self.assertEqual([alone.get(path)[1]["Tidings-Behind"] for path in paths], [None] * len(paths))
             for broker in cluster.brokers[1:]:
                 broker.kill()
@@ -66,8 +75,10 @@ class CurrentValueTests(unittest.TestCase):
     def test_limit(self):
         """At the limit, a new current value is refused. Values can still be replaced and cleared, and messages published"""
         with Node("--shards", "1", "--memory", "1MiB") as node:
+
             def put(topic):
                 return node.request("PUT", f"/v1/topics/{topic}", b"x" * 100_000)
+
             self.assertEqual([put(topic)[0] for topic in "abac"], [200, 200, 200, 507])
             self.assertIn(b"no memory", put("c")[2])
             node.publish("c", b"x" * 1500)

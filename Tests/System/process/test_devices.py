@@ -55,7 +55,12 @@ class Fleet:
 
     def add(self, *devices):
         for start in range(0, len(devices), 1000):
-            self.secrets |= {item["name"]: item["secret"] for item in call(self.other, "POST", "/v1/devices", {"names": devices[start:start + 1000]}, 201)["items"]}
+            self.secrets |= {
+                item["name"]: item["secret"]
+                for item in call(self.other, "POST", "/v1/devices", {"names": devices[start : start + 1000]}, 201)[
+                    "items"
+                ]
+            }
         # The edges know the devices when they know a later one.
         marker = call(self.other, "POST", "/v1/devices", {"names": ["marker"]}, 201)["items"][0]["secret"]
         for edge in self.cluster.edges:
@@ -64,11 +69,19 @@ class Fleet:
 
     def connect(self, user, client_id=None, **options):
         password = self.secrets.get(user) or create_token(SECRET, user, 600)
-        self.clients.append(wire.Client(self.port, user if client_id is None else client_id, timeout=30, user=user, password=password, **options))
+        self.clients.append(
+            wire.Client(
+                self.port, user if client_id is None else client_id, timeout=30, user=user, password=password, **options
+            )
+        )
         return self.clients[-1]
 
     def wait_for(self, name, **fields):
-        return until(lambda: having(json.loads(self.other.get(f"/v1/devices/{name}", ADMIN)[2]), **fields), 30, f"{name} to have {fields}")
+        return until(
+            lambda: having(json.loads(self.other.get(f"/v1/devices/{name}", ADMIN)[2]), **fields),
+            30,
+            f"{name} to have {fields}",
+        )
 
 
 @pytest.fixture
@@ -92,22 +105,47 @@ def test_states(fleet):
     # A connection that is refused does not count as seen.
     with pytest.raises(ConnectionError):
         fleet.connect("idle", will=("forbidden", b""))
-    assert [(item["name"], item["state"]) for item in listed(node)] == [(name, "never-seen") for name in ("clean", "idle", "kept", "poster")]
+    assert [(item["name"], item["state"]) for item in listed(node)] == [
+        (name, "never-seen") for name in ("clean", "idle", "kept", "poster")
+    ]
 
-    kept = fleet.connect("kept", "display", clean=False, session_expiry=600, keep_alive=45, will=("status/kept", b"offline", 1, True, {"will_delay": 300}))
+    kept = fleet.connect(
+        "kept",
+        "display",
+        clean=False,
+        session_expiry=600,
+        keep_alive=45,
+        will=("status/kept", b"offline", 1, True, {"will_delay": 300}),
+    )
     kept.subscribe(("commands/kept", 1))
     clean = fleet.connect("clean", "", version=wire.V311, keep_alive=90)
     will = {"topic": "status/kept", "payload": "offline", "qos": 1, "retain": True, "delay": 300}
-    row, = listed(node, "search=kept")
-    assert having(row, state="online", clientId="display", node=fleet.edge.name, protocolVersion="5.0", keepAlive=45, will=will, session={"expiry": 600}), row
+    (row,) = listed(node, "search=kept")
+    assert having(
+        row,
+        state="online",
+        clientId="display",
+        node=fleet.edge.name,
+        protocolVersion="5.0",
+        keepAlive=45,
+        will=will,
+        session={"expiry": 600},
+    ), row
     page = show(node, "kept")
-    assert having(page, **row) and [part["filters"] for part in page["clients"] + page["sessions"]] == [["commands/kept"]] * 2
+    assert (
+        having(page, **row)
+        and [part["filters"] for part in page["clients"] + page["sessions"]] == [["commands/kept"]] * 2
+    )
     assert show(node, "display")["user"] == "kept"
 
     clean.send(wire.disconnect())
-    left = fleet.wait_for("clean", state="offline", reason="client-left", protocolVersion="3.1.1", keepAlive=90, session=None)
+    left = fleet.wait_for(
+        "clean", state="offline", reason="client-left", protocolVersion="3.1.1", keepAlive=90, session=None
+    )
     assert left["address"].startswith("127.0.0.1:")
-    assert fleet.edge.request("POST", "/v1/topics/status/poster", "1", basic("poster", fleet.secrets["poster"]))[0] == 200
+    assert (
+        fleet.edge.request("POST", "/v1/topics/status/poster", "1", basic("poster", fleet.secrets["poster"]))[0] == 200
+    )
     fleet.wait_for("poster", state="offline", transport="http")
     kept.socket.close()
     fleet.wait_for("kept", state="offline", reason="connection-closed")
@@ -133,6 +171,7 @@ def test_late_report(fleet):
     ended = {"state": "offline", "transport": "mqtt", "reason": "client-left"}
     # One connection stays on one event loop, which reports in order. So the witness is stored after the late report.
     with contextlib.closing(http.client.HTTPConnection(fleet.other.host, fleet.other.port, timeout=30)) as connection:
+
         def sign_in(name):
             connection.request("GET", "/v1/access", headers=basic(name, fleet.secrets[name]))
             response = connection.getresponse()
@@ -178,7 +217,9 @@ def test_names(fleet):
     for name in [*"abcdefghijkl", "shared"]:
         fleet.connect("shared", name, clean=False, session_expiry=600)
     page = show(node, "shared")
-    assert (page["connections"], page["more"], len(page["sessions"])) == (13, True, 10) and "shared" in [each["clientId"] for each in page["sessions"]]
+    assert (page["connections"], page["more"], len(page["sessions"])) == (13, True, 10) and "shared" in [
+        each["clientId"] for each in page["sessions"]
+    ]
     assert having(show(node, "shared", "owner=user:shared"), connections=1, more=None)
 
 
@@ -186,9 +227,14 @@ def test_revocation(fleet):
     """A revoked device is listed as such, and its retained will replaces its status at once. Other wills are discarded"""
     node = fleet.other
     fleet.add("stolen", "sold")
-    for name, method, path, body in [("stolen", "POST", "/v1/revocations", {"user": "stolen"}), ("sold", "DELETE", "/v1/devices/sold", None)]:
+    for name, method, path, body in [
+        ("stolen", "POST", "/v1/revocations", {"user": "stolen"}),
+        ("sold", "DELETE", "/v1/devices/sold", None),
+    ]:
         other = fleet.connect(name, "other", will=(f"last/{name}", b"words", 1, False))
-        device = fleet.connect(name, clean=False, session_expiry=600, will=(f"status/{name}", b"offline", 1, True, {"will_delay": 300}))
+        device = fleet.connect(
+            name, clean=False, session_expiry=600, will=(f"status/{name}", b"offline", 1, True, {"will_delay": 300})
+        )
         assert device.publish(f"status/{name}", b"online", 1, retain=True) == 0
         call(node, method, path, body)
         assert (other.packet().code, device.packet().code) == (0x87, 0x87)
@@ -208,12 +254,21 @@ def test_killed_node(fleet):
     def connect():
         with contextlib.suppress(ConnectionError):
             return fleet.connect("pump")
+
     until(connect, 30, "the edge to know the device")
     fleet.connect("guest", "phone", clean=False, session_expiry=600)
-    until(lambda: b'tidings_devices_seen{shard="0"} 1\n' in fleet.cluster.brokers[0].get("/metrics")[2], 30, "the sighting")
+    until(
+        lambda: b'tidings_devices_seen{shard="0"} 1\n' in fleet.cluster.brokers[0].get("/metrics")[2],
+        30,
+        "the sighting",
+    )
     fleet.edge.kill()
     fleet.wait_for("pump", state="offline")
-    until(lambda: [item["state"] for item in call(fleet.other, "GET", "/v1/devices")["items"]] == ["offline"] * 2, 60, "the end of the connections")
+    until(
+        lambda: [item["state"] for item in call(fleet.other, "GET", "/v1/devices")["items"]] == ["offline"] * 2,
+        60,
+        "the end of the connections",
+    )
 
 
 def test_without_access_control():
@@ -224,7 +279,13 @@ def test_without_access_control():
         clients = [wire.Client(port, "", keep_alive=0) for _ in range(520)]
         try:
             assert len(set(names(node, "state=online", limit=300))) == 520
-            assert having(until(lambda: listed(node, "state=offline"))[0], name="away", protocolVersion="3.1.1", keepAlive=20, owner=None)
+            assert having(
+                until(lambda: listed(node, "state=offline"))[0],
+                name="away",
+                protocolVersion="3.1.1",
+                keepAlive=20,
+                owner=None,
+            )
         finally:
             for client in clients:
                 client.socket.close()

@@ -29,7 +29,9 @@ def try_to_publish(node, turn):
     acknowledged = {}
     for topic in TOPICS[:4]:
         try:
-            status, _, response = node.request("POST", f"/v1/topics/{topic}", body=f"message {turn}".encode(), timeout=1)
+            status, _, response = node.request(
+                "POST", f"/v1/topics/{topic}", body=f"message {turn}".encode(), timeout=1
+            )
         except OSError:
             continue
         if status == 200:
@@ -52,16 +54,24 @@ class ClusterTests(unittest.TestCase):
             cluster.wait_healthy()
             earlier = {broker: durable_marks(broker.data) for broker in (damaged, whole)}
             lagging.kill()
-            until(lambda: try_to_publish(edge, "x") .keys() == set(TOPICS[:4]), 20, "publishing to work without one broker")
+            until(
+                lambda: try_to_publish(edge, "x").keys() == set(TOPICS[:4]), 20, "publishing to work without one broker"
+            )
             publish(edge, range(3, 20))
             damaged.kill()
             whole.kill()
             for broker in (damaged, whole):
-                self.assertGreater(cut_power(broker.data, earlier[broker]), 8, "too few files changed through the group log")
+                self.assertGreater(
+                    cut_power(broker.data, earlier[broker]), 8, "too few files changed through the group log"
+                )
             damage(GroupLog(damaged.data))
             damaged.start(wait=False)
             lagging.start(wait=False)
-            found = until(lambda: re.search(r'group-0.log is damaged.* shards="?([0-9 ]+)', damaged.whole_log()), 20, "the broker to report the damage")
+            found = until(
+                lambda: re.search(r'group-0.log is damaged.* shards="?([0-9 ]+)', damaged.whole_log()),
+                20,
+                "the broker to report the damage",
+            )
             affected = {int(shard) for shard in found[1].split()}
             # If a shard that lost messages accepted new ones now, they would get the offsets of the lost ones.
             acknowledged, deadline = {}, time.monotonic() + 5
@@ -71,7 +81,9 @@ class ClusterTests(unittest.TestCase):
             cluster.wait_healthy(60)
             self.assertIn("repaired", damaged.whole_log())
             forgotten = {topic for topic, shard in acknowledged.items() if shard in affected}
-            self.assertEqual(forgotten, set(), "acknowledged by a broker that had lost messages and one that was behind")
+            self.assertEqual(
+                forgotten, set(), "acknowledged by a broker that had lost messages and one that was behind"
+            )
             publish(edge, [20])
             for topic in TOPICS:
                 read = [data for _, data in cluster.read_all(topic) if data.split()[1].isdigit()]
@@ -105,7 +117,9 @@ class ClusterTests(unittest.TestCase):
             until(lambda: is_balanced(edge, names), 60, "broker-4 to have all its replicas again")
             self.assertTrue(fourth.is_running)
             for topic in TOPICS:
-                self.assertEqual([data for _, data in cluster.read_all(topic)], [f"message {turn}" for turn in range(20)])
+                self.assertEqual(
+                    [data for _, data in cluster.read_all(topic)], [f"message {turn}" for turn in range(20)]
+                )
 
 
 class StandaloneTests(unittest.TestCase):
@@ -122,11 +136,15 @@ class StandaloneTests(unittest.TestCase):
                 node.start(wait=False)
                 until(lambda: node.whole_log().count("group-0.log") > reports, 10, "the broker to report the damage")
                 responses = until(lambda: self.publish_each(node), 10, "responses from the node")
-                self.assertEqual(set(responses), {200, 503}, "some shards must accept publishes, and some must refuse them")
+                self.assertEqual(
+                    set(responses), {200, 503}, "some shards must accept publishes, and some must refuse them"
+                )
                 # The node was only killed, so its files contain everything.
                 for topic in TOPICS:
                     events = node.json(f"/v1/events?topic={topic}&since=earliest")["events"]
-                    self.assertEqual([event["data"] for event in events][:20], [f"message {turn}" for turn in range(20)])
+                    self.assertEqual(
+                        [event["data"] for event in events][:20], [f"message {turn}" for turn in range(20)]
+                    )
                 node.kill()
 
     @staticmethod
@@ -166,7 +184,7 @@ class FormatTests(unittest.TestCase):
             log = bytearray(path.read_bytes())
             for head in (0, 4096):
                 log[head + 12] = 3
-                log[head + 8:head + 12] = crc32c(log[head + 12:head + 512]).to_bytes(4, "little")
+                log[head + 8 : head + 12] = crc32c(log[head + 12 : head + 512]).to_bytes(4, "little")
             path.write_bytes(log)
             before = self.contents(node.data)
             code, output = run_to_exit(node.command())

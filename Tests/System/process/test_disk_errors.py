@@ -56,11 +56,19 @@ def test_standalone_node_with_any_damaged_file(damage, tmp_path):
             shutil.rmtree(node.data)
             shutil.copytree(tmp_path / "intact", node.data)
             damage(pathlib.Path(node.data, name))
-            logs = {path: path.read_bytes() for path in pathlib.Path(node.data).glob("shards/1/*.log") if path.name == name.name}
+            logs = {
+                path: path.read_bytes()
+                for path in pathlib.Path(node.data).glob("shards/1/*.log")
+                if path.name == name.name
+            }
             node.start()
             status, _, page = node.get("/v1/events?topic=%2B/orders&since=earliest&limit=1000")
             if status != 200 or page.count(b'"position"') != 2 * len(TOPICS):
-                until(lambda: any(why.startswith("shard 1: ") for why in summary(node)["why"]), 20, f"the status to report {name}")
+                until(
+                    lambda: any(why.startswith("shard 1: ") for why in summary(node)["why"]),
+                    20,
+                    f"the status to report {name}",
+                )
                 assert all(path.read_bytes() == content for path, content in logs.items()), name
             node.kill()
 
@@ -92,7 +100,9 @@ def test_failing_syncs_pass(brokers):
         for error in (errno.EIO, errno.ENOSPC):
             publish_all(edge, "acknowledged")
             cluster.fail_syncs(error)
-            until(lambda: summary(edge)["publishing"] == "stopped", 20, "the status to notice, although nobody publishes")
+            until(
+                lambda: summary(edge)["publishing"] == "stopped", 20, "the status to notice, although nobody publishes"
+            )
             cluster.fail_syncs(0)
             until(lambda: is_accepted(edge), 20, "publishing to return")
             cluster.wait_healthy()
@@ -127,7 +137,11 @@ def test_without_inodes_the_status_says_so():
     with SmallDisk(64, inodes=40) as disk, Node("--shards", "1", data=disk.data) as node:
         others = disk.use_all_inodes()
         until(lambda: not is_accepted(node, "x" * 500_000), 30, "the log to need a new file")
-        until(lambda: summary(node)["publishing"] == "stopped" and "inodes" in str(summary(node)["why"]), 20, "the status to name the cause")
+        until(
+            lambda: summary(node)["publishing"] == "stopped" and "inodes" in str(summary(node)["why"]),
+            20,
+            "the status to name the cause",
+        )
         for file in others:
             file.unlink()
         until(lambda: is_accepted(node), 20, "publishing to return")

@@ -45,10 +45,23 @@ class DeletionTests(unittest.TestCase):
             before = [size(broker) for broker in cluster.brokers]
             self.assertGreater(min(before), 24_000_000)
 
-            deleted = subprocess.run([str(BINARY), "topics", "delete", "users/ann/#", "--url", edge.url], capture_output=True, text=True, timeout=60)
+            deleted = subprocess.run(
+                [str(BINARY), "topics", "delete", "users/ann/#", "--url", edge.url],
+                capture_output=True,
+                text=True,
+                timeout=60,
+            )
             self.assertEqual(deleted.stderr, "24 topics deleted\n")
-            until(lambda: max(size(broker) for broker in cluster.brokers) < min(before) / 3, 60, "the disk space to be free")
-            until(lambda: not any(contains(broker, TEXT) for broker in cluster.brokers), 30, "no file to contain the deleted text")
+            until(
+                lambda: max(size(broker) for broker in cluster.brokers) < min(before) / 3,
+                60,
+                "the disk space to be free",
+            )
+            until(
+                lambda: not any(contains(broker, TEXT) for broker in cluster.brokers),
+                30,
+                "no file to contain the deleted text",
+            )
             self.assertEqual(cluster.read_all("kept/#"), kept)
 
             # A broker without data copies the logs, which no longer contain all entries.
@@ -56,7 +69,11 @@ class DeletionTests(unittest.TestCase):
             lost.kill()
             shutil.rmtree(lost.data)
             lost.start(wait=False)
-            until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3"]), 60, "broker-1 to store all its replicas again")
+            until(
+                lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3"]),
+                60,
+                "broker-1 to store all its replicas again",
+            )
             cluster.wait_healthy()
             cluster.brokers[1].kill()
             cluster.wait_for_leaders()
@@ -70,8 +87,21 @@ class DeletionTests(unittest.TestCase):
             for number in range(12):
                 for _ in range(2):
                     edge.publish(f"users/ann/{number}", TEXT * 1000)
-            subprocess.run([str(BINARY), "topics", "delete", "users/ann/#", "--url", edge.url], check=True, capture_output=True, timeout=60)
+            subprocess.run(
+                [str(BINARY), "topics", "delete", "users/ann/#", "--url", edge.url],
+                check=True,
+                capture_output=True,
+                timeout=60,
+            )
             # The first snapshot of a shard shows that its leader has begun.
-            until(lambda: len(list(pathlib.Path(cluster.brokers[0].data).glob("shards/*/*.snapshot"))) >= 6, 30, "the erasing to begin")
+            until(
+                lambda: len(list(pathlib.Path(cluster.brokers[0].data).glob("shards/*/*.snapshot"))) >= 6,
+                30,
+                "the erasing to begin",
+            )
             self.assertEqual(edge.request("POST", "/v1/cluster/nodes/broker-1/drain")[0] // 100, 2)
-            until(lambda: not any(contains(broker, TEXT) for broker in cluster.brokers), 60, "no file to contain the deleted text")
+            until(
+                lambda: not any(contains(broker, TEXT) for broker in cluster.brokers),
+                60,
+                "no file to contain the deleted text",
+            )

@@ -27,7 +27,11 @@ def contents(folder):
 def publish_until_acknowledged(edge, topic, text):
     """Publishes with an idempotency key until the message is acknowledged. Leaders may change in the meantime."""
     path = f"/v1/topics/{topic}"
-    until(lambda: edge.request("POST", path, body=text.encode(), headers={"Idempotency-Key": text})[0] == 200, 30, f"the acknowledgement of '{text}'")
+    until(
+        lambda: edge.request("POST", path, body=text.encode(), headers={"Idempotency-Key": text})[0] == 200,
+        30,
+        f"the acknowledgement of '{text}'",
+    )
 
 
 def make_diverged(cluster, count=PERSISTENT):
@@ -44,7 +48,9 @@ def make_diverged(cluster, count=PERSISTENT):
     old = pathlib.Path(cluster.folder, "old-copy")
     shutil.copytree(folder, old)
     first.start()
-    until(lambda: first.committed_offset(shard) > 0 and cluster.leader_of(shard), 30, "the two brokers to serve the shard")
+    until(
+        lambda: first.committed_offset(shard) > 0 and cluster.leader_of(shard), 30, "the two brokers to serve the shard"
+    )
     lost = [f"lost {number}" for number in range(count)]
     for text in lost:
         publish_until_acknowledged(edge, topic, text)
@@ -79,7 +85,10 @@ class DivergenceTests(unittest.TestCase):
             def reported():
                 why = " ".join(edge.status()["cluster"]["why"])
                 # The other broker's name appears as soon as broker-2 knows it.
-                return re.search(rf"broker-2, shard {shard}: diverged at offset \d+: broker-[13] has another version", why)
+                return re.search(
+                    rf"broker-2, shard {shard}: diverged at offset \d+: broker-[13] has another version", why
+                )
+
             for _ in range(2):
                 until(reported, 30, "the status to report the diverged shard")
                 self.assertTrue(second.is_running, second.log())
@@ -87,13 +96,15 @@ class DivergenceTests(unittest.TestCase):
                 self.assertEqual(second.metric("tidings_shard_diverged"), 1)
                 # Its other shards are intact and continue.
                 until(lambda: second.metric("tidings_shard_healthy") == 3, 30, "the other 3 shards to be healthy")
-                self.assertEqual([data for name, data in cluster.read_all(topic) if name == topic][2:], ["after 0", "after 1", "after 2"])
+                self.assertEqual(
+                    [data for name, data in cluster.read_all(topic) if name == topic][2:],
+                    ["after 0", "after 1", "after 2"],
+                )
                 publish_until_acknowledged(edge, "other/topic", "continues")
                 second.kill()
                 second.start()
             self.assertIn("diverged", second.whole_log())
             self.assertNotIn("repairing", second.whole_log())
-
 
     def test_rescue(self):
         """Messages that only the diverged broker has can be exported, and published again after it accepted the others' version. None is duplicated"""
@@ -106,7 +117,11 @@ class DivergenceTests(unittest.TestCase):
             self.assertIn("has not diverged", refused.stderr)
             second.start()
             why = rf"broker-2, shard {shard}: diverged at offset (\d+)"
-            offset = until(lambda: re.search(why, " ".join(edge.status()["cluster"]["why"])), 30, "the status to report the diverged shard")[1]
+            offset = until(
+                lambda: re.search(why, " ".join(edge.status()["cluster"]["why"])),
+                30,
+                "the status to report the diverged shard",
+            )[1]
             # Kill it, so that the newest messages may be in the group log only.
             second.kill()
             before = contents(second.data)
@@ -124,7 +139,9 @@ class DivergenceTests(unittest.TestCase):
             for _ in range(2):
                 published = tidings("pub", "--events", "--url", edge.url, input=exported.stdout)
                 self.assertEqual(published.returncode, 0, published.stderr)
-            self.assertEqual([data for _, data in cluster.read_all(topic)][2:], ["after 0", "after 1", "after 2", *lost])
+            self.assertEqual(
+                [data for _, data in cluster.read_all(topic)][2:], ["after 0", "after 1", "after 2", *lost]
+            )
 
     def test_deleted(self):
         """`export` leaves out deleted messages, whether the node was stopped or killed"""
@@ -156,7 +173,9 @@ class DivergenceTests(unittest.TestCase):
             events = [json.loads(line) for line in whole.stdout.splitlines()]
             self.assertEqual(len(events), 25)
             text, structured, binary, value, long = events[:5]
-            self.assertEqual((text["topic"], text["data"], text["key"], text["type"]), ("e/text", "plain", "own", "greeting"))
+            self.assertEqual(
+                (text["topic"], text["data"], text["key"], text["type"]), ("e/text", "plain", "own", "greeting")
+            )
             self.assertEqual(structured["data"], {"a": [1, 2]})
             self.assertEqual(base64.b64decode(binary["data_base64"]), bytes(range(256)))
             self.assertTrue(value["retain"])

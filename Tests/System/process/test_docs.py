@@ -30,7 +30,12 @@ def test_commands(path):
 
 def test_the_commands_are_found():
     assert len(DOCUMENTS) > 16
-    assert sum(len(list(block.steps())) for path in DOCUMENTS for block in Document(path).blocks if block.kind == "console") > 60
+    assert (
+        sum(
+            len(list(block.steps())) for path in DOCUMENTS for block in Document(path).blocks if block.kind == "console"
+        )
+        > 60
+    )
 
 
 class DocumentationTests(unittest.TestCase):
@@ -38,13 +43,38 @@ class DocumentationTests(unittest.TestCase):
         """The documentation contains WebSocket transcripts, and all code blocks have known types"""
         kinds = {block.kind for path in DOCS.rglob("*.md") for block in blocks(path)}
         self.assertLessEqual({"console", "websocket"}, kinds)
-        self.assertLessEqual(kinds, {
-            "", "console", "websocket", "sh", "python", "js", "tsx", "cpp", "html", "json", "json5", "nginx", "ini", "yaml", "text", "promql", "swift",
-            "php", "ruby", "go", "sql"})
+        self.assertLessEqual(
+            kinds,
+            {
+                "",
+                "console",
+                "websocket",
+                "sh",
+                "python",
+                "js",
+                "tsx",
+                "cpp",
+                "html",
+                "json",
+                "json5",
+                "nginx",
+                "ini",
+                "yaml",
+                "text",
+                "promql",
+                "swift",
+                "php",
+                "ruby",
+                "go",
+                "sql",
+            },
+        )
 
     def help(self, *words):
         flag = "--help-all" if words == ("serve",) else "--help"
-        return subprocess.run([LAB if words[:1] == ("bench",) else BINARY, *words, flag], capture_output=True, text=True, check=True).stdout
+        return subprocess.run(
+            [LAB if words[:1] == ("bench",) else BINARY, *words, flag], capture_output=True, text=True, check=True
+        ).stdout
 
     def options(self, *words):
         return re.findall(r"^\s+(?:-\w, )?(--[a-z-]+)", self.help(*words), re.MULTILINE)
@@ -98,7 +128,17 @@ class DocumentationTests(unittest.TestCase):
         self.assertGreater(len(names), 8)
         for name in names:
             self.assertIn(f"`{name}", text)
-        for header in ("Tidings-Event", "Tidings-TTL", "Tidings-Ack", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID", "Tidings-Cursor", "Tidings-Position"):
+        for header in (
+            "Tidings-Event",
+            "Tidings-TTL",
+            "Tidings-Ack",
+            "Idempotency-Key",
+            "If-Match",
+            "If-None-Match",
+            "Last-Event-ID",
+            "Tidings-Cursor",
+            "Tidings-Position",
+        ):
             self.assertIn(f"`{header}", text)
 
     def test_operations(self):
@@ -122,7 +162,9 @@ class DocumentationTests(unittest.TestCase):
         """conformance/mqtt.md lists exactly the MQTT statements that the tests name, with these tests"""
         named = {}
         for path in sorted((ROOT / "Tests/Unit/Protocols/Codecs/MQTT").glob("*.swift")):
-            for sentence, function in re.findall(r'@Test\(\s*"((?:[^"\\]|\\.)*)".*?func (\w+)', path.read_text(), re.DOTALL):
+            for sentence, function in re.findall(
+                r'@Test\(\s*"((?:[^"\\]|\\.)*)".*?func (\w+)', path.read_text(), re.DOTALL
+            ):
                 for statement in re.findall(STATEMENT, sentence):
                     named.setdefault(statement, set()).add(f"{path.stem}.{function}")
         for path in sorted((ROOT / "Tests/System/conformance").glob("test_mqtt_*.py")):
@@ -134,7 +176,11 @@ class DocumentationTests(unittest.TestCase):
                 named.setdefault(f"MQTT-{statement}", set()).add(f"{path.stem}.test_everything")
         self.assertGreater(len(named), 100)
         shown = {}
-        for statement, tests in re.findall(r"^\| (MQTT-[^|]+?) \|[^|]+\| ([^|]+) \|$", (ROOT / "Tests/System/conformance/mqtt.md").read_text(), re.MULTILINE):
+        for statement, tests in re.findall(
+            r"^\| (MQTT-[^|]+?) \|[^|]+\| ([^|]+) \|$",
+            (ROOT / "Tests/System/conformance/mqtt.md").read_text(),
+            re.MULTILINE,
+        ):
             shown[statement] = set(re.findall(r"`([^`]+)`", tests))
         self.assertEqual(shown, named)
 
@@ -181,7 +227,9 @@ class DocumentationTests(unittest.TestCase):
 
 def all_documents():
     """Returns all Markdown files of the repository."""
-    return [path for path in sorted(ROOT.rglob("*.md")) if not any(is_hidden(part) for part in path.relative_to(ROOT).parts)]
+    return [
+        path for path in sorted(ROOT.rglob("*.md")) if not any(is_hidden(part) for part in path.relative_to(ROOT).parts)
+    ]
 
 
 def is_hidden(name):

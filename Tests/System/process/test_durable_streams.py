@@ -49,14 +49,20 @@ class CrashTests(unittest.TestCase):
         node.terminate()
         [segment] = pathlib.Path(node.data, "shards").glob("*/*.log")
         written = segment.read_bytes()
-        for cut in (written.index(b'"message 0"') + 11, written.index(b'"message 25"'), written.index(b'"message 49"') + 11):
+        for cut in (
+            written.index(b'"message 0"') + 11,
+            written.index(b'"message 25"'),
+            written.index(b'"message 49"') + 11,
+        ):
             shutil.rmtree(node.data)
             shutil.copytree(before, node.data)
             segment.write_bytes(written[:cut].ljust(len(written), b"\0"))
             node.start()
             yield
             node.terminate()
-            exported = subprocess.run([BINARY, "export", "--data", node.data], check=True, capture_output=True).stdout.splitlines()
+            exported = subprocess.run(
+                [BINARY, "export", "--data", node.data], check=True, capture_output=True
+            ).stdout.splitlines()
             self.assertEqual([json.loads(line)["data"] for line in exported if b'"message ' in line], self.MESSAGES)
 
     def events(self, node):
@@ -66,8 +72,10 @@ class CrashTests(unittest.TestCase):
         """After a crash in the middle of an array, no protocol returns a part of it, and a retry stores all of it"""
         with Node("--shards", "1") as node:
             call(node, "PUT", "s/a", '"first"', JSON)
+
             def request():
                 return call(node, "POST", "s/a", json.dumps(self.MESSAGES), JSON | producer(0))
+
             for _ in self.cut_off(node, request):
                 self.assertEqual((json.loads(call(node, "GET", "s/a")[2]), self.events(node)), (["first"], ["first"]))
                 self.assertEqual(call(node, "POST", "s/a", '"next"', JSON | producer(1))[0], 409)
@@ -80,8 +88,10 @@ class CrashTests(unittest.TestCase):
         """After a crash in the middle of a PUT, the stream does not exist, and a retry creates all of it"""
         with Node("--shards", "1") as node:
             node.publish("other", "x")
+
             def request():
                 return call(node, "PUT", "s/a", json.dumps(self.MESSAGES), JSON)
+
             for _ in self.cut_off(node, request):
                 self.assertEqual((call(node, "GET", "s/a")[0], self.events(node)), (404, []))
                 self.assertEqual([request()[0], request()[0]], [201, 200])
@@ -92,11 +102,18 @@ class CrashTests(unittest.TestCase):
         with Node("--shards", "1") as node:
             data = "x" * 1_000_000
             call(node, "PUT", "source", data, TEXT | {"Stream-TTL": "2"})
-            self.assertEqual(call(node, "PUT", "fork", None, {"Stream-Forked-From": "/v1/streams/source", "Stream-TTL": "3600"})[0], 201)
+            self.assertEqual(
+                call(node, "PUT", "fork", None, {"Stream-Forked-From": "/v1/streams/source", "Stream-TTL": "3600"})[0],
+                201,
+            )
             until(lambda: not node.json("/v1/history?topic=source")["events"], 20, "the source to expire")
             node.terminate()
-            exported = subprocess.run([BINARY, "export", "--data", node.data], check=True, capture_output=True).stdout.splitlines()
-            self.assertTrue([(event["topic"], event["data"]) for event in map(json.loads, exported)] == [("fork", data)])
+            exported = subprocess.run(
+                [BINARY, "export", "--data", node.data], check=True, capture_output=True
+            ).stdout.splitlines()
+            self.assertTrue(
+                [(event["topic"], event["data"]) for event in map(json.loads, exported)] == [("fork", data)]
+            )
             node.start()
             self.assertTrue(call(node, "GET", "fork")[2].decode() == data)
 
@@ -108,7 +125,9 @@ class ClusterTests(unittest.TestCase):
             edge, name, numbers = cluster.edges[0], "n" * 1000, list(range(3700))
             self.assertEqual(call(edge, "PUT", name, json.dumps([0] * 10_000), JSON)[0], 413)
             self.assertEqual(call(edge, "PUT", name, json.dumps(numbers), JSON)[0], 201)
-            self.assertEqual(call(edge, "PUT", "fork", "-1", JSON | {"Stream-Forked-From": f"/v1/streams/{name}"})[0], 201)
+            self.assertEqual(
+                call(edge, "PUT", "fork", "-1", JSON | {"Stream-Forked-From": f"/v1/streams/{name}"})[0], 201
+            )
             self.assertEqual(json.loads(call(edge, "GET", "fork")[2]), [*numbers, -1])
 
 
@@ -118,11 +137,19 @@ class RetentionTests(unittest.TestCase):
         with Node("--shards", "1", "--retention", "1h,2MiB") as node:
             offset = call(node, "PUT", "s", "first")[1]["Stream-Next-Offset"]
             call(node, "POST", "s", "second")
+
             def is_trimmed():
                 call(node, "POST", "s", "x" * 200_000)
                 return call(node, "GET", f"s?offset={offset}")[0] == 410
+
             until(is_trimmed, 60, "retention to delete the first messages")
-            for query in (f"offset={offset}&live=sse", f"offset={offset}&live=long-poll", f"offset={offset}&live=stream", f"offset={START}", "live=stream"):
+            for query in (
+                f"offset={offset}&live=sse",
+                f"offset={offset}&live=long-poll",
+                f"offset={offset}&live=stream",
+                f"offset={START}",
+                "live=stream",
+            ):
                 stream = HTTPStream(node.port, f"/v1/streams/s?{query}")
                 stream.close()
                 self.assertEqual(stream.status, 410, query)
@@ -144,7 +171,9 @@ class AccessTests(unittest.TestCase):
         self.secret = secrets.token_hex(32).encode()
         (self.folder / "secret").write_bytes(self.secret)
         self.set_rules(self.RULES + "user bob subscribe t/ann/#\n")
-        self.node = self.enterContext(Node("--access", str(self.folder / "rules"), "--jwt-secret-file", str(self.folder / "secret")))
+        self.node = self.enterContext(
+            Node("--access", str(self.folder / "rules"), "--jwt-secret-file", str(self.folder / "secret"))
+        )
 
     def set_rules(self, text):
         (self.folder / "new").write_text(text)
@@ -161,7 +190,9 @@ class AccessTests(unittest.TestCase):
         self.status("ann", "PUT", "t/ann/s")
         for _ in range(16):
             self.status("ann", "POST", "t/ann/s", "x" * 1_000_000)
-        stream = HTTPStream(self.node.port, "/v1/streams/t/ann/s?live=stream", self.user("bob"), timeout=10, receive_buffer=4096)
+        stream = HTTPStream(
+            self.node.port, "/v1/streams/t/ann/s?live=stream", self.user("bob"), timeout=10, receive_buffer=4096
+        )
         self.addCleanup(stream.close)
         self.set_rules(self.RULES)
         until(lambda: self.status("bob", "HEAD", "t/ann/s") == 403, 10, "the new rules")
@@ -173,7 +204,9 @@ class AccessTests(unittest.TestCase):
         """The fork of a user who can only read a stream does not reserve its name"""
         self.status("ann", "PUT", "t/ann/s", "a")
         self.assertEqual(self.status("bob", "PUT", "t/bob/f", None, {"Stream-Forked-From": "/v1/streams/t/ann/s"}), 201)
-        self.assertEqual([self.status("ann", method, "t/ann/s") for method in ("DELETE", "GET", "PUT")], [204, 404, 201])
+        self.assertEqual(
+            [self.status("ann", method, "t/ann/s") for method in ("DELETE", "GET", "PUT")], [204, 404, 201]
+        )
         self.assertEqual(call(self.node, "GET", "t/bob/f", None, self.user("bob"))[2], b"a")
 
     def test_producers_of_users(self):
@@ -203,5 +236,9 @@ def test_offsets_and_forks_outlive_a_split():
         split(node, topics="moves/#")
         assert node.request("POST", "/v1/streams/moves/source", "3", JSON)[0] == 204
         assert node.request("PUT", "/v1/streams/late", "9", fork)[0] == 201
-        assert [node.json(f"/v1/streams/{name}?offset={offset}") for name in ("moves/source", "early", "late")] == [[2, 3], [8], [9]]
+        assert [node.json(f"/v1/streams/{name}?offset={offset}") for name in ("moves/source", "early", "late")] == [
+            [2, 3],
+            [8],
+            [9],
+        ]
         assert node.json("/v1/streams/late") == [1, 9]

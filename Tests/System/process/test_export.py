@@ -22,13 +22,17 @@ class ExportTests(unittest.TestCase):
             node.publish(topic, "value", method="PUT")
             node.publish(topic, None, headers, "DELETE")
         with socket.create_connection(("127.0.0.1", node.port)) as publisher:
-            publisher.sendall(b"POST /v1/topics/cut HTTP/1.1\r\nHost: localhost\r\nTidings-Split: lines\r\nContent-Length: 99\r\n\r\nline\n")
+            publisher.sendall(
+                b"POST /v1/topics/cut HTTP/1.1\r\nHost: localhost\r\nTidings-Split: lines\r\nContent-Length: 99\r\n\r\nline\n"
+            )
         until(lambda: events(node)[-1].get("type") == "tidings.interrupted", 10, "the interruption")
         return events(node)
 
     def assert_same_effect(self, lines, expected):
         with Node("--shards", "1") as other:
-            done = subprocess.run([BINARY, "pub", "--events", "--url", other.url], input=lines, capture_output=True, text=True, timeout=30)
+            done = subprocess.run(
+                [BINARY, "pub", "--events", "--url", other.url], input=lines, capture_output=True, text=True, timeout=30
+            )
             self.assertEqual(done.returncode, 0, done.stderr)
             self.assertEqual(events(other), expected)
             self.assertEqual(other.get("/v1/topics/cleared")[0], 404)
@@ -40,7 +44,12 @@ class ExportTests(unittest.TestCase):
         with Node("--shards", "1") as node:
             expected = self.fill(node)
             node.terminate()
-            self.assert_same_effect(subprocess.run([BINARY, "export", "--data", node.data], capture_output=True, text=True, check=True).stdout, expected)
+            self.assert_same_effect(
+                subprocess.run(
+                    [BINARY, "export", "--data", node.data], capture_output=True, text=True, check=True
+                ).stdout,
+                expected,
+            )
 
     def test_received_events(self):
         """Received events of the types tidings.closed and tidings.cleared can be published again, but not with data"""

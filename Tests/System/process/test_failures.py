@@ -40,31 +40,50 @@ def report(node, number, bad):
 @pytest.mark.parametrize("status", [400, 500])
 def test_one_bad_device_among_200(status):
     """199 devices stay current. The readings of the other one go to the failures with the receiver's answer, and arrive after their repair"""
+
     def newest():
         return {event["topic"]: event["data"] for _, event in accepted}
 
     # Several brokers would soon move a leader, and a webhook may then repeat messages.
-    with receiver(lambda event: (status, "not a number") if event["data"] == "garbage" else 204) as (url, accepted), Cluster(brokers=1, edges=1, shards=2) as cluster:
+    with (
+        receiver(lambda event: (status, "not a number") if event["data"] == "garbage" else 204) as (url, accepted),
+        Cluster(brokers=1, edges=1, shards=2) as cluster,
+    ):
         node = cluster.edges[0]
         call(node, "POST", "/v1/webhooks/fleet", 201, url=url, topics=["devices/#"], attempts=3)
         for number in range(1000):
             report(node, number, bad=7 if number < 3 else None)
-            until(lambda: sum(value == number for value in newest().values()) >= 199, 30, "the readings of the other devices")
+            until(
+                lambda: sum(value == number for value in newest().values()) >= 199,
+                30,
+                "the readings of the other devices",
+            )
             if newest().get("devices/7") == number:
                 break
         assert [event["data"] for _, event in accepted if event["topic"] == "devices/7"] == list(range(3, number + 1))
 
         found = failures(node)
-        assert [(event["data"], event["properties"]["failed-topic"], event["properties"]["failed-webhook"]) for event in found] == [("garbage", "devices/7", "fleet")] * 3
+        assert [
+            (event["data"], event["properties"]["failed-topic"], event["properties"]["failed-webhook"])
+            for event in found
+        ] == [("garbage", "devices/7", "fleet")] * 3
         assert found[0]["properties"]["failed-reason"] == f"The receiver answered with status {status}. not a number"
         assert "not a number" in run(node, "failures")
         until(lambda: "tidings failures" in run(node, "status"), 20, "the note in the status")
-        until(lambda: (shown := call(node, "GET", "/v1/webhooks/fleet", 200))["givenUp"] == 3 and shown["state"] == "ok", 20, "the webhook's state")
+        until(
+            lambda: (shown := call(node, "GET", "/v1/webhooks/fleet", 200))["givenUp"] == 3 and shown["state"] == "ok",
+            20,
+            "the webhook's state",
+        )
 
         assert "not a number" in call(node, "POST", f"/v1/failures/{found[0]['position']}", 409)["detail"]
         run(node, "failures", "resend", found[0]["position"], "--data", "21 degrees")
         repaired = accepted[-1][1]
-        assert (repaired["topic"], repaired["data"], repaired["position"]) == ("devices/7", "21 degrees", found[0]["properties"]["failed-position"])
+        assert (repaired["topic"], repaired["data"], repaired["position"]) == (
+            "devices/7",
+            "21 degrees",
+            found[0]["properties"]["failed-position"],
+        )
         assert "properties" not in repaired
         run(node, "failures", "discard", found[1]["position"])
         assert failures(node) == found[2:]
@@ -90,26 +109,41 @@ def test_a_receiver_that_is_down(status):
     is_up = threading.Event()
     with receiver(lambda _: 204 if is_up.is_set() else status) as (url, accepted), Node() as node:
         for number in range(3):
-            node.request("POST", "/v1/publish", json.dumps([{"topic": f"devices/{device}", "data": number} for device in range(5)]))
+            node.request(
+                "POST",
+                "/v1/publish",
+                json.dumps([{"topic": f"devices/{device}", "data": number} for device in range(5)]),
+            )
         call(node, "POST", "/v1/webhooks/fleet", 201, url=url, topics=["devices/#"], attempts=2, since="earliest")
-        until(lambda: node.metric('tidings_webhook_attempts_total{result="failed"}') >= 20, 60, "four attempts for each topic")
+        until(
+            lambda: node.metric('tidings_webhook_attempts_total{result="failed"}') >= 20,
+            60,
+            "four attempts for each topic",
+        )
         is_up.set()
         until(lambda: len(accepted) == 15, 60, "all messages")
         assert failures(node) == []
-        assert all([event["data"] for _, event in accepted if event["topic"] == f"devices/{device}"] == [0, 1, 2] for device in range(5))
+        assert all(
+            [event["data"] for _, event in accepted if event["topic"] == f"devices/{device}"] == [0, 1, 2]
+            for device in range(5)
+        )
 
 
 @pytest.mark.parametrize("status, bad, size", [(400, 20, 500_000), (500, 1, 500_000), (500, 1, 6_000_000)])
 def test_a_backlog_behind_a_bad_message(status, bad, size):
     """It is larger than the memory of the webhook. The other topics go on, and the good part of it arrives in order"""
     count = 10_000_000 // size + 2
-    with receiver(lambda event: status if event["data"].startswith("bad") else 204) as (url, accepted), Node("--shards", "1", "--max-message", "8MiB") as node:
+    with (
+        receiver(lambda event: status if event["data"].startswith("bad") else 204) as (url, accepted),
+        Node("--shards", "1", "--max-message", "8MiB") as node,
+    ):
         for number in range(count):
             node.publish("camera", f"{'bad' if number < bad else number} " + "x" * size)
         call(node, "POST", "/v1/webhooks/all", 201, url=url, topics=["#"], attempts=3, since="earliest")
 
         def pictures():
             return [int(event["data"].split()[0]) for _, event in accepted if event["topic"] == "camera"]
+
         until(lambda: node.publish("door", "open") and len(pictures()) >= count - bad, 60, "the good pictures")
         assert pictures() == list(range(bad, count))
         until(lambda: any(event["topic"] == "door" for _, event in accepted), 20, "the other topic")
@@ -123,7 +157,15 @@ def test_skipping():
         position = node.publish("news", "bad")["position"]
         node.publish("news", "good")
         for topic, at in [("news", position), ("$tidings/failures", None)]:
-            error = until(lambda: (shown := call(node, "GET", "/v1/webhooks/all", 200))["failedAttempts"] and shown["lastError"]["topic"] == topic and shown["lastError"], 20, topic)
+            error = until(
+                lambda: (
+                    (shown := call(node, "GET", "/v1/webhooks/all", 200))["failedAttempts"]
+                    and shown["lastError"]["topic"] == topic
+                    and shown["lastError"]
+                ),
+                20,
+                topic,
+            )
             assert at in (error["position"], None)
             run(node, "webhooks", "skip", "all")
         until(lambda: call(node, "GET", "/v1/webhooks/all", 200)["givenUp"] == 2, 20, "both messages")
@@ -142,36 +184,82 @@ def test_batches_and_headers():
 
     lines = [f"room,device={number % 50} celsius={number}" if number != 700 else "garbage" for number in range(1000)]
     with receiver(answer, is_raw=True) as (url, _), Node() as node:
-        node.request("POST", "/v1/publish", json.dumps([{"topic": f"devices/{number % 50}", "data": line, "datacontenttype": "text/plain"} for number, line in enumerate(lines)]))
-        run(node, "webhooks", "add", "influx", url, "devices/#", "--since", "earliest", "--format", "data", "--batch", "500", "--attempts", "2", "--header", "Authorization: Token abc")
+        node.request(
+            "POST",
+            "/v1/publish",
+            json.dumps(
+                [
+                    {"topic": f"devices/{number % 50}", "data": line, "datacontenttype": "text/plain"}
+                    for number, line in enumerate(lines)
+                ]
+            ),
+        )
+        run(
+            node,
+            "webhooks",
+            "add",
+            "influx",
+            url,
+            "devices/#",
+            "--since",
+            "earliest",
+            "--format",
+            "data",
+            "--batch",
+            "500",
+            "--attempts",
+            "2",
+            "--header",
+            "Authorization: Token abc",
+        )
         until(lambda: sum(len(got) for _, got in requests) == 999, 60, "all good lines")
         received = [line for _, got in requests for line in got]
-        assert all([line for line in received if f"={device} c" in line] == [line for line in lines if f"={device} c" in line] for device in range(50))
+        assert all(
+            [line for line in received if f"={device} c" in line] == [line for line in lines if f"={device} c" in line]
+            for device in range(50)
+        )
         assert len(requests) < 60 and max(len(got) for _, got in requests) == 500
-        assert {(headers["Authorization"], headers["Content-Type"]) for headers, _ in requests} == {("Token abc", "text/plain; charset=utf-8")}
+        assert {(headers["Authorization"], headers["Content-Type"]) for headers, _ in requests} == {
+            ("Token abc", "text/plain; charset=utf-8")
+        }
         assert [event["data"] for event in failures(node)] == ["garbage"]
         shown = call(node, "PUT", "/v1/webhooks/influx", 200, format="standard")
         assert shown["headers"] == ["Authorization"] and "abc" not in json.dumps(shown)
 
         node.publish("devices/1", '{\n"a": 1}', JSON)
-        headers, got = until(lambda: next((request for request in requests if any('"data":{' in line for line in request[1])), None), 20, "the event")
-        assert (headers["Content-Type"], headers["Authorization"], all(json.loads(line)["topic"] for line in got)) == ("application/x-ndjson", "Token abc", True)
+        headers, got = until(
+            lambda: next((request for request in requests if any('"data":{' in line for line in request[1])), None),
+            20,
+            "the event",
+        )
+        assert (headers["Content-Type"], headers["Authorization"], all(json.loads(line)["topic"] for line in got)) == (
+            "application/x-ndjson",
+            "Token abc",
+            True,
+        )
         for wrong in [{"Host": "other"}, {"webhook-id": "1"}, {"A": "1\r\nB: 2"}, {"A B": "1"}]:
             assert node.request("PUT", "/v1/webhooks/influx", json.dumps({"headers": wrong}))[0] == 400
 
 
 def test_a_job_that_kills_its_workers():
     """Its attempts are counted across nodes. Sent again, it reaches only its own group"""
+
     def poll(node, group, wait):
         status, _, body = node.get(f"/v1/events?group={group}&topic=jobs/%23&ackWait=1&attempts=3&limit=5&wait={wait}")
         events = json.loads(body)["events"] if status == 200 else []
-        if done := [event["position"] for event in events if event["data"] != "poison" or is_repaired or group == "audit"]:
+        if done := [
+            event["position"] for event in events if event["data"] != "poison" or is_repaired or group == "audit"
+        ]:
             call(node, "POST", f"/v1/groups/{group}/ack?topic=jobs/%23", 204, positions=done)
         return [event["data"] for event in events]
 
     def work(group, count):
         got = []
-        until(lambda: got.extend(poll(cluster.edges[len(got) % 2], group, 2)) or len(got) >= count, 60, f"{count} deliveries")
+        until(
+            lambda: got.extend(poll(cluster.edges[len(got) % 2], group, 2)) or len(got) >= count,
+            60,
+            f"{count} deliveries",
+        )
         return sorted(got)
 
     is_repaired = False
@@ -183,7 +271,11 @@ def test_a_job_that_kills_its_workers():
         assert work("audit", 3) == ["first", "last", "poison"]
         assert work("printers", 5) == ["first", "last", "poison", "poison", "poison"]
         [failure] = until(lambda: failures(node), 20, "the failure")
-        assert (failure["data"], failure["properties"]["failed-group"], failure["properties"]["failed-attempts"]) == ("poison", "printers", "3")
+        assert (failure["data"], failure["properties"]["failed-group"], failure["properties"]["failed-attempts"]) == (
+            "poison",
+            "printers",
+            "3",
+        )
         assert poll(node, "printers", 2) == []
         is_repaired = True
         call(cluster.edges[1], "POST", f"/v1/failures/{failure['position']}", 204)
@@ -193,9 +285,12 @@ def test_a_job_that_kills_its_workers():
 
 def test_the_neighbours_of_a_job_that_kills_its_worker():
     """They lose their leases with it each time, and are not given up"""
+
     def work():
         with contextlib.closing(WebSocket(node.port)) as socket:
-            socket.send({"op": "subscribe", "id": "w", "group": "printers", "topic": "jobs", "limit": 10, "attempts": 3})
+            socket.send(
+                {"op": "subscribe", "id": "w", "group": "printers", "topic": "jobs", "limit": 10, "attempts": 3}
+            )
             socket.message("subscribed")
             for text in jobs:
                 node.publish("jobs", text)
@@ -214,7 +309,11 @@ def test_the_neighbours_of_a_job_that_kills_its_worker():
 class WorkerWithAccessRulesTests(TestWithUsers):
     def test_giving_up(self):
         """A worker gives up a message of its own group with a reason, within its limit on writes. Only administrators see and resend it"""
-        node, ann, bob = self.start("user ann admin, publish #\nuser bob subscribe jobs/#, writes 1MiB/h\n"), basic("ann"), basic("bob")
+        node, ann, bob = (
+            self.start("user ann admin, publish #\nuser bob subscribe jobs/#, writes 1MiB/h\n"),
+            basic("ann"),
+            basic("bob"),
+        )
         poll, fail = "/v1/events?group=printers&topic=jobs/%23&wait=", "/v1/groups/printers/fail?topic=jobs/%23"
         secret = node.publish("secret", "x", ann)["position"]
         assert node.get(poll + "1", bob)[0] == 204
@@ -225,7 +324,10 @@ class WorkerWithAccessRulesTests(TestWithUsers):
         call(node, "POST", fail.replace("printers", "others"), 404, bob, topic="jobs/1", position=job["position"])
         call(node, "POST", fail, 204, bob, topic="jobs/1", position=job["position"], reason="out of paper")
         [failure] = failures(node, ann)
-        assert (failure["properties"]["failed-reason"], failure["properties"]["failed-owner"]) == ("out of paper", "user:bob")
+        assert (failure["properties"]["failed-reason"], failure["properties"]["failed-owner"]) == (
+            "out of paper",
+            "user:bob",
+        )
         assert node.get("/v1/history?topic=$tidings/failures", bob)[0] == 403
         call(node, "POST", f"/v1/failures/{failure['position']}", 403, bob)
         call(node, "POST", f"/v1/failures/{failure['position']}", 204, ann)

@@ -10,12 +10,21 @@ from harness.websocket import WebSocket
 class HostTests(unittest.TestCase):
     def statuses(self, node, name, **headers):
         host = {"Host": f"{name}:{node.port}"} | headers
-        return node.get("/v1/events?topic=a", host)[0], node.request("POST", "/v1/topics/a", "x", host | {"Origin": f"http://{host['Host']}"})[0]
+        return node.get("/v1/events?topic=a", host)[0], node.request(
+            "POST", "/v1/topics/a", "x", host | {"Origin": f"http://{host['Host']}"}
+        )[0]
 
     def test_rebinding(self):
         """A node without access control serves no page whose name was made to resolve to the node's address"""
         with Node("--shards", "1") as node:
-            for name in ("evil.example", "localhost.evil.example", "127.0.0.1.evil.example", "evillocalhost", "evil.local", "evil"):
+            for name in (
+                "evil.example",
+                "localhost.evil.example",
+                "127.0.0.1.evil.example",
+                "evillocalhost",
+                "evil.local",
+                "evil",
+            ):
                 self.assertEqual(self.statuses(node, name, **{"User-Agent": "Mozilla/5.0"}), (403, 403), name)
             for name in ("localhost", "LOCALHOST", "app.localhost", "127.0.0.1", "[::1]"):
                 self.assertEqual(self.statuses(node, name, **{"User-Agent": "Mozilla/5.0"}), (200, 200), name)
@@ -40,15 +49,30 @@ class CredentialTests(TestWithUsers):
         cookie = {"Cookie": f"tidings-token={self.token('ann')}; __Host-tidings-token={self.token('ann')}"}
 
         def publishes(origin, headers):
-            socket = WebSocket(node.port, headers=[f"Origin: {origin}", *(f"{name}: {value}" for name, value in headers.items())])
+            socket = WebSocket(
+                node.port, headers=[f"Origin: {origin}", *(f"{name}: {value}" for name, value in headers.items())]
+            )
             self.addCleanup(socket.socket.close)
             socket.send({"op": "publish", "ref": 1, "topic": "a", "data": "x"})
             while b'"ref":1' not in (answer := socket.receive()[1]):
                 pass
-            self.assertEqual(node.request("POST", "/v1/topics/a", "x", headers | {"Origin": origin})[0] == 200, b'"published"' in answer)
+            self.assertEqual(
+                node.request("POST", "/v1/topics/a", "x", headers | {"Origin": origin})[0] == 200,
+                b'"published"' in answer,
+            )
             return b'"published"' in answer
-        for origin, is_trusted in (("http://evil.example", False), ("null", False), ("https://app.example", True), (node.url, True)):
-            self.assertEqual([publishes(origin, each) for each in (cookie, basic("ann"), self.bearer("ann"))], [is_trusted, is_trusted, True], origin)
+
+        for origin, is_trusted in (
+            ("http://evil.example", False),
+            ("null", False),
+            ("https://app.example", True),
+            (node.url, True),
+        ):
+            self.assertEqual(
+                [publishes(origin, each) for each in (cookie, basic("ann"), self.bearer("ann"))],
+                [is_trusted, is_trusted, True],
+                origin,
+            )
 
     def test_cookie_prefix(self):
         """Over HTTPS, the cookie has the prefix __Host-, and one that another host of the site could have set does not count"""

@@ -69,6 +69,7 @@ class Page:
             with contextlib.suppress(OSError):
                 for line in self.lines():
                     self.heard.append(line)
+
         self.heard = []
         threading.Thread(target=collect, daemon=True).start()
         return self
@@ -102,6 +103,7 @@ class FastStream(SocketPage):
 
 class SocketIO(SocketPage):
     """In its protocol, 2 and 3 are ping and pong, 40 joins the namespace, and 42 is an event."""
+
     channel = "socketio"
 
     def __init__(self, side):
@@ -187,7 +189,9 @@ class Side:
             (folder / str(server)).mkdir()
             for block in blocks(GUIDE):
                 if block.kind != "console" and block.words:
-                    (folder / str(server) / block.words[0]).write_text("\n".join(block.lines).replace("redis://127.0.0.1:6379", self.url))
+                    (folder / str(server) / block.words[0]).write_text(
+                        "\n".join(block.lines).replace("redis://127.0.0.1:6379", self.url)
+                    )
 
     def start(self, command, **more):
         process = self.stack.enter_context(subprocess.Popen(command, cwd=self.folder, start_new_session=True, **more))
@@ -201,6 +205,7 @@ class Side:
 
 def test_broker_killed(tmp_path):
     """Each page gets every line of both application servers once, no subscriber is disconnected, and SSE resumes what Rails has published"""
+
     def say(number):
         for (_, side), page in pages.items():
             page.say(f"{side.name}/{number}")
@@ -211,23 +216,34 @@ def test_broker_killed(tmp_path):
             say(number)
             with contextlib.suppress(AssertionError):  # The comparison tells more than the timeout.
                 until(lambda: all(len(page.heard) >= len(said) for page in pages.values()), PATIENCE)
-            assert {(kind.__name__, side.name): sorted(page.heard) for (kind, side), page in pages.items() if sorted(page.heard) != sorted(said)} == {}
+            assert {
+                (kind.__name__, side.name): sorted(page.heard)
+                for (kind, side), page in pages.items()
+                if sorted(page.heard) != sorted(said)
+            } == {}
 
     def read(stream, count):
         with stream:
             return [json.loads(stream.message()[2])["text"] for _ in range(count)]
 
-    libraries = next(tools.installed("frameworks", "--no-deps", "--no-compile", *REQUIREMENTS).glob("lib/*/site-packages"))
+    libraries = next(
+        tools.installed("frameworks", "--no-deps", "--no-compile", *REQUIREMENTS).glob("lib/*/site-packages")
+    )
     # With one shard, the broker that is killed leads the channels of all frameworks.
     cluster = Cluster(shards=1, options=("--event-loops", "1"))
     with contextlib.ExitStack() as stack:
         sides = [Side(edge.name, port, tmp_path, stack) for edge, port in zip(cluster.edges, cluster.serve_redis())]
         stack.enter_context(cluster)
-        sides[0].start(["/usr/bin/python3", "-P", DRIVERS / "frameworks.py", *(str(side.python) for side in sides)], env={"PYTHONPATH": libraries})
+        sides[0].start(
+            ["/usr/bin/python3", "-P", DRIVERS / "frameworks.py", *(str(side.python) for side in sides)],
+            env={"PYTHONPATH": libraries},
+        )
         sides[0].start(["ruby", DRIVERS / "action_cable.rb", *(str(side.ruby) for side in sides)])
         until(lambda: all(side.is_serving() for side in sides), PATIENCE, "the application servers")
         pages = {(kind, side): kind(side).listen() for kind in FRAMEWORKS for side in sides}
-        until(lambda: all(kind.channel in side.watcher.confirmed for kind, side in pages), PATIENCE, "the subscriptions")
+        until(
+            lambda: all(kind.channel in side.watcher.confirmed for kind, side in pages), PATIENCE, "the subscriptions"
+        )
         address = re.search(r'new EventSource\("http://127.0.0.1:8080(.+?)"', GUIDE.read_text())[1]
         stream = SSEStream(cluster.edges[0].port, address, timeout=PATIENCE).wait_for_start()
 

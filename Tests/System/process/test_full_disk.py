@@ -30,7 +30,9 @@ def fill(node, method="POST"):
 
 
 def delete(node):
-    done = subprocess.run([str(BINARY), "topics", "delete", "old/#", "--url", node.url], capture_output=True, text=True, timeout=60)
+    done = subprocess.run(
+        [str(BINARY), "topics", "delete", "old/#", "--url", node.url], capture_output=True, text=True, timeout=60
+    )
     assert done.returncode == 0, done.stderr
 
 
@@ -54,7 +56,9 @@ class StandaloneTests(unittest.TestCase):
                 delete(node)
                 wait_for_space(node)
                 until(lambda: log_bytes(node) < 4 << 20, 30, "the space to be free")
-                self.assertEqual([event["data"] for event in node.json("/v1/events?topic=kept&since=earliest")["events"]], ["1"])
+                self.assertEqual(
+                    [event["data"] for event in node.json("/v1/events?topic=kept&since=earliest")["events"]], ["1"]
+                )
 
     def test_retention(self):
         """Retention continues on a disk that another program has filled"""

@@ -74,7 +74,10 @@ class GuessingTests(TestWithUsers):
         self.assert_signs_in(earlier)
         for number in range(100):
             self.send(basic("ann", number), GUESSER)
-        for connection in [self.send(ann, ELSEWHERE) for _ in range(16)] + [self.send(ann, connection=earlier), self.send(basic("bob"), GUESSER)]:
+        for connection in [self.send(ann, ELSEWHERE) for _ in range(16)] + [
+            self.send(ann, connection=earlier),
+            self.send(basic("bob"), GUESSER),
+        ]:
             # The hashes take over a second of processor time, which other tests share. To wait behind the guesses would take 95 s.
             self.assert_signs_in(connection, 20)
 
@@ -98,6 +101,7 @@ class GuessingTests(TestWithUsers):
         def summary(connection):
             lines = self.answer(connection, 10).split(b"\r\n")
             return [line for line in lines if not line.startswith(b"Date")]
+
         self.assertEqual(*([summary(each) for each in connections] for connections in attempts.values()))
         self.assertGreater(time.monotonic() - began, 1)
 

@@ -24,6 +24,7 @@ def write_files(page, folder, address):
 @pytest.mark.parametrize("command", ["php notify.php", "ruby notify.rb", "go run notify.go"])
 def test_other_languages(command, tmp_path):
     """Without a library, a publish whose response is lost is stored once, and only what can succeed later is repeated"""
+
     def run(server):
         write_files("guides/other-languages.md", tmp_path, server.url.removeprefix("http://"))
         return subprocess.run(command.split(), cwd=tmp_path, capture_output=True, text=True, timeout=PATIENCE)
@@ -33,7 +34,10 @@ def test_other_languages(command, tmp_path):
         balancer.loses = b'"duplicate":false'
         done = run(balancer)
         assert done.returncode == 0, done.stdout + done.stderr
-        assert len(node.json("/v1/history?topic=notifications/ann", {"Authorization": f"Bearer {done.stdout}"})["events"]) == 1
+        assert (
+            len(node.json("/v1/history?topic=notifications/ann", {"Authorization": f"Bearer {done.stdout}"})["events"])
+            == 1
+        )
 
     statuses = [503, 429, 403, 200]
     with website(lambda _: (statuses.pop(0), {}, "the reason")) as server:
@@ -49,8 +53,11 @@ def postgres():
 
 def test_postgresql(postgres, tmp_path):
     """Each reading becomes one row, although the worker, the node and the database are killed, and a bad message does not stop the worker"""
+
     def shell(command):
-        return subprocess.Popen(["sh", "-c", f"exec {command}"], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True)
+        return subprocess.Popen(
+            ["sh", "-c", f"exec {command}"], cwd=tmp_path, env=environment, stdout=subprocess.PIPE, text=True
+        )
 
     def publish(count):
         for _ in range(count):
@@ -72,8 +79,11 @@ def test_postgresql(postgres, tmp_path):
     sent = []
     with Node() as node, tidings.Client(node.url) as client:
         create, work, measure, show = write_files("tutorials/postgresql.md", tmp_path, node.address)
-        environment = os.environ | {
-            "PATH": f"{BINARY.parent}:/usr/bin:/bin", "PYTHONPATH": str(PYTHON_CLIENT), "TIDINGS_URL": node.url} | postgres.variables
+        environment = (
+            os.environ
+            | {"PATH": f"{BINARY.parent}:/usr/bin:/bin", "PYTHONPATH": str(PYTHON_CLIENT), "TIDINGS_URL": node.url}
+            | postgres.variables
+        )
         assert shell(create).communicate()[0] == "CREATE TABLE\n" * 2
         client.publish("sensors/0/temperature", "warm\0")
         worker = shell(work)
@@ -92,13 +102,17 @@ def test_postgresql(postgres, tmp_path):
             publish(20)
             until(lambda: stored()[-1] == sent[-1] and len(stored()) >= len(sent), PATIENCE, "all rows")
             assert stored() == sent
-            assert postgres.query("SELECT detail FROM problems") == [(r"sensors/0/temperature is not a number: 'warm\x00'",)]
+            assert postgres.query("SELECT detail FROM problems") == [
+                (r"sensors/0/temperature is not a number: 'warm\x00'",)
+            ]
             assert shell(measure).wait() == 0
             until(lambda: shell(show).communicate()[0] == "kitchen|21.5\n", PATIENCE, "the reading of the guide")
             # The second reading comes too soon for an acknowledgement of its own, and nothing follows.
             publish(2)
             lag = "/v1/events?topic=sensors/%2B/temperature&cursor="
-            until(lambda: not node.json(lag + acknowledged())["events"], PATIENCE, "the last readings to be acknowledged")
+            until(
+                lambda: not node.json(lag + acknowledged())["events"], PATIENCE, "the last readings to be acknowledged"
+            )
         finally:
             worker.kill()
             worker.wait()

@@ -31,7 +31,9 @@ OWNER = {"server": True, "manage": ["#"], "subscribe": ["#"]}
 
 
 def in_source(files, pattern):
-    found = {name for path in (ROOT / "Sources/Protocols").glob(files) for name in re.findall(pattern, path.read_text())}
+    found = {
+        name for path in (ROOT / "Sources/Protocols").glob(files) for name in re.findall(pattern, path.read_text())
+    }
     assert found, f"{files} no longer contains {pattern}"
     return sorted(found)
 
@@ -44,7 +46,9 @@ class Victim:
 
     def __init__(self, node, name):
         self.node, self.name, self.headers = node, name, bearer("ann", **OWNER) | TEXT
-        self.topics = self.topic, self.stream, self.unused = [f"{name}/{kind}" for kind in ("topic", "stream", "unused")]
+        self.topics = self.topic, self.stream, self.unused = [
+            f"{name}/{kind}" for kind in ("topic", "stream", "unused")
+        ]
         self.socket = node.websocket(self.headers)
         self.work()
         self.socket.send({"op": "unsubscribe", "id": "worker"})
@@ -58,10 +62,23 @@ class Victim:
         self.append("before", 0)
         # What an attacker would write into the fields with these names.
         self.known = {
-            "name": name, "consumer": name, "group": name, "clientId": name, "user": "ann", "owner": "user:ann", "position": self.position,
-            "positions": [self.position], "cursor": node.json(f"/v1/events?topic={self.topic}", self.headers)["cursor"], "force": True,
-            "id": node.json("/v1/clients?user=ann&limit=1", ADMIN)["items"][0]["id"], "key": name, "Idempotency-Key": name,
-            "Producer-Id": name, "Producer-Epoch": 9, "Producer-Seq": 0}
+            "name": name,
+            "consumer": name,
+            "group": name,
+            "clientId": name,
+            "user": "ann",
+            "owner": "user:ann",
+            "position": self.position,
+            "positions": [self.position],
+            "cursor": node.json(f"/v1/events?topic={self.topic}", self.headers)["cursor"],
+            "force": True,
+            "id": node.json("/v1/clients?user=ann&limit=1", ADMIN)["items"][0]["id"],
+            "key": name,
+            "Idempotency-Key": name,
+            "Producer-Id": name,
+            "Producer-Epoch": 9,
+            "Producer-Seq": 0,
+        }
 
     def session(self):
         return self.node.device(token("ann", **OWNER), self.name, clean=False, session_expiry=3600)
@@ -71,7 +88,9 @@ class Victim:
         self.socket.message("subscribed")
 
     def consume(self, start=""):
-        return self.node.json(f"/v1/events?topic={self.topic}&consumer={self.name}&ack=explicit&limit=1{start}", self.headers)
+        return self.node.json(
+            f"/v1/events?topic={self.topic}&consumer={self.name}&ack=explicit&limit=1{start}", self.headers
+        )
 
     def append(self, text, number):
         producer = {"Producer-Id": self.name, "Producer-Epoch": 0, "Producer-Seq": number, "Stream-Seq": number}
@@ -85,7 +104,9 @@ class Victim:
         self.node.publish(self.unused, "after", self.headers)
         for topic in self.topics:
             events = self.node.history(topic)
-            assert [event["data"] for event in events if event.get("data") in ("before", "after")] == ["before"] * (topic != self.unused) + ["after"]
+            assert [event["data"] for event in events if event.get("data") in ("before", "after")] == ["before"] * (
+                topic != self.unused
+            ) + ["after"]
             assert [event for event in events if re.match(r"tidings\.(?!cleared)", event.get("type", ""))] == []
         page = self.consume()
         assert ([event["data"] for event in page["events"]], page.get("gap")) == (["before"], None)
@@ -106,7 +127,12 @@ def resolved(part):
 def properties(schema):
     """Returns the fields of all objects that a schema allows, also within lists."""
     schema = resolved(schema)
-    parts = [*schema.get("oneOf", ()), *schema.get("anyOf", ()), *schema.get("allOf", ()), *([schema["items"]] if "items" in schema else ())]
+    parts = [
+        *schema.get("oneOf", ()),
+        *schema.get("anyOf", ()),
+        *schema.get("allOf", ()),
+        *([schema["items"]] if "items" in schema else ()),
+    ]
     return functools.reduce(dict.__or__, map(properties, parts), schema.get("properties", {}))
 
 
@@ -118,12 +144,16 @@ def combinations(victim, fields, required):
     """Yields the required fields with each value of each other field, and with all known values. `fields` has a schema for each (place, name)."""
     for topic in victim.topics if any(name in ("topic", "topics") for _, name in fields) else [victim.topic]:
         known = victim.known | {"topic": topic, "topics": [topic]}
-        base = {key: known.get(key[1], value) for key, value in required.items()} | {key: topic for key in fields if key[1] == "topic"}
+        base = {key: known.get(key[1], value) for key, value in required.items()} | {
+            key: topic for key in fields if key[1] == "topic"
+        }
         yield base
         yield base | {key: known[key[1]] for key in fields if key[1] in known}
         for (place, name), schema in fields.items():
             schema = resolved(schema)
-            values = schema.get("enum") or {"boolean": [True, False], "integer": [1]}.get(str(schema.get("type")), VALUES if place == "body" else TEXTS)
+            values = schema.get("enum") or {"boolean": [True, False], "integer": [1]}.get(
+                str(schema.get("type")), VALUES if place == "body" else TEXTS
+            )
             for value in [known[name]] if name in known else values:
                 yield base | {(place, name): value}
 
@@ -136,12 +166,20 @@ def text(value):
 
 
 def send(node, password, method, path, operation, chosen):
-    query, names, headers = ({name: text(value) for (place, name), value in chosen.items() if place == each} for each in ("query", "path", "header"))
+    query, names, headers = (
+        {name: text(value) for (place, name), value in chosen.items() if place == each}
+        for each in ("query", "path", "header")
+    )
     body = {name: value for (place, name), value in chosen.items() if place == "body"}
-    headers = {"Authorization": f"Bearer {password}", "Content-Type": "application/json" if body else "text/plain"} | headers
+    headers = {
+        "Authorization": f"Bearer {password}",
+        "Content-Type": "application/json" if body else "text/plain",
+    } | headers
     content = json.dumps(body) if body else "x" if "requestBody" in operation else None
     with Wire(node.port, 20) as wire, contextlib.suppress(ConnectionError):
-        wire.send(request(method.upper(), f"{path.format(**names)}?{urllib.parse.urlencode(query)}", headers, content)).finish_sending()
+        wire.send(
+            request(method.upper(), f"{path.format(**names)}?{urllib.parse.urlencode(query)}", headers, content)
+        ).finish_sending()
         assert wire.head().status != 500, chosen
 
 
@@ -155,11 +193,18 @@ def try_path(path, node, victim, password):
         required = {(each["in"], each["name"]): each.get("example", "1") for each in parameters if each.get("required")}
         if body := properties(json_body(operation).get("schema")):
             fields |= {("body", name): schema for name, schema in body.items()}
-            required |= {("body", name): value for name, value in json_body(operation).get("example", {"data": "x"}).items()}
+            required |= {
+                ("body", name): value for name, value in json_body(operation).get("example", {"data": "x"}).items()
+            }
         if "{topic}" in path and method != "get":
             fields = {("header", name): {} for name in EXTENSIONS} | fields
         with concurrent.futures.ThreadPoolExecutor(4) as pool:  # Some requests wait for seconds.
-            list(pool.map(functools.partial(send, node, password, method, path, operation), combinations(victim, fields, required)))
+            list(
+                pool.map(
+                    functools.partial(send, node, password, method, path, operation),
+                    combinations(victim, fields, required),
+                )
+            )
 
 
 def try_websocket(node, victim, password):
@@ -172,8 +217,10 @@ def try_websocket(node, victim, password):
         for first in range(0, len(messages), 100):
             socket = node.websocket({"Authorization": f"Bearer {password}"})
             with contextlib.closing(socket.socket), contextlib.suppress(ConnectionError):
-                for number, message in enumerate(messages[first:first + 100]):
-                    socket.send({"op": operation, "id": number} | ({"data": "x"} if operation == "publish" else {}) | message)
+                for number, message in enumerate(messages[first : first + 100]):
+                    socket.send(
+                        {"op": operation, "id": number} | ({"data": "x"} if operation == "publish" else {}) | message
+                    )
                     if operation == "publish":
                         socket.frame(BINARY, json.dumps(message).encode() + b"\nx")
                 socket.send({"op": "ping", "ref": "end"})
@@ -183,15 +230,23 @@ def try_websocket(node, victim, password):
 
 def mqtt_properties():
     yield from ({name: 1} for name in ("message_expiry", "payload_format"))
-    yield from ({"user_property": (name, value)} for name in EXTENSIONS if name.startswith("tidings-") for value in TEXTS)
+    yield from (
+        {"user_property": (name, value)} for name in EXTENSIONS if name.startswith("tidings-") for value in TEXTS
+    )
 
 
 def try_mqtt(node, victim, password):
     for topic, values in itertools.product(victim.topics, mqtt_properties()):
-        packets = [mqtt.publish(topic, payload, 1, 1 + retain, retain, **values) for payload, retain in (("x", False), ("", True))]
+        packets = [
+            mqtt.publish(topic, payload, 1, 1 + retain, retain, **values)
+            for payload, retain in (("x", False), ("", True))
+        ]
         if "user_property" in values:
             filters = [topic, f"$share/{victim.name}/{topic}"]
-            packets += [mqtt.subscribe(3, *[(each, 0) for each in filters], **values), mqtt.unsubscribe(4, *filters, **values)]
+            packets += [
+                mqtt.subscribe(3, *[(each, 0) for each in filters], **values),
+                mqtt.unsubscribe(4, *filters, **values),
+            ]
         with node.device(password, victim.name) as device:
             device.send(b"".join(packets) + mqtt.disconnect()).read_to_end()
 
@@ -203,7 +258,9 @@ def try_wills(node, victim, password):
 
 
 def try_redis(node, victim, password):
-    names = [name for line in in_source("Redis/RedisCommand.swift", r"(?m)^  case (\w[\w, ]*)$") for name in line.split(", ")]
+    names = [
+        name for line in in_source("Redis/RedisCommand.swift", r"(?m)^  case (\w[\w, ]*)$") for name in line.split(", ")
+    ]
     subcommands = in_source("Redis/*+Commands.swift", r'case "(\w+)"')
     for name, topic in itertools.product(names, victim.topics):
         with RedisConnection(node.ports["redis"]) as redis:
@@ -213,7 +270,11 @@ def try_redis(node, victim, password):
 
 
 ATTACKS = {path: functools.partial(try_path, path) for path in DOCUMENT["paths"]} | {
-    "WebSocket": try_websocket, "MQTT": try_mqtt, "wills": try_wills, "Redis": try_redis}
+    "WebSocket": try_websocket,
+    "MQTT": try_mqtt,
+    "wills": try_wills,
+    "Redis": try_redis,
+}
 
 
 def wait_for_timers(node):
@@ -221,7 +282,11 @@ def wait_for_timers(node):
     owner = bearer("ann", **OWNER)
     node.publish("timer/lease", "x", owner | {"Tidings-Lease": "1s"})
     assert node.request("PUT", "/v1/streams/timer/stream", None, owner | {"Stream-TTL": "1"})[0] == 201
-    until(lambda: node.request("HEAD", "/v1/streams/timer/lease", None, owner)[1]["Stream-Closed"], 30, "the lease to run out")
+    until(
+        lambda: node.request("HEAD", "/v1/streams/timer/lease", None, owner)[1]["Stream-Closed"],
+        30,
+        "the lease to run out",
+    )
     until(lambda: node.request("HEAD", "/v1/streams/timer/stream", None, owner)[0] == 404, 30, "the stream to expire")
 
 
@@ -233,7 +298,9 @@ def harm(folder, permission, attacks):
         for victim in victims.values():
             stack.callback(victim.socket.close)
         with concurrent.futures.ThreadPoolExecutor(len(attacks)) as pool:
-            list(pool.map(lambda name: ATTACKS[name](node, victims[name], token("eve", **{permission: ["#"]})), attacks))
+            list(
+                pool.map(lambda name: ATTACKS[name](node, victims[name], token("eve", **{permission: ["#"]})), attacks)
+            )
         wait_for_timers(node)
         for name, victim in victims.items():
             try:

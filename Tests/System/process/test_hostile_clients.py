@@ -35,7 +35,9 @@ def json_headers(user):
 
 def overlapping_filters(last_level):
     """512 filters that differ only in where they have wildcards."""
-    return ["eve/" + "".join("+/" if bits >> level & 1 else "a/" for level in range(9)) + last_level for bits in range(512)]
+    return [
+        "eve/" + "".join("+/" if bits >> level & 1 else "a/" for level in range(9)) + last_level for bits in range(512)
+    ]
 
 
 class HostileTestCase(unittest.TestCase):
@@ -44,11 +46,26 @@ class HostileTestCase(unittest.TestCase):
     def start(self, *options, rules="", shards=1):
         folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         (folder / "secret").write_bytes(SECRET)
-        (folder / "rules").write_text("user ann publish ann/#\nuser ann subscribe ann/#\nuser eve manage eve/#\nuser eve subscribe eve/#\n" + rules)
+        (folder / "rules").write_text(
+            "user ann publish ann/#\nuser ann subscribe ann/#\nuser eve manage eve/#\nuser eve subscribe eve/#\n"
+            + rules
+        )
         self.mqtt = free_port()
-        self.node = self.enterContext(Node(
-            "--event-loops", "1", "--shards", str(shards), "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"),
-            "--jwt-secret-file", str(folder / "secret"), *options))
+        self.node = self.enterContext(
+            Node(
+                "--event-loops",
+                "1",
+                "--shards",
+                str(shards),
+                "--mqtt",
+                f"127.0.0.1:{self.mqtt}",
+                "--access",
+                str(folder / "rules"),
+                "--jwt-secret-file",
+                str(folder / "secret"),
+                *options,
+            )
+        )
         self.ann = self.connect("ann", WebSocket)
         self.ann.subscribe("ann/#")
         # Until then, stored messages wait for the disk, which would look like the effect of an attack.
@@ -56,17 +73,25 @@ class HostileTestCase(unittest.TestCase):
 
     def connect(self, user, kind=DeflatingSocket):
         headers = [f"{name}: {value}" for name, value in (bearer(user) if user else {}).items()]
-        client = kind(self.node.port, *headers) if kind is DeflatingSocket else kind(self.node.port, headers=headers, timeout=120)
+        client = (
+            kind(self.node.port, *headers)
+            if kind is DeflatingSocket
+            else kind(self.node.port, headers=headers, timeout=120)
+        )
         self.addCleanup(client.socket.close)
         return client
 
     def open_readers(self, count, parameters, kind):
         """Each of these readers of eve/all has a further filter of its own."""
-        readers = [self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=120)) for _ in range(count)]
+        readers = [
+            self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=120))
+            for _ in range(count)
+        ]
         for number, reader in enumerate(readers):
             reader.sendall(
                 f"GET /v1/events?topic=eve/all&topic=eve/{number}{parameters} HTTP/1.1\r\nHost: localhost\r\nAccept: {kind}\r\n"
-                f"Authorization: {bearer('eve')['Authorization']}\r\n\r\n".encode())
+                f"Authorization: {bearer('eve')['Authorization']}\r\n\r\n".encode()
+            )
         return readers
 
     def open_subscribers(self, count):
@@ -103,7 +128,9 @@ class HostileTestCase(unittest.TestCase):
         least, most = zip(*delays)
         print(f"{len(delays)} deliveries, the longest took {max(least):.2f} s of processor time")
         # The disk can be slow too, so a single delivery proves nothing.
-        self.assertLessEqual(sum(delay for delay in least if delay > 0.25), sum(most) / 2, "most of the time, ann had to wait")
+        self.assertLessEqual(
+            sum(delay for delay in least if delay > 0.25), sum(most) / 2, "most of the time, ann had to wait"
+        )
         return result
 
 
@@ -115,10 +142,15 @@ class ConsensusTests(unittest.TestCase):
         kind = {"Content-Type": "application/json"}
 
         def elections():
-            return [re.search(r"^tidings_shard_elections_total\S* (\d+)", node.get("/metrics")[2].decode(), re.M)[1] for node in cluster.brokers]
+            return [
+                re.search(r"^tidings_shard_elections_total\S* (\d+)", node.get("/metrics")[2].decode(), re.M)[1]
+                for node in cluster.brokers
+            ]
 
         def write(first):
-            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1} for number in range(first, first + 10_000)]
+            events = [
+                {"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1} for number in range(first, first + 10_000)
+            ]
             return leader.request("POST", "/v1/publish", json.dumps(events), kind, timeout=120)[0]
 
         def read(last_level):
@@ -139,13 +171,22 @@ class ConsensusTests(unittest.TestCase):
 class TimeTests(HostileTestCase):
     def store_deep_topics(self, count=10_000):
         for first in range(0, count, 1000):
-            events = [{"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True} for number in range(first, first + 1000)]
-            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(events), json_headers("eve"), timeout=60)[0], 200)
+            events = [
+                {"topic": f"eve/a/a/a/a/a/a/a/a/a/{number}", "data": 1, "retain": True}
+                for number in range(first, first + 1000)
+            ]
+            self.assertEqual(
+                self.node.request("POST", "/v1/publish", json.dumps(events), json_headers("eve"), timeout=60)[0], 200
+            )
 
     def test_repeated_filters(self):
         """A subscription that repeats a filter 170,000 times is refused at little cost, to a stranger even before it is decompressed"""
         self.start()
-        message = {"op": "subscribe", "id": "s", "topics": [f"eve/{number}" for number in range(1000)] + ["z"] * 170_000}
+        message = {
+            "op": "subscribe",
+            "id": "s",
+            "topics": [f"eve/{number}" for number in range(1000)] + ["z"] * 170_000,
+        }
         before = self.node.processor_time()
         stranger, eve = self.connect(None), self.connect("eve")
         stranger.send(message, count=4)
@@ -155,7 +196,10 @@ class TimeTests(HostileTestCase):
         eve.send(message)
         self.assertIn("parameters", eve.message("error")["detail"])
         body = json.dumps({"topics": message["topics"]})
-        statuses = [self.node.request("POST", "/v1/events", body, {"Content-Type": "application/json", **user})[0] for user in ({}, bearer("eve"))]
+        statuses = [
+            self.node.request("POST", "/v1/events", body, {"Content-Type": "application/json", **user})[0]
+            for user in ({}, bearer("eve"))
+        ]
         self.assertEqual(statuses, [401, 400])
         self.assertLess(self.node.processor_time() - before, 1)
 
@@ -199,12 +243,16 @@ class TimeTests(HostileTestCase):
         fields = "".join(f"{name}: {value}\r\n" for name, value in json_headers("eve").items())
         for _ in range(300):
             reader = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
-            reader.sendall(f"POST /v1/events HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {len(query)}\r\n\r\n{query}".encode())
+            reader.sendall(
+                f"POST /v1/events HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: {len(query)}\r\n\r\n{query}".encode()
+            )
         # Eve's input is handled in its order, so this answer shows that her reads have begun.
         self.assertEqual(self.node.request("GET", "/v1/events?topic=ann/1", None, bearer("eve"), timeout=60)[0], 403)
         before = self.node.processor_time()
         for start in ("retained=true", "last=1", "since=earliest"):
-            status, _, body = self.node.request("GET", f"/v1/events?topic=ann/%23&{start}", None, bearer("ann"), timeout=60)
+            status, _, body = self.node.request(
+                "GET", f"/v1/events?topic=ann/%23&{start}", None, bearer("ann"), timeout=60
+            )
             self.assertEqual(status, 200, body)
             self.assertEqual([event["topic"] for event in json.loads(body)["events"]], ["ann/1"])
         self.assertLess(self.node.processor_time() - before, 2)
@@ -214,7 +262,10 @@ class TimeTests(HostileTestCase):
         self.start()
         mixed = overlapping_filters("z")
         deep = ["eve/" + "a/" * level + "+/" + "a/" * (400 - level) + "z" for level in range(8)]
-        answers = [self.connect("eve").try_subscribing("s", filters) for filters in [mixed[at:at + 16] for at in range(0, 512, 16)] + [deep]]
+        answers = [
+            self.connect("eve").try_subscribing("s", filters)
+            for filters in [mixed[at : at + 16] for at in range(0, 512, 16)] + [deep]
+        ]
         topics = ["eve/" + "a/" * levels + last for levels in (9, 401) for last in "xy"]
         batch = json.dumps([{"topic": topic, "data": 1} for topic in topics * 500])
         before = self.node.processor_time()
@@ -232,7 +283,13 @@ class TimeTests(HostileTestCase):
         self.assertEqual(self.node.request("PUT", "/v1/streams/eve/origin", json.dumps([0] * 1000), headers)[0], 201)
 
         def fork(number):
-            return self.node.request("PUT", f"/v1/streams/eve/{number}", "[0]", {**headers, "Stream-Forked-From": "/v1/streams/eve/origin"}, timeout=60)[0]
+            return self.node.request(
+                "PUT",
+                f"/v1/streams/eve/{number}",
+                "[0]",
+                {**headers, "Stream-Forked-From": "/v1/streams/eve/origin"},
+                timeout=60,
+            )[0]
 
         with concurrent.futures.ThreadPoolExecutor(100) as pool:
             self.assertEqual(self.assert_ann_is_served(lambda: list(pool.map(fork, range(200)))), [201] * 200)
@@ -266,12 +323,19 @@ class TimeTests(HostileTestCase):
         self.start(rules="user root status\n")
 
         def filters():
-            return int(re.search(rb"^tidings_filters\S* (\d+)", self.node.request("GET", "/metrics", None, bearer("root"))[2], re.M)[1])
+            return int(
+                re.search(
+                    rb"^tidings_filters\S* (\d+)", self.node.request("GET", "/metrics", None, bearer("root"))[2], re.M
+                )[1]
+            )
 
         usual = filters()
         eve = self.connect("eve")
         for first in range(0, 90_000, 1000):
-            self.assertEqual(eve.try_subscribing(str(first), [f"eve/{number}" for number in range(first, first + 1000)])["op"], "subscribed")
+            self.assertEqual(
+                eve.try_subscribing(str(first), [f"eve/{number}" for number in range(first, first + 1000)])["op"],
+                "subscribed",
+            )
 
         def attack():
             eve.socket.close()
@@ -289,8 +353,15 @@ class TimeTests(HostileTestCase):
 
         def attack():
             for _ in range(3):
-                self.assertEqual(self.node.request("POST", "/v1/publish", batch, {"Content-Type": "application/json", **bearer("eve")}, timeout=120)[0], 200)
-            numbers = (int(found[1]) for line in readers[-1].makefile("rb") if (found := re.search(rb'"data":(\d+)', line)))
+                self.assertEqual(
+                    self.node.request(
+                        "POST", "/v1/publish", batch, {"Content-Type": "application/json", **bearer("eve")}, timeout=120
+                    )[0],
+                    200,
+                )
+            numbers = (
+                int(found[1]) for line in readers[-1].makefile("rb") if (found := re.search(rb'"data":(\d+)', line))
+            )
             return list(itertools.islice(numbers, 30_000))
 
         before = self.node.peak_memory()
@@ -305,7 +376,11 @@ class TimeTests(HostileTestCase):
 
         def attack():
             self.assertLess(self.node.request("POST", "/v1/publish", batch, json_headers("eve"), timeout=120)[0], 300)
-            return list(itertools.islice((int(found[1]) for line in lines if (found := re.search(rb'"data":(\d+)', line))), 10_000))
+            return list(
+                itertools.islice(
+                    (int(found[1]) for line in lines if (found := re.search(rb'"data":(\d+)', line))), 10_000
+                )
+            )
 
         before = self.node.peak_memory()
         self.assertEqual(self.assert_ann_is_served(attack), list(range(10_000)))
@@ -316,7 +391,9 @@ class TimeTests(HostileTestCase):
         self.start()
         client = frames.Socket(self.node.port, "/mqtt", protocol="mqtt", timeout=120)
         self.addCleanup(client.socket.close)
-        client.socket.sendall(frames.frame(frames.BINARY, wire.connect("eve", user="eve", password=create_token(SECRET, "eve", 600))))
+        client.socket.sendall(
+            frames.frame(frames.BINARY, wire.connect("eve", user="eve", password=create_token(SECRET, "eve", 600)))
+        )
         client.message()
         filters = [(f"eve/{number}/#", 1) for number in range(300)]
         message = frames.frame(frames.BINARY, b"".join(wire.subscribe(number, *filters) for number in range(1, 201)))
@@ -342,11 +419,16 @@ class MemoryTests(HostileTestCase):
             # Eve's input is handled in its order, so this poll begins to wait after the others.
             self.node.get("/v1/events?topic=eve/none&wait=1", bearer("eve"), timeout=60)
             event = {"topic": "eve/all", "data": "x" * 900_000, "stored": is_stored}
-            self.assertLess(self.node.request("POST", "/v1/publish", json.dumps([event]), json_headers("eve"), timeout=60)[0], 300)
+            self.assertLess(
+                self.node.request("POST", "/v1/publish", json.dumps([event]), json_headers("eve"), timeout=60)[0], 300
+            )
             answers = []
             for poll in polls:
                 # Eve does not read her other connections meanwhile, so the node may close them.
-                with contextlib.suppress(ConnectionError, http.client.IncompleteRead), http.client.HTTPResponse(poll) as response:
+                with (
+                    contextlib.suppress(ConnectionError, http.client.IncompleteRead),
+                    http.client.HTTPResponse(poll) as response,
+                ):
                     response.begin()
                     answers.append([len(event["data"]) for event in json.load(response)["events"]])
             self.assertEqual(set(map(tuple, answers)), {(900_000,)})
@@ -362,7 +444,8 @@ class MemoryTests(HostileTestCase):
                 request = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
                 starts = {
                     request: f"POST /v1/topics/eve/1 HTTP/1.1\r\nHost: localhost\r\n{fields}Content-Length: 1000000\r\n\r\n".encode(),
-                    self.connect(user).socket: struct.pack("!BBQI", 0x81, 0xFF, 1_000_000, 0)}
+                    self.connect(user).socket: struct.pack("!BBQI", 0x81, 0xFF, 1_000_000, 0),
+                }
                 for connection, start in starts.items():
                     with contextlib.suppress(ConnectionError):
                         connection.sendall(start + b"x" * 999_999)
@@ -377,7 +460,9 @@ class MemoryTests(HostileTestCase):
         before = self.node.peak_memory()
         for _ in range(12):
             reader = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=30))
-            reader.sendall(f"GET /v1/history?topic=eve/1 HTTP/1.1\r\nHost: localhost\r\nAuthorization: {bearer('eve')['Authorization']}\r\n\r\n".encode())
+            reader.sendall(
+                f"GET /v1/history?topic=eve/1 HTTP/1.1\r\nHost: localhost\r\nAuthorization: {bearer('eve')['Authorization']}\r\n\r\n".encode()
+            )
             reader.recv(1)
         self.assertLess(self.node.peak_memory() - before, 80 * MiB)
         pages = [self.node.json("/v1/history?topic=eve/1", bearer("eve"))]
@@ -403,7 +488,9 @@ class DiskTests(HostileTestCase):
         for number in range(50):
             client.subscribe(("news/a", 1))
             client.unsubscribe(filters[number * 7])
-        self.assertLess(self.node.written_bytes() - before, 100 * 25_000, "each change has written a tenth of the session")
+        self.assertLess(
+            self.node.written_bytes() - before, 100 * 25_000, "each change has written a tenth of the session"
+        )
         client.send(wire.disconnect())
         self.node.kill()
         self.node.start()
@@ -415,7 +502,9 @@ class DiskTests(HostileTestCase):
     def test_held_messages(self):
         """Messages with QoS 2 that wait together for their session to be saved end at the limit of writes"""
         self.start(rules="user eve writes 20kB/day\n")
-        client = wire.Client(self.mqtt, "eve", clean=False, session_expiry=3600, user="eve", password=create_token(SECRET, "eve", 600))
+        client = wire.Client(
+            self.mqtt, "eve", clean=False, session_expiry=3600, user="eve", password=create_token(SECRET, "eve", 600)
+        )
         self.addCleanup(client.socket.close)
         client.send(b"".join(wire.publish("eve/1", b"x" * 3000, qos=2, mid=number) for number in range(1, 10)))
         self.assertEqual([b"used up the limit" in client.packet().bytes for _ in range(9)], [False] * 7 + [True] * 2)
@@ -426,7 +515,9 @@ class DiskTests(HostileTestCase):
         accepted, began = 0, time.monotonic()
         for _ in range(100):
             with contextlib.suppress(ConnectionError):
-                wire.Client(self.mqtt, user="eve", password=create_token(SECRET, "eve", 600), will=("eve/will", b"x")).socket.close()
+                wire.Client(
+                    self.mqtt, user="eve", password=create_token(SECRET, "eve", 600), will=("eve/will", b"x")
+                ).socket.close()
                 accepted += 1
         self.assertIn(accepted, range(5, 7 + int(5 * (time.monotonic() - began))))
 
@@ -448,7 +539,10 @@ class OperatorTests(HostileTestCase):
         self.addCleanup(stranger.socket.close)
 
         def publish():
-            self.assertIn("position", user.body(user.request("/v1/topics/ann/1", "POST", b"x", authorization=bearer("ann")["Authorization"])))
+            self.assertIn(
+                "position",
+                user.body(user.request("/v1/topics/ann/1", "POST", b"x", authorization=bearer("ann")["Authorization"])),
+            )
 
         publish()
         stranger.socket.settimeout(30)
@@ -462,7 +556,9 @@ class OperatorTests(HostileTestCase):
         reader, stranger = http2.Connection(self.node.port), http2.Connection(self.node.port)
         self.addCleanup(reader.socket.close)
         self.addCleanup(stranger.socket.close)
-        events = reader.request("/v1/events?topic=ann/1", accept="text/event-stream", authorization=bearer("ann")["Authorization"])
+        events = reader.request(
+            "/v1/events?topic=ann/1", accept="text/event-stream", authorization=bearer("ann")["Authorization"]
+        )
         reader.until(lambda: b"id:" in reader.bodies.get(events, b""))
 
         def assert_served(text):
@@ -472,7 +568,10 @@ class OperatorTests(HostileTestCase):
             self.assertFalse(reader.is_closed)
 
         for stream in range(1, 180, 2):
-            stranger.state.send_headers(stream, [(":method", "POST"), (":scheme", "http"), (":authority", "localhost"), (":path", "/v1/topics/a")])
+            stranger.state.send_headers(
+                stream,
+                [(":method", "POST"), (":scheme", "http"), (":authority", "localhost"), (":path", "/v1/topics/a")],
+            )
         stranger.body(stranger.request("/healthz"))
         assert_served("beside streams")
         for _ in range(200):

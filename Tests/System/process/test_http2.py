@@ -30,7 +30,17 @@ class HTTP2Tests(unittest.TestCase):
         return connection
 
     def curl(self, path, *options):
-        command = ["curl", "-s", "--max-time", "20", "--http2-prior-knowledge", "-w", "\n%{http_version} %{http_code}", *options, self.node.url + path]
+        command = [
+            "curl",
+            "-s",
+            "--max-time",
+            "20",
+            "--http2-prior-knowledge",
+            "-w",
+            "\n%{http_version} %{http_code}",
+            *options,
+            self.node.url + path,
+        ]
         body, _, result = subprocess.run(command, capture_output=True, text=True, check=True).stdout.rpartition("\n")
         self.assertEqual(result.split()[0], "2")
         return int(result.split()[1]), body
@@ -47,7 +57,9 @@ class HTTP2Tests(unittest.TestCase):
             large.write_bytes(b"0123456789abcde\n" * 56_250)
             self.assertEqual(self.curl("/v1/topics/h2/large", "-T", str(large))[0], 200)
             self.assertEqual(self.curl("/v1/topics/h2/large")[1], large.read_text())
-            self.assertEqual(self.curl("/v1/topics/h2/large", "-T", str(large), "-H", "Content-Length:", "-H", "X-Unused: 1")[0], 200)
+            self.assertEqual(
+                self.curl("/v1/topics/h2/large", "-T", str(large), "-H", "Content-Length:", "-H", "X-Unused: 1")[0], 200
+            )
 
     def test_too_large(self):
         """curl sees why its upload is refused, and the node does not cancel the request while the client reads the response"""
@@ -57,7 +69,13 @@ class HTTP2Tests(unittest.TestCase):
             self.assertEqual(self.curl("/v1/topics/h2/large", "-T", large.name)[0], 413)
         client = self.connect()
         stream = client.state.get_next_available_stream_id()
-        head = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": "/v1/topics/h2/large", "content-length": str(3 << 20)}
+        head = {
+            ":method": "POST",
+            ":scheme": "http",
+            ":authority": "localhost",
+            ":path": "/v1/topics/h2/large",
+            "content-length": str(3 << 20),
+        }
         client.state.send_headers(stream, list(head.items()))
         client.socket.sendall(client.state.data_to_send())
         self.assertIn("413", client.body(stream))
@@ -69,7 +87,14 @@ class HTTP2Tests(unittest.TestCase):
         client = self.connect()
         client.until(lambda: client.state.remote_settings.enable_connect_protocol == 1)
         stream = client.state.get_next_available_stream_id()
-        head = {":method": "CONNECT", ":protocol": "websocket", ":scheme": "http", ":authority": "localhost", ":path": "/v1/ws", "sec-websocket-version": "13"}
+        head = {
+            ":method": "CONNECT",
+            ":protocol": "websocket",
+            ":scheme": "http",
+            ":authority": "localhost",
+            ":path": "/v1/ws",
+            "sec-websocket-version": "13",
+        }
         client.state.send_headers(stream, list(head.items()))
         text = b'{"op":"subscribe","id":"s","topics":["h2/socket"]}'
         # A text frame whose mask changes nothing.
@@ -100,8 +125,14 @@ class HTTP2Tests(unittest.TestCase):
 
     def test_closed_stream(self):
         """A subscription ends when its stream is cancelled, and the connection goes on"""
+
         def count():
-            return int(re.search(r'^tidings_connections{transport="sse"} (\d+)', self.node.get("/metrics")[2].decode(), re.M)[1])
+            return int(
+                re.search(r'^tidings_connections{transport="sse"} (\d+)', self.node.get("/metrics")[2].decode(), re.M)[
+                    1
+                ]
+            )
+
         before = count()
         client = self.connect()
         stream = client.request("/v1/events?topic=h2/closed", accept="text/event-stream")
@@ -134,7 +165,13 @@ class HTTP2Tests(unittest.TestCase):
         client = self.connect(window=0)
         client.until(lambda: client.state.remote_settings.enable_connect_protocol == 1)
         stream = client.state.get_next_available_stream_id()
-        head = {":method": "CONNECT", ":protocol": "websocket", ":scheme": "http", ":authority": "localhost", ":path": "/healthz"}
+        head = {
+            ":method": "CONNECT",
+            ":protocol": "websocket",
+            ":scheme": "http",
+            ":authority": "localhost",
+            ":path": "/healthz",
+        }
         client.state.send_headers(stream, list(head.items()))
         client.state.send_data(stream, b"HEAD /healthz HTTP/1.1\r\nHost: a\r\n\r\n" * 3)
         client.socket.sendall(client.state.data_to_send())
@@ -148,7 +185,13 @@ class HTTP2Tests(unittest.TestCase):
         """Data that nobody reads does not reduce what the client may send in other requests"""
         client = self.connect()
         client.until(lambda: client.state.remote_settings.enable_connect_protocol == 1)
-        head = {":method": "CONNECT", ":protocol": "websocket", ":scheme": "http", ":authority": "localhost", ":path": "/healthz"}
+        head = {
+            ":method": "CONNECT",
+            ":protocol": "websocket",
+            ":scheme": "http",
+            ":authority": "localhost",
+            ":path": "/healthz",
+        }
         for _ in range(20):
             stream = client.state.get_next_available_stream_id()
             client.state.send_headers(stream, list(head.items()))

@@ -54,10 +54,15 @@ class SenderTests(IdentityTestCase):
         [cls.node] = cls.enterClassContext(cluster).edges
 
     def device(self, user, **more):
-        return self.closing(mqtt.Client(self.mqtt_port, timeout=PATIENCE, user="ann", password=self.token(user), **more))
+        return self.closing(
+            mqtt.Client(self.mqtt_port, timeout=PATIENCE, user="ann", password=self.token(user), **more)
+        )
 
     def senders(self, topic):
-        return [(event.get("data"), event.get("sender")) for event in self.node.json(f"/v1/events?topic={topic}&since=earliest")["events"]]
+        return [
+            (event.get("data"), event.get("sender"))
+            for event in self.node.json(f"/v1/events?topic={topic}&since=earliest")["events"]
+        ]
 
     def test_publishing(self):
         """Every way to publish stamps the verified user, also if the client claims to be another"""
@@ -92,9 +97,16 @@ class SenderTests(IdentityTestCase):
             return lambda: [
                 json.loads(events.message()[2])["sender"],
                 next(json.loads(line) for line in iter(lines.read_line, None) if b"hello" in line)["sender"],
-                next(line for line in iter(plain.read_line, None) if line.startswith(b"sender: ")).decode()[len("sender: "):-1]]
+                next(line for line in iter(plain.read_line, None) if line.startswith(b"sender: ")).decode()[
+                    len("sender: ") : -1
+                ],
+            ]
 
-        streams, socket, devices = subscribe("since=earliest"), self.socket("reader"), [self.device("reader") for _ in range(3)]
+        streams, socket, devices = (
+            subscribe("since=earliest"),
+            self.socket("reader"),
+            [self.device("reader") for _ in range(3)],
+        )
         socket.subscribe(topic)
         for device, subscription in zip(devices, [(topic, 0), (topic, 1), (f"$share/group/{topic}", 1)]):
             device.subscribe(subscription)
@@ -103,8 +115,15 @@ class SenderTests(IdentityTestCase):
         devices.append(self.device("reader"))
         devices[-1].buffered += devices[-1].subscribe((topic, 0))[1]
         for device in devices:
-            self.assertEqual(device.message().properties["user_property"], [("tidings-sender", name), ("colour", "red")])
-        for path in (f"{query}&since=earliest&wait=5", f"{query}&since=earliest&consumer=c", f"{query}&retained=true", f"/v1/history?topic={topic}"):
+            self.assertEqual(
+                device.message().properties["user_property"], [("tidings-sender", name), ("colour", "red")]
+            )
+        for path in (
+            f"{query}&since=earliest&wait=5",
+            f"{query}&since=earliest&consumer=c",
+            f"{query}&retained=true",
+            f"/v1/history?topic={topic}",
+        ):
             self.assertEqual(self.node.json(path, self.headers("reader"))["events"][0]["sender"], name, path)
         self.assertEqual(self.node.get(f"/v1/topics/{topic}")[1]["Tidings-Sender"], "zo%C3%AB%20%22z%22%20")
         with tidings.Client(self.node.url) as client:
@@ -116,7 +135,9 @@ class SenderTests(IdentityTestCase):
         reader.subscribe(("other", 1))
         self.device("bob").publish("other", b"x", 1, user_property=FORGED)
         self.assertEqual(reader.receive().properties["user_property"], [("colour", "red")])
-        self.node.publish("other", "x", {"Authorization": f"Bearer {tidings.create_token(self.secret, 'bob', stamp='other')}"})
+        self.node.publish(
+            "other", "x", {"Authorization": f"Bearer {tidings.create_token(self.secret, 'bob', stamp='other')}"}
+        )
         self.assertEqual(self.senders("other"), [("x", None), ("x", "bob")])
         for headers in ({}, *(self.headers(user) for user in (None, "", "ann\n", "ann\x85", "a" * 129, "a" * 128))):
             self.node.request("POST", "/v1/publish", '[{"topic":"chat/none","data":"x","sender":"ann"}]', headers)
@@ -146,7 +167,10 @@ class MemberTests(IdentityTestCase):
 
     def expect(self, topic, members):
         def found():
-            return {member["id"]: member.get("data") for member in self.node.json(f"/v1/presence?topic={topic}")["members"]}
+            return {
+                member["id"]: member.get("data") for member in self.node.json(f"/v1/presence?topic={topic}")["members"]
+            }
+
         until(lambda: found() == members, PATIENCE, f"the members {members}")
 
     def enter(self, socket, topic, **member):
@@ -159,19 +183,25 @@ class MemberTests(IdentityTestCase):
         """A user is present under its own name, and can neither appear as another nor change another's data"""
         self.assertEqual(self.enter(self.socket("ann"), "rooms/1", data="busy"), "ann")
         bob = self.socket("bob")
-        self.assertEqual([self.enter(bob, "rooms/1", id=name, data="away") for name in ("ann", "bob")], ["forbidden", "bob"])
+        self.assertEqual(
+            [self.enter(bob, "rooms/1", id=name, data="away") for name in ("ann", "bob")], ["forbidden", "bob"]
+        )
         path = "/v1/events?topic=rooms/1&enter=rooms/1&wait=30"
         for accept in ("text/event-stream", "application/x-ndjson", "application/json"):
             status, _, body = self.node.get(f"{path}&member=ann&memberData=1", self.headers("bob") | {"Accept": accept})
             self.assertEqual((status, b"enter-as-anyone" in body), (403, True))
-        self.assertEqual([self.node.get(path + name, self.headers(None))[0] for name in ("", "&member=ann")], [400, 403])
+        self.assertEqual(
+            [self.node.get(path + name, self.headers(None))[0] for name in ("", "&member=ann")], [400, 403]
+        )
         self.closing(SSEStream(self.node.port, path, self.headers("cy")))
         self.expect("rooms/1", {"ann": "busy", "bob": "away", "cy": None})
 
     def test_grant(self):
         """A permission allows other names on its topics, and these members leave when it is withdrawn"""
         gateway = self.socket("gateway")
-        self.assertEqual([self.enter(gateway, topic, id="ann") for topic in ("rooms/2", "rooms/phones")], ["forbidden", "ann"])
+        self.assertEqual(
+            [self.enter(gateway, topic, id="ann") for topic in ("rooms/2", "rooms/phones")], ["forbidden", "ann"]
+        )
         headers = self.headers("bob", tidings={"enter-as-anyone": ["rooms/+"]})
         self.closing(SSEStream(self.node.port, "topic=x&enter=rooms/phones&member=cy", headers))
         self.expect("rooms/phones", {"ann": None, "cy": None})

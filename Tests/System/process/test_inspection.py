@@ -31,7 +31,13 @@ class InspectionTests(unittest.TestCase):
 
     def call(self, user, method, path, body=None, **headers):
         """Returns the status and the JSON of the response."""
-        status, _, data = self.node.request(method, path, body, {"Authorization": f"Bearer {create_token(self.secret, user, 600)}", **headers}, timeout=30)
+        status, _, data = self.node.request(
+            method,
+            path,
+            body,
+            {"Authorization": f"Bearer {create_token(self.secret, user, 600)}", **headers},
+            timeout=30,
+        )
         return status, data and json.loads(data)
 
     def send(self, topics, size=1):
@@ -62,15 +68,25 @@ class InspectionTests(unittest.TestCase):
         self.call("ann", "PUT", "/v1/topics/fleet/1", "last", **{"Tidings-Close": "true"})
 
         busiest = self.page("/v1/cluster/topics?topic=fleet/%23&sort=rate&limit=2")
-        self.assertEqual([(each["name"], each["messages"], each["hasValue"], each["closed"]) for each in busiest["items"]],
-                         [("fleet/0/0", 301, False, False), ("fleet/1", 201, True, True)])
-        self.assertEqual((busiest["total"]["topics"], busiest["total"]["messages"], busiest.get("next")), (DEVICES + 1, DEVICES + 501, None))
+        self.assertEqual(
+            [(each["name"], each["messages"], each["hasValue"], each["closed"]) for each in busiest["items"]],
+            [("fleet/0/0", 301, False, False), ("fleet/1", 201, True, True)],
+        )
+        self.assertEqual(
+            (busiest["total"]["topics"], busiest["total"]["messages"], busiest.get("next")),
+            (DEVICES + 1, DEVICES + 501, None),
+        )
         self.assertEqual(self.names("/v1/cluster/topics?search=/2/&limit=1000"), sorted(devices[2::3]))
         self.assertEqual(self.names("/v1/cluster/topics?topic=fleet/1&topic=fleet/none"), ["fleet/1"])
 
         self.assertEqual(self.names("/v1/cluster/tree?search=fleet&limit=1"), ["", "fleet"])
-        self.assertEqual([(each["name"], each["topics"], each["isTopic"]) for each in self.page("/v1/cluster/tree?prefix=fleet/")["items"]],
-                         [("fleet/0", 3000, False), ("fleet/1", 3001, True), ("fleet/2", 3000, False)])
+        self.assertEqual(
+            [
+                (each["name"], each["topics"], each["isTopic"])
+                for each in self.page("/v1/cluster/tree?prefix=fleet/")["items"]
+            ],
+            [("fleet/0", 3000, False), ("fleet/1", 3001, True), ("fleet/2", 3000, False)],
+        )
         self.assertEqual(self.call("ann", "DELETE", "/v1/streams/fleet/0/0")[0], 204)
         self.assertEqual(self.page("/v1/cluster/topics?topic=fleet/0/%2B&limit=1")["total"]["messages"], 2999)
 
@@ -100,11 +116,14 @@ class InspectionTests(unittest.TestCase):
         self.call("ann", "GET", work)
         self.send(["jobs/a"] * 3)
         jobs = self.call("ann", "GET", f"{work}&limit=3&wait=20&ackWait=1")[1]["events"]
-        self.call("ann", "POST", "/v1/groups/printers/ack?topic=jobs/%23", json.dumps({"positions": [jobs[-1]["position"]]}))
+        self.call(
+            "ann", "POST", "/v1/groups/printers/ack?topic=jobs/%23", json.dumps({"positions": [jobs[-1]["position"]]})
+        )
         self.assertEqual(self.lags("/v1/groups?sort=lag"), [("printers", 2)])
 
         def reset(user, since):
             return self.call(user, "POST", f"/v1/groups/printers/reset?{group}&since={since}")[0]
+
         self.assertEqual(reset("bob", "latest"), 403)
         for since, waiting in (("latest", 0), ("earliest", 3)):
             until(lambda: reset("root", since) == 204, 10, "the reset")

@@ -103,7 +103,12 @@ class Batching(Publisher):
 
     def publish(self, number):
         messages = [
-            {"topic": self.topics[index % TOPICS], "data": f"{number}.{index}", "key": f"{self.topics[0]}-{number}.{index}"} for index in range(40)
+            {
+                "topic": self.topics[index % TOPICS],
+                "data": f"{number}.{index}",
+                "key": f"{self.topics[0]}-{number}.{index}",
+            }
+            for index in range(40)
         ]
         body = "\n".join(json.dumps(message) for message in messages)
         while True:
@@ -126,10 +131,17 @@ class KillTests(unittest.TestCase):
         with Node() as node:
             cursor_file = pathlib.Path(self.folder.name) / "cursor"
             subscribers = [
-                SSESubscriber(node, "kill/#"), WebSocketSubscriber(node, "kill/#"), LongPollSubscriber(node, "kill/#"),
+                SSESubscriber(node, "kill/#"),
+                WebSocketSubscriber(node, "kill/#"),
+                LongPollSubscriber(node, "kill/#"),
                 CommandSubscriber(node, "kill/#", cursor_file=cursor_file),
             ]
-            publishers = [Persistent(node, "persistent"), Persistent(node, "other"), Unreliable(node, "careless"), Batching(node, "batching")]
+            publishers = [
+                Persistent(node, "persistent"),
+                Persistent(node, "other"),
+                Unreliable(node, "careless"),
+                Batching(node, "batching"),
+            ]
             try:
                 for subscriber in subscribers:
                     subscriber.start()
@@ -157,7 +169,10 @@ class KillTests(unittest.TestCase):
                 for subscriber in subscribers:
                     subscriber.stop()
             total = sum(len(numbers) for publisher in publishers for numbers in publisher.acknowledged.values())
-            print(f"  seed {self.seed}: {total} acknowledged, " + ", ".join(f"{subscriber.name} connected {subscriber.connections} times" for subscriber in subscribers))
+            print(
+                f"  seed {self.seed}: {total} acknowledged, "
+                + ", ".join(f"{subscriber.name} connected {subscriber.connections} times" for subscriber in subscribers)
+            )
             self.assertGreater(total, 1000, "too few messages for a meaningful result")
 
     def check(self, subscriber, publishers):
@@ -184,11 +199,14 @@ class KillTests(unittest.TestCase):
             duplicated = sorted({number for number in found[topic] if found[topic].count(number) > 1})
             self.fail(
                 f"{context}, {topic}: {len(numbers)} acknowledged, {len(found[topic])} received; missing {missing[:10]}, duplicated {duplicated[:10]}, "
-                f"in order: {found[topic] == sorted(found[topic], key=numbers.index) if not missing and not duplicated else 'unknown'}; {subscriber.errors[-3:]}")
+                f"in order: {found[topic] == sorted(found[topic], key=numbers.index) if not missing and not duplicated else 'unknown'}; {subscriber.errors[-3:]}"
+            )
         every = subscriber.by_topic()
         for topic, numbers in unknown.items():
             for number in numbers:
-                self.assertLessEqual(every.get(topic, []).count(number), 1, f"{context}: {topic} {number} was received twice")
+                self.assertLessEqual(
+                    every.get(topic, []).count(number), 1, f"{context}: {topic} {number} was received twice"
+                )
         self.assertEqual(subscriber.gaps, [], context)
         positions = [position for _, position, _ in subscriber.events]
         self.assertEqual(len(positions), len(set(positions)), f"{context}: a position was received twice")
@@ -207,7 +225,13 @@ class KillTests(unittest.TestCase):
                 publisher.stopped.set()
                 publisher.join(20)
                 expected = {topic: set(numbers) for topic, numbers in publisher.acknowledged.items() if numbers}
-                until(lambda: all(numbers <= set(subscriber.by_topic().get(topic, [])) for topic, numbers in expected.items()), 30, "all messages to arrive")
+                until(
+                    lambda: all(
+                        numbers <= set(subscriber.by_topic().get(topic, [])) for topic, numbers in expected.items()
+                    ),
+                    30,
+                    "all messages to arrive",
+                )
             finally:
                 publisher.stopped.set()
                 subscriber.stop()

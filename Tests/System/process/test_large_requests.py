@@ -18,7 +18,9 @@ JSON = {"Content-Type": "application/json"}
 
 
 def create_consumer(node, name, topics):
-    status, _, body = node.request("POST", "/v1/events", json.dumps({"consumer": name, "topics": topics}), JSON, timeout=30)
+    status, _, body = node.request(
+        "POST", "/v1/events", json.dumps({"consumer": name, "topics": topics}), JSON, timeout=30
+    )
     return status, json.loads(body)
 
 
@@ -39,14 +41,19 @@ class StandaloneTests(unittest.TestCase):
             cursor = create_consumer(node, "c", ["t"])[1]["cursor"]
             for first in 100, 1000:
                 forged = "~".join(cursor.split("~")[:2] + [f"{shard}.1" for shard in range(first, first + 600)])
-                self.assertEqual(node.request("POST", "/v1/consumers/c/ack", json.dumps({"cursor": forged}), JSON)[0], 409)
+                self.assertEqual(
+                    node.request("POST", "/v1/consumers/c/ack", json.dumps({"cursor": forged}), JSON)[0], 409
+                )
             self.assertEqual(node.terminate(), 0)
             self.assertEqual(node.start().json("/v1/consumers/c")["cursor"], cursor)
 
     def test_unreadable_shard(self):
         """If the files of one shard cannot be read, the other shards serve, and the log says what to do"""
         with Node() as node:
-            shards = {f"t/{number}": int(node.publish(f"t/{number}", "kept")["cursor"].split("~")[2].split(".")[0]) for number in range(8)}
+            shards = {
+                f"t/{number}": int(node.publish(f"t/{number}", "kept")["cursor"].split("~")[2].split(".")[0])
+                for number in range(8)
+            }
             broken = shards["t/0"]
             self.assertEqual(node.terminate(), 0)
             # The node cannot write this file when a folder has its name.
@@ -56,11 +63,18 @@ class StandaloneTests(unittest.TestCase):
             node.start()
             self.assertIn(f"Check the disk and the folder shards/{broken}", node.log())
             for topic, shard in shards.items():
-                self.assertEqual(node.get(f"/v1/events?topic={topic}&since=earliest")[0], 500 if shard == broken else 200)
-                self.assertEqual(node.request("POST", f"/v1/topics/{topic}", b"more")[0], 503 if shard == broken else 200)
+                self.assertEqual(
+                    node.get(f"/v1/events?topic={topic}&since=earliest")[0], 500 if shard == broken else 200
+                )
+                self.assertEqual(
+                    node.request("POST", f"/v1/topics/{topic}", b"more")[0], 503 if shard == broken else 200
+                )
             self.assertEqual(node.terminate(), 0)
             mark.rmdir()
-            self.assertEqual([event["data"] for event in node.start().json("/v1/events?topic=t/0&since=earliest")["events"]], ["kept"])
+            self.assertEqual(
+                [event["data"] for event in node.start().json("/v1/events?topic=t/0&since=earliest")["events"]],
+                ["kept"],
+            )
 
 
 class BetweenNodesTests(unittest.TestCase):
@@ -69,7 +83,9 @@ class BetweenNodesTests(unittest.TestCase):
         with Cluster(edges=1, options=("--shards", "1")) as cluster, concurrent.futures.ThreadPoolExecutor(80) as pool:
             edge, topics = cluster.edges[0], [f"{number}/{'x' * 600}" for number in range(256)]
             answers = list(pool.map(lambda number: create_consumer(edge, f"c{number}", topics), range(80)))
-            self.assertEqual([status for status, _ in answers], [200] * 80, [answer for answer in answers if answer[0] != 200][:1])
+            self.assertEqual(
+                [status for status, _ in answers], [200] * 80, [answer for answer in answers if answer[0] != 200][:1]
+            )
             edge.publish("after", "stored")
 
     def test_larger_than_the_other_nodes_accept(self):
@@ -96,13 +112,19 @@ class BetweenNodesTests(unittest.TestCase):
                 self.assertEqual(status, 200)
                 [event] = json.loads(body)["events"]
                 self.assertEqual(event["data"].count(letter), 16 << 20)
-                self.assertEqual(edge.request("POST", "/v1/groups/g/ack?topic=a", json.dumps({"positions": [event["position"]]}))[0], 204)
+                self.assertEqual(
+                    edge.request("POST", "/v1/groups/g/ack?topic=a", json.dumps({"positions": [event["position"]]}))[0],
+                    204,
+                )
 
     def test_more_reads_than_a_link_holds(self):
         """Readers that together ask for more than a link can queue are all answered, and the link stays open"""
         with Cluster(edges=1, shards=1) as cluster, contextlib.ExitStack() as stack:
             edge, values = cluster.edges[0], [bytes([number]) * (1 << 20) for number in range(48)]
-            readers = [stack.enter_context(contextlib.closing(http.client.HTTPConnection(edge.address, timeout=20))) for _ in values]
+            readers = [
+                stack.enter_context(contextlib.closing(http.client.HTTPConnection(edge.address, timeout=20)))
+                for _ in values
+            ]
             for number, (reader, value) in enumerate(zip(readers, values)):
                 reader.request("PUT", f"/v1/topics/large/{number}", value)
                 self.assertIn(b'"position"', reader.getresponse().read())
@@ -111,13 +133,15 @@ class BetweenNodesTests(unittest.TestCase):
             for number, reader in enumerate(readers):
                 reader.request("GET", f"/v1/topics/large/{number}")
             edge.resume()
-            self.assertEqual([number for number, reader in enumerate(readers) if reader.getresponse().read() != values[number]], [])
+            self.assertEqual(
+                [number for number, reader in enumerate(readers) if reader.getresponse().read() != values[number]], []
+            )
             self.assertEqual([broker.name for broker in cluster.brokers if "does not read" in broker.whole_log()], [])
 
 
 def set_values(node, topics):
     for start in range(0, len(topics), 200):
-        batch = [{"topic": topic, "data": "x" * 4000, "retain": True} for topic in topics[start:start + 200]]
+        batch = [{"topic": topic, "data": "x" * 4000, "retain": True} for topic in topics[start : start + 200]]
         status, _, body = node.request("POST", "/v1/publish", json.dumps(batch), JSON)
         assert status == 200, body
 
@@ -155,7 +179,9 @@ class CurrentValueTests(ClusterTestCase):
     def setUpClass(cls):
         super().setUpClass()
         cls.edge = cls.cluster.edges[0]
-        cls.topics = [f"@one/v/{number}" for number in range(cls.COUNT)] + [f"spread/v/{number}" for number in range(300)]
+        cls.topics = [f"@one/v/{number}" for number in range(cls.COUNT)] + [
+            f"spread/v/{number}" for number in range(300)
+        ]
         set_values(cls.edge, cls.topics)
 
     def test_sse(self):
@@ -181,7 +207,7 @@ class CurrentValueTests(ClusterTestCase):
         socket.subscribe("@one/v/#", "@one/marker", retained=True)
         self.edge.publish("@one/marker", "last")
         found = [socket.message()["topic"] for _ in range(self.COUNT + 1)]
-        self.assertEqual(found, self.topics[:self.COUNT] + ["@one/marker"])
+        self.assertEqual(found, self.topics[: self.COUNT] + ["@one/marker"])
 
     def test_mqtt(self):
         """An MQTT client gets its SUBACK and all retained messages, with QoS 0 and 1"""

@@ -49,7 +49,9 @@ class NodeTests(LeaseTestCase):
     def test_producers(self):
         """Producers that think for longer than their lease continue, and the topics of those that have disappeared end in time"""
         node = self.node
-        process = self.enterContext(subprocess.Popen([sys.executable, "-B", "-c", PRODUCER, node.url], cwd=PYTHON_CLIENT))
+        process = self.enterContext(
+            subprocess.Popen([sys.executable, "-B", "-c", PRODUCER, node.url], cwd=PYTHON_CLIENT)
+        )
         self.addCleanup(process.kill)
         next(message for message in self.follow(node, "frozen") if message.data == "half")
         process.kill()
@@ -69,8 +71,13 @@ class NodeTests(LeaseTestCase):
         thinking.piece("at last")
         self.assertEqual(thinking.end().status, 200)
         expected = {
-            "thinking": ["at last"], "relay": ["started", "relayed"], "complete": ["a", "b"],
-            "frozen": ["started", "half", "failed"], "broken": ["tidings.interrupted", "failed"], "silent": ["a", "failed"]}
+            "thinking": ["at last"],
+            "relay": ["started", "relayed"],
+            "complete": ["a", "b"],
+            "frozen": ["started", "half", "failed"],
+            "broken": ["tidings.interrupted", "failed"],
+            "silent": ["a", "failed"],
+        }
         self.assertEqual({topic: self.read(node, topic) for topic in expected}, expected)
         first, last = self.follow(node, "silent")
         self.assertTrue(SECONDS <= (last.time - first.time).total_seconds() < SECONDS + 5, (first, last))
@@ -101,7 +108,9 @@ class NodeTests(LeaseTestCase):
         """A lease outside its bounds is refused with the bounds"""
         for text in ("0s", "999ms", "61m", "soon", "9" * 30 + "h"):
             status, _, body = self.node.request("POST", "/v1/topics/a", "", {"Tidings-Lease": text})
-            self.assertEqual((status, json.loads(body)["detail"]), (400, "Tidings-Lease must be a time from 1s to 1h, such as 20s."))
+            self.assertEqual(
+                (status, json.loads(body)["detail"]), (400, "Tidings-Lease must be a time from 1s to 1h, such as 20s.")
+            )
         events = [{"topic": "a", "lease": lease} for lease in (20, "2h", None)]
         self.assertEqual(json.loads(self.node.request("POST", "/v1/publish", json.dumps(events))[2])["failed"], 3)
 
@@ -112,7 +121,9 @@ class LimitTests(LeaseTestCase):
         folder, secret = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())), secrets.token_hex(32).encode()
         (folder / "secret").write_bytes(secret)
         (folder / "rules").write_text("anyone manage #, subscribe #, status\nusers messages 1/s\n")
-        node = self.enterContext(Node("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--shards", "1"))
+        node = self.enterContext(
+            Node("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--shards", "1")
+        )
         headers = {"Authorization": f"Bearer {create_token(secret, 'ann', 600)}", "Tidings-Lease": "1s"}
         node.publish("clock", "a", LEASE)
         with Upload(node.port, "silent", "chunks", headers.items()):

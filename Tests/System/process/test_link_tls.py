@@ -26,12 +26,25 @@ def session_file(path, key):
 
 
 def handshake(node, *options):
-    client = subprocess.run(["openssl", "s_client", "-connect", node.cluster_address, *options], input="", capture_output=True, text=True, timeout=30)
+    client = subprocess.run(
+        ["openssl", "s_client", "-connect", node.cluster_address, *options],
+        input="",
+        capture_output=True,
+        text=True,
+        timeout=30,
+    )
     return client.stdout
 
 
 def certificate_options(folder):
-    return ["--cluster-certificate", f"{folder}/node.pem", "--cluster-key", f"{folder}/node-key.pem", "--cluster-ca", f"{folder}/ca.pem"]
+    return [
+        "--cluster-certificate",
+        f"{folder}/node.pem",
+        "--cluster-key",
+        f"{folder}/node-key.pem",
+        "--cluster-ca",
+        f"{folder}/ca.pem",
+    ]
 
 
 def create_certificate(folder):
@@ -62,9 +75,15 @@ def test_certificates(tmp_path):
     with Cluster(brokers=1, edges=1, options=certificate_options(ours)) as cluster:
         broker = cluster.brokers[0]
         cluster.edges[0].publish("a", "1")
-        assert 'tidings_certificate_expiry_timestamp_seconds{names="node.example"}' in broker.get("/metrics")[2].decode()
+        assert (
+            'tidings_certificate_expiry_timestamp_seconds{names="node.example"}' in broker.get("/metrics")[2].decode()
+        )
         handshake(broker, "-quiet")
-        until(lambda: "did not return a certificate" in broker.whole_log(), 15, "the refusal of a client without a certificate")
+        until(
+            lambda: "did not return a certificate" in broker.whole_log(),
+            15,
+            "the refusal of a client without a certificate",
+        )
 
         stranger = cluster.add("stranger", "edge", None, *certificate_options(theirs)).start(wait=False)
         until(lambda: "--cluster-ca" in stranger.whole_log(), 30, "the report")

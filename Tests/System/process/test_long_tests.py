@@ -23,7 +23,9 @@ def test_patches_apply(tmp_path):
     assert patches
     for patch in patches:
         assert patch.read_text().splitlines()[0].endswith("."), f"{patch.name} must begin with a sentence"
-        assert not re.search(r"^@@ -\d+,0 ", patch.read_text(), re.M), f"{patch.name} only inserts, which applies anywhere; let it replace a line too"
+        assert not re.search(r"^@@ -\d+,0 ", patch.read_text(), re.M), (
+            f"{patch.name} only inserts, which applies anywhere; let it replace a line too"
+        )
         assert "BUG" in patch.read_text(), f"{patch.name} must put its bug under the condition BUG"
     runpy.run_path(str(ROOT / "Tests/Long/bugs/run"))["write_sources"](tmp_path)
 
@@ -35,7 +37,9 @@ def test_rehearsal_applies(tmp_path):
 
 def test_fuzz_targets_compile():
     """The fuzz targets fit the modules"""
-    result = subprocess.run([ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True)
+    result = subprocess.run(
+        [ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True
+    )
     assert result.returncode == 0, result.stderr
 
 
@@ -43,10 +47,20 @@ def test_costs_are_measured():
     """The fuzzer for costs can prepare a node, and sees the memory of unfinished messages"""
     request = {"op": "ping", "ref": {"repeat": 990_000, "text": "", "pad": "x"}}
     sequence = {
-        "role": "user", "protocol": "websocket", "pace": "burst", "compress": False, "tls": False, "unfinished": True,
-        "connections": {"repeat": 40, "of": [request]}}
-    done = subprocess.run([ROOT / "Tests/Long/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True)
-    assert re.fullmatch(r"stall \d+ ms, memory [1-9]\d* MiB, written .* for 38\d{3} KiB .*\n", done.stdout), done.stdout + done.stderr
+        "role": "user",
+        "protocol": "websocket",
+        "pace": "burst",
+        "compress": False,
+        "tls": False,
+        "unfinished": True,
+        "connections": {"repeat": 40, "of": [request]},
+    }
+    done = subprocess.run(
+        [ROOT / "Tests/Long/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True
+    )
+    assert re.fullmatch(r"stall \d+ ms, memory [1-9]\d* MiB, written .* for 38\d{3} KiB .*\n", done.stdout), (
+        done.stdout + done.stderr
+    )
 
 
 def test_nightly_is_complete():
@@ -62,6 +76,7 @@ def test_nightly_is_complete():
 @pytest.fixture
 def shell(tmp_path):
     """Runs commands in a repository whose steps do nothing. The release build fails if BROKEN is set, and the seeds run MEANWHILE."""
+
     def run(script):
         script = f'commit() {{ git add . && git -c user.name=Test -c user.email=test@example.com commit -qm Test; }}; {script}; echo "exit $?"'
         return subprocess.run(["bash", "-c", script], cwd=tmp_path, stdout=subprocess.PIPE, text=True).stdout
@@ -79,9 +94,14 @@ def shell(tmp_path):
 def test_failed_step(shell):
     """A step that fails is reported, and stops only the steps that need it"""
     output = shell("BROKEN=1 Tests/Long/gate seeds fuzz")
-    assert output.startswith("no compiler\n") and f"The gate of commit {shell('git rev-parse HEAD').split()[0]}\n" in output
+    assert (
+        output.startswith("no compiler\n")
+        and f"The gate of commit {shell('git rev-parse HEAD').split()[0]}\n" in output
+    )
     assert re.search(
-        r"builds.*\n  programs .* FAILED.*\n  fuzzers .* passed\nchecks.*\n  seeds .* needs the step programs\n  fuzz .* passed\n2 passed .* 2 failed.*\nexit 1", output)
+        r"builds.*\n  programs .* FAILED.*\n  fuzzers .* passed\nchecks.*\n  seeds .* needs the step programs\n  fuzz .* passed\n2 passed .* 2 failed.*\nexit 1",
+        output,
+    )
     assert re.search(r"1 passed .* 0 failed.*\nexit 0", shell("Tests/Long/gate --alone seeds"))
     assert "4 passed (2 in earlier runs)" in shell("Tests/Long/gate seeds fuzz")
 
@@ -89,10 +109,17 @@ def test_failed_step(shell):
 def test_resuming(shell):
     """A step is skipped only if it has passed at the same depth, on the same commit and with the same builds"""
     for script, skipped in (
-            ("Tests/Long/gate seeds", 0), ("Tests/Long/gate seeds", 2), ("Tests/Long/nightly seeds", 0), ("Tests/Long/gate --again seeds", 1),
-            ("Tests/Long/gate --again programs; Tests/Long/gate seeds", 1), ("touch a; commit; Tests/Long/gate seeds", 0),
-            ("touch b; Tests/Long/gate seeds", 0), ("Tests/Long/gate seeds", 0), ("rm b; MEANWHILE='touch b' Tests/Long/gate seeds", 0),
-            ("rm b; Tests/Long/gate seeds", 1)):
+        ("Tests/Long/gate seeds", 0),
+        ("Tests/Long/gate seeds", 2),
+        ("Tests/Long/nightly seeds", 0),
+        ("Tests/Long/gate --again seeds", 1),
+        ("Tests/Long/gate --again programs; Tests/Long/gate seeds", 1),
+        ("touch a; commit; Tests/Long/gate seeds", 0),
+        ("touch b; Tests/Long/gate seeds", 0),
+        ("Tests/Long/gate seeds", 0),
+        ("rm b; MEANWHILE='touch b' Tests/Long/gate seeds", 0),
+        ("rm b; Tests/Long/gate seeds", 1),
+    ):
         assert f"2 passed ({skipped} in earlier runs)" in shell(script), script
     assert "The gate of no commit" in shell("touch b; Tests/Long/gate seeds")
     assert shell("cat .build/{gate,nightly}/seeds.log") == "20 seeds\n2000 seeds\nexit 0\n"
@@ -100,5 +127,9 @@ def test_resuming(shell):
 
 def test_actions_are_pinned():
     """Workflows name each action by its commit, because its owner can move a tag"""
-    used = [action for path in (ROOT / ".github/workflows").iterdir() for action in re.findall(r"uses: (\w\S+)", path.read_text())]
+    used = [
+        action
+        for path in (ROOT / ".github/workflows").iterdir()
+        for action in re.findall(r"uses: (\w\S+)", path.read_text())
+    ]
     assert used and [action for action in used if not re.fullmatch(r"[\w/-]+@[0-9a-f]{40}", action)] == []

@@ -20,10 +20,19 @@ def test_the_death_of_a_crowded_edge():
     with cluster:
         connections = [RedisConnection(crowded, timeout=60) for _ in range(10)]
         for number, connection in enumerate(connections):
-            connection.send(b"".join(command("SUBSCRIBE", *(f"room{number}-{first + room}" for room in range(100))) for first in range(0, 10_000, 100)))
+            connection.send(
+                b"".join(
+                    command("SUBSCRIBE", *(f"room{number}-{first + room}" for room in range(100)))
+                    for first in range(0, 10_000, 100)
+                )
+            )
             connection.replies(10_000)
         asking, leader = RedisConnection(other), cluster.leader_of(0)
-        until(lambda: asking.call("PUBLISH", "room0-0", "x") == asking.call("PUBLISH", "room9-9999", "x") == 1, 60, "the subscriptions")
+        until(
+            lambda: asking.call("PUBLISH", "room0-0", "x") == asking.call("PUBLISH", "room9-9999", "x") == 1,
+            60,
+            "the subscriptions",
+        )
         elections = leader.whole_log().count("leads-no-more")
         cluster.edges[0].kill()
         until(lambda: asking.call("PUBLISH", "room0-0", "x") == 0, 60, "the end of the subscriptions")

@@ -26,7 +26,9 @@ def publish_round(node, name):
 def fingerprint(folder):
     """The names, contents and times of change of everything in a folder."""
     paths = [pathlib.Path(folder), *pathlib.Path(folder).rglob("*")]
-    return {path: (path.stat().st_mtime_ns, path.is_file() and hashlib.sha256(path.read_bytes()).digest()) for path in paths}
+    return {
+        path: (path.stat().st_mtime_ns, path.is_file() and hashlib.sha256(path.read_bytes()).digest()) for path in paths
+    }
 
 
 def refuse(reason, *words):
@@ -45,7 +47,7 @@ def restore(target, *words):
 
 def flip_bit(data, text):
     """Damages the message with this text in a shard's log. Returns the shard's folder."""
-    segment, = (path for path in pathlib.Path(data).glob("shards/*/*.log") if text.encode() in path.read_bytes())
+    (segment,) = (path for path in pathlib.Path(data).glob("shards/*/*.log") if text.encode() in path.read_bytes())
     content = bytearray(segment.read_bytes())
     content[content.index(text.encode())] ^= 1
     segment.write_bytes(content)
@@ -54,9 +56,14 @@ def flip_bit(data, text):
 
 def wait_until_stored(cluster, broker):
     """Waits until the broker's disk has all that is committed."""
+
     def has_everything():
         status = cluster.leader_of(0).status()
-        return all(broker.committed_offset(shard["id"]) >= cluster.leader_of(shard["id"]).committed_offset(shard["id"]) for shard in status["shards"])
+        return all(
+            broker.committed_offset(shard["id"]) >= cluster.leader_of(shard["id"]).committed_offset(shard["id"])
+            for shard in status["shards"]
+        )
+
     until(has_everything, 30, f"{broker.name} to catch up")
 
 
@@ -77,7 +84,9 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
         other.kill()
         # Now the last value is in the group log only, and no mark says that it was committed.
         assert cut_power(survivor.data, marks) > 0
-        assert not any(b"the last value" in path.read_bytes() for path in pathlib.Path(survivor.data).glob("shards/*/*.log"))
+        assert not any(
+            b"the last value" in path.read_bytes() for path in pathlib.Path(survivor.data).glob("shards/*/*.log")
+        )
 
         new = Cluster(edges=1, shards=2)
         first, edge = new.brokers[0], new.edges[0]
@@ -90,14 +99,21 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
         # What needs a majority names the way out.
         survivor.start(wait=False)
         commands = [["backup", tmp_path / "backup", "--timeout", "1s"], ["leave", early.name]]
-        for process in [subprocess.Popen([BINARY, *words, "--url", old.edges[0].url], stderr=subprocess.PIPE, text=True) for words in commands]:
+        for process in [
+            subprocess.Popen([BINARY, *words, "--url", old.edges[0].url], stderr=subprocess.PIPE, text=True)
+            for words in commands
+        ]:
             assert "tidings restore --data NEW" in process.communicate(timeout=60)[1]
             assert process.returncode == 1
         survivor.kill()
         old.edges[0].kill()
 
         with new:
-            until(lambda: is_balanced(edge, [broker.name for broker in new.brokers]), 90, "the other brokers to copy all shards")
+            until(
+                lambda: is_balanced(edge, [broker.name for broker in new.brokers]),
+                90,
+                "the other brokers to copy all shards",
+            )
             assert by_topic(read(edge, "orders/#"), "data", "time", "position") == saved
             assert edge.get("/v1/topics/state/kitchen")[2] == b"the last value"
             assert edge.json(f"/v1/events?topic=state/kitchen&cursor={cursor}")["gap"]["reason"] == "foreign"
@@ -158,14 +174,28 @@ def test_each_shard_comes_from_its_newest_replica(remains, tmp_path):
 def test_a_damaged_group_log_is_reported_unless_another_broker_is_intact(remains, tmp_path):
     current, other = remains.copy("current", tmp_path), remains.copy("other", tmp_path)
     GroupLog(current).path.unlink()
-    assert f"{current}: group-0.log is damaged" in refuse("--accept-loss", "restore", "--data", tmp_path / "data", current)
+    assert f"{current}: group-0.log is damaged" in refuse(
+        "--accept-loss", "restore", "--data", tmp_path / "data", current
+    )
     assert restore(tmp_path / "data", current, other)[1] == remains.all
 
 
 def test_a_read_only_mount_is_enough(remains, tmp_path):
     script = 'mount --bind "$1" "$1" && mount -o remount,bind,ro "$1" && ! touch "$1/lock" && exec "$0" restore --data "$2" "$1" --json'
-    words = ["unshare", "--map-root-user", "--mount", "sh", "-c", script, BINARY, remains.folder / "current", tmp_path / "data"]
-    assert json.loads(subprocess.run(words, stdout=subprocess.PIPE, check=True, timeout=120).stdout)["messages"] == len(remains.all)
+    words = [
+        "unshare",
+        "--map-root-user",
+        "--mount",
+        "sh",
+        "-c",
+        script,
+        BINARY,
+        remains.folder / "current",
+        tmp_path / "data",
+    ]
+    assert json.loads(subprocess.run(words, stdout=subprocess.PIPE, check=True, timeout=120).stdout)["messages"] == len(
+        remains.all
+    )
 
 
 def test_damage_costs_only_what_it_has_hit(tmp_path):
@@ -178,7 +208,9 @@ def test_damage_costs_only_what_it_has_hit(tmp_path):
     intact = shutil.copytree(data, tmp_path / "intact", ignore=shutil.ignore_patterns("reserve"))
     flip_bit(data, "first orders/3")
     assert "shard 0: " in refuse("1 of the entries", "restore", "--data", tmp_path / "a", data)
-    assert restore(tmp_path / "a", "--accept-loss", data)[1] == [text for text in sent + unread if text != "first orders/3"]
+    assert restore(tmp_path / "a", "--accept-loss", data)[1] == [
+        text for text in sent + unread if text != "first orders/3"
+    ]
     with Node(data=str(tmp_path / "a")) as node:
         assert consume(node, "billing") == unread
     assert restore(tmp_path / "b", data, intact)[1] == sent + unread
@@ -219,10 +251,10 @@ def test_a_write_that_was_cut_off_is_no_loss(tmp_path):
         batch = [{"topic": "orders/cut", "data": letter * 2000} for letter in "xy"]
         assert node.request("POST", "/v1/publish", json.dumps(batch), JSON)[0] == 200
         node.terminate()
-    segment, = data.glob("shards/0/*.log")
+    (segment,) = data.glob("shards/0/*.log")
     content, old = bytearray(segment.read_bytes()), before[segment]
     hole = content.index(b"x" * 1500) + 1000
-    content[:hole - hole % 512] = old[:hole - hole % 512]
+    content[: hole - hole % 512] = old[: hole - hole % 512]
     # The footer of a write proves that the writes before it were durable, so only the entries may have arrived.
     end = content.index(b"y" * 2000) + 2008
     content[end:] = old[end:]

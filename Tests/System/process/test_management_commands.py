@@ -15,13 +15,16 @@ from harness.users import TestWithUsers
 
 def run_with_answer(answer, *words):
     """Runs a command against a node that answers with this object."""
+
     class Answer(http.server.BaseHTTPRequestHandler):
         def do_GET(self):
             self.wfile.write(b"HTTP/1.0 200 OK\r\n\r\n" + json.dumps(answer).encode())
 
     with http.server.HTTPServer(("127.0.0.1", free_port()), Answer) as server:
         threading.Thread(target=server.handle_request, daemon=True).start()
-        return subprocess.run([BINARY, *words, "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30)
+        return subprocess.run(
+            [BINARY, *words, "--url", f"127.0.0.1:{server.server_port}"], capture_output=True, text=True, timeout=30
+        )
 
 
 def test_status_is_sorted():
@@ -29,16 +32,25 @@ def test_status_is_sorted():
     names = ["edge-10", "store-2", "edge-9", "store-1"]
     nodes = [{"id": name.upper(), "name": name, "role": "edge" if "edge" in name else "broker"} for name in names]
     shard = {"id": 0, "bytes": 3 << 30, "replicas": [{"node": "STORE-2", "lag": 1085}, {"node": "STORE-1", "lag": 0}]}
-    _, node_table, shard_table = run_with_answer({"cluster": {}, "nodes": nodes, "shards": [shard]}, "status").stdout.split("\n\n")
+    _, node_table, shard_table = run_with_answer(
+        {"cluster": {}, "nodes": nodes, "shards": [shard]}, "status"
+    ).stdout.split("\n\n")
     assert [line.split()[0] for line in node_table.splitlines()[1:]] == ["store-1", "store-2", "edge-9", "edge-10"]
     assert shard_table.endswith("3.00 GiB  store-1, store-2 (1085 entries behind)\n")
 
 
 def test_show_is_for_people():
     """`show` has words for labels, units on its numbers, and the parts of an object below it"""
-    device = {"name": "pump", "lastSeen": "2020-01-01T00:00:00.000Z", "keepAlive": 90, "clients": [],
-              "sessions": [{"filters": ["a", "b"], "waiting": {"bytes": 2048, "more": False}}, {"expiry": 3600}]}
-    assert re.sub(r"\d+d( \d+h)? ago", "long ago", run_with_answer(device, "devices", "show", "pump").stdout).splitlines() == [
+    device = {
+        "name": "pump",
+        "lastSeen": "2020-01-01T00:00:00.000Z",
+        "keepAlive": 90,
+        "clients": [],
+        "sessions": [{"filters": ["a", "b"], "waiting": {"bytes": 2048, "more": False}}, {"expiry": 3600}],
+    }
+    assert re.sub(
+        r"\d+d( \d+h)? ago", "long ago", run_with_answer(device, "devices", "show", "pump").stdout
+    ).splitlines() == [
         "name        pump",
         "last seen   long ago (2020-01-01T00:00:00.000Z)",
         "keep-alive  1m 30s",
@@ -55,7 +67,9 @@ def test_show_is_for_people():
 
 def test_incomplete_list():
     """If a node does not answer, a list has the rest, names the node, and fails"""
-    done = run_with_answer({"items": [{"clientId": "a", "behind": {"entries": 2, "bytes": 0}}], "missing": ["edge-2"]}, "clients")
+    done = run_with_answer(
+        {"items": [{"clientId": "a", "behind": {"entries": 2, "bytes": 0}}], "missing": ["edge-2"]}, "clients"
+    )
     assert (done.returncode, done.stdout) == (1, "CLIENT  BEHIND\na       up to 2 messages\n")
     assert "incomplete: no answer from edge-2" in done.stderr
 
@@ -67,7 +81,14 @@ class ManagementTests(TestWithUsers):
 
     def tidings(self, *words, code=0, **variables):
         """Returns standard output and standard error together."""
-        done = subprocess.run([BINARY, *words], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, timeout=30, env=self.variables | variables)
+        done = subprocess.run(
+            [BINARY, *words],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            timeout=30,
+            env=self.variables | variables,
+        )
         self.assertEqual(done.returncode, code, done.stdout)
         return done.stdout
 
@@ -76,10 +97,15 @@ class ManagementTests(TestWithUsers):
 
     def test_clients(self):
         """An administrator finds a client, disconnects it, and sees what waits for it"""
-        device = wire.Client(self.node.mqtt, "sensor\u202e", user="ann", password="secret", clean=False, session_expiry=100)
+        device = wire.Client(
+            self.node.mqtt, "sensor\u202e", user="ann", password="secret", clean=False, session_expiry=100
+        )
         self.addCleanup(device.socket.close)
         device.subscribe(("a/#", 1))
-        self.assertRegex(self.tidings("clients", "--search", "sens", "--topic", "a/b"), r"^CLIENT +USER .*\nsensor\\u202e +ann +127\.0\.0\.1:\d+ +mqtt .* ago .* a/#\n$")
+        self.assertRegex(
+            self.tidings("clients", "--search", "sens", "--topic", "a/b"),
+            r"^CLIENT +USER .*\nsensor\\u202e +ann +127\.0\.0\.1:\d+ +mqtt .* ago .* a/#\n$",
+        )
         self.assertEqual(self.tidings("clients", "--of", "bob"), "no clients found\n")
         [client] = self.items("clients", "--transport", "mqtt")
         for name in (client["id"], client["clientId"], "ann"):
@@ -88,9 +114,15 @@ class ManagementTests(TestWithUsers):
         self.assertEqual(self.tidings("disconnect", "ann"), "1 client disconnected\n")
         self.assertEqual(device.packet().kind, wire.DISCONNECT)
         until(lambda: "ann" in self.tidings("devices", "--state", "offline", "--sort", "oldest"))
-        self.assertRegex(self.tidings("devices"), r"^NAME +STATE +LAST SEEN .*\nsensor\\u202e +offline .* ago +ann +mqtt 5\.0 .* ends in .*\n$")
+        self.assertRegex(
+            self.tidings("devices"),
+            r"^NAME +STATE +LAST SEEN .*\nsensor\\u202e +offline .* ago +ann +mqtt 5\.0 .* ends in .*\n$",
+        )
         self.tidings("pub", "a/b", "waits")
-        self.assertRegex(self.tidings("devices", "show", "ann"), r"(?s)\nlast seen +[^\n]+ ago .*\n  expiry +1m 40s\n.*\n    size +5 B\n")
+        self.assertRegex(
+            self.tidings("devices", "show", "ann"),
+            r"(?s)\nlast seen +[^\n]+ ago .*\n  expiry +1m 40s\n.*\n    size +5 B\n",
+        )
         self.assertEqual(self.items("devices", "show", client["clientId"])[0]["sessions"][0]["waiting"]["messages"], 1)
         for name in ("phone", "car"):
             wire.Client(self.node.mqtt, name, user="ann", password="secret", clean=False, session_expiry=100).close()
@@ -98,12 +130,21 @@ class ManagementTests(TestWithUsers):
         wire.Client(self.node.mqtt, "ann", user="ann", password="secret", clean=False, session_expiry=100).close()
         for name in ("ann", client["clientId"]):
             self.assertEqual(self.items("devices", "delete-session", name), [{"deleted": name}])
-        self.assertEqual(sorted(session["clientId"] for session in self.items("devices", "show", "ann")[0]["sessions"]), ["car", "phone"])
+        self.assertEqual(
+            sorted(session["clientId"] for session in self.items("devices", "show", "ann")[0]["sessions"]),
+            ["car", "phone"],
+        )
         self.assertIn("has this name", self.tidings("devices", "delete-session", client["clientId"], code=1))
 
     def test_refusals(self):
         """A refusal is listed and traced, and an interrupted trace is deleted"""
-        with subprocess.Popen([BINARY, "trace", "--of", "ann"], stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, env=self.variables) as trace:
+        with subprocess.Popen(
+            [BINARY, "trace", "--of", "ann"],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            env=self.variables,
+        ) as trace:
             try:
                 self.assertIn("tracing until", trace.stdout.readline())
                 self.tidings("pub", "b", "no", code=1, TIDINGS_TOKEN=self.token("ann"))
@@ -111,17 +152,31 @@ class ManagementTests(TestWithUsers):
             finally:
                 trace.send_signal(signal.SIGINT)
         self.assertEqual((trace.returncode, self.node.json("/v1/traces", self.bearer("root"))["items"]), (0, []))
-        self.assertRegex(self.tidings("refusals", "--reason", "forbidden"), r"Z +1 +forbidden +ann +127\.0\.0\.1:\d+ +http +b ")
+        self.assertRegex(
+            self.tidings("refusals", "--reason", "forbidden"), r"Z +1 +forbidden +ann +127\.0\.0\.1:\d+ +http +b "
+        )
 
     def test_credentials(self):
         """A device gets a secret, permissions and a new secret, and is revoked"""
-        secrets = dict(line.split() for line in self.tidings("devices", "add", *(f"d{number}" for number in range(1001)), "--permissions", "publish x").splitlines())
+        secrets = dict(
+            line.split()
+            for line in self.tidings(
+                "devices", "add", *(f"d{number}" for number in range(1001)), "--permissions", "publish x"
+            ).splitlines()
+        )
         self.assertEqual(sorted(secrets), [device["name"] for device in self.items("devices")])
-        self.assertRegex(on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1], r"\nd10 .*never-seen.*\nd100 .*\nthere may be more than these 2")
+        self.assertRegex(
+            on_terminal("devices", "--search", "d10", "-n", "2", **self.variables)[1],
+            r"\nd10 .*never-seen.*\nd100 .*\nthere may be more than these 2",
+        )
 
         def publish(secret):
             words = [BINARY, "pub", "y", "1", "--user", "d7"]
-            return subprocess.run(words, capture_output=True, env=self.variables | {"TIDINGS_PASSWORD": secret}).returncode == 0
+            return (
+                subprocess.run(words, capture_output=True, env=self.variables | {"TIDINGS_PASSWORD": secret}).returncode
+                == 0
+            )
+
         self.tidings("devices", "permissions", "d7", "publish y")
         secret = self.tidings("devices", "rotate", "d7", "--grace", "1h").split()[1]
         until(lambda: publish(secret) and publish(secrets["d7"]))
@@ -136,7 +191,9 @@ class ManagementTests(TestWithUsers):
         """Topics, consumers and groups are listed with the worst first"""
         for topic, body in [("a/1", "x"), ("a/2", "y"), ("a/2", "z\x1b")]:
             self.tidings("pub", topic, body, "--retain")
-        self.assertEqual([topic["name"] for topic in self.items("topics", "list", "a/#", "--sort", "messages")], ["a/2", "a/1"])
+        self.assertEqual(
+            [topic["name"] for topic in self.items("topics", "list", "a/#", "--sort", "messages")], ["a/2", "a/1"]
+        )
         self.assertRegex(self.tidings("topics", "messages", "a/2"), r"PAYLOAD\n.* z\\u001b\n.* y\n$")
         self.assertEqual(self.tidings("topics", "value", "a/2"), "z\x1b")
         for query in ("consumer=c&topic=a/%23", "group=g&topic=a/%23"):
@@ -151,16 +208,31 @@ class ManagementTests(TestWithUsers):
         self.tidings("topics", "close", "a/1")
         self.assertTrue(self.items("topics", "--search", "a/1")[0]["closed"])
         # A user who is no administrator is asked too.
-        self.assertIn("Delete 2 topics with all their messages?", on_terminal("topics", "delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")})[1])
-        self.assertIn("Delete 2 topics with all", on_terminal("topics", "delete", *(f"a/{number}" for number in range(65)), typed="n\n", **self.variables)[1])
+        self.assertIn(
+            "Delete 2 topics with all their messages?",
+            on_terminal(
+                "topics", "delete", "a/#", typed="n\n", **self.variables | {"TIDINGS_TOKEN": self.token("ann")}
+            )[1],
+        )
+        self.assertIn(
+            "Delete 2 topics with all",
+            on_terminal("topics", "delete", *(f"a/{number}" for number in range(65)), typed="n\n", **self.variables)[1],
+        )
 
     def test_webhooks(self):
         """A webhook is created and changed, and the list shows why it fails"""
         self.tidings("pub", "a/1", "x")
-        self.assertRegex(self.tidings("webhooks", "add", "w", f"http://127.0.0.1:{free_port()}/", "a/#", "--since", "earliest"), r"^'w' was created\nwhsec_\S+\n$")
+        self.assertRegex(
+            self.tidings("webhooks", "add", "w", f"http://127.0.0.1:{free_port()}/", "a/#", "--since", "earliest"),
+            r"^'w' was created\nwhsec_\S+\n$",
+        )
         until(lambda: "failing" in self.tidings("webhooks"))
         self.assertRegex(self.tidings("webhooks"), r"LAST ERROR\nw +failing .* a/# +\S+ ago, a/1: \w")
-        [changed] = self.items("webhooks", "change", "w", "--topic", "b", "--topic", "c", "--to", "http://127.0.0.1:9/", "--new-secret")
-        self.assertEqual((changed["topics"], changed["url"], changed["secret"][:6]), (["b", "c"], "http://127.0.0.1:9/", "whsec_"))
+        [changed] = self.items(
+            "webhooks", "change", "w", "--topic", "b", "--topic", "c", "--to", "http://127.0.0.1:9/", "--new-secret"
+        )
+        self.assertEqual(
+            (changed["topics"], changed["url"], changed["secret"][:6]), (["b", "c"], "http://127.0.0.1:9/", "whsec_")
+        )
         self.tidings("webhooks", "delete", "w")
         self.assertIn("404", self.tidings("webhooks", "show", "w", code=1))

@@ -46,11 +46,18 @@ def read(node, query):
 
 def contents(events):
     """Returns the data of each message, or else its type. The notice of a removal gives the position that it names."""
-    return [event["properties"] if event.get("type") == "tidings.removed" else event.get("data", event.get("type")) for event in events]
+    return [
+        event["properties"] if event.get("type") == "tidings.removed" else event.get("data", event.get("type"))
+        for event in events
+    ]
 
 
 def commands(node, user):
-    return [event["data"]["detail"] for event in node.history("$tidings/access") if (event["type"], event["data"].get("user")) == ("command", user)]
+    return [
+        event["data"]["detail"]
+        for event in node.history("$tidings/access")
+        if (event["type"], event["data"].get("user")) == ("command", user)
+    ]
 
 
 def erase(node):
@@ -86,7 +93,9 @@ def test_within_own_topics(node, action):
     """A server and a user can each do it within their `manage` filters, and nowhere else. `server` does not replace `manage`"""
     method, path, headers = ACTIONS[action]
     for prefix, owner, others in [
-            ("shop", SHOP, [bearer("till"), bearer("ann", publish=["#"])]), ("runs/ann", ANN, [bearer("bob", publish=["#"]), bearer("shop", publish=["#"])])]:
+        ("shop", SHOP, [bearer("till"), bearer("ann", publish=["#"])]),
+        ("runs/ann", ANN, [bearer("bob", publish=["#"]), bearer("shop", publish=["#"])]),
+    ]:
         topic = f"{prefix}/{action}"
         target = path.format(topic=topic, position=node.publish(topic, "x", owner)["position"])
         assert node.request("PUT", f"/v1/streams/{topic}/stream", None, owner)[0] == 201
@@ -101,31 +110,54 @@ def test_within_own_topics(node, action):
 def test_grants_cannot_manage(node):
     """A grant that claims `manage` is refused"""
     node.publish("shop/granted", "x", SHOP)
-    assert delete(node, "shop/granted", ANN | {"Tidings-Grant": create_grant(SECRET, "ann", "shop/granted", publish=True, manage=True)}) == 403
+    assert (
+        delete(
+            node,
+            "shop/granted",
+            ANN | {"Tidings-Grant": create_grant(SECRET, "ann", "shop/granted", publish=True, manage=True)},
+        )
+        == 403
+    )
     assert contents(node.history("shop/granted")) == ["x"]
 
 
 def test_server_is_no_administrator(node):
     """A server can neither see nor change what belongs to the operator"""
     for method, path in [
-            ("GET", "/v1/clients"), ("GET", "/v1/revocations"), ("GET", "/v1/backup"), ("POST", "/v1/settings"), ("POST", "/v1/devices"),
-            ("POST", "/v1/webhooks/a"), ("GET", "/v1/events?topic=$tidings/access"), ("DELETE", "/v1/revocations?user=ann")]:
+        ("GET", "/v1/clients"),
+        ("GET", "/v1/revocations"),
+        ("GET", "/v1/backup"),
+        ("POST", "/v1/settings"),
+        ("POST", "/v1/devices"),
+        ("POST", "/v1/webhooks/a"),
+        ("GET", "/v1/events?topic=$tidings/access"),
+        ("DELETE", "/v1/revocations?user=ann"),
+    ]:
         assert node.request(method, path, "{}" if method == "POST" else None, SHOP)[0] == 403, path
     position = until(lambda: node.history("$tidings/access"), 20, "an audit event")[0]["position"]
     everything = bearer("shop", server=True, manage=["#"])
-    assert (remove(node, "$tidings/access", position, everything), delete(node, "$tidings/access", everything)) == (403, 403)
+    assert (remove(node, "$tidings/access", position, everything), delete(node, "$tidings/access", everything)) == (
+        403,
+        403,
+    )
 
 
 def test_taking_a_room(node):
     """A server takes a user out of its own rooms only, and cannot revoke the user as a whole"""
+
     def revoke(headers, **fields):
         return node.request("POST", "/v1/revocations", json.dumps({"user": "cy", **fields}), headers)[0]
+
     rooms = ["shop/room", "blog/room"]
     with contextlib.closing(node.websocket(bearer("cy"))) as member:
         member.subscribe(*rooms, grants=[create_grant(SECRET, "cy", room) for room in rooms])
         refused = [
-            revoke(SHOP), revoke(SHOP, topic="blog/room"), revoke(SHOP, topic="blog/#"), revoke(bearer("till"), topic="shop/room"),
-            revoke(ANN, topic="runs/ann/1")]
+            revoke(SHOP),
+            revoke(SHOP, topic="blog/room"),
+            revoke(SHOP, topic="blog/#"),
+            revoke(bearer("till"), topic="shop/room"),
+            revoke(ANN, topic="runs/ann/1"),
+        ]
         assert refused == [403] * len(refused)
         assert revoke(SHOP, topic="shop/room") == 200
         assert member.message("revoked")["topics"] == ["shop/room"]
@@ -137,10 +169,12 @@ def test_taking_a_room(node):
 def test_disconnecting(node):
     """A server ends those connections of a user that use its topics, and none of another server"""
     with contextlib.ExitStack() as stack:
+
         def connect(user, topic):
             socket = stack.enter_context(contextlib.closing(node.websocket(bearer(user, subscribe=[topic]))))
             socket.subscribe(topic)
             return socket
+
         inside, outside, till = connect("di", "shop/news"), connect("di", "blog/news"), connect("till", "shop/news")
         assert node.request("DELETE", "/v1/clients?user=di", None, bearer("ann", manage=["#"]))[0] == 403
         node.request("DELETE", "/v1/clients?user=till", None, SHOP)
@@ -182,16 +216,24 @@ def test_deleted_gap(own_node):
 
     def check():
         for query, reason, data in [
-                (f"topic=shop/gone&cursor={before}", "deleted", ["again"]), (f"topic=shop/%2B&cursor={before}", "deleted", ["second", "again"]),
-                ("consumer=billing&ack=explicit", "deleted", ["again"]), (f"topic=shop/kept&cursor={before}", None, ["second"]),
-                (f"topic=%2B/kept&cursor={before}", None, ["second"]), (f"topic=shop/gone&cursor={after}", None, ["again"]),
-                (f"topic=shop/%23&cursor={after}", None, ["second", "again"]), ("topic=shop/%23&since=earliest", None, ["first", "second", "again"])]:
+            (f"topic=shop/gone&cursor={before}", "deleted", ["again"]),
+            (f"topic=shop/%2B&cursor={before}", "deleted", ["second", "again"]),
+            ("consumer=billing&ack=explicit", "deleted", ["again"]),
+            (f"topic=shop/kept&cursor={before}", None, ["second"]),
+            (f"topic=%2B/kept&cursor={before}", None, ["second"]),
+            (f"topic=shop/gone&cursor={after}", None, ["again"]),
+            (f"topic=shop/%23&cursor={after}", None, ["second", "again"]),
+            ("topic=shop/%23&since=earliest", None, ["first", "second", "again"]),
+        ]:
             page = read(node, query)
             assert (page.get("gap", {}).get("reason"), contents(page["events"])) == (reason, data), query
-            assert "gap" not in read(node, f"{query.split('&')[0]}&cursor={page['cursor']}".replace("consumer=billing", "topic=shop/gone")), query
+            assert "gap" not in read(
+                node, f"{query.split('&')[0]}&cursor={page['cursor']}".replace("consumer=billing", "topic=shop/gone")
+            ), query
         with contextlib.closing(node.websocket(READER)) as socket:
             socket.send({"op": "subscribe", "id": 1, "topic": "shop/gone", "cursor": before})
             assert socket.message("gap")["reason"] == "deleted"
+
     check()
     erase(node)
     check()
@@ -208,7 +250,10 @@ def test_removal(own_node, tmp_path):
     """No way of reading returns a removed message, and it leaves the files and later backups. Open pages get a notice"""
     node, topic = own_node, "shop/chat"
     start = read(node, f"topic={topic}")["cursor"]
-    positions = [node.publish(topic, data, SHOP)["position"] for data in ("secret-first", "a", "secret-one", "secret-two", "b", "c", "secret-last")]
+    positions = [
+        node.publish(topic, data, SHOP)["position"]
+        for data in ("secret-first", "a", "secret-one", "secret-two", "b", "c", "secret-last")
+    ]
     removed = [positions[index] for index in (0, 6, 2, 3)]
     notices = [{"removed": position} for position in removed]
     with contextlib.closing(node.websocket(READER)) as page:
@@ -236,6 +281,7 @@ def test_removal(own_node, tmp_path):
         succeed("restore", "--data", tmp_path / f"{name}-data", tmp_path / name)
         with GuardedNode(tmp_path, rules=RULES, data=str(tmp_path / f"{name}-data")) as restored:
             check(restored, is_restored=True)
+
     check(node)
     check_backup("early")
     restart(node)
@@ -265,7 +311,10 @@ def test_removing_a_value(own_node):
 def test_removing_from_a_closed_topic(node):
     """A closed topic gets no notice. The message that closed it stays, because readers must learn of the end"""
     topic = "shop/closed"
-    positions = [node.publish(topic, data, SHOP | {"Tidings-Close": str(data == "end").lower()})["position"] for data in ("rude", "kind", "end")]
+    positions = [
+        node.publish(topic, data, SHOP | {"Tidings-Close": str(data == "end").lower()})["position"]
+        for data in ("rude", "kind", "end")
+    ]
     assert (remove(node, topic, positions[0]), remove(node, topic, positions[2])) == (204, 409)
     assert contents(read(node, f"topic={topic}&since=earliest")["events"]) == ["kind", "end", "tidings.closed"]
 
@@ -294,12 +343,22 @@ def test_groups_get_no_removed_message(node):
         worker.send({"op": "subscribe", "id": 1, "topic": "shop/jobs/a", "group": "packers", "limit": 1})
         worker.message("subscribed")
         batch = [{"topic": "shop/jobs/a", "data": text} for text in ("first", "second", "secret", "last")]
-        results = json.loads(node.request("POST", "/v1/publish", json.dumps(batch), SHOP | {"Content-Type": "application/json"})[2])["results"]
+        results = json.loads(
+            node.request("POST", "/v1/publish", json.dumps(batch), SHOP | {"Content-Type": "application/json"})[2]
+        )["results"]
         events = [worker.message("event")]
         assert remove(node, "shop/jobs/a", results[2]["position"]) == 204
         while events[-1]["data"] != "last":
             body = json.dumps({"positions": [events[-1]["position"]]})
-            assert node.request("POST", "/v1/groups/packers/ack?topic=shop/jobs/a", body, SHOP | {"Content-Type": "application/json"})[0] < 300
+            assert (
+                node.request(
+                    "POST",
+                    "/v1/groups/packers/ack?topic=shop/jobs/a",
+                    body,
+                    SHOP | {"Content-Type": "application/json"},
+                )[0]
+                < 300
+            )
             events.append(worker.message("event"))
     assert [event["data"] for event in events] == ["first", "second", "last"]
 
@@ -322,6 +381,7 @@ def test_no_revocation_in_the_future(node):
 
 def test_no_gap_for_what_a_group_has_done(node):
     """A group that reads again for a worker that has gone is told of no deleted topic that it had finished"""
+
     def join():
         worker = node.websocket(SHOP)
         worker.send({"op": "subscribe", "id": 1, "topic": "shop/tasks/#", "group": "movers", "limit": 10})
@@ -332,7 +392,12 @@ def test_no_gap_for_what_a_group_has_done(node):
         for name in "open", "done":
             node.publish(f"shop/tasks/{name}", name, SHOP)
         body = json.dumps({"positions": [[first.message("event") for _ in range(2)][1]["position"]]})
-        assert node.request("POST", "/v1/groups/movers/ack?topic=shop/tasks/%23", body, SHOP | {"Content-Type": "application/json"})[0] < 300
+        assert (
+            node.request(
+                "POST", "/v1/groups/movers/ack?topic=shop/tasks/%23", body, SHOP | {"Content-Type": "application/json"}
+            )[0]
+            < 300
+        )
         assert delete(node, "shop/tasks/done") == 204
         with join() as second:
             first.close()

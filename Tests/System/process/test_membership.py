@@ -12,7 +12,9 @@ from harness.workload import Workload
 
 
 def tidings(*arguments):
-    return subprocess.run([str(BINARY), *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=90)
+    return subprocess.run(
+        [str(BINARY), *arguments], stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=90
+    )
 
 
 class GrowthTests(unittest.TestCase):
@@ -27,14 +29,22 @@ class GrowthTests(unittest.TestCase):
                 new_broker = cluster.add("broker-4", "broker")
                 new_broker.start(wait=False)
                 edge = cluster.edges[0]
-                until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]), 60, "an even distribution over all brokers")
+                until(
+                    lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]),
+                    60,
+                    "an even distribution over all brokers",
+                )
                 workload.wait_for_publishes()
                 leaving = cluster.brokers[1]
                 done = tidings("leave", "broker-2", "--url", edge.url)
                 self.assertEqual(done.returncode, 0, done.stderr)
                 self.assertIn("'broker-2' has left", done.stderr)
                 self.assertEqual(leaving.process.wait(20), 0)
-                until(lambda: is_balanced(edge, ["broker-1", "broker-3", "broker-4"]), 30, "the remaining brokers to store all replicas")
+                until(
+                    lambda: is_balanced(edge, ["broker-1", "broker-3", "broker-4"]),
+                    30,
+                    "the remaining brokers to store all replicas",
+                )
                 workload.wait_for_publishes()
                 self.check(workload.finish())
             # Its data is obsolete, so it must refuse to start.
@@ -56,10 +66,18 @@ class GrowthTests(unittest.TestCase):
             others = [cluster.add(f"broker-{number}", "broker") for number in (2, 3)]
             for other in others:
                 other.start(wait=False)
-            until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3"]), 60, "every broker to store all replicas")
+            until(
+                lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3"]),
+                60,
+                "every broker to store all replicas",
+            )
             first.kill()
             cluster.wait_for_leaders()
-            until(lambda: len(edge.json("/v1/events?topic=before/%23&since=earliest")["events"]) == 20, 30, "all messages to be readable")
+            until(
+                lambda: len(edge.json("/v1/events?topic=before/%23&since=earliest")["events"]) == 20,
+                30,
+                "all messages to be readable",
+            )
 
 
 class AdminCommandTests(unittest.TestCase):
@@ -76,11 +94,19 @@ class AdminCommandTests(unittest.TestCase):
             self.assertEqual([shard["id"] for shard in status["shards"] if shard["leader"] == identity], [])
             self.assertEqual(replica_counts(edge)["broker-1"], len(status["shards"]))
             self.assertEqual(drained.get("/readyz")[0], 503)
-            until(lambda: {node["name"]: node["state"] for node in edge.status()["nodes"]}["broker-1"] == "draining", 10, "the status `draining`")
+            until(
+                lambda: {node["name"]: node["state"] for node in edge.status()["nodes"]}["broker-1"] == "draining",
+                10,
+                "the status `draining`",
+            )
             edge.publish("meanwhile", "1")
             self.assertEqual(tidings("drain", "--undo", identity, "--url", edge.url).returncode, 0)
             self.assertEqual(drained.get("/readyz")[0], 200)
-            until(lambda: any(shard["leader"] == identity for shard in edge.status()["shards"]), 90, "broker-1 to lead a shard again")
+            until(
+                lambda: any(shard["leader"] == identity for shard in edge.status()["shards"]),
+                90,
+                "broker-1 to lead a shard again",
+            )
             # An edge leads no shard, so draining it takes effect immediately.
             last = cluster.edges[1]
             self.assertEqual(tidings("drain", "edge-2", "--url", edge.url).returncode, 0)
@@ -95,7 +121,10 @@ class AdminCommandTests(unittest.TestCase):
             crowded, other = cluster.edges
             for number in range(50):
                 self.enterContext(SSEStream(crowded.port, f"topic=a/{number}")).wait_for_start()
-            until(lambda: any(node.get("connections", {}).get("sse") == 50 for node in other.status()["nodes"]), what="the status of the clients")
+            until(
+                lambda: any(node.get("connections", {}).get("sse") == 50 for node in other.status()["nodes"]),
+                what="the status of the clients",
+            )
             done = tidings("drain", "edge-1", "--keep", "48", "--url", other.url)
             self.assertEqual(done.returncode, 0, done.stderr)
             until(lambda: crowded.get("/readyz")[0] == 200, what="the edge to be ready")
@@ -109,7 +138,13 @@ class AdminCommandTests(unittest.TestCase):
             self.assertEqual(tidings("drain", "broker-1", "--url", edge.url).returncode, 0)
             self.assertEqual(tidings("drain", "--undo", "broker-1", "--url", edge.url).returncode, 0)
             until(lambda: node.get("/readyz")[0] == 200, 10, "the node to be ready")
-            subscribers = [subprocess.Popen(["curl", "-sN", "-H", "Accept: text/event-stream", f"{node.url}/v1/events?topic=a"], stdout=subprocess.PIPE) for _ in range(4)]
+            subscribers = [
+                subprocess.Popen(
+                    ["curl", "-sN", "-H", "Accept: text/event-stream", f"{node.url}/v1/events?topic=a"],
+                    stdout=subprocess.PIPE,
+                )
+                for _ in range(4)
+            ]
             until(lambda: node.metric('tidings_connections{transport="sse"}') == 4, 10, "four subscribers")
             node.process.terminate()
             outputs = [subscriber.communicate(timeout=20)[0] for subscriber in subscribers]

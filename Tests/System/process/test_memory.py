@@ -17,7 +17,12 @@ from harness.node import BINARY, Node, free_port, until
 
 MiB = 1 << 20
 SECRET = b"0123456789abcdef" * 2
-RULES = "".join(f"user {user} {permission} {user}/#\n" for user in ("ann", "eve") for permission in ("publish", "subscribe")) + "user root admin\n"
+RULES = (
+    "".join(
+        f"user {user} {permission} {user}/#\n" for user in ("ann", "eve") for permission in ("publish", "subscribe")
+    )
+    + "user root admin\n"
+)
 
 
 def bearer(user):
@@ -26,7 +31,9 @@ def bearer(user):
 
 def publish_all(node, events, headers=()):
     """Returns how many of the events are stored."""
-    status, _, body = node.request("POST", "/v1/publish", json.dumps(events), {"Content-Type": "application/json", **dict(headers)}, timeout=60)
+    status, _, body = node.request(
+        "POST", "/v1/publish", json.dumps(events), {"Content-Type": "application/json", **dict(headers)}, timeout=60
+    )
     return sum("error" not in result for result in json.loads(body)["results"]) if status in (200, 207) else 0
 
 
@@ -48,7 +55,14 @@ class AccessTestCase(unittest.TestCase):
         (folder / "secret").write_bytes(SECRET)
         (folder / "rules").write_text(RULES + rules)
         self.mqtt = free_port()
-        return "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(folder / "rules"), "--jwt-secret-file", str(folder / "secret")
+        return (
+            "--mqtt",
+            f"127.0.0.1:{self.mqtt}",
+            "--access",
+            str(folder / "rules"),
+            "--jwt-secret-file",
+            str(folder / "secret"),
+        )
 
 
 class GroupTests(AccessTestCase):
@@ -58,7 +72,9 @@ class GroupTests(AccessTestCase):
 
     def test_groups_that_acknowledge_nothing(self):
         """A reader with many groups and a large backlog neither fills the node nor stops the groups of others"""
-        with ConfinedNode(512 * MiB, "--event-loops", "1", *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n")) as node:
+        with ConfinedNode(
+            512 * MiB, "--event-loops", "1", *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n")
+        ) as node:
             with wire.Client(self.mqtt, "absent", clean=False, session_expiry=3600, timeout=60) as absent:
                 absent.subscribe(*self.GROUPS)
             worker = wire.Client(self.mqtt, user="ann", password=create_token(SECRET, "ann", 600), timeout=60)
@@ -96,7 +112,9 @@ class HostileUserTests(AccessTestCase):
 
     def open_request(self, head):
         connection = self.enterContext(socket.create_connection(("127.0.0.1", self.node.port), timeout=60))
-        connection.sendall(f"{head} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {self.eve['Authorization']}\r\n".encode())
+        connection.sendall(
+            f"{head} HTTP/1.1\r\nHost: localhost\r\nAuthorization: {self.eve['Authorization']}\r\n".encode()
+        )
         return connection
 
     def fill_topics(self):
@@ -108,19 +126,36 @@ class HostileUserTests(AccessTestCase):
 
     def fill_keys(self):
         for first in range(0, 100_000, 2000):
-            events = [{"topic": f"eve/{number % 64}", "data": 1, "key": f"{number}" + "k" * 240} for number in range(first, first + 2000)]
+            events = [
+                {"topic": f"eve/{number % 64}", "data": 1, "key": f"{number}" + "k" * 240}
+                for number in range(first, first + 2000)
+            ]
             self.assertEqual(publish_all(self.node, events, self.eve), len(events))
 
     def fill_sessions(self):
         filters = [(f"eve/{number}/" + "f" * 900, 1) for number in range(100)]
         for number in range(150):
-            with contextlib.suppress(ConnectionError, AssertionError), contextlib.closing(
-                    (client := wire.Client(self.mqtt, f"{number}", clean=False, session_expiry=3600, user="eve",
-                                           password=create_token(SECRET, "eve", 600), timeout=60)).socket):
+            with (
+                contextlib.suppress(ConnectionError, AssertionError),
+                contextlib.closing(
+                    (
+                        client := wire.Client(
+                            self.mqtt,
+                            f"{number}",
+                            clean=False,
+                            session_expiry=3600,
+                            user="eve",
+                            password=create_token(SECRET, "eve", 600),
+                            timeout=60,
+                        )
+                    ).socket
+                ),
+            ):
                 client.subscribe(*filters)
 
     def flood(self):
         """Publishes on many connections at once, without waiting for answers, and opens subscriptions that are never read."""
+
         def publish(number):
             with contextlib.suppress(ConnectionError):
                 self.node.request("POST", f"/v1/topics/eve/{number % 64}", b"x" * 1_000_000, self.eve, timeout=120)
@@ -129,7 +164,9 @@ class HostileUserTests(AccessTestCase):
             list(pool.map(publish, range(600)))
         for number in range(1500):
             with contextlib.suppress(ConnectionError):
-                self.open_request(f"GET /v1/events?topic=eve/{number % 64}&topic=eve/own/{number}&since=earliest").sendall(b"Accept: text/event-stream\r\n\r\n")
+                self.open_request(
+                    f"GET /v1/events?topic=eve/{number % 64}&topic=eve/own/{number}&since=earliest"
+                ).sendall(b"Accept: text/event-stream\r\n\r\n")
         with concurrent.futures.ThreadPoolExecutor(8) as pool:
             list(pool.map(publish, range(128)))
 
@@ -151,7 +188,9 @@ class HostileUserTests(AccessTestCase):
 
         def limit_of_all_shards():
             lines = self.node.get("/metrics", bearer("root"))[2].splitlines()
-            return sum(int(line.split()[-1]) for line in lines if line.startswith(b"tidings_shard_topic_memory_limit_bytes"))
+            return sum(
+                int(line.split()[-1]) for line in lines if line.startswith(b"tidings_shard_topic_memory_limit_bytes")
+            )
 
         until(lambda: limit_of_all_shards() < self.LIMIT * 0.26, 20, "the shards to hear of each other")
         self.assertEqual(self.node.request("POST", "/v1/topics/eve/" + "t" * 1000, "x", self.eve)[0], 507)
@@ -167,7 +206,13 @@ class SmallestBrokerTests(unittest.TestCase):
         with cluster:
             edge = cluster.edges[0]
             limits = {2 * MiB}
-            until(lambda: {broker.metric("tidings_shard_topic_memory_limit_bytes") for broker in cluster.brokers} == limits, 20, "the limit")
+            until(
+                lambda: (
+                    {broker.metric("tidings_shard_topic_memory_limit_bytes") for broker in cluster.brokers} == limits
+                ),
+                20,
+                "the limit",
+            )
             small.kill()
             until(lambda: any(node["state"] == "dead" for node in edge.status()["nodes"]), 60, "the broker to be dead")
             cluster.wait_for_leaders()
@@ -194,7 +239,9 @@ class DisplacementTests(AccessTestCase):
         until(lambda: log_size() < 3 * MiB, 90, "the changes to leave the disk")
         node.kill()
         node.start()
-        self.assertEqual([event["data"] for event in node.json("/v1/history?topic=ann/1", bearer("ann"))["events"]], ["kept"])
+        self.assertEqual(
+            [event["data"] for event in node.json("/v1/history?topic=ann/1", bearer("ann"))["events"]], ["kept"]
+        )
 
     def test_status(self):
         """The status says when the size of the log deletes messages, and who has written most"""
@@ -208,9 +255,14 @@ class DisplacementTests(AccessTestCase):
         self.assertEqual(notices(), [])
         until(notices, 60, "a notice")
         token = create_token(SECRET, "root", 600)
-        text = subprocess.run([BINARY, "status", "--url", node.url, "--token", token], capture_output=True, text=True, check=True).stdout
+        text = subprocess.run(
+            [BINARY, "status", "--url", node.url, "--token", token], capture_output=True, text=True, check=True
+        ).stdout
         self.assertIn("is healthy", text)
-        self.assertRegex(text, r"note: shard 0: the size of its retention deletes messages after \w+, before their age does; user:eve has written most: at least 9\d %")
+        self.assertRegex(
+            text,
+            r"note: shard 0: the size of its retention deletes messages after \w+, before their age does; user:eve has written most: at least 9\d %",
+        )
 
 
 if __name__ == "__main__":

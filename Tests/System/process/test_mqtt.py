@@ -66,7 +66,9 @@ class NodeTests(NodeTestCase):
             for qos in ("0", "1", "2"):
                 with self.subTest(version=version, qos=qos):
                     topic = f"tools/{version}/{qos}"
-                    subscriber = self.mosquitto_sub("-t", "tools/+/#", "-q", qos, "-C", "100", "-F", "%t %q %r %p", version=version)
+                    subscriber = self.mosquitto_sub(
+                        "-t", "tools/+/#", "-q", qos, "-C", "100", "-F", "%t %q %r %p", version=version
+                    )
                     self.mosquitto("pub", "-t", topic, "-q", qos, "-l", version=version, feed="\n".join(lines) + "\n")
                     self.assertEqual(self.output_of(subscriber), [f"{topic} {qos} 0 {line}" for line in lines])
 
@@ -74,11 +76,15 @@ class NodeTests(NodeTestCase):
         """mosquitto_pub -r stores a value for later MQTT and HTTP clients, and -r -n deletes it. --will-retain stores the will"""
         self.mosquitto("pub", "-t", "tools/kept", "-q", "1", "-r", "-m", "value")
         for version in (V31, V311, V5):
-            self.assertEqual(self.mosquitto("sub", "-t", "tools/kept", "-C", "1", "-F", "%r %p", version=version), "1 value\n")
+            self.assertEqual(
+                self.mosquitto("sub", "-t", "tools/kept", "-C", "1", "-F", "%r %p", version=version), "1 value\n"
+            )
         self.assertEqual(self.node.get("/v1/topics/tools/kept")[2], b"value")
         self.mosquitto("pub", "-t", "tools/kept", "-q", "1", "-r", "-n")
         self.assertEqual(self.node.get("/v1/topics/tools/kept")[0], 404)
-        dying = self.mosquitto_sub("-t", "nothing", "--will-topic", "tools/will", "--will-payload", "gone", "--will-qos", "1", "--will-retain")
+        dying = self.mosquitto_sub(
+            "-t", "nothing", "--will-topic", "tools/will", "--will-payload", "gone", "--will-qos", "1", "--will-retain"
+        )
         dying.kill()
         until(lambda: self.node.get("/v1/topics/tools/will")[2] == b"gone", what="the will")
 
@@ -86,8 +92,35 @@ class NodeTests(NodeTestCase):
         """Content type, expiry, correlation data, response topic and user properties are delivered to mosquitto_sub"""
         subscriber = self.mosquitto_sub("-t", "tools/properties", "-q", "1", "-C", "1", "-F", "%C %D %E %R %P %p")
         self.mosquitto(
-            "pub", "-t", "tools/properties", "-q", "1", "-m", "x", "-D", "publish", "content-type", "text/css", "-D", "publish", "correlation-data", "me",
-            "-D", "publish", "message-expiry-interval", "100", "-D", "publish", "response-topic", "a/b", "-D", "publish", "user-property", "k", "v")
+            "pub",
+            "-t",
+            "tools/properties",
+            "-q",
+            "1",
+            "-m",
+            "x",
+            "-D",
+            "publish",
+            "content-type",
+            "text/css",
+            "-D",
+            "publish",
+            "correlation-data",
+            "me",
+            "-D",
+            "publish",
+            "message-expiry-interval",
+            "100",
+            "-D",
+            "publish",
+            "response-topic",
+            "a/b",
+            "-D",
+            "publish",
+            "user-property",
+            "k",
+            "v",
+        )
         self.assertEqual(self.output_of(subscriber), ["text/css me 100 a/b k:v x"])
 
     def test_mosquitto_rr(self):
@@ -95,7 +128,25 @@ class NodeTests(NodeTestCase):
         with self.subTest("request and response"):
             asked = self.client()
             asked.subscribe("service/ask")
-            command = ["mosquitto_rr", "-h", "127.0.0.1", "-p", str(self.mqtt), "-V", "5", "-t", "service/ask", "-e", "service/answer", "-m", "1+1", "-q", "1", "-W", "10"]
+            command = [
+                "mosquitto_rr",
+                "-h",
+                "127.0.0.1",
+                "-p",
+                str(self.mqtt),
+                "-V",
+                "5",
+                "-t",
+                "service/ask",
+                "-e",
+                "service/answer",
+                "-m",
+                "1+1",
+                "-q",
+                "1",
+                "-W",
+                "10",
+            ]
             asking = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
             self.addCleanup(asking.stdout.close)
             question = asked.message()
@@ -113,8 +164,15 @@ class NodeTests(NodeTestCase):
                 stream, socket = self.sse({"topic": topic}), self.websocket(topic)
                 start = self.node.json(f"/v1/events?topic={topic}&since=latest")["cursor"]
                 client = self.client(version=version)
-                values = {"ContentType": "application/json", "UserProperty": [("tidings-event", "changed"), ("tidings-key", "k1"), ("other", "x")],
-                          "MessageExpiryInterval": 60} if version == V5 else {}
+                values = (
+                    {
+                        "ContentType": "application/json",
+                        "UserProperty": [("tidings-event", "changed"), ("tidings-key", "k1"), ("other", "x")],
+                        "MessageExpiryInterval": 60,
+                    }
+                    if version == V5
+                    else {}
+                )
                 client.publish(topic, '{"a": 1}', 1, **values)
                 _, kind, data = stream.message()
                 event = socket.message("event")
@@ -123,7 +181,10 @@ class NodeTests(NodeTestCase):
                 if version == V5:
                     self.assertEqual((kind, json.loads(data)), ("changed", {"a": 1}))
                     for each in (event, polled):
-                        self.assertEqual((each["type"], each["datacontenttype"], each["data"]), ("changed", "application/json", {"a": 1}))
+                        self.assertEqual(
+                            (each["type"], each["datacontenttype"], each["data"]),
+                            ("changed", "application/json", {"a": 1}),
+                        )
                 else:
                     self.assertEqual((kind, data), (None, '{"a": 1}'))
                     self.assertEqual((event["data"], polled["data"]), ('{"a": 1}', '{"a": 1}'))
@@ -140,7 +201,11 @@ class NodeTests(NodeTestCase):
     def test_to_mqtt(self):
         """Messages from HTTP and WebSocket arrive over MQTT, with content type, event type and remaining lifetime"""
         readers = {version: self.client(version=version).subscribe("to/#", 2) for version in (V31, V311, V5)}
-        self.node.publish("to/mqtt", '{"a":1}', {"Content-Type": "application/json", "Tidings-Event": "changed", "Tidings-TTL": "100s"})
+        self.node.publish(
+            "to/mqtt",
+            '{"a":1}',
+            {"Content-Type": "application/json", "Tidings-Event": "changed", "Tidings-TTL": "100s"},
+        )
         socket = self.websocket("elsewhere")
         socket.send({"op": "publish", "ref": "p", "topic": "to/mqtt", "type": "said", "data": "text", "ttl": "50s"})
         socket.frame(2, b'{"op":"publish","ref":"b","topic":"to/mqtt"}\n\xff\x00')
@@ -168,10 +233,16 @@ class NodeTests(NodeTestCase):
         self.assertEqual((message.payload, message.retain), (b"open", True))
         late.publish("shared/door", "closed", 2, retain=True)
         self.assertEqual(self.node.get("/v1/topics/shared/door")[2], b"closed")
-        self.assertEqual((subscriber.message().payload, late.message().payload, stream.message()[2]), (b"closed", b"closed", "closed"))
+        self.assertEqual(
+            (subscriber.message().payload, late.message().payload, stream.message()[2]),
+            (b"closed", b"closed", "closed"),
+        )
         self.assertEqual(self.node.request("DELETE", "/v1/topics/shared/door")[0], 200)
         message = subscriber.message()
-        self.assertEqual((message.payload, message.retain, property_of(message, "UserProperty")), (b"", False, [("tidings-event", "tidings.cleared")]))
+        self.assertEqual(
+            (message.payload, message.retain, property_of(message, "UserProperty")),
+            (b"", False, [("tidings-event", "tidings.cleared")]),
+        )
         self.assertEqual(late.message().payload, b"")
         self.node.publish("shared/door", "ajar", method="PUT")
         late.publish("shared/door", b"", 1, retain=True)
@@ -217,20 +288,35 @@ class NodeTests(NodeTestCase):
 
     def connections(self):
         lines = self.node.get("/metrics")[2].decode().splitlines()
-        metric = {line.split('transport="')[1].split('"')[0]: int(float(line.rsplit(" ", 1)[1])) for line in lines if line.startswith("tidings_connections{")}
+        metric = {
+            line.split('transport="')[1].split('"')[0]: int(float(line.rsplit(" ", 1)[1]))
+            for line in lines
+            if line.startswith("tidings_connections{")
+        }
         return metric["mqtt"], self.node.json("/v1/cluster")["nodes"][0]["connections"]
 
     def test_counted(self):
         """Status and metrics count MQTT connections, over TCP and WebSocket, and their deliveries"""
+
         def delivered():
             lines = self.node.get("/metrics")[2].decode().splitlines()
-            return sum(float(line.rsplit(" ", 1)[1]) for line in lines if line.startswith("tidings_delivered") and 'transport="mqtt"' in line)
+            return sum(
+                float(line.rsplit(" ", 1)[1])
+                for line in lines
+                if line.startswith("tidings_delivered") and 'transport="mqtt"' in line
+            )
 
         before, _ = self.connections()
-        shared, alone = self.client(transport="websockets").subscribe("counted", 0), self.client().subscribe("counted", 1)
+        shared, alone = (
+            self.client(transport="websockets").subscribe("counted", 0),
+            self.client().subscribe("counted", 1),
+        )
         until(lambda: self.connections()[0] == before + 2, what="two more connections")
         status = self.connections()[1]
-        self.assertEqual(status["mqtt"] if isinstance(status, dict) else status >= before + 2, before + 2 if isinstance(status, dict) else True)
+        self.assertEqual(
+            status["mqtt"] if isinstance(status, dict) else status >= before + 2,
+            before + 2 if isinstance(status, dict) else True,
+        )
         count = delivered()
         self.node.publish("counted", "x")
         shared.message(), alone.message()
@@ -256,8 +342,12 @@ class OffTests(unittest.TestCase):
     def test_off(self):
         """With --mqtt off, /mqtt returns 404 with an explanation, on every HTTP listener"""
         handshake = {
-            "Connection": "Upgrade", "Upgrade": "websocket", "Sec-WebSocket-Version": "13", "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
-            "Sec-WebSocket-Protocol": "mqtt"}
+            "Connection": "Upgrade",
+            "Upgrade": "websocket",
+            "Sec-WebSocket-Version": "13",
+            "Sec-WebSocket-Key": "dGhlIHNhbXBsZSBub25jZQ==",
+            "Sec-WebSocket-Protocol": "mqtt",
+        }
         with TwoListeners("--mqtt", "off") as node:
             for node.port in node.ports:
                 with self.subTest(port=node.port):
@@ -271,13 +361,19 @@ class DrainTests(unittest.TestCase):
         """A node that shuts down sends MQTT 5 clients DISCONNECT 0x8B, closes all connections, and exits with 0"""
         port = free_port()
         with Node("--mqtt", f"127.0.0.1:{port}", "--drain-window", "0s") as node:
-            clients = {version: wire.Client(port, f"drained {version}", version, will=("drain/will", "x", 1, True)) for version in wire.VERSIONS}
+            clients = {
+                version: wire.Client(port, f"drained {version}", version, will=("drain/will", "x", 1, True))
+                for version in wire.VERSIONS
+            }
             for version, client in clients.items():
                 client.subscribe(("drain/#", version - 3))
             node.process.send_signal(signal.SIGTERM)
             for version, client in clients.items():
                 packets = [each for each in client.read_to_end() if each.kind != wire.PUBLISH]
-                self.assertEqual([(each.kind, each.code) for each in packets], [(wire.DISCONNECT, 0x8B)] if version == wire.V5 else [])
+                self.assertEqual(
+                    [(each.kind, each.code) for each in packets],
+                    [(wire.DISCONNECT, 0x8B)] if version == wire.V5 else [],
+                )
                 client.close()
             self.assertEqual(node.process.wait(TIMEOUT), 0)
 

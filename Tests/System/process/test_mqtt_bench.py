@@ -15,7 +15,10 @@ class Bench(unittest.TestCase):
         return json.loads(result.stdout)
 
     def check(self, report):
-        self.assertEqual([report[name] for name in ("lost", "duplicated", "outOfOrder", "foreign", "badAnswers", "disconnects")], [0] * 6)
+        self.assertEqual(
+            [report[name] for name in ("lost", "duplicated", "outOfOrder", "foreign", "badAnswers", "disconnects")],
+            [0] * 6,
+        )
         self.assertEqual(report["acknowledged"], report["published"])
         self.assertGreater(report["published"], 0)
 

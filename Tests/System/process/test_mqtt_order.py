@@ -25,7 +25,9 @@ def publish_and_subscribe(test, ports, name):
                     client.close()
                     test.assertEqual(
                         sorted((each.topic.rsplit("/", 1)[1], each.payload, each.retain) for each in received),
-                        [("kept", b"before", True), ("passing", b"after", False), ("passing", b"end", False)], f"attempt {attempt}")
+                        [("kept", b"before", True), ("passing", b"after", False), ("passing", b"end", False)],
+                        f"attempt {attempt}",
+                    )
 
 
 class NodeTests(NodeTestCase):
@@ -40,7 +42,11 @@ class NodeTests(NodeTestCase):
         for version in wire.VERSIONS:
             for last in (wire.disconnect(), b""):
                 client = wire.Client(self.mqtt, f"leaving {version}", version)
-                packets = [wire.publish("left/a", "1", version=version), wire.subscribe(7, ("#", 0), version=version), wire.publish("left/b", "2", version=version)]
+                packets = [
+                    wire.publish("left/a", "1", version=version),
+                    wire.subscribe(7, ("#", 0), version=version),
+                    wire.publish("left/b", "2", version=version),
+                ]
                 client.send(b"".join(packets) + last)
                 client.close()
                 self.assertEqual(sorted(subscriber.message().payload for _ in range(2)), [b"1", b"2"])

@@ -51,7 +51,7 @@ class Positions(NodeTestCase):
                 received = self.publish_and_receive(root, qos, transport)
                 everything = sorted(str(number) for number in range(COUNT))
                 for place, (_, cursor) in enumerate(received):
-                    before = [payload for payload, _ in received[:place + 1]]
+                    before = [payload for payload, _ in received[: place + 1]]
                     self.assertEqual(sorted(before + self.rest_by_http(root, cursor)), everything, cursor)
 
     def test_other_transports(self):
@@ -65,7 +65,10 @@ class Positions(NodeTestCase):
         self.addCleanup(socket.close)
         socket.message("welcome")
         socket.subscribe("other/#", cursor=cursor)
-        again, plain = self.client().subscribe("other/#", 1, cursor=cursor, positions=True), self.client().subscribe("other/#", 0, cursor=cursor)
+        again, plain = (
+            self.client().subscribe("other/#", 1, cursor=cursor, positions=True),
+            self.client().subscribe("other/#", 0, cursor=cursor),
+        )
         self.node.publish("other/live", "live")
         everything = sorted([str(number) for number in range(COUNT)] + ["live"])
         left = COUNT - 11 + 1

@@ -17,7 +17,11 @@ REFUSED = {
 class RefusedTests(NodeTestCase):
     def dropped(self):
         lines = self.node.get("/metrics")[2].decode().splitlines()
-        return sum(int(float(line.rsplit(" ", 1)[1])) for line in lines if line.startswith("tidings_mqtt_dropped_messages_total"))
+        return sum(
+            int(float(line.rsplit(" ", 1)[1]))
+            for line in lines
+            if line.startswith("tidings_mqtt_dropped_messages_total")
+        )
 
     def test_before_5(self):
         """Before MQTT 5, a refused message is acknowledged and dropped. Later messages arrive once, and the log names the client and the reason"""
@@ -30,7 +34,11 @@ class RefusedTests(NodeTestCase):
                         before = self.dropped()
                         client = Client(self.mqtt, f"trapped-{version}{qos}{number}", version)
                         self.addCleanup(client.close)
-                        sent = [client.paho.publish("refused/good", "before", qos), client.paho.publish(topic, payload, qos), client.paho.publish("refused/good", "after", qos)]
+                        sent = [
+                            client.paho.publish("refused/good", "before", qos),
+                            client.paho.publish(topic, payload, qos),
+                            client.paho.publish("refused/good", "after", qos),
+                        ]
                         for each in sent:
                             each.wait_for_publish(TIMEOUT)
                             self.assertTrue(each.is_published())
@@ -38,7 +46,11 @@ class RefusedTests(NodeTestCase):
                         self.assertTrue(client.disconnects.empty(), "the client was disconnected")
                         self.assertEqual(self.dropped(), before + 1)
         # The log limits these lines: ten per interval, and one per client.
-        lines = [line for line in self.node.log_path.read_text().splitlines() if "mqtt-message-dropped" in line and "trapped-310" in line]
+        lines = [
+            line
+            for line in self.node.log_path.read_text().splitlines()
+            if "mqtt-message-dropped" in line and "trapped-310" in line
+        ]
         self.assertEqual(len(lines), 1)
         self.assertIn("0x97", lines[0])
         self.assertTrue(subscriber.messages.empty())
@@ -68,7 +80,10 @@ class RefusedTests(NodeTestCase):
                 with self.assertRaises((ConnectionError, wire.Malformed)):
                     wire.Client(self.mqtt, f"will-{version}{number}", version, will=will)
                 if version != wire.V5:
-                    until(lambda: f"will-{version}{number}" in self.node.log_path.read_text(), what="a log line that names the client")
+                    until(
+                        lambda: f"will-{version}{number}" in self.node.log_path.read_text(),
+                        what="a log line that names the client",
+                    )
 
 
 if __name__ == "__main__":

@@ -64,7 +64,9 @@ class ExactlyOncePublisher(MovingClient):
     def run_connection(self):
         with self.connect() as client:
             for mid, (payload, is_received) in sorted(self.waiting.items()):
-                client.send(wire.ack(wire.PUBREL, mid) if is_received else wire.publish(self.topic, payload, 2, mid, dup=True))
+                client.send(
+                    wire.ack(wire.PUBREL, mid) if is_received else wire.publish(self.topic, payload, 2, mid, dup=True)
+                )
             packets_left = self.random.randrange(200, 600)
             while not self.is_done():
                 while not self.ended.is_set() and len(self.waiting) < self.WINDOW:
@@ -183,7 +185,9 @@ class Sessions(ClusterTestCase):
         cluster, chance = self.cluster, random.Random(SEED)
         print(f"seed {SEED}")
         topics = [f"exact/{number}" for number in range(3)]
-        publishers = [ExactlyOncePublisher(self.ports, f"writer-{number}", topic) for number, topic in enumerate(topics)]
+        publishers = [
+            ExactlyOncePublisher(self.ports, f"writer-{number}", topic) for number, topic in enumerate(topics)
+        ]
         exactly_once = [RecordingSubscriber(self.ports, f"exact-{number}", "exact/#", 2) for number in range(2)]
         at_least_once = RecordingSubscriber(self.ports, "least", "exact/#", 1)
         all_clients = [*publishers, *exactly_once, at_least_once]
@@ -194,7 +198,13 @@ class Sessions(ClusterTestCase):
             publisher.start()
         for round in range(4):
             counts = [len(publisher.done) for publisher in publishers]
-            until(lambda: all(len(publisher.done) > count + 150 or publisher.error for publisher, count in zip(publishers, counts)), 60, "more acknowledged messages")
+            until(
+                lambda: all(
+                    len(publisher.done) > count + 150 or publisher.error for publisher, count in zip(publishers, counts)
+                ),
+                60,
+                "more acknowledged messages",
+            )
             killed = chance.choice(cluster.edges) if round % 2 else cluster.leader_of_topic(chance.choice(topics))
             killed.kill()
             time.sleep(chance.random())
@@ -206,7 +216,11 @@ class Sessions(ClusterTestCase):
         kept = [data for _, data in cluster.read_all("exact/#") if data.startswith("writer-")]
         done = {payload for publisher in publishers for payload in publisher.done}
         for subscriber in (*exactly_once, at_least_once):
-            until(lambda: set(kept) <= set(subscriber.got) or subscriber.error, 60, f"{subscriber.name_} to receive all messages")
+            until(
+                lambda: set(kept) <= set(subscriber.got) or subscriber.error,
+                60,
+                f"{subscriber.name_} to receive all messages",
+            )
             subscriber.finish()
         for each in all_clients:
             self.assertIsNone(each.error)

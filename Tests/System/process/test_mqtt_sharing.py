@@ -18,9 +18,16 @@ def publish_all(node, topics, payloads):
     """Publishes over HTTP in batches. All messages are acknowledged."""
     payloads = list(payloads)
     for start in range(0, len(payloads), 500):
-        lines = [json.dumps({"topic": topics[number % len(topics)], "data": payload}) for number, payload in enumerate(payloads[start:start + 500])]
-        code, _, body = node.request("POST", "/v1/publish", "\n".join(lines).encode(), {"Content-Type": "application/x-ndjson"}, timeout=30)[:3]
-        assert code == 200 and not any("error" in each or "status" in each for each in json.loads(body).get("results", [])), body[:300]
+        lines = [
+            json.dumps({"topic": topics[number % len(topics)], "data": payload})
+            for number, payload in enumerate(payloads[start : start + 500])
+        ]
+        code, _, body = node.request(
+            "POST", "/v1/publish", "\n".join(lines).encode(), {"Content-Type": "application/x-ndjson"}, timeout=30
+        )[:3]
+        assert code == 200 and not any(
+            "error" in each or "status" in each for each in json.loads(body).get("results", [])
+        ), body[:300]
 
 
 class Member:
@@ -29,7 +36,9 @@ class Member:
     def __init__(self, port, filter, qos=1, version=V5):
         self.received = []
         self.client = Client(port, version=version)
-        self.client.paho.on_message = lambda client, data, message: self.received.append((message.topic, message.payload.decode()))
+        self.client.paho.on_message = lambda client, data, message: self.received.append(
+            (message.topic, message.payload.decode())
+        )
         self.client.subscribe(filter, qos)
 
     @property
@@ -90,7 +99,9 @@ class ClusterTests(GroupTestCase):
         device = self.unacknowledging(1, "$share/mixed/mixed", 1)
         publish_all(first, ["mixed"], "abcd")
         streamed = lambda: json.loads(stream.message()[2])
-        acknowledge = lambda event: first.request("POST", "/v1/groups/mixed/ack?topic=mixed", json.dumps({"positions": [event["position"]]}))[0]
+        acknowledge = lambda event: first.request(
+            "POST", "/v1/groups/mixed/ack?topic=mixed", json.dumps({"positions": [event["position"]]})
+        )[0]
 
         of_socket, of_stream, of_device = socket.message("event"), streamed(), device.message().payload.decode()
         [polled] = first.json(f"/v1/events?{query}&wait=9&ackWait=1")["events"]
@@ -102,16 +113,23 @@ class ClusterTests(GroupTestCase):
         of_socket = socket.message("event")
         self.assertEqual(of_socket["data"], of_device)
 
-        self.assertEqual([acknowledge(of_socket), acknowledge(polled), second.request("DELETE", "/v1/groups/mixed?topic=mixed")[0]], [204, 204, 409])
+        self.assertEqual(
+            [acknowledge(of_socket), acknowledge(polled), second.request("DELETE", "/v1/groups/mixed?topic=mixed")[0]],
+            [204, 204, 409],
+        )
         socket.close()
         stream.close()
         publish_all(first, ["mixed"], "e")
-        self.assertEqual([event["data"] for event in second.json(f"/v1/events?{query}&wait=9&limit=9")["events"]], ["e"])
+        self.assertEqual(
+            [event["data"] for event in second.json(f"/v1/events?{query}&wait=9&limit=9")["events"]], ["e"]
+        )
 
     def test_groups_apart(self):
         """Each group, and each normal subscriber, receives all messages. Members may use different MQTT versions"""
         alone = self.member(0, "apart/#")
-        first = [self.member(edge, "$share/one/apart/#", version=version) for edge, version in ((0, V311), (1, V5), (1, V5))]
+        first = [
+            self.member(edge, "$share/one/apart/#", version=version) for edge, version in ((0, V311), (1, V5), (1, V5))
+        ]
         second = [self.member(1, "$share/two/apart/#", qos=2)]
         both = Client(self.ports[0], version=V311)
         self.addCleanup(both.close)
@@ -140,7 +158,11 @@ class EndingTests(GroupTestCase):
     """These tests have their own cluster, because the metrics count all groups."""
 
     def wait_for_end_of_groups(self):
-        until(lambda: not any(broker.metric("tidings_shard_groups") for broker in self.cluster.brokers), 20, "the group to end in all shards")
+        until(
+            lambda: not any(broker.metric("tidings_shard_groups") for broker in self.cluster.brokers),
+            20,
+            "the group to end in all shards",
+        )
 
     def test_ends(self):
         """A group ends with its last session, after a DISCONNECT or a lost connection. Later members do not receive old messages"""
@@ -179,8 +201,23 @@ class MosquittoTests(unittest.TestCase):
                     processes = []
                     for _ in range(3):
                         command = [
-                            "stdbuf", "-oL", "mosquitto_sub", "-h", "127.0.0.1", "-p", str(self.mqtt), "-V", NAMES[version], "-d", "-t", filter, "-q", qos,
-                            "-F", "heard %q %p"]
+                            "stdbuf",
+                            "-oL",
+                            "mosquitto_sub",
+                            "-h",
+                            "127.0.0.1",
+                            "-p",
+                            str(self.mqtt),
+                            "-V",
+                            NAMES[version],
+                            "-d",
+                            "-t",
+                            filter,
+                            "-q",
+                            qos,
+                            "-F",
+                            "heard %q %p",
+                        ]
                         process = subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
                         self.addCleanup(process.stdout.close)
                         processes.append(process)
@@ -188,8 +225,25 @@ class MosquittoTests(unittest.TestCase):
                             self.assertTrue(line, "mosquitto_sub ended before it was subscribed")
                     lines = [str(number) for number in range(300)]
                     subprocess.run(
-                        ["mosquitto_pub", "-h", "127.0.0.1", "-p", str(self.mqtt), "-V", NAMES[version], "-t", f"tools/{version}/{qos}", "-q", qos, "-l"],
-                        input="\n".join(lines) + "\n", text=True, check=True, timeout=20)
+                        [
+                            "mosquitto_pub",
+                            "-h",
+                            "127.0.0.1",
+                            "-p",
+                            str(self.mqtt),
+                            "-V",
+                            NAMES[version],
+                            "-t",
+                            f"tools/{version}/{qos}",
+                            "-q",
+                            qos,
+                            "-l",
+                        ],
+                        input="\n".join(lines) + "\n",
+                        text=True,
+                        check=True,
+                        timeout=20,
+                    )
                     time.sleep(1)
                     shares = []
                     for process in processes:

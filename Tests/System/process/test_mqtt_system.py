@@ -23,7 +23,21 @@ INTERVAL = 10 + TIMEOUT
 def values(port, *filters, version=V5, seconds=3):
     """Returns the retained values that mosquitto_sub prints, by topic."""
     arguments = [word for each in filters for word in ("-t", each)]
-    command = ["mosquitto_sub", "-h", "127.0.0.1", "-p", str(port), "-V", NAMES[version], "--retained-only", "-W", str(seconds), "-F", "%t\t%p", *arguments]
+    command = [
+        "mosquitto_sub",
+        "-h",
+        "127.0.0.1",
+        "-p",
+        str(port),
+        "-V",
+        NAMES[version],
+        "--retained-only",
+        "-W",
+        str(seconds),
+        "-F",
+        "%t\t%p",
+        *arguments,
+    ]
     lines = subprocess.run(command, capture_output=True, text=True, timeout=seconds + TIMEOUT).stdout.splitlines()
     found = dict(line.split("\t", 1) for line in lines)
     assert len(found) == len(lines), lines
@@ -43,13 +57,18 @@ class NodeTests(NodeTestCase):
         self.node.publish("system/kept", "x", method="PUT")
         for version in NAMES:
             with self.subTest(version):
+
                 def published():
                     found = values(self.mqtt, "$SYS/#", version=version, seconds=1)
                     return found if found["$SYS/broker/retained messages/count"] != "0" else None
 
                 # If another client subscribed recently, values are up to ten seconds old.
                 found = until(published, INTERVAL, "the number of retained messages")
-                broker = {name.removeprefix("$SYS/broker/"): value for name, value in found.items() if name.startswith("$SYS/broker/")}
+                broker = {
+                    name.removeprefix("$SYS/broker/"): value
+                    for name, value in found.items()
+                    if name.startswith("$SYS/broker/")
+                }
                 self.assertLessEqual(set(MOSQUITTO_TOPICS), set(broker))
                 self.assertRegex(broker["version"], r"^tidings version \d")
                 self.assertRegex(broker["uptime"], r"^\d+ seconds$")
@@ -57,9 +76,19 @@ class NodeTests(NodeTestCase):
                 for name, value in broker.items():
                     if name.startswith("load/"):
                         self.assertRegex(value, r"^\d+\.\d\d$", name)
-                cluster = {name.removeprefix("$SYS/cluster/"): value for name, value in found.items() if name.startswith("$SYS/cluster/")}
+                cluster = {
+                    name.removeprefix("$SYS/cluster/"): value
+                    for name, value in found.items()
+                    if name.startswith("$SYS/cluster/")
+                }
                 self.assertEqual(len(cluster) + len(broker), len(found))
-                self.assertEqual([cluster[name] for name in ("state", "nodes/alive", "brokers/alive", "edges/alive", "shards/leaderless")], ["healthy", "1", "1", "1", "0"])
+                self.assertEqual(
+                    [
+                        cluster[name]
+                        for name in ("state", "nodes/alive", "brokers/alive", "edges/alive", "shards/leaderless")
+                    ],
+                    ["healthy", "1", "1", "1", "0"],
+                )
                 self.assertEqual(cluster["versions"], broker["version"].split()[-1])
 
     def test_counts(self):
@@ -71,7 +100,9 @@ class NodeTests(NodeTestCase):
         def received(name):
             while not watcher.messages.empty():
                 message = watcher.messages.get()
-                seen.setdefault(message.topic.removeprefix("$SYS/broker/"), []).append((message.payload.decode(), message.retain, message.qos, time.monotonic()))
+                seen.setdefault(message.topic.removeprefix("$SYS/broker/"), []).append(
+                    (message.payload.decode(), message.retain, message.qos, time.monotonic())
+                )
             return seen.get(name, [])
 
         until(lambda: received("bytes/sent"), what="the first values")
@@ -114,7 +145,10 @@ class NodeTests(NodeTestCase):
         client.paho.subscribe([("#", 1), ("+/broker/version", 1), ("$SYS/broker/version", 2), ("$SYS/+/uptime", 0)])
         _, codes, _ = client.acks.get(timeout=TIMEOUT)
         self.assertEqual(codes, [1, 1, 2, 0])
-        self.assertEqual({(message := client.message()).topic: message.qos for _ in range(2)}, {"$SYS/broker/version": 0, "$SYS/broker/uptime": 0})
+        self.assertEqual(
+            {(message := client.message()).topic: message.qos for _ in range(2)},
+            {"$SYS/broker/version": 0, "$SYS/broker/uptime": 0},
+        )
         self.node.publish("filters/live", "x")
         self.assertEqual(client.message().topic, "filters/live")
         client.paho.unsubscribe(["$SYS/+/uptime", "$SYS/broker/version"])
@@ -124,7 +158,6 @@ class NodeTests(NodeTestCase):
         refused = self.client()
         self.assertEqual(refused.paho.publish("$SYS/broker/version", "forged", 0)[0], 0)
         self.assertTrue(values(self.mqtt, "$SYS/broker/version")["$SYS/broker/version"].startswith("tidings"))
-
 
     def test_session(self):
         """A resumed session receives changed values without subscribing again"""
@@ -143,21 +176,40 @@ class ClusterTests(ClusterTestCase):
         clients = [Client(port) for port in self.ports for _ in range(3)]
         self.cluster.edges[0].publish("kept", "x", method="PUT")
         try:
+
             def cluster(port):
-                return {name.removeprefix("$SYS/cluster/"): value for name, value in values(port, "$SYS/cluster/#", seconds=1).items()}
+                return {
+                    name.removeprefix("$SYS/cluster/"): value
+                    for name, value in values(port, "$SYS/cluster/#", seconds=1).items()
+                }
 
             expected = {
-                "state": "healthy", "nodes/total": brokers + edges, "nodes/alive": brokers + edges, "brokers/total": brokers, "brokers/alive": brokers,
-                "edges/total": edges, "edges/alive": edges, "shards/leaderless": 0, "shards/short": 0,
+                "state": "healthy",
+                "nodes/total": brokers + edges,
+                "nodes/alive": brokers + edges,
+                "brokers/total": brokers,
+                "brokers/alive": brokers,
+                "edges/total": edges,
+                "edges/alive": edges,
+                "shards/leaderless": 0,
+                "shards/short": 0,
             }
             for port in self.ports:
-                until(lambda: {name: str(value) for name, value in expected.items()}.items() <= cluster(port).items(), 30, f"all of {expected}")
+                until(
+                    lambda: {name: str(value) for name, value in expected.items()}.items() <= cluster(port).items(),
+                    30,
+                    f"all of {expected}",
+                )
                 # The number includes the clients above, once every edge has reported.
                 until(lambda: int(cluster(port)["clients/connected"]) >= len(clients), 30, "the clients of all edges")
                 self.assertRegex(cluster(port)["versions"], r"^[^,]+$")
                 # Brokers report this number to the edges from time to time.
                 retained = lambda: values(port, "$SYS/broker/retained messages/count", seconds=1)
-                until(lambda: int(retained()["$SYS/broker/retained messages/count"]) >= 1, 30, "the number of retained messages")
+                until(
+                    lambda: int(retained()["$SYS/broker/retained messages/count"]) >= 1,
+                    30,
+                    "the number of retained messages",
+                )
             names = [values(port, "$SYS/broker/node", seconds=1)["$SYS/broker/node"] for port in self.ports]
             self.assertEqual(names, [edge.name for edge in self.cluster.edges])
         finally:

@@ -10,7 +10,9 @@ def test_names_stay():
     """No route, field, option, metric or export of a release is gone without notice"""
     present, changelog = names.current(), (ROOT / "docs/changelog.md").read_text()
     assert {name.split()[0] for name in present} == names.KINDS.keys()
-    files = {releases.FOLDER / f"{version}.names.txt" for version in releases.released_versions()} | set(releases.FOLDER.glob("*.names.txt"))
+    files = {releases.FOLDER / f"{version}.names.txt" for version in releases.released_versions()} | set(
+        releases.FOLDER.glob("*.names.txt")
+    )
     for file in files:
         assert file.exists(), "run Tests/System/releases/add with the build of this release"
         gone = names.gone_too_early(set(file.read_text().splitlines()), present, changelog, datetime.date.today())
@@ -22,4 +24,7 @@ def test_notice():
     kept = {"tidings pub --key", "tidings publish --key", "tidings sub --last", "alert Stays"}
     changelog = "## 3.0.0, not released yet\n- Deprecated: `tidings sub`\n## 2.0.0, 2030-01-01\n### Commands\n- Deprecated: `tidings pub`. Use `tidings publish`.\n"
     assert len(names.gone_too_early(kept, {"alert Stays"}, changelog, datetime.date(2030, 12, 31))) == 3
-    assert names.gone_too_early(kept, {"alert Stays"}, changelog, datetime.date(2031, 1, 1)) == ["tidings publish --key", "tidings sub --last"]
+    assert names.gone_too_early(kept, {"alert Stays"}, changelog, datetime.date(2031, 1, 1)) == [
+        "tidings publish --key",
+        "tidings sub --last",
+    ]

@@ -40,9 +40,19 @@ class React:
 
     def __init__(self, folder, stack, *options, rules="", memory=128):
         self.stack, self.memory = stack, memory
-        self.node = stack.enter_context(GuardedNode(
-            folder, "--memory", f"{memory}MiB", "--event-loops", "2", *options, rules=(self.rules or "") + rules, applications=self.applications,
-            has_tls=True))
+        self.node = stack.enter_context(
+            GuardedNode(
+                folder,
+                "--memory",
+                f"{memory}MiB",
+                "--event-loops",
+                "2",
+                *options,
+                rules=(self.rules or "") + rules,
+                applications=self.applications,
+                has_tls=True,
+            )
+        )
         self.publish("before")
 
     def publish(self, text):
@@ -54,7 +64,9 @@ class React:
 
     def member(self, user):
         """Returns the headers of a member, and a topic on which it may publish."""
-        return bearer(user, stamp=["rooms/+/chat"]) | {"Tidings-Grant": create_grant(SECRET, user, "rooms/other/chat", publish=True)}, "rooms/other/chat"
+        return bearer(user, stamp=["rooms/+/chat"]) | {
+            "Tidings-Grant": create_grant(SECRET, user, "rooms/other/chat", publish=True)
+        }, "rooms/other/chat"
 
     def visit(self):
         """Returns the request with which the least privileged client of a page stays connected."""
@@ -70,13 +82,22 @@ class React:
         self.publish("after")
         assert [event["data"] for event in self.node.history(self.topic)] == ["before", "after"]
         # With TLS, the administrator waits behind all handshakes of the attack.
-        succeed("status", "--url", f"https://localhost:{self.node.ports['https']}", "--token", ADMIN_TOKEN, "--ca", self.node.authority)
+        succeed(
+            "status",
+            "--url",
+            f"https://localhost:{self.node.ports['https']}",
+            "--token",
+            ADMIN_TOKEN,
+            "--ca",
+            self.node.authority,
+        )
         assert self.node.peak_memory() / MiB < self.memory
 
     def check_ann(self):
         def is_admitted():
             with contextlib.suppress(ConnectionError):
                 return self.admits_ann()
+
         self.check()
         until(is_admitted, 30, "Ann to get in")
 
@@ -114,13 +135,20 @@ class Mercure(React):
         return mercure.bearer(create_token(key.encode(), name, 600, mercure=claim))
 
     def update(self, headers, **fields):
-        return self.node.request("POST", mercure.PATH, urllib.parse.urlencode(fields), headers | {"Content-Type": "application/x-www-form-urlencoded"})
+        return self.node.request(
+            "POST",
+            mercure.PATH,
+            urllib.parse.urlencode(fields),
+            headers | {"Content-Type": "application/x-www-form-urlencoded"},
+        )
 
     def publish(self, text):
         assert self.update(mercure.bearer(mercure.publisher_token("*")), topic="books", data=text)[0] == 200
 
     def admits_ann(self):
-        with HTTPStream(self.node.port, f"{mercure.PATH}?topic=books", self.user("ann", mercure.SUBSCRIBER_KEY, subscribe=["books"])) as stream:
+        with HTTPStream(
+            self.node.port, f"{mercure.PATH}?topic=books", self.user("ann", mercure.SUBSCRIBER_KEY, subscribe=["books"])
+        ) as stream:
             return stream.status == 200
 
     def visit(self):
@@ -168,11 +196,15 @@ def test_writes(start, kind):
     """However a client has signed in, it cannot push the messages of others out of the log"""
     site = start(Mercure if kind == "Mercure" else React, "--retention", "128MiB", rules="user eve publish own")
     if kind == "Mercure":
-        write_until_refused(lambda data: site.update(site.user("eve", mercure.PUBLISHER_KEY, publish=["own"]), topic="own", data=data))
+        write_until_refused(
+            lambda data: site.update(site.user("eve", mercure.PUBLISHER_KEY, publish=["own"]), topic="own", data=data)
+        )
         return site.check_ann()
     headers, topic = site.member("fay") if kind == "grant" else (bearer("eve"), "own")
     if kind == "device":
-        created = site.node.request("POST", "/v1/devices", json.dumps({"names": ["pump"], "permissions": "publish own"}), ADMIN)[2]
+        created = site.node.request(
+            "POST", "/v1/devices", json.dumps({"names": ["pump"], "permissions": "publish own"}), ADMIN
+        )[2]
         headers = basic("pump", json.loads(created)["items"][0]["secret"])
         until(lambda: site.node.get("/v1/access", headers)[0] == 200, 20, "the device to be known")
     write_until_refused(lambda data: site.node.request("POST", f"/v1/topics/{topic}", data, headers))
@@ -204,10 +236,16 @@ def test_connections_of_one_client(start, kind):
 
 HTTP2 = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + bytes.fromhex("000000040000000000")
 BEGINNINGS = {
-    "http": ("http", b""), "https": ("https", b""), "mqtt": ("mqtt", b""), "redis": ("redis", b""), "http2": ("http", HTTP2),
+    "http": ("http", b""),
+    "https": ("https", b""),
+    "mqtt": ("mqtt", b""),
+    "redis": ("redis", b""),
+    "http2": ("http", HTTP2),
     # POST / without its body.
     "http2-stream": ("http", HTTP2 + bytes.fromhex("000006010400000001838684410161")),
-    "websocket": ("http", frames.handshake("/v1/ws", frames.key())), "health": ("http", request("GET", "/healthz"))}
+    "websocket": ("http", frames.handshake("/v1/ws", frames.key())),
+    "health": ("http", request("GET", "/healthz")),
+}
 
 
 @pytest.mark.parametrize("beginning", BEGINNINGS)
@@ -247,7 +285,12 @@ def test_unread_messages(start):
     site = start(Compose)
     for number in range(45):
         topic = f"users/eve/{number}"
-        answer(site.hold(request("GET", f"/v1/events?topic={topic}", bearer("eve") | {"Accept": "application/x-ndjson"}), receive_buffer=4096))
+        answer(
+            site.hold(
+                request("GET", f"/v1/events?topic={topic}", bearer("eve") | {"Accept": "application/x-ndjson"}),
+                receive_buffer=4096,
+            )
+        )
         with contextlib.suppress(ConnectionError):
             site.node.request("POST", f"/v1/topics/{topic}", b"\1" * 1_000_000, bearer("eve") | TEXT)
     site.check_ann()
@@ -268,15 +311,27 @@ def test_equal_filters(start):
 def test_topic_aliases(start):
     """Anonymous MQTT clients set long topic aliases, in messages that are refused"""
     site = start(React, rules="anyone subscribe news/#")
-    hold_devices(site, 1800, b"".join(mqtt.publish(f"{number}" + "x" * 1000, b"", 1, number, topic_alias=number) for number in range(1, 65)))
+    hold_devices(
+        site,
+        1800,
+        b"".join(mqtt.publish(f"{number}" + "x" * 1000, b"", 1, number, topic_alias=number) for number in range(1, 65)),
+    )
     site.check_ann()
 
 
 def test_strangers_on_http2(start):
     """Strangers fill a node with HTTP/2 connections, each with a request that never ends"""
     site = start(React, "--max-connections", "400")
-    fields = {":method": "POST", ":scheme": "http", ":authority": "localhost", ":path": "/v1/events", "content-length": "10"}
-    block = b"".join(bytes([0, len(name)]) + name.encode() + bytes([len(value)]) + value.encode() for name, value in fields.items())
+    fields = {
+        ":method": "POST",
+        ":scheme": "http",
+        ":authority": "localhost",
+        ":path": "/v1/events",
+        "content-length": "10",
+    }
+    block = b"".join(
+        bytes([0, len(name)]) + name.encode() + bytes([len(value)]) + value.encode() for name, value in fields.items()
+    )
     settings, headers = bytes([0, 0, 0, 4, 0, 0, 0, 0, 0]), bytes([0, 0, len(block), 1, 4, 0, 0, 0, 1]) + block
     wires = [site.hold(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n" + settings) for _ in range(200)]
     for wire in wires:
@@ -302,7 +357,9 @@ def test_tokens(start):
     site = start(React, memory=64)
     wire = site.hold(b"")
     for first in range(0, 5000, 20):
-        tokens = [create_token(SECRET, "eve", 600, jti=str(number), groups="x" * 4000) for number in range(first, first + 20)]
+        tokens = [
+            create_token(SECRET, "eve", 600, jti=str(number), groups="x" * 4000) for number in range(first, first + 20)
+        ]
         wire.send(b"".join(request("GET", "/v1/access", {"Authorization": f"Bearer {each}"}) for each in tokens))
         assert {wire.response().status for _ in tokens} == {200}
     site.check_ann()
@@ -331,11 +388,17 @@ def test_values(start):
     for user in range(12):
         for size in 1_000_000, 30_000:
             for number in range(100):
-                if (status := site.node.request("PUT", f"/v1/topics/users/{user}/{size}/{number}", b"x" * size, bearer(str(user)))[0]) != 200:
+                if (
+                    status := site.node.request(
+                        "PUT", f"/v1/topics/users/{user}/{size}/{number}", b"x" * size, bearer(str(user))
+                    )[0]
+                ) != 200:
                     break
             assert status == 507
     events = [{"topic": f"orders/{number}", "data": 1} for number in range(1000)]
-    results = site.node.request("POST", "/v1/publish", json.dumps(events), bearer("application", server=True, publish=["#"]))[2]
+    results = site.node.request(
+        "POST", "/v1/publish", json.dumps(events), bearer("application", server=True, publish=["#"])
+    )[2]
     assert [result for result in json.loads(results)["results"] if "error" in result] == []
     site.node.publish("users/ann/new", "x", site.ann, "PUT")
     site.check_ann()
@@ -348,6 +411,7 @@ def test_groups(start):
     def create(user, count, **permissions):
         with site.node.device(token(user, **permissions), "worker", clean=False, session_expiry=3600) as device:
             return device.subscribe(*[(f"$share/{number}/users/{user}/jobs", 1) for number in range(count)])[0]
+
     for user in range(12):
         assert 0x97 in create(str(user), 101)
     assert create("application", 20, server=True, subscribe=["#"]) == [1] * 20
@@ -372,7 +436,10 @@ def test_application_is_a_tenant(start):
     with pusher_members.webhook(site.node) as events:
         for user in range(50):
             channels = [f"presence-{user}-{number}" for number in range(50)]
-            assert pusher_members.join(site.stack.enter_context(contextlib.closing(Page(site.node))), str(user), channels) == channels
+            assert (
+                pusher_members.join(site.stack.enter_context(contextlib.closing(Page(site.node))), str(user), channels)
+                == channels
+            )
         until(lambda: len(events["member_added"]) == len(events["channel_occupied"]) == 2500, 120, "all webhooks")
     assert site.node.metric("tidings_presence_rows_dropped_total") == 0
     site.check_ann()
@@ -380,13 +447,23 @@ def test_application_is_a_tenant(start):
 
 def test_rows_left_out(tmp_path):
     """When a visitor has more channels than the brokers hold, a metric and the status say so, and a member still joins"""
-    with Cluster(brokers=1, edges=1, shards=1, options=configure(tmp_path), broker_options=("--memory", "16MiB")) as cluster:
+    with Cluster(
+        brokers=1, edges=1, shards=1, options=configure(tmp_path), broker_options=("--memory", "16MiB")
+    ) as cluster:
         edge = cluster.edges[0]
         with contextlib.closing(Page(edge)) as visitor, contextlib.closing(Page(edge)) as member:
             for first in range(0, 3000, 100):
                 visitor.join_public([str(number).ljust(150, "x") for number in range(first, first + 100)])
-            until(lambda: sum(node.metric("tidings_presence_rows_dropped_total") for node in cluster.nodes), 30, "a row to be left out")
-            until(lambda: any("missed members or channels" in notice for notice in edge.status()["cluster"]["notices"]), 30, "the notice")
+            until(
+                lambda: sum(node.metric("tidings_presence_rows_dropped_total") for node in cluster.nodes),
+                30,
+                "a row to be left out",
+            )
+            until(
+                lambda: any("missed members or channels" in notice for notice in edge.status()["cluster"]["notices"]),
+                30,
+                "the notice",
+            )
             assert member.join("presence-room", {"user_id": "ann"})["presence"]["ids"] == ["ann"]
 
 
@@ -402,7 +479,9 @@ def test_foreign_link(start, tmp_path):
     for referer in {}, {"Referer": "http://evil.example/"}:
         for target in path, f"/v1/events?topic={site.topic}&group=mail":
             assert site.node.get(target, browser | referer)[0] == 403
-    assert [event["data"] for event in site.node.json(path, browser | {"Referer": site.node.url + "/"})["events"]] == ["before"]
+    assert [event["data"] for event in site.node.json(path, browser | {"Referer": site.node.url + "/"})["events"]] == [
+        "before"
+    ]
 
 
 def test_forged_webhook(start):
@@ -412,7 +491,11 @@ def test_forged_webhook(start):
         page.join("news")
         until(lambda: events["channel_occupied"], 20, "the channel to be occupied")
         [real] = site.node.json("/v1/events?topic=shop/webhooks/%2B&since=earliest", ADMIN)["events"]
-        site.node.publish(real["topic"], "{}", bearer("eve", publish=["shop/#"]) | {"Tidings-Event": "channel_vacated", "Idempotency-Key": "roster-1"})
+        site.node.publish(
+            real["topic"],
+            "{}",
+            bearer("eve", publish=["shop/#"]) | {"Tidings-Event": "channel_vacated", "Idempotency-Key": "roster-1"},
+        )
         page.join("later")
         until(lambda: len(events["channel_occupied"]) == 2, 20, "the next webhook")
         assert events["channel_vacated"] == set()
@@ -423,10 +506,13 @@ def test_empty_key_set(start, tmp_path):
     subprocess.run(["openssl", "genpkey", "-algorithm", "ed25519", "-out", tmp_path / "key"], check=True)
 
     class Provider(http.server.BaseHTTPRequestHandler):
-        keys = subprocess.run(["openssl", "pkey", "-in", tmp_path / "key", "-pubout"], check=True, capture_output=True).stdout
+        keys = subprocess.run(
+            ["openssl", "pkey", "-in", tmp_path / "key", "-pubout"], check=True, capture_output=True
+        ).stdout
 
         def do_GET(self):
             self.wfile.write(b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n%s" % (len(self.keys), self.keys))
+
     signed = {"Authorization": "Bearer " + run("token", "--key", tmp_path / "key", "--user", "ann").stdout.strip()}
     with running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Provider)) as provider:
         node = start(Compose, "--jwt-keys", provider.url).node
@@ -440,6 +526,8 @@ def test_misspelt_user(start):
     """`tidings revoke user` warns if nobody has the name"""
     node = start(Compose).node
     assert node.request("POST", "/v1/devices", json.dumps({"names": ["pump-1"]}), ADMIN)[0] == 201
-    known, misspelt = (run("revoke", "user", name, "--url", node.url, "--token", ADMIN_TOKEN) for name in ("pump-1", "pmup-1"))
+    known, misspelt = (
+        run("revoke", "user", name, "--url", node.url, "--token", ADMIN_TOKEN) for name in ("pump-1", "pmup-1")
+    )
     assert (known.returncode, misspelt.returncode) == (0, 0)
     assert len(misspelt.stderr.splitlines()) > len(known.stderr.splitlines()) and "pmup-1" in misspelt.stderr

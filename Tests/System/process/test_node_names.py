@@ -24,14 +24,24 @@ class NodeNameTests(unittest.TestCase):
             self.assertEqual(run_to_exit([BINARY, "status", "--wait", "60s", "--url", namesake.url], 90)[0], 0)
             lost.kill()
             until(lambda: "node-died" in first.whole_log(), 30, "the death to be reported")
-            until(lambda: f"{lost.name} is dead" in first.status()["cluster"]["why"], 30, "the status to miss the broker")
+            until(
+                lambda: f"{lost.name} is dead" in first.status()["cluster"]["why"], 30, "the status to miss the broker"
+            )
             # This edge has never heard the name of the lost broker.
             edge = cluster.add("edge", "edge").start()
             for node in (first, edge):
-                until(lambda: all(each in node.get("/v1/cluster")[2].decode() for each in (old, new)), 10, "both brokers in the status")
+                until(
+                    lambda: all(each in node.get("/v1/cluster")[2].decode() for each in (old, new)),
+                    10,
+                    "both brokers in the status",
+                )
                 # Only two brokers would remain, so the command asks. The last report of the lost one counts as a sign of life for some seconds.
                 leave = [BINARY, "leave", "--no-wait", lost.name, "--url", node.url]
-                until(lambda: "needs your confirmation" in run_to_exit(leave)[1], 15, "the name to mean the running broker")
+                until(
+                    lambda: "needs your confirmation" in run_to_exit(leave)[1],
+                    15,
+                    "the name to mean the running broker",
+                )
             self.assertEqual(run_to_exit([BINARY, "leave", old, "--url", first.url], 60)[0], 0)
             self.assertTrue(namesake.is_running)
 
@@ -43,11 +53,21 @@ class NodeNameTests(unittest.TestCase):
             replaced.kill()
             shutil.rmtree(replaced.data)
             replaced.start(wait=False)
-            until(lambda: old not in first.get("/v1/cluster")[2].decode(), 60, "the new broker to take the place of the old one")
+            until(
+                lambda: old not in first.get("/v1/cluster")[2].decode(),
+                60,
+                "the new broker to take the place of the old one",
+            )
             cluster.wait_healthy()
             replaced.terminate()
-            until(lambda: f"{replaced.name} is stopped" in first.status()["cluster"]["why"], 30, "the status to miss the broker")
-            self.assertEqual([each["state"] for each in first.status()["nodes"] if each["name"] == replaced.name], ["stopped"])
+            until(
+                lambda: f"{replaced.name} is stopped" in first.status()["cluster"]["why"],
+                30,
+                "the status to miss the broker",
+            )
+            self.assertEqual(
+                [each["state"] for each in first.status()["nodes"] if each["name"] == replaced.name], ["stopped"]
+            )
 
 
 if __name__ == "__main__":

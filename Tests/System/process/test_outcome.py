@@ -12,7 +12,9 @@ class OutcomeTests(unittest.TestCase):
         with Node() as node:
             node.publish("a", "one")
             status, headers, body = node.request("POST", "/v1/topics/a", body=b"two", headers={"If-Match": "77"})
-            self.assertEqual((status, headers["Tidings-Outcome"], json.loads(body)["outcome"]), (412, "refused", "refused"))
+            self.assertEqual(
+                (status, headers["Tidings-Outcome"], json.loads(body)["outcome"]), (412, "refused", "refused")
+            )
             events = json.dumps([{"topic": "a", "data": "three", "ifMatch": "77"}, {"topic": "a", "data": "four"}])
             results = json.loads(node.request("POST", "/v1/publish", body=events.encode())[2])["results"]
             self.assertEqual(results[0]["error"]["outcome"], "refused")

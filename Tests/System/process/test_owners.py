@@ -36,7 +36,9 @@ class OwnerTestCase(unittest.TestCase):
 
     def call(self, user, method, path, body=None, **headers):
         """Returns the status and the JSON of the response."""
-        status, _, data = self.node.request(method, path, body, {"Authorization": f"Bearer {self.token(user)}", **headers}, timeout=30)
+        status, _, data = self.node.request(
+            method, path, body, {"Authorization": f"Bearer {self.token(user)}", **headers}, timeout=30
+        )
         return status, data and json.loads(data)
 
     def connect(self, token, name="", **more):
@@ -81,7 +83,14 @@ class SeparationTests(OwnerTestCase):
         topics = [f"{number}/" + "x" * 1000 for number in range(250)]
 
         def create(user, number):
-            return self.call(user, "POST", "/v1/events", json.dumps({"consumer": f"c{number}", "topics": topics}), **{"Content-Type": "application/json"})
+            return self.call(
+                user,
+                "POST",
+                "/v1/events",
+                json.dumps({"consumer": f"c{number}", "topics": topics}),
+                **{"Content-Type": "application/json"},
+            )
+
         answers = [create("greedy", number) for number in range(26)]
         self.assertEqual([status for status, _ in answers], [200] * 25 + [403])
         self.assertIn("Delete consumers", answers[-1][1]["detail"])
@@ -95,17 +104,23 @@ class SeparationTests(OwnerTestCase):
         client = self.connect(token, "first", **STORED)
         with self.assertRaisesRegex(ConnectionError, "not accepted"):
             for number in range(900):
-                self.connect(token, f"{number}", will=("will", b"x" * 65_000, 0, False, {"will_delay": 100}), **STORED).socket.close()
+                self.connect(
+                    token, f"{number}", will=("will", b"x" * 65_000, 0, False, {"will_delay": 100}), **STORED
+                ).socket.close()
         filters = [(f"{number}/" + "x" * 1000, 1) for number in range(100)]
         client.send(wire.subscribe(1, *filters))
         answer = client.packet()
         self.assertEqual((answer.kind, answer.code), (wire.DISCONNECT, 0x97))
         self.assertEqual(self.connect(self.token("modest"), "0", **STORED).subscribe(*filters)[0], [1] * 100)
-        self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=sessions&owner=user:hoarder"), (200, {"removed": number + 1}))
+        self.assertEqual(
+            self.call("root", "DELETE", "/v1/owned?kind=sessions&owner=user:hoarder"), (200, {"removed": number + 1})
+        )
 
     def test_keys(self):
         """The idempotency key of one user does not suppress the message of another, over HTTP or MQTT"""
-        self.assertEqual([self.publish(user, "payments", "invoice-7") for user in ("ann", "bob", "ann")], [False, False, True])
+        self.assertEqual(
+            [self.publish(user, "payments", "invoice-7") for user in ("ann", "bob", "ann")], [False, False, True]
+        )
         for user in ("ann", "eve"):
             self.connect(self.token(user)).publish("payments", b"data", 1, user_property=[("tidings-key", "invoice-7")])
         self.assertEqual(len(self.call("ann", "GET", "/v1/history?topic=payments")[1]["events"]), 3)
@@ -159,7 +174,14 @@ class ValueQuotaTests(OwnerTestCase):
     def test_restart(self):
         """A user whose current values have reached the quota is told so, also after a restart, and others can still store theirs"""
         self.node = self.enterContext(Node(*self.access_options(), *self.LIMITS))
-        self.assertEqual([self.put("greedy", "a"), self.put("greedy", "b", self.LARGE, **{"Idempotency-Key": "k"}), self.put("greedy", "a")], [200] * 3)
+        self.assertEqual(
+            [
+                self.put("greedy", "a"),
+                self.put("greedy", "b", self.LARGE, **{"Idempotency-Key": "k"}),
+                self.put("greedy", "a"),
+            ],
+            [200] * 3,
+        )
         status, problem = self.call("greedy", "PUT", "/v1/topics/c", self.VALUE)
         self.assertEqual(status, 507)
         self.assertIn("your share", problem["detail"])
@@ -176,12 +198,16 @@ class ValueQuotaTests(OwnerTestCase):
     def test_ways_of_publishing(self):
         """Values from batches, WebSockets, MQTT and wills count for their user"""
         cluster = Cluster(brokers=3, edges=1, options=self.access_options(), broker_options=self.LIMITS)
-        self.mqtt, = cluster.serve_mqtt()
+        (self.mqtt,) = cluster.serve_mqtt()
         self.addCleanup(cluster.stop)
         self.node = cluster.start().edges[0]
 
         def values(user):
-            return [{"topic": f"{user}/{number}", "data": value, "retain": True} for number, value in enumerate([self.VALUE, self.VALUE, self.LARGE])]
+            return [
+                {"topic": f"{user}/{number}", "data": value, "retain": True}
+                for number, value in enumerate([self.VALUE, self.VALUE, self.LARGE])
+            ]
+
         results = self.call("batch", "POST", "/v1/publish", json.dumps(values("batch")))[1]["results"]
         self.assertEqual([result.get("error", {}).get("status") for result in results], [None, None, 507])
 
@@ -193,14 +219,28 @@ class ValueQuotaTests(OwnerTestCase):
         self.assertEqual([socket.message().get("code") for _ in range(3)], [None, None, "memory-full"])
 
         client = self.connect(self.token("device"), "device")
-        codes = [client.publish(value["topic"], value["data"], qos, retain=True) for value, qos in zip(values("device"), [1, 2, 1])]
+        codes = [
+            client.publish(value["topic"], value["data"], qos, retain=True)
+            for value, qos in zip(values("device"), [1, 2, 1])
+        ]
         self.assertEqual(codes, [0, 0, 0x97])
 
         for number in range(2):
-            self.connect(self.token("mortal"), f"{number}", will=(f"wills/{number}", self.VALUE.encode(), 1, True)).socket.close()
-        until(lambda: all(self.call("root", "GET", f"/v1/history?topic=wills/{number}")[1]["events"] for number in range(2)), 30, "the wills")
+            self.connect(
+                self.token("mortal"), f"{number}", will=(f"wills/{number}", self.VALUE.encode(), 1, True)
+            ).socket.close()
+        until(
+            lambda: all(
+                self.call("root", "GET", f"/v1/history?topic=wills/{number}")[1]["events"] for number in range(2)
+            ),
+            30,
+            "the wills",
+        )
 
-        self.assertEqual([self.put(user, "more", self.LARGE) for user in ("batch", "socket", "device", "mortal", "modest")], [507] * 4 + [200])
+        self.assertEqual(
+            [self.put(user, "more", self.LARGE) for user in ("batch", "socket", "device", "mortal", "modest")],
+            [507] * 4 + [200],
+        )
 
 
 class AdministrationTests(OwnerTestCase):
@@ -209,7 +249,7 @@ class AdministrationTests(OwnerTestCase):
     @classmethod
     def setUpClass(cls):
         cluster = Cluster(brokers=3, edges=1, options=cls.access_options(), broker_options=("--shards", "3"))
-        cls.mqtt, = cluster.serve_mqtt()
+        (cls.mqtt,) = cluster.serve_mqtt()
         cls.addClassCleanup(cluster.stop)
         cls.node = cluster.start().edges[0]
 
@@ -224,7 +264,12 @@ class AdministrationTests(OwnerTestCase):
         return items
 
     def command(self, *words):
-        return subprocess.run([BINARY, *words, "--url", self.node.url, "--token", self.token("root")], capture_output=True, text=True, check=True).stdout
+        return subprocess.run(
+            [BINARY, *words, "--url", self.node.url, "--token", self.token("root")],
+            capture_output=True,
+            text=True,
+            check=True,
+        ).stdout
 
     def test_consumers(self):
         """An administrator lists the consumers of all users in pages, and removes those of one"""
@@ -234,12 +279,17 @@ class AdministrationTests(OwnerTestCase):
         self.assertEqual([(each["owner"], each["name"]) for each in self.listed("", "/v1/consumers")], expected)
         self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=consumers&owner=user:ann"), (200, {"removed": 4}))
         self.command("consumers", "delete", "c0", "--owner", "user:bob")
-        self.assertEqual(self.command("owned", "consumers").split(), "NAME OWNER c1 user:bob c2 user:bob c3 user:bob".split())
+        self.assertEqual(
+            self.command("owned", "consumers").split(), "NAME OWNER c1 user:bob c2 user:bob c3 user:bob".split()
+        )
 
     def test_sessions(self):
         """Removing a session disconnects its client, which then starts with a new one"""
         clients = [self.connect(token, "device", **STORED) for token in (None, self.token("ann"))]
-        self.assertEqual(self.listed("kind=sessions"), [{"name": "device", "owner": "anonymous"}, {"name": "device", "owner": "user:ann"}])
+        self.assertEqual(
+            self.listed("kind=sessions"),
+            [{"name": "device", "owner": "anonymous"}, {"name": "device", "owner": "user:ann"}],
+        )
         self.command("owned", "sessions", "device", "--owner", "anonymous", "--remove")
         self.assertEqual(clients[0].packet().kind, wire.DISCONNECT)
         clients[1].expect_nothing()
@@ -252,7 +302,10 @@ class AdministrationTests(OwnerTestCase):
         present.subscribe(("$share/busy/jobs/#", 1))
         absent.send(wire.disconnect())
         absent.read_to_end()
-        self.assertEqual([(each["name"], each["topic"]) for each in self.listed("kind=groups")], [("busy", "jobs/#"), ("old", "jobs/#")])
+        self.assertEqual(
+            [(each["name"], each["topic"]) for each in self.listed("kind=groups")],
+            [("busy", "jobs/#"), ("old", "jobs/#")],
+        )
         self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=groups&owner=user:cat"), (200, {"removed": 6}))
         until(lambda: [each["name"] for each in self.listed("kind=groups")] == ["busy"], 10, "the member to join again")
         # Another member is confirmed when all shards have the group.
@@ -268,7 +321,9 @@ class AdministrationTests(OwnerTestCase):
         for key in ("one", "two"):
             self.publish("ann", "payments", key)
         self.assertEqual(self.listed("kind=keys&name=two"), [{"name": "two", "owner": "user:ann"}])
-        self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=keys&owner=user:ann&name=one"), (200, {"removed": 1}))
+        self.assertEqual(
+            self.call("root", "DELETE", "/v1/owned?kind=keys&owner=user:ann&name=one"), (200, {"removed": 1})
+        )
         self.assertEqual([self.publish("ann", "payments", key) for key in ("one", "two")], [False, True])
 
     def test_refusals(self):
@@ -276,7 +331,14 @@ class AdministrationTests(OwnerTestCase):
         for method in ("GET", "DELETE"):
             self.assertEqual(self.call("ann", method, "/v1/owned?kind=keys&owner=user:ann")[0], 403)
         self.assertEqual(self.call("root", "DELETE", "/v1/owned?kind=keys")[0], 400)
-        for query in ("", "kind=forks", "kind=keys&limit=1001", "kind=keys&after=*", "kind=keys&owner=%00", "kind=keys&onwer=a"):
+        for query in (
+            "",
+            "kind=forks",
+            "kind=keys&limit=1001",
+            "kind=keys&after=*",
+            "kind=keys&owner=%00",
+            "kind=keys&onwer=a",
+        ):
             self.assertEqual(self.call("root", "GET", f"/v1/owned?{query}")[0], 400, query)
 
 

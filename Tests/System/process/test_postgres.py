@@ -41,10 +41,12 @@ def notice(node):
 
 def test_the_log_equals_the_committed_rows(postgres):
     """32 writers behind PgBouncer with TLS, while the nodes that read, the brokers and the database are killed, and the log is split"""
+
     def count(connection, generator):
         connection.execute(
             "WITH counted AS (UPDATE counters SET value = value + 1 WHERE id = %s RETURNING *) SELECT tidings.publish('counters/' || id, to_jsonb(value)) FROM counted",
-            (generator.randrange(64),))
+            (generator.randrange(64),),
+        )
 
     def restart(node):
         node.kill()
@@ -55,8 +57,12 @@ def test_the_log_equals_the_committed_rows(postgres):
     with pooled(postgres) as url, Cluster(shards=1, edge_options=postgres.options("counters/+", url)) as cluster:
         with Writers(postgres, 32, count) as writers:
             for failure in [
-                lambda: restart(cluster.edges[0]), lambda: restart(cluster.leader_of(0)), lambda: (postgres.crash(), postgres.start()),
-                lambda: split(cluster.brokers[0], to=4), lambda: restart(cluster.edges[1]), lambda: restart(cluster.leader_of(1)),
+                lambda: restart(cluster.edges[0]),
+                lambda: restart(cluster.leader_of(0)),
+                lambda: (postgres.crash(), postgres.start()),
+                lambda: split(cluster.brokers[0], to=4),
+                lambda: restart(cluster.edges[1]),
+                lambda: restart(cluster.leader_of(1)),
                 lambda: (postgres.crash(), restart_while_down(cluster.edges), postgres.start()),
             ]:
                 writers.wait_for(300)
@@ -66,7 +72,9 @@ def test_the_log_equals_the_committed_rows(postgres):
         stored = collections.defaultdict(list)
         for event in read(cluster.edges[0], "counters/+"):
             stored[event["topic"]].append(event.get("data"))
-        assert stored == {f"counters/{id}": list(range(1, value + 1)) for id, value in postgres.query("SELECT * FROM counters")}
+        assert stored == {
+            f"counters/{id}": list(range(1, value + 1)) for id, value in postgres.query("SELECT * FROM counters")
+        }
 
 
 def restart_while_down(nodes):
@@ -88,12 +96,18 @@ def test_an_outage_that_outlasts_the_keys_repeats_nothing(postgres, tmp_path):
             publish(postgres, "b", 1)
             until(lambda: read(node, "b"), 30, "the message")
             node.kill()
-            holder.execute("SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE application_name = 'tidings'")
+            holder.execute(
+                "SELECT pg_terminate_backend(pid, 10000) FROM pg_stat_activity WHERE application_name = 'tidings'"
+            )
         assert postgres.query("SELECT count(*) FROM tidings.outbox") == [(1,)]
         clock.set(3600)
         postgres.options(url="postgresql://127.0.0.1:1/away")
         node.start()
-        until(lambda: node.publish("a", "x") and not node.publish("a", "keyed", {"Idempotency-Key": "k"})["duplicate"], 30, "the keys to expire")
+        until(
+            lambda: node.publish("a", "x") and not node.publish("a", "keyed", {"Idempotency-Key": "k"})["duplicate"],
+            30,
+            "the keys to expire",
+        )
         postgres.options()
         postgres.wait_for_nodes()
         assert data(read(node, "b")) == [1]
@@ -121,7 +135,10 @@ def test_a_cursor_continues_after_its_snapshot_on_every_transport(postgres, tmp_
         stream = stack.enter_context(SSEStream(node.port, target))
         events = [stream.message() for _ in expected]
         assert [json.loads(text) for _, _, text in events] == expected
-        assert stack.enter_context(SSEStream(node.port, target, {"Last-Event-ID": events[0][0]})).message()[2] == '"second"'
+        assert (
+            stack.enter_context(SSEStream(node.port, target, {"Last-Event-ID": events[0][0]})).message()[2]
+            == '"second"'
+        )
         socket = stack.enter_context(contextlib.closing(WebSocket(node.port)))
         socket.send({"op": "subscribe", "id": "s", "topics": ["sum/#"], "cursor": cursor})
         socket.message("subscribed")
@@ -134,7 +151,10 @@ def test_a_cursor_continues_after_its_snapshot_on_every_transport(postgres, tmp_
         with tidings.Client(node.url) as client:
             messages = client.follow("sum/#", lambda: cursor)
             first = next(messages)
-            assert [first.data, next(messages).data, next(client.subscribe("sum/#", cursor=first.cursor)).data] == [*expected, "second"]
+            assert [first.data, next(messages).data, next(client.subscribe("sum/#", cursor=first.cursor)).data] == [
+                *expected,
+                "second",
+            ]
         command = ("sub", "sum/a", "--url", node.url, "--cursor-file", str(tmp_path / "cursor"), "--count", "1")
         assert "first" in run(*command, "--cursor", cursor).stdout and "second" in run(*command).stdout
 
@@ -148,7 +168,10 @@ def test_a_live_subscriber_skips_what_it_has_loaded(postgres):
             until(lambda: postgres.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 30, "the node to wait")
             publish(postgres, "a", "loaded")
             [(cursor,)] = postgres.query("SELECT tidings.cursor()")
-            stream, subscription = SSEStream(node.port, f"/v1/events?topic=a&cursor={cursor}"), client.subscribe("a", cursor=cursor, timeout=30)
+            stream, subscription = (
+                SSEStream(node.port, f"/v1/events?topic=a&cursor={cursor}"),
+                client.subscribe("a", cursor=cursor, timeout=30),
+            )
         with stream:
             publish(postgres, "a", "new")
             assert (stream.message()[2], next(subscription).data) == ('"new"', "new")
@@ -158,12 +181,18 @@ def test_a_message_has_its_type_properties_and_current_value(postgres):
     mqtt = free_port()
     with Node("--mqtt", f"127.0.0.1:{mqtt}", *postgres.options()) as node:
         properties = json.dumps({"by": "ann", "\u00e9": "one character", "e\u0301": "two that look the same"})
-        postgres.query("""SELECT tidings.publish('lamp', '{"on": "ä"}', type => 'changed', retain => true, properties => %s)""", (properties,))
+        postgres.query(
+            """SELECT tidings.publish('lamp', '{"on": "ä"}', type => 'changed', retain => true, properties => %s)""",
+            (properties,),
+        )
         postgres.wait_for_nodes()
         [event] = node.json("/v1/events?topic=lamp&retained=true")["events"]
         assert (event["data"], event["type"], event["properties"]["by"]) == ({"on": "ä"}, "changed", "ann")
         forged = [{"topic": "a", "data": 1, "properties": {"tidings-commit": event["properties"]["tidings-commit"]}}]
-        assert b"reserved" in node.request("POST", "/v1/publish", json.dumps(forged), {"Content-Type": "application/json"})[2]
+        assert (
+            b"reserved"
+            in node.request("POST", "/v1/publish", json.dumps(forged), {"Content-Type": "application/json"})[2]
+        )
         with mqtt_packets.Client(mqtt) as device:
             device.publish("a", b"1", qos=1, user_property=list(forged[0]["properties"].items()))
             [event] = until(lambda: read(node, "a"), what="the device's message")
@@ -174,9 +203,21 @@ def test_bad_input_fails_in_the_call(postgres):
     with Node("--max-message", "1KiB", *postgres.options()):
         postgres.wait_for_nodes()
     for arguments in [
-        "'', '1'", "NULL, '1'", "'a/#', '1'", "'a/+', '1'", "'$SYS/a', '1'", "E'a\\nb', '1'", "repeat('a', 1025), '1'", "'a', NULL", "'a', to_jsonb(repeat('x', 1024))",
-        "'a', '1', type => 'tidings.closed'", "'a', '1', type => E'a\\nb'", "'a', '1', properties => '[]'", """'a', '1', properties => '{"a": ["b"]}'""",
-        """'a', '1', properties => '{"a": "b\\nc"}'""", """'a', '1', properties => '{"tidings-key": "b"}'""",
+        "'', '1'",
+        "NULL, '1'",
+        "'a/#', '1'",
+        "'a/+', '1'",
+        "'$SYS/a', '1'",
+        "E'a\\nb', '1'",
+        "repeat('a', 1025), '1'",
+        "'a', NULL",
+        "'a', to_jsonb(repeat('x', 1024))",
+        "'a', '1', type => 'tidings.closed'",
+        "'a', '1', type => E'a\\nb'",
+        "'a', '1', properties => '[]'",
+        """'a', '1', properties => '{"a": ["b"]}'""",
+        """'a', '1', properties => '{"a": "b\\nc"}'""",
+        """'a', '1', properties => '{"tidings-key": "b"}'""",
         "'a', '1', properties => (SELECT jsonb_object_agg(each, 'x'::text) FROM generate_series(1, 257) AS each)",
     ]:
         with pytest.raises(psycopg.errors.InvalidParameterValue, match="tidings.publish: "):
@@ -191,19 +232,37 @@ def test_a_refused_row_holds_up_no_other(postgres):
         postgres.wait_for_nodes()
         assert data(read(node, "a/open")) == [1]
         reasons = dict(postgres.query("SELECT topic, reason FROM tidings.failures"))
-        assert ["--postgres-topics" in reasons["b"], "closed" in reasons["a/closed"], "--unstored" in reasons["a/typing"]] == [True] * 3
-        until(lambda: "refused rows: 3" in notice(node) and node.metric("tidings_postgres_refused_rows") == 3, what="the status to count them")
+        assert [
+            "--postgres-topics" in reasons["b"],
+            "closed" in reasons["a/closed"],
+            "--unstored" in reasons["a/typing"],
+        ] == [True] * 3
+        until(
+            lambda: "refused rows: 3" in notice(node) and node.metric("tidings_postgres_refused_rows") == 3,
+            what="the status to count them",
+        )
 
 
 def test_the_status_says_what_to_do_and_never_the_password():
-    with Postgres() as postgres, Node(*postgres.options(url=f"postgresql://shop:{PASSWORD}x@127.0.0.1:{postgres.port}/shop")) as node:
+    with (
+        Postgres() as postgres,
+        Node(*postgres.options(url=f"postgresql://shop:{PASSWORD}x@127.0.0.1:{postgres.port}/shop")) as node,
+    ):
+
         def says(text):
             until(lambda: text in notice(node), 30, text)
             node.publish("a", "the node serves its clients")
 
         says("password authentication failed")
-        for url in (f"postgresql://shop:{PASSWORD}/1@host/shop", f"postgresql://shop:1@{PASSWORD}@host/shop", f"postgresql://shop:{PASSWORD}%@host/shop", PASSWORD,
-                    f"postgresql://shop:{PASSWORD}%40host/shop", f"postgresql://shop:{PASSWORD}/shop", f"postgresql://host?password=1@{PASSWORD}"):
+        for url in (
+            f"postgresql://shop:{PASSWORD}/1@host/shop",
+            f"postgresql://shop:1@{PASSWORD}@host/shop",
+            f"postgresql://shop:{PASSWORD}%@host/shop",
+            PASSWORD,
+            f"postgresql://shop:{PASSWORD}%40host/shop",
+            f"postgresql://shop:{PASSWORD}/shop",
+            f"postgresql://host?password=1@{PASSWORD}",
+        ):
             postgres.options(url=url)
             says("no valid URL")
             pathlib.Path(postgres.folder, "url").unlink()
@@ -227,7 +286,9 @@ def test_the_status_says_what_to_do_and_never_the_password():
 def test_the_schema_can_be_installed_again_and_gives_other_roles_nothing(postgres):
     publish(postgres, "a", 1)
     with postgres.connect(user="postgres") as root:
-        root.execute("CREATE ROLE web LOGIN; GRANT USAGE ON SCHEMA tidings TO web; GRANT EXECUTE ON FUNCTION tidings.publish TO web")
+        root.execute(
+            "CREATE ROLE web LOGIN; GRANT USAGE ON SCHEMA tidings TO web; GRANT EXECUTE ON FUNCTION tidings.publish TO web"
+        )
     postgres.install()
     with postgres.connect(user="web", autocommit=True) as web:
         web.execute("SELECT tidings.publish('a', '2')")
@@ -247,7 +308,9 @@ def test_after_a_failover_subscribers_learn_of_lost_transactions(postgres):
             publish(postgres, "kept", 1)
             postgres.wait_for_nodes()
             [stored] = postgres.query("SELECT round FROM tidings.position")
-            until(lambda: standby.query("SELECT round FROM tidings.position")[0] >= stored, what="the standby to catch up")
+            until(
+                lambda: standby.query("SELECT round FROM tidings.position")[0] >= stored, what="the standby to catch up"
+            )
             with pytest.raises(psycopg.errors.FeatureNotSupported, match="on the primary"):
                 standby.query("SELECT tidings.cursor()")
             standby.crash()
@@ -260,7 +323,10 @@ def test_after_a_failover_subscribers_learn_of_lost_transactions(postgres):
             publish(standby, "kept", 2)
             until(lambda: len(read(node, "lost")) == 2, 30, "the notice")
             standby.wait_for_nodes()
-            assert (data(read(node, "kept")), [event.get("type") for event in read(node, "lost")]) == ([1, 2], [None, "tidings.reverted"])
+            assert (data(read(node, "kept")), [event.get("type") for event in read(node, "lost")]) == (
+                [1, 2],
+                [None, "tidings.reverted"],
+            )
 
             def load():
                 if not loads:
@@ -269,6 +335,7 @@ def test_after_a_failover_subscribers_learn_of_lost_transactions(postgres):
                     loads.append(standby.query("SELECT tidings.cursor()")[0][0])
                     publish(standby, "lost", "new")
                 return loads[-1]
+
             loads = []
             assert (next(client.follow("lost", load)).data, len(loads)) == ("new", 2)
 
@@ -278,7 +345,13 @@ def test_the_cursor_of_a_quiet_database_does_not_expire(postgres):
         postgres.wait_for_nodes()
         node.publish("other", "x")
         until(lambda: not read(node, "other"), 30, "the message to expire")
-        until(lambda: "gap" not in node.json(f"/v1/events?topic=%23&cursor={postgres.query('SELECT tidings.cursor()')[0][0]}"), 30, "a new cursor")
+        until(
+            lambda: (
+                "gap" not in node.json(f"/v1/events?topic=%23&cursor={postgres.query('SELECT tidings.cursor()')[0][0]}")
+            ),
+            30,
+            "a new cursor",
+        )
 
 
 def test_an_old_snapshot_does_not_slow_down_the_polls(postgres):
@@ -291,7 +364,9 @@ def test_an_old_snapshot_does_not_slow_down_the_polls(postgres):
     with postgres.connect() as old:
         old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_xact_id()")
         with Node(*postgres.options()):
-            postgres.query("SELECT count(tidings.publish('a/' || mod(number, 100), '1')) FROM generate_series(1, 30000) AS number")
+            postgres.query(
+                "SELECT count(tidings.publish('a/' || mod(number, 100), '1')) FROM generate_series(1, 30000) AS number"
+            )
             postgres.wait_for_nodes()
         assert pages_read("SELECT tidings.cursor()") < 30
         assert pages_read("""SELECT tidings.relay('{"version": 1, "maxMessage": 1048576, "count": true}')""") < 30

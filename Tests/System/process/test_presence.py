@@ -70,19 +70,27 @@ class NodeTests(unittest.TestCase):
         with Node() as node:
             subscriber = PresenceSubscriber(node, "room/1")
             until(lambda: subscriber.states == 1, what="the initial list")
-            ann = SSEStream(node.port, {"topic": "x", "enter": ["room/1", "room/2"], "member": "ann", "memberData": '{"seat":4}'}).wait_for_start()
+            ann = SSEStream(
+                node.port, {"topic": "x", "enter": ["room/1", "room/2"], "member": "ann", "memberData": '{"seat":4}'}
+            ).wait_for_start()
             # Only a WebSocket is told when it has entered. The first member of an event loop waits for an entry in the shard's log.
             until(lambda: ids(node, "room/1") == ids(node, "room/2") == ["ann"], what="the member of the stream")
             bob = Socket(node.port)
             bob.send_operation(op="presence", ref=1, topic="room/1", member={"id": "bob"}, events=True)
-            self.assertEqual(bob.wait_for_operation("entered"), {"op": "entered", "ref": 1, "topic": "room/1", "member": "bob"})
+            self.assertEqual(
+                bob.wait_for_operation("entered"), {"op": "entered", "ref": 1, "topic": "room/1", "member": "bob"}
+            )
             self.assertEqual(ids(node, "room/1"), ["ann", "bob"])
             self.assertEqual(node.json("/v1/presence?topic=room/1&count=true"), {"topic": "room/1", "count": 2})
             self.assertEqual(node.json("/v1/presence?topic=room/%2B&count=true")["count"], 3)
-            until(lambda: subscriber.members == {"ann", "bob"} and subscriber.count == 2, what="events for both members")
+            until(
+                lambda: subscriber.members == {"ann", "bob"} and subscriber.count == 2, what="events for both members"
+            )
             bob.send_operation(op="presence", topic="room/1", leave=True)
             bob.wait_for_operation("left")
-            until(lambda: subscriber.members == {"ann"} and ids(node, "room/1") == ["ann"], what="an event for the leave")
+            until(
+                lambda: subscriber.members == {"ann"} and ids(node, "room/1") == ["ann"], what="an event for the leave"
+            )
             ann.close()
             subscriber.close()
 
@@ -96,7 +104,9 @@ class NodeTests(unittest.TestCase):
             socket.wait_for_operation("entered")
             node.kill()
             node.start()
-            self.assertEqual(node.json("/v1/presence?topic=room"), {"topic": "room", "count": 0, "members": [], "partial": True})
+            self.assertEqual(
+                node.json("/v1/presence?topic=room"), {"topic": "room", "count": 0, "members": [], "partial": True}
+            )
             socket = Socket(node.port)
             socket.send_operation(op="presence", topic="room", member={"id": "ann"})
             socket.wait_for_operation("entered")
@@ -145,12 +155,22 @@ class ClusterTests(unittest.TestCase):
                 sockets.append(socket)
             for node in cluster.nodes:
                 response = until(lambda: self.complete_list(node, "room/1"), 30, "a complete list")
-                self.assertEqual([(each["id"], each["data"], each["connections"]) for each in response["members"]],
-                                 [("ann", "ann", 2), ("bob", "bob", 1), ("cid", "cid", 1)])
-            until(lambda: all(each.members == {"ann", "bob", "cid"} and not each.is_partial for each in subscribers), 30, "all members at every node")
+                self.assertEqual(
+                    [(each["id"], each["data"], each["connections"]) for each in response["members"]],
+                    [("ann", "ann", 2), ("bob", "bob", 1), ("cid", "cid", 1)],
+                )
+            until(
+                lambda: all(each.members == {"ann", "bob", "cid"} and not each.is_partial for each in subscribers),
+                30,
+                "all members at every node",
+            )
             for socket in sockets[:2]:
                 socket.send_operation(op="presence", topic="room/1", leave=True)
-            until(lambda: all(each.members == {"ann", "cid"} for each in subscribers), 30, "an event for the leave at every node")
+            until(
+                lambda: all(each.members == {"ann", "cid"} for each in subscribers),
+                30,
+                "an event for the leave at every node",
+            )
             for each in subscribers:
                 self.assertEqual(each.left, ["bob"])
                 each.close()

@@ -136,7 +136,7 @@ class ReadingTests(unittest.TestCase):
                 self.assertEqual(bool(entries), not event.get("retained", False), f"{name}: {event}")
                 entries.append((int(event["position"].split(".")[1]), event["data"]))
             for topic, entries in received.items():
-                self.assertEqual(entries, published[topic][published[topic].index(entries[0]):], f"{name}, {topic}")
+                self.assertEqual(entries, published[topic][published[topic].index(entries[0]) :], f"{name}, {topic}")
             stream.close()
 
     # -- Start positions
@@ -240,25 +240,38 @@ class ReadingTests(unittest.TestCase):
         unchanged = self.node.get(f"/v1/events?topic=tag/a&cursor={cursor}", {"If-None-Match": fields["ETag"]})
         self.assertEqual((unchanged[0], unchanged[2]), (304, b""))
         self.node.publish("tag/a", "2")
-        self.assertEqual(self.node.get(f"/v1/events?topic=tag/a&cursor={cursor}", {"If-None-Match": fields["ETag"]})[0], 200)
+        self.assertEqual(
+            self.node.get(f"/v1/events?topic=tag/a&cursor={cursor}", {"If-None-Match": fields["ETag"]})[0], 200
+        )
 
     def test_posted_requests(self):
         """A request with too many topics for a URL can be sent with POST"""
         topics = [f"many/{index}/" + "x" * 40 for index in range(300)]
-        cursor = json.loads(self.node.request("POST", "/v1/events", json.dumps({"topics": topics}), {"Content-Type": "application/json"})[2])["cursor"]
+        cursor = json.loads(
+            self.node.request(
+                "POST", "/v1/events", json.dumps({"topics": topics}), {"Content-Type": "application/json"}
+            )[2]
+        )["cursor"]
         for topic in topics:
             self.node.publish(topic, topic)
         self.node.publish("many/300", "not requested")
-        status, _, body = self.node.request("POST", "/v1/events", json.dumps({"topics": topics, "cursor": cursor}), {"Content-Type": "application/json"})
+        status, _, body = self.node.request(
+            "POST", "/v1/events", json.dumps({"topics": topics, "cursor": cursor}), {"Content-Type": "application/json"}
+        )
         self.assertEqual(status, 200)
         self.assertEqual(sorted(event["data"] for event in json.loads(body)["events"]), sorted(topics))
 
     def test_several_filters(self):
         """A stream with several filters delivers each matching message once"""
-        stream = SSEStream(self.node.port, "topic=mix/a&topic=mix/b&topic=mix/%2B&topic=other/exact&format=json").wait_for_start()
+        stream = SSEStream(
+            self.node.port, "topic=mix/a&topic=mix/b&topic=mix/%2B&topic=other/exact&format=json"
+        ).wait_for_start()
         for topic in ("mix/a", "mix/b", "mix/c", "other/exact", "other/else", "mix/a"):
             self.node.publish(topic, topic)
-        self.assertEqual(sorted(json.loads(stream.message()[2])["topic"] for _ in range(5)), ["mix/a", "mix/a", "mix/b", "mix/c", "other/exact"])
+        self.assertEqual(
+            sorted(json.loads(stream.message()[2])["topic"] for _ in range(5)),
+            ["mix/a", "mix/a", "mix/b", "mix/c", "other/exact"],
+        )
         stream.close()
 
     def test_consumer(self):
@@ -269,9 +282,18 @@ class ReadingTests(unittest.TestCase):
         first = self.node.json(query)
         self.assertEqual([event["data"] for event in first["events"]], ["0", "1"])
         self.assertEqual(self.node.json(query)["events"], first["events"])
-        status, _, _ = self.node.request("POST", "/v1/consumers/worker/ack", json.dumps({"cursor": first["cursor"]}), {"Content-Type": "application/json"})
+        status, _, _ = self.node.request(
+            "POST",
+            "/v1/consumers/worker/ack",
+            json.dumps({"cursor": first["cursor"]}),
+            {"Content-Type": "application/json"},
+        )
         self.assertIn(status, (200, 204))
-        until(lambda: [event["data"] for event in self.node.json(query)["events"]] == ["2", "3"], 5, "the consumer's position to advance")
+        until(
+            lambda: [event["data"] for event in self.node.json(query)["events"]] == ["2", "3"],
+            5,
+            "the consumer's position to advance",
+        )
         self.assertIn("worker", [each["name"] for each in self.node.json("/v1/consumers")["items"]])
         self.assertIn(self.node.request("DELETE", "/v1/consumers/worker")[0], (200, 204))
         self.assertEqual(self.node.get("/v1/consumers/worker")[0], 404)
@@ -280,8 +302,11 @@ class ReadingTests(unittest.TestCase):
 
     def test_websockets_client(self):
         """python3-websockets can subscribe and publish, with and without compression"""
+
         async def talk(compression):
-            async with websockets.connect(f"ws://{self.node.address}/v1/ws", subprotocols=["tidings.v1"], compression=compression) as socket:
+            async with websockets.connect(
+                f"ws://{self.node.address}/v1/ws", subprotocols=["tidings.v1"], compression=compression
+            ) as socket:
                 self.assertEqual(socket.subprotocol, "tidings.v1")
                 self.assertEqual(json.loads(await socket.recv())["op"], "welcome")
                 await socket.send(json.dumps({"op": "subscribe", "id": "s", "topics": ["real/#"]}))
@@ -294,19 +319,29 @@ class ReadingTests(unittest.TestCase):
                 events = {each["topic"]: each for each in found if each["op"] == "event"}
                 self.assertEqual(events["real/a"]["data"], text)
                 self.assertEqual(base64.b64decode(events["real/b"]["data_base64"]), bytes(range(256)))
+
         asyncio.run(talk("deflate"))
         asyncio.run(talk(None))
 
     def test_curl(self):
         """curl can publish, read and subscribe"""
+
         def curl(*arguments):
             return subprocess.run(["curl", "-s", *arguments], capture_output=True, text=True, timeout=20).stdout
-        subscriber = subprocess.Popen(["curl", "-sN", "-H", "Accept: text/event-stream", f"{self.node.url}/v1/events?topic=curl/%23"], stdout=subprocess.PIPE, text=True)
+
+        subscriber = subprocess.Popen(
+            ["curl", "-sN", "-H", "Accept: text/event-stream", f"{self.node.url}/v1/events?topic=curl/%23"],
+            stdout=subprocess.PIPE,
+            text=True,
+        )
         try:
             while not subscriber.stdout.readline().startswith("id:"):
                 pass
             self.assertIn('"duplicate":false', curl("-d", "hello", f"{self.node.url}/v1/topics/curl/a"))
-            self.assertIn('"duplicate":false', curl("-X", "PUT", "-H", "Expect: 100-continue", "-d", "x" * 5000, f"{self.node.url}/v1/topics/curl/b"))
+            self.assertIn(
+                '"duplicate":false',
+                curl("-X", "PUT", "-H", "Expect: 100-continue", "-d", "x" * 5000, f"{self.node.url}/v1/topics/curl/b"),
+            )
             lines = []
             while len(lines) < 2:
                 line = subscriber.stdout.readline()
@@ -317,7 +352,10 @@ class ReadingTests(unittest.TestCase):
             subscriber.kill()
             subscriber.wait()
             subscriber.stdout.close()
-        self.assertEqual(len(json.loads(curl("--compressed", f"{self.node.url}/v1/events?topic=curl/%23&since=earliest"))["events"]), 2)
+        self.assertEqual(
+            len(json.loads(curl("--compressed", f"{self.node.url}/v1/events?topic=curl/%23&since=earliest"))["events"]),
+            2,
+        )
         self.assertEqual(curl("-o", "/dev/null", "-w", "%{http_code}", "-I", f"{self.node.url}/"), "200")
 
     def test_metrics_and_status(self):

@@ -32,10 +32,25 @@ class RefusalTests(unittest.TestCase):
         (folder / "users").write_text(f"ann:{HASH}\nroot:{HASH}\n")
         cls.mqtts = free_port()
         cluster = Cluster(
-            brokers=1, edges=1, options=("--access", f"{folder}/rules", "--password-file", f"{folder}/users"), broker_options=("--replicas", "1"),
+            brokers=1,
+            edges=1,
+            options=("--access", f"{folder}/rules", "--password-file", f"{folder}/users"),
+            broker_options=("--replicas", "1"),
             edge_options=(
-                "--mqtts", f"127.0.0.1:{cls.mqtts}", "--certificate", f"{folder}/own/node.pem", "--key", f"{folder}/own/node-key.pem",
-                "--client-ca", f"{folder}/own/ca.pem", "--trusted-proxies", PROXY, "--proxy-protocol", "mqtts"))
+                "--mqtts",
+                f"127.0.0.1:{cls.mqtts}",
+                "--certificate",
+                f"{folder}/own/node.pem",
+                "--key",
+                f"{folder}/own/node-key.pem",
+                "--client-ca",
+                f"{folder}/own/ca.pem",
+                "--trusted-proxies",
+                PROXY,
+                "--proxy-protocol",
+                "mqtts",
+            ),
+        )
         cls.mqtt = cluster.serve_mqtt()[0]
         cls.addClassCleanup(cluster.stop)
         cluster.start()
@@ -43,31 +58,47 @@ class RefusalTests(unittest.TestCase):
 
     def refusal(self, query):
         """Waits for the only refusal that the query selects."""
-        (item,) = until(lambda: self.broker.json(f"/v1/refusals?{query}", basic("root"))["items"], 10, f"a refusal with {query}")
+        (item,) = until(
+            lambda: self.broker.json(f"/v1/refusals?{query}", basic("root"))["items"], 10, f"a refusal with {query}"
+        )
         return item
 
     def send_through_proxy(self, address, context, packet):
         """The header and the start of the handshake are in the node's socket together."""
         plain = socket.create_connection(("127.0.0.1", self.mqtts), 10, (PROXY, 0))
         plain.send(f"PROXY TCP4 {address} 10.0.0.11 51234 8883\r\n".encode(), socket.MSG_MORE)
-        with contextlib.suppress(ssl.SSLError, ConnectionError), context.wrap_socket(plain, server_hostname="localhost") as line:
+        with (
+            contextlib.suppress(ssl.SSLError, ConnectionError),
+            context.wrap_socket(plain, server_hostname="localhost") as line,
+        ):
             line.sendall(packet)
             line.recv(1)
 
     def test_tls_behind_a_proxy(self):
         """A foreign certificate, a client that distrusts the node, and a wrong password are recorded with the address that the proxy has sent"""
         trusting, foreign = (ssl.create_default_context(cafile=self.folder / "own" / "ca.pem") for _ in range(2))
-        foreign.load_cert_chain(self.folder / "foreign" / "stranger-7.pem", self.folder / "foreign" / "stranger-7-key.pem")
+        foreign.load_cert_chain(
+            self.folder / "foreign" / "stranger-7.pem", self.folder / "foreign" / "stranger-7-key.pem"
+        )
         self.send_through_proxy("192.0.2.1", foreign, wire.connect("a"))
         self.send_through_proxy("192.0.2.2", ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT), wire.connect("b"))
         self.send_through_proxy("192.0.2.3", trusting, wire.connect("ann", user="ann", password="guess"))
         first, second, third = (self.refusal(f"search=192.0.2.{number}") for number in (1, 2, 3))
         self.assertEqual([(each["reason"], each["node"]) for each in (first, second)], [("tls", self.edge.name)] * 2)
         self.assertRegex(first["detail"], "certificate is not valid.*'stranger-7'")
-        self.assertEqual([third[name] for name in ("reason", "client", "user", "address")], ["credentials", "ann", "ann", "192.0.2.3:51234"])
+        self.assertEqual(
+            [third[name] for name in ("reason", "client", "user", "address")],
+            ["credentials", "ann", "ann", "192.0.2.3:51234"],
+        )
         self.assertIn("password is wrong", third["detail"])
         self.assertEqual(self.edge.metric('tidings_refusals_total{reason="tls"}'), 2)
-        until(lambda: any("A client was refused" in line and "reason=tls" in line for line in self.edge.log().splitlines()), 5, "a line in the log")
+        until(
+            lambda: any(
+                "A client was refused" in line and "reason=tls" in line for line in self.edge.log().splitlines()
+            ),
+            5,
+            "a line in the log",
+        )
 
     def test_refused_by_the_shard(self):
         """A message that only its shard can refuse is recorded with its topic, although MQTT 3.1.1 acknowledges it"""
@@ -99,4 +130,5 @@ class RefusalTests(unittest.TestCase):
         def commands():
             events = self.edge.json("/v1/events?topic=$tidings/access&since=earliest", basic("root"))["events"]
             return [(event["data"]["user"], event["data"]["detail"]) for event in events if event["type"] == "command"]
+
         self.assertEqual(until(commands, 10, "the event"), [("root", "delete topic orders/old")])

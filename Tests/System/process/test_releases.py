@@ -31,7 +31,11 @@ def fresh_sample(tmp_path_factory):
 @pytest.mark.parametrize("version", [*sorted({*releases.released_versions(), *releases.kept_versions()}), "fresh"])
 def test_data_directories(request, version, start):
     """With the directories or the backup of any release, all its clients continue with their cursors and tokens"""
-    file = request.getfixturevalue("fresh_sample") if version == "fresh" else releases.FOLDER / f"{version}{releases.SUFFIX}"
+    file = (
+        request.getfixturevalue("fresh_sample")
+        if version == "fresh"
+        else releases.FOLDER / f"{version}{releases.SUFFIX}"
+    )
     assert file.exists(), "run Tests/System/releases/add with the build of this release"
     releases.check(file, start)
 
@@ -40,7 +44,19 @@ def test_data_directories(request, version, start):
 def release(tmp_path_factory):
     """The files that need no Docker. Tests/Long/check_install.py installs them in a fresh Debian."""
     folder = tmp_path_factory.mktemp("release") / "files"
-    run(ROOT / "cluster/release", "tarball", "deb", "wheel", "clients", "compose", "chart", "--binary", BINARY, "--out", folder)
+    run(
+        ROOT / "cluster/release",
+        "tarball",
+        "deb",
+        "wheel",
+        "clients",
+        "compose",
+        "chart",
+        "--binary",
+        BINARY,
+        "--out",
+        folder,
+    )
     return folder
 
 
@@ -53,8 +69,15 @@ def prefix(release, tmp_path_factory):
 
 def test_checksums(release):
     """Every file has a checksum, and the bill of materials names the libraries in the tarball"""
-    assert len(run("sha256sum", "--check", "SHA256SUMS", cwd=release).splitlines()) == len(list(release.iterdir())) - 1 == 9
-    files = {each["name"]: each["components"] for each in json.loads(next(release.glob("*.cdx.json")).read_text())["components"]}
+    assert (
+        len(run("sha256sum", "--check", "SHA256SUMS", cwd=release).splitlines())
+        == len(list(release.iterdir())) - 1
+        == 9
+    )
+    files = {
+        each["name"]: each["components"]
+        for each in json.loads(next(release.glob("*.cdx.json")).read_text())["components"]
+    }
     assert {"swift-runtime", "libssl3", "zlib1g"} <= {each["name"] for each in files["tidings-tarball"]}
 
 
@@ -82,7 +105,11 @@ def test_wheel_tag(release, prefix):
 def test_tarball(prefix):
     """The program in the tarball serves, and loads only the C and C++ runtimes from the system"""
     loaded = re.findall(r"(\S+) => (\S+)", run("ldd", prefix / "bin/tidings"))
-    assert [name for name, path in loaded if not path.startswith(str(prefix)) and not re.match(r"lib(c|m|resolv|gcc_s|stdc\+\+)\.so", name)] == []
+    assert [
+        name
+        for name, path in loaded
+        if not path.startswith(str(prefix)) and not re.match(r"lib(c|m|resolv|gcc_s|stdc\+\+)\.so", name)
+    ] == []
     node = Node()
     node.program = prefix / "bin/tidings"
     with node:
@@ -95,7 +122,9 @@ def test_debian_package(release):
     assert "libssl3" in run("dpkg-deb", "--field", package, "Depends")
     contents = run("dpkg-deb", "--contents", package)
     assert "./usr/bin/tidings\n" in contents and "libssl" not in contents
-    assert "\nExecStart=/usr/bin/tidings serve\n" in run("sh", "-c", 'dpkg-deb --fsys-tarfile "$0" | tar -xO ./lib/systemd/system/tidings.service', package)
+    assert "\nExecStart=/usr/bin/tidings serve\n" in run(
+        "sh", "-c", 'dpkg-deb --fsys-tarfile "$0" | tar -xO ./lib/systemd/system/tidings.service', package
+    )
 
 
 def test_wheel(release, tmp_path):
@@ -106,12 +135,27 @@ def test_wheel(release, tmp_path):
     run(tmp_path / "bin/python", "-c", program, cwd=tmp_path, env={"PATH": os.devnull})
 
 
-@pytest.mark.parametrize(("line", "expected"), [("tidings stat", "status"), ("tidings serve --drain-w", "--drain-window"), ("tidings consumers res", "reset"), ("tidings subscribe --verb", "--verbose")])
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("tidings stat", "status"),
+        ("tidings serve --drain-w", "--drain-window"),
+        ("tidings consumers res", "reset"),
+        ("tidings subscribe --verb", "--verbose"),
+    ],
+)
 def test_completions(prefix, line, expected):
     """The completions know the commands, their actions and their options"""
     script = 'source "$0"; COMP_WORDS=($1); COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _tidings; echo "${COMPREPLY[@]}"'
     assert run("bash", "-c", script, prefix / "share/bash-completion/completions/tidings", line).split() == [expected]
-    fish = run("fish", "--no-config", "-c", "source $argv[1]; complete -C $argv[2]", prefix / "share/fish/vendor_completions.d/tidings.fish", line)
+    fish = run(
+        "fish",
+        "--no-config",
+        "-c",
+        "source $argv[1]; complete -C $argv[2]",
+        prefix / "share/fish/vendor_completions.d/tidings.fish",
+        line,
+    )
     assert fish.split()[0] == expected
     zsh = prefix / "share/zsh/site-functions/_tidings"
     run("zsh", "-n", zsh)
@@ -121,7 +165,12 @@ def test_completions(prefix, line, expected):
 def test_version(tmp_path):
     """One command changes the version in all packages, and a program of another version is not packed"""
     names = [
-        "Sources/Node/Node/TidingsNode.swift", "Sources/Clients/Python/pyproject.toml", "Sources/Clients/JavaScript/package.json", "docker/.env", "docs/openapi.yaml"]
+        "Sources/Node/Node/TidingsNode.swift",
+        "Sources/Clients/Python/pyproject.toml",
+        "Sources/Clients/JavaScript/package.json",
+        "docker/.env",
+        "docs/openapi.yaml",
+    ]
     run("cp", "--recursive", "--dereference", "--parents", "cluster", *names, tmp_path, cwd=ROOT)
     run(tmp_path / "cluster/version", "98.7.6")
     for name in (*names, "cluster/chart/Chart.yaml"):
@@ -132,5 +181,7 @@ def test_version(tmp_path):
 
 def test_used_folder(release):
     """A folder that has files is refused"""
-    done = subprocess.run([ROOT / "cluster/release", "tarball", "--binary", BINARY, "--out", release], capture_output=True, text=True)
+    done = subprocess.run(
+        [ROOT / "cluster/release", "tarball", "--binary", BINARY, "--out", release], capture_output=True, text=True
+    )
     assert done.returncode == 1 and "not an empty folder" in done.stderr

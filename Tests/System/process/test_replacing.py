@@ -12,7 +12,11 @@ from harness.node import BINARY, until
 def wait_safe(node, seconds=60):
     """Waits as the documentation recommends before the next broker is replaced."""
     return subprocess.run(
-        [str(BINARY), "status", "--wait", f"{seconds}s", "--url", node.url], capture_output=True, text=True, timeout=seconds + 30)
+        [str(BINARY), "status", "--wait", f"{seconds}s", "--url", node.url],
+        capture_output=True,
+        text=True,
+        timeout=seconds + 30,
+    )
 
 
 class ReplacingTests(unittest.TestCase):
@@ -49,6 +53,7 @@ class ReplacingTests(unittest.TestCase):
                 except OSError as error:
                     return isinstance(error, ConnectionRefusedError)
                 return False
+
             connection = http.client.HTTPConnection(edge.host, edge.port, timeout=30)
             self.addCleanup(connection.close)
             connection.request("POST", "/v1/topics/kept/1", "first")

@@ -39,7 +39,9 @@ class RestartTestCase(unittest.TestCase):
         until(lambda: is_balanced(edge, names), 90, "an even distribution over all brokers")
         for topic in range(TOPICS):
             edge.publish(f"kept/{topic}", f"later {topic}")
-        self.assertCountEqual([data for _, data in cluster.read_all("kept/#")], sent + [f"later {topic}" for topic in range(TOPICS)])
+        self.assertCountEqual(
+            [data for _, data in cluster.read_all("kept/#")], sent + [f"later {topic}" for topic in range(TOPICS)]
+        )
         for broker in cluster.brokers + cluster.extra:
             self.assertNotIn("diverged", broker.whole_log())
 
@@ -66,12 +68,23 @@ class LeavingTests(RestartTestCase):
             def votes():
                 status = edge.status()
                 own = [node["id"] for node in status["nodes"] if node["name"] == new.name]
-                return any(replica["node"] in own and replica["role"] == "voter" for shard in status["shards"] for replica in shard["replicas"])
+                return any(
+                    replica["node"] in own and replica["role"] == "voter"
+                    for shard in status["shards"]
+                    for replica in shard["replicas"]
+                )
+
             until(votes, 40, "the first vote of broker-4")
             new.kill()
             new.start(wait=False)
-            until(lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]), 90, "an even distribution over all brokers")
-            with subprocess.Popen([str(BINARY), "leave", new.name, "--url", edge.url], stderr=subprocess.PIPE, text=True) as leave:
+            until(
+                lambda: is_balanced(edge, ["broker-1", "broker-2", "broker-3", "broker-4"]),
+                90,
+                "an even distribution over all brokers",
+            )
+            with subprocess.Popen(
+                [str(BINARY), "leave", new.name, "--url", edge.url], stderr=subprocess.PIPE, text=True
+            ) as leave:
                 until(lambda: "An operator removes this node" in new.whole_log(), 40, "broker-4 to begin to leave")
                 # Its share is 12 of the 48 replicas.
                 until(lambda: len(os.listdir(f"{new.data}/shards")) < 12, 40, "broker-4 to delete a replica")
@@ -108,7 +121,9 @@ class FormerStandaloneTests(RestartTestCase):
         with Cluster(brokers=1, edges=0) as cluster:
             broker = cluster.brokers[0]
             broker.kill()
-            code, output = run_to_exit([str(BINARY), "serve", "--data", broker.data, "--http", broker.address, "--mqtt", "off"])
+            code, output = run_to_exit(
+                [str(BINARY), "serve", "--data", broker.data, "--http", broker.address, "--mqtt", "off"]
+            )
             self.assertEqual(code, 2, output)
             self.assertIn("belongs to a broker of a cluster", output)
             self.assertIn("tidings restore --data NEW", output)

@@ -14,7 +14,9 @@ from harness.websocket import WebSocket
 
 
 def query(filters, **more):
-    return urllib.parse.urlencode([("topic", each) for each in filters] + list(more.items()), quote_via=urllib.parse.quote)
+    return urllib.parse.urlencode(
+        [("topic", each) for each in filters] + list(more.items()), quote_via=urllib.parse.quote
+    )
 
 
 class ResumeTests(unittest.TestCase):
@@ -98,7 +100,14 @@ class ResumeTests(unittest.TestCase):
 
     def test_moving(self):
         """A subscriber that changes its transport, and continues with its cursor, receives one complete sequence"""
-        transports = [self.over_sse, self.over_long_poll, self.over_websocket, self.over_poll, self.over_ndjson, self.over_event_source]
+        transports = [
+            self.over_sse,
+            self.over_long_poll,
+            self.over_websocket,
+            self.over_poll,
+            self.over_ndjson,
+            self.over_event_source,
+        ]
         with Node() as node:
             cursor = node.json("/v1/events?" + query(["move/#"]))["cursor"]
             published = {f"move/{index}": [] for index in range(10)}
@@ -128,14 +137,20 @@ class ResumeTests(unittest.TestCase):
                 events, cursor = self.over_poll(node, cursor, total - len(received))
                 received += events
             for topic, numbers in published.items():
-                self.assertEqual([event["data"] for event in received if event["topic"] == topic], numbers, f"seed {self.seed}")
+                self.assertEqual(
+                    [event["data"] for event in received if event["topic"] == topic], numbers, f"seed {self.seed}"
+                )
             self.assertEqual(len(received), total, f"seed {self.seed}")
             self.assertEqual(node.json("/v1/events?" + query(["move/#"], cursor=cursor))["events"], [])
 
     def test_cut_at_once(self):
         """A stream that is cut again and again, at any point, loses and duplicates nothing"""
         with Node() as node:
-            subscribers = [SSESubscriber(node, "cut/#").start(), WebSocketSubscriber(node, "cut/#").start(), LongPollSubscriber(node, "cut/#").start()]
+            subscribers = [
+                SSESubscriber(node, "cut/#").start(),
+                WebSocketSubscriber(node, "cut/#").start(),
+                LongPollSubscriber(node, "cut/#").start(),
+            ]
             stopped = threading.Event()
 
             def cut():
@@ -154,7 +169,9 @@ class ResumeTests(unittest.TestCase):
                 stopped.set()
                 for subscriber in subscribers:
                     until(lambda: len(subscriber.events) >= len(numbers), 20, f"{subscriber.name} to catch up")
-                    self.assertEqual([data for _, _, data in subscriber.events], numbers, f"{subscriber.name}, seed {self.seed}")
+                    self.assertEqual(
+                        [data for _, _, data in subscriber.events], numbers, f"{subscriber.name}, seed {self.seed}"
+                    )
             finally:
                 stopped.set()
                 for subscriber in subscribers:
@@ -171,7 +188,11 @@ class ResumeTests(unittest.TestCase):
             first = node.publish("kept/once", "x", {"Idempotency-Key": "k"})
             node.get("/v1/events?" + query(["kept/log"], consumer="c1", since="earliest", limit=5))
             # A response counts as acknowledged a moment later.
-            before = until(lambda: (now := node.json("/v1/consumers/c1"))["cursor"].endswith(".5") and now, 5, "the consumer's position to advance")
+            before = until(
+                lambda: (now := node.json("/v1/consumers/c1"))["cursor"].endswith(".5") and now,
+                5,
+                "the consumer's position to advance",
+            )
             for end in (node.kill, node.terminate):
                 end()
                 node.start()

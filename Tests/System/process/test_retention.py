@@ -16,7 +16,9 @@ from harness.webhook_load import receiver
 
 
 def publish_all(node, topics, data="x"):
-    status, _, body = node.request("POST", "/v1/publish", json.dumps([{"topic": topic, "data": data} for topic in topics]), JSON)
+    status, _, body = node.request(
+        "POST", "/v1/publish", json.dumps([{"topic": topic, "data": data} for topic in topics]), JSON
+    )
     assert (status, json.loads(body)["failed"]) == (200, 0)
 
 
@@ -44,7 +46,9 @@ def cluster():
         yield cluster
 
 
-@pytest.mark.parametrize("busy, quiet", [("telemetry/1", ["orders/1", "chat/1"]), ("logs/1", ["telemetry/2", "chat/2"])])
+@pytest.mark.parametrize(
+    "busy, quiet", [("telemetry/1", ["orders/1", "chat/1"]), ("logs/1", ["telemetry/2", "chat/2"])]
+)
 def test_a_busy_neighbour_deletes_only_its_own_history(cluster, busy, quiet):
     edge = cluster.edges[0]
     for topic in [busy, *quiet]:
@@ -79,12 +83,20 @@ def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
     (tmp_path / "rules").write_text("users manage #, subscribe #, writes unlimited\nuser root admin\n")
     access = ("--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"))
     with Node("--shards", "1", "--topic-retention", "chat/#=365d:4KiB/user", *access) as node:
-        def request(user, path, body="x" * 1000, **headers):
-            return node.request("POST", path, body, {"Authorization": f"Bearer {create_token(secret, user, 600)}", **headers})
 
-        batch = json.dumps([{"topic": f"chat/{number}", "data": "x" * 1000} for number in range(10)] + [{"topic": "chat/0", "data": "small"}])
+        def request(user, path, body="x" * 1000, **headers):
+            return node.request(
+                "POST", path, body, {"Authorization": f"Bearer {create_token(secret, user, 600)}", **headers}
+            )
+
+        batch = json.dumps(
+            [{"topic": f"chat/{number}", "data": "x" * 1000} for number in range(10)]
+            + [{"topic": "chat/0", "data": "small"}]
+        )
         assert json.loads(request("ann", "/v1/publish", batch, **JSON)[2])["published"] == 4
-        assert [request("ann", f"/v1/topics/chat/{name}", "", **{"Tidings-Close": "true"})[0] for name in ("new", "1")] == [507, 200]
+        assert [
+            request("ann", f"/v1/topics/chat/{name}", "", **{"Tidings-Close": "true"})[0] for name in ("new", "1")
+        ] == [507, 200]
         # Its messages fill the log until they are erased.
         succeed("topics", "delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
         for stop in (node.kill, node.terminate):
@@ -107,6 +119,7 @@ def test_rules_change_any_number_of_times_and_keep_the_order():
 
 def test_a_change_names_what_it_deletes_and_what_looks_wrong():
     with Node("--shards", "1") as node:
+
         def preview(rules):
             return run("settings", "set", "topic-retention", rules, "--dry-run", "--url", node.url).stderr
 
@@ -128,8 +141,16 @@ def test_a_gap_is_true_and_comes_once():
         before = node.json("/v1/events?topic=%23")["cursor"]
         for _ in range(5):
             publish_all(node, ["audit/1", "other"] * 200)
-        until(lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"], 30, "the other topic to expire")
-        for filter, start, expected in [("%23", "since=earliest", 0), ("%23", f"cursor={before}", 1), ("audit/%23", f"cursor={before}", 0)]:
+        until(
+            lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"],
+            30,
+            "the other topic to expire",
+        )
+        for filter, start, expected in [
+            ("%23", "since=earliest", 0),
+            ("%23", f"cursor={before}", 1),
+            ("audit/%23", f"cursor={before}", 0),
+        ]:
             events, gaps = pages(node, f"topic={filter}&limit=70", start)
             assert (len(events), len(gaps)) == (1000, expected), (filter, start)
 
@@ -149,7 +170,11 @@ def test_a_loss_before_a_split_is_told_although_its_rule_has_lost_more_since():
 
 def expire_between_kept_messages(node):
     publish_all(node, ["audit/1", "other"] * 3 + ["audit/1"])
-    until(lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"], 30, "the other topic to expire")
+    until(
+        lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"],
+        30,
+        "the other topic to expire",
+    )
 
 
 @pytest.mark.parametrize("kind", ["new consumer", "consumer", "group"])
@@ -160,7 +185,10 @@ def test_a_stored_reader_is_told_only_of_losses_after_its_start(kind):
         page = json.loads(node.get(f"/v1/events?{query}")[2] or "{}")
         positions = [event["position"] for event in page.get("events", [])]
         if kind == "group" and positions:
-            assert node.request("POST", "/v1/groups/all/ack?topic=%23", json.dumps({"positions": positions}), JSON)[0] == 204
+            assert (
+                node.request("POST", "/v1/groups/all/ack?topic=%23", json.dumps({"positions": positions}), JSON)[0]
+                == 204
+            )
         return ["gap"] * ("gap" in page or "gaps" in page) + ["message"] * len(positions)
 
     def count_gaps():
@@ -187,7 +215,10 @@ def test_a_stored_reader_is_told_only_of_losses_after_its_start(kind):
 
 
 def test_a_webhook_is_not_told_of_losses_before_its_start():
-    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node, receiver() as (url, accepted):
+    with (
+        Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node,
+        receiver() as (url, accepted),
+    ):
         expire_between_kept_messages(node)
         for method, count in [("POST", 4), ("PUT", 8)]:
             body = json.dumps({"url": url, "topics": ["audit/#", "other"], "since": "earliest"})
@@ -212,10 +243,14 @@ def test_a_stream_that_resumes_while_it_catches_up_is_told_of_older_losses():
 @pytest.mark.parametrize("ack", [None, "auto", "explicit"])
 def test_a_slow_poll_gets_its_gap_at_the_first_loss(ack):
     with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
+
         def poll(start):
             page = node.json("/v1/events?topic=%23&limit=2&" + (f"consumer=slow&ack={ack}" if ack else start))
             if ack == "explicit":
-                assert node.request("POST", "/v1/consumers/slow/ack", json.dumps({"cursor": page["cursor"]}), JSON)[0] == 200
+                assert (
+                    node.request("POST", "/v1/consumers/slow/ack", json.dumps({"cursor": page["cursor"]}), JSON)[0]
+                    == 200
+                )
             return page
 
         page, told = poll("since=earliest"), []
@@ -231,7 +266,11 @@ def expire_after_backlog(node, count):
     for _ in range(count):
         publish_all(node, ["audit/1"], "x" * 65536)
     publish_all(node, ["other"])
-    until(lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"], 30, "the other topic to expire")
+    until(
+        lambda: not read(node, "other") and not node.json("/v1/topics?topic=other")["topics"],
+        30,
+        "the other topic to expire",
+    )
 
 
 def test_a_slow_group_gets_its_gap_at_the_first_loss():
@@ -241,7 +280,10 @@ def test_a_slow_group_gets_its_gap_at_the_first_loss():
         page = json.loads(node.get("/v1/events?topic=%23&limit=1&group=slow&wait=1")[2] or "{}")
         positions = [event["position"] for event in page.get("events", [])]
         if positions:
-            assert node.request("POST", "/v1/groups/slow/ack?topic=%23", json.dumps({"positions": positions}), JSON)[0] == 204
+            assert (
+                node.request("POST", "/v1/groups/slow/ack?topic=%23", json.dumps({"positions": positions}), JSON)[0]
+                == 204
+            )
         got.extend(["gap"] * ("gap" in page or "gaps" in page) + ["message"] * len(positions))
         return got.count("message")
 
@@ -263,10 +305,18 @@ def test_a_slow_webhook_gets_its_gap_at_the_first_loss():
         released.wait(60)
         return 204
 
-    with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node, receiver(answer) as (url, accepted):
+    with (
+        Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node,
+        receiver(answer) as (url, accepted),
+    ):
         start = node.json("/v1/events?topic=%23")["cursor"]
         expire_after_backlog(node, 100)
-        assert node.request("POST", "/v1/webhooks/slow", json.dumps({"url": url, "topics": ["audit/#", "other"], "cursor": start}))[0] == 201
+        assert (
+            node.request(
+                "POST", "/v1/webhooks/slow", json.dumps({"url": url, "topics": ["audit/#", "other"], "cursor": start})
+            )[0]
+            == 201
+        )
         assert posted.wait(30)
         expire_after_backlog(node, 1)
         released.set()
@@ -297,6 +347,7 @@ def test_a_chat_outlives_a_flood():
 
 def test_a_reader_that_never_catches_up_is_told():
     with Node("--shards", "1", "--topic-retention", "brief=1s") as node:
+
         def is_told():
             nonlocal cursor
             publish_all(node, ["brief", "kept"])
@@ -307,7 +358,11 @@ def test_a_reader_that_never_catches_up_is_told():
         cursor = node.json("/v1/events?topic=%23")["cursor"]
         for _ in range(30):
             publish_all(node, ["brief", "kept"])
-        until(lambda: publish_all(node, ["brief", "kept"]) or len(read(node, "kept")) > len(read(node, "brief")) + 40, 30, "messages to expire")
+        until(
+            lambda: publish_all(node, ["brief", "kept"]) or len(read(node, "kept")) > len(read(node, "brief")) + 40,
+            30,
+            "messages to expire",
+        )
         assert "skipped" not in until(is_told, 30, "a gap")
 
 

@@ -23,7 +23,9 @@ ADMIN = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
 
 @pytest.fixture
 def access(tmp_path):
-    (tmp_path / "rules").write_text("anyone status\nuser root admin, subscribe #\nusers subscribe news, publish wills\n")
+    (tmp_path / "rules").write_text(
+        "anyone status\nuser root admin, subscribe #\nusers subscribe news, publish wills\n"
+    )
     (tmp_path / "secret").write_text(SECRET)
     return "--access", str(tmp_path / "rules"), "--jwt-secret-file", str(tmp_path / "secret"), "--event-loops", "2"
 
@@ -35,7 +37,10 @@ def call(node, method, path, body=None, status=200, headers=ADMIN):
 
 
 def create(node, *names, **more):
-    return {item["name"]: item["secret"] for item in call(node, "POST", "/v1/devices", {"names": names, **more}, 201)["items"]}
+    return {
+        item["name"]: item["secret"]
+        for item in call(node, "POST", "/v1/devices", {"names": names, **more}, 201)["items"]
+    }
 
 
 def signs_in(node, user, password):
@@ -50,13 +55,18 @@ def test_all_protocols(access):
     (mqtt,), (redis,) = cluster.serve_mqtt(), cluster.serve_redis()
     with cluster:
         broker, edge = cluster.nodes
-        ann, bob, other = (create_token(SECRET.encode(), user, 600, jti=name) for user, name in [("ann", "1"), ("bob", "2"), ("bob", "3")])
+        ann, bob, other = (
+            create_token(SECRET.encode(), user, 600, jti=name)
+            for user, name in [("ann", "1"), ("bob", "2"), ("bob", "3")]
+        )
         passwords = {"ann": ann, "bob": bob} | create(broker, "lost", "sold")
         until(lambda: signs_in(edge, "sold", passwords["sold"]), 2, "the new device")
         bystander = wire.Client(mqtt, "other", user="bob", password=other, will=("wills", b"other"))
         for user, request in [
-            ("ann", ("POST", "/v1/revocations", {"user": "ann", "reason": "has left"})), ("bob", ("POST", "/v1/revocations", {"token": "2"})),
-            ("lost", ("POST", "/v1/devices/lost/secret")), ("sold", ("DELETE", "/v1/devices/sold")),
+            ("ann", ("POST", "/v1/revocations", {"user": "ann", "reason": "has left"})),
+            ("bob", ("POST", "/v1/revocations", {"token": "2"})),
+            ("lost", ("POST", "/v1/devices/lost/secret")),
+            ("sold", ("DELETE", "/v1/devices/sold")),
         ]:
             headers = basic(user, passwords[user])
             device = wire.Client(mqtt, user, user=user, password=passwords[user], will=("wills", user.encode()))
@@ -66,7 +76,11 @@ def test_all_protocols(access):
             assert (stream.status, backplane.call("AUTH", user, passwords[user])) == (200, b"+OK")
             began = time.monotonic()
             call(broker, *request)
-            assert (device.packet().code, backplane.reply()[:7], socket.message("error")["code"]) == (0x87, b"-NOPERM", "unauthorized")
+            assert (device.packet().code, backplane.reply()[:7], socket.message("error")["code"]) == (
+                0x87,
+                b"-NOPERM",
+                "unauthorized",
+            )
             for connection in (device, stream, backplane):
                 connection.read_all()
             with pytest.raises(WebSocketClosed):
@@ -80,7 +94,9 @@ def test_all_protocols(access):
 
         items = call(edge, "GET", "/v1/revocations")["items"]
         assert [{name: value for name, value in item.items() if name != "time"} for item in items] == [
-            {"token": "2", "by": "root"}, {"user": "ann", "reason": "has left", "by": "root"}]
+            {"token": "2", "by": "root"},
+            {"user": "ann", "reason": "has left", "by": "root"},
+        ]
         assert [call(edge, "DELETE", "/v1/revocations?user=ann")["removed"] for _ in range(2)] == [1, 0]
         until(lambda: signs_in(edge, "ann", ann), 2, "the end of the revocation")
 
@@ -108,7 +124,10 @@ def test_devices(access):
 
         first = call(node, "GET", "/v1/devices?search=d05&limit=6")
         rest = call(node, "GET", f"/v1/devices?search=d05&after={first['next']}")
-        assert ([item["name"] for item in first["items"] + rest["items"]], "next" in rest) == ([f"d05{digit}" for digit in range(10)], False)
+        assert ([item["name"] for item in first["items"] + rest["items"]], "next" in rest) == (
+            [f"d05{digit}" for digit in range(10)],
+            False,
+        )
         assert set(rest["items"][0]) == {"name", "state", "user", "owner", "permissions", "created"}
 
         device = wire.Client(port, "d", user="d001", password=passwords["d001"])
@@ -121,16 +140,27 @@ def test_devices(access):
         assert (device.packet().code, signs_in(node, "d001", passwords["d001"])) == (0x87, False)
 
         for status, *request in [
-            (409, "POST", "/v1/devices", {"names": ["new", "d001"]}), (400, "POST", "/v1/devices", {"names": ["a/b"]}),
-            (400, "POST", "/v1/devices", {"names": ["new", "new"]}), (400, "POST", "/v1/devices", {"names": ["new"], "permissions": "publish"}),
-            (404, "POST", "/v1/devices/new/secret", None), (400, "POST", "/v1/devices/d001/secret?grace=366d", None),
-            (409, "POST", "/v1/revocations", {"user": "root"}), (400, "POST", "/v1/revocations", {"token": ADMIN_TOKEN}),
-            (400, "POST", "/v1/revocations", {"user": "ann", "before": "soon"}), (400, "DELETE", "/v1/revocations", None),
+            (409, "POST", "/v1/devices", {"names": ["new", "d001"]}),
+            (400, "POST", "/v1/devices", {"names": ["a/b"]}),
+            (400, "POST", "/v1/devices", {"names": ["new", "new"]}),
+            (400, "POST", "/v1/devices", {"names": ["new"], "permissions": "publish"}),
+            (404, "POST", "/v1/devices/new/secret", None),
+            (400, "POST", "/v1/devices/d001/secret?grace=366d", None),
+            (409, "POST", "/v1/revocations", {"user": "root"}),
+            (400, "POST", "/v1/revocations", {"token": ADMIN_TOKEN}),
+            (400, "POST", "/v1/revocations", {"user": "ann", "before": "soon"}),
+            (400, "DELETE", "/v1/revocations", None),
         ]:
             call(node, *request, status)
         for request in [
-            "GET /v1/devices", "POST /v1/devices", "DELETE /v1/devices/d001", "POST /v1/devices/d001/secret", "PUT /v1/devices/d001/permissions",
-            "GET /v1/revocations", "POST /v1/revocations", "DELETE /v1/revocations",
+            "GET /v1/devices",
+            "POST /v1/devices",
+            "DELETE /v1/devices/d001",
+            "POST /v1/devices/d001/secret",
+            "PUT /v1/devices/d001/permissions",
+            "GET /v1/revocations",
+            "POST /v1/revocations",
+            "DELETE /v1/revocations",
         ]:
             call(node, *request.split(), {}, 403, basic("d001", new))
 
@@ -141,8 +171,17 @@ def test_backup(access, tmp_path):
         passwords = create(node, "kept", "stolen")
         call(node, "POST", "/v1/revocations", {"user": "stolen"})
         subprocess.run([BINARY, "backup", "--url", node.url, "--token", ADMIN_TOKEN, tmp_path / "backup"], check=True)
-    assert not any(passwords["kept"][4:].encode() in path.read_bytes() for path in (tmp_path / "backup").rglob("*") if path.is_file())
+    assert not any(
+        passwords["kept"][4:].encode() in path.read_bytes()
+        for path in (tmp_path / "backup").rglob("*")
+        if path.is_file()
+    )
     for source in ("backup", "directory"):
-        subprocess.run([BINARY, "restore", "--data", tmp_path / f"from-{source}", "--shards", "3", tmp_path / source], check=True)
+        subprocess.run(
+            [BINARY, "restore", "--data", tmp_path / f"from-{source}", "--shards", "3", tmp_path / source], check=True
+        )
         with Node(*access, data=str(tmp_path / f"from-{source}")) as node:
-            assert {name: signs_in(node, name, secret) for name, secret in passwords.items()} == {"kept": True, "stolen": False}
+            assert {name: signs_in(node, name, secret) for name, secret in passwords.items()} == {
+                "kept": True,
+                "stolen": False,
+            }

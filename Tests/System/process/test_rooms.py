@@ -43,7 +43,12 @@ def cluster(tmp_path_factory):
     folder = tmp_path_factory.mktemp("rooms")
     (folder / "rules").write_text("anyone status\nuser root admin, publish #, subscribe #\n")
     (folder / "secret").write_bytes(SECRET)
-    cluster = Cluster(brokers=1, edges=1, shards=2, options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--event-loops", "2"))
+    cluster = Cluster(
+        brokers=1,
+        edges=1,
+        shards=2,
+        options=("--access", f"{folder}/rules", "--jwt-secret-file", f"{folder}/secret", "--event-loops", "2"),
+    )
     (cluster.mqtt,), (cluster.redis,) = cluster.serve_mqtt(), cluster.serve_redis()
     with cluster:
         yield cluster
@@ -79,7 +84,10 @@ def test_removal(cluster, edge):
     bystander.subscribe(lost, grant=grant("bob", lost))
     stream = SSEStream(edge.port, {"topic": [lost, kept], "grant": grants}, headers("ann")).wait_for_start()
     cursor = edge.json(f"/v1/events?topic={lost}", headers("ann", grants[0]))["cursor"]
-    old, new = (wire.Client(cluster.mqtt, f"v{version}", version, timeout=20, user="", password=token("ann")) for version in (wire.V311, wire.V5))
+    old, new = (
+        wire.Client(cluster.mqtt, f"v{version}", version, timeout=20, user="", password=token("ann"))
+        for version in (wire.V311, wire.V5)
+    )
     assert old.publish("$tidings/grant", ",".join(grants), 1) == 0
     assert old.subscribe((lost, 0), (kept, 0))[0] == [0, 0]
     assert new.subscribe((lost, 0), (kept, 0), user_property=[("tidings-grant", each) for each in grants])[0] == [0, 0]
@@ -98,7 +106,12 @@ def test_removal(cluster, edge):
     publish(cluster, lost, "secret")
     publish(cluster, kept, "public")
     assert bystander.message("event")["data"] == "secret"
-    received = [socket.message("event")["data"], stream.kind_and_data()[1], *(each.message().payload.decode() for each in (old, new)), redis.reply()[2].decode()]
+    received = [
+        socket.message("event")["data"],
+        stream.kind_and_data()[1],
+        *(each.message().payload.decode() for each in (old, new)),
+        redis.reply()[2].decode(),
+    ]
     assert received == ["public"] * 5
     status, _, body = edge.get(f"/v1/events?topic={lost}&cursor={cursor}", headers("ann", grants[0]))
     assert status == 403 and b"revoked" in body
@@ -113,14 +126,23 @@ def test_last_room(cluster, edge):
     socket = connect(edge, "eve")
     cursor = socket.subscribe("only", grant=proof)["cursor"]
     options = ["--url", edge.url, "--token", token("root")]
-    with subprocess.Popen([BINARY, "revoke", "user", "eve", "--topic", "only", *options], stderr=subprocess.PIPE, text=True) as revoking:
+    with subprocess.Popen(
+        [BINARY, "revoke", "user", "eve", "--topic", "only", *options], stderr=subprocess.PIPE, text=True
+    ) as revoking:
         assert HTTPStream(edge.port, f"topic=only&cursor={cursor}&wait=60", headers("eve", proof)).status in (204, 403)
         assert "its grants for 'only'" in revoking.communicate()[1]
     assert socket.message("revoked")["topics"] == ["only"]
     socket.subscribe("next", grant=grant("eve", "next"))
-    assert any("eve" in line and "only" in line for line in subprocess.check_output([BINARY, "revoke", "list", *options], text=True).splitlines())
-    assert json.loads(edge.request("DELETE", "/v1/revocations?user=eve&topic=only", None, headers("root"))[2]) == {"removed": 1}
-    until(lambda: edge.get("/v1/events?topic=only", headers("eve", proof))[0] == 200, 20, "the old grant to count again")
+    assert any(
+        "eve" in line and "only" in line
+        for line in subprocess.check_output([BINARY, "revoke", "list", *options], text=True).splitlines()
+    )
+    assert json.loads(edge.request("DELETE", "/v1/revocations?user=eve&topic=only", None, headers("root"))[2]) == {
+        "removed": 1
+    }
+    until(
+        lambda: edge.get("/v1/events?topic=only", headers("eve", proof))[0] == 200, 20, "the old grant to count again"
+    )
 
 
 def test_room_of_several_topics(cluster, edge):
@@ -149,10 +171,18 @@ def test_consumer(edge):
     """An acknowledgement takes the grants of its consumer in the body, because a header has no room for many"""
     topics = [f"many/{number}" for number in range(200)]
     grants = [grant("lu", topic) for topic in topics]
-    answer = edge.request("POST", "/v1/events", json.dumps({"topics": topics, "grants": grants, "consumer": "c", "ack": "explicit"}), headers("lu"))
+    answer = edge.request(
+        "POST",
+        "/v1/events",
+        json.dumps({"topics": topics, "grants": grants, "consumer": "c", "ack": "explicit"}),
+        headers("lu"),
+    )
     cursor = json.loads(answer[2])["cursor"]
     bodies = [{"cursor": cursor}, {"cursor": cursor, "grants": grants}]
-    assert [edge.request("POST", "/v1/consumers/c/ack", json.dumps(body), headers("lu"))[0] for body in bodies] == [403, 200]
+    assert [edge.request("POST", "/v1/consumers/c/ack", json.dumps(body), headers("lu"))[0] for body in bodies] == [
+        403,
+        200,
+    ]
 
 
 def test_bad_grants(cluster, edge):
@@ -164,14 +194,22 @@ def test_bad_grants(cluster, edge):
     redis = RedisConnection(cluster.redis)
     redis.call("AUTH", token("cy"))
     for proof, reason in [
-        (grant("bob", "room"), "another user"), (grant("cy", "room", lifetime=-1), "expired"), (create_grant(b"x" * 32, "cy", "room"), "signature"),
-        (grant("cy", "#"), "not one topic"), (grant("cy", "room", admin=True), "can only have"), (token("cy"), "'topic'"), ("nonsense", "not a token"),
-        (create_token(SECRET, "cy", 600, tidings={"topic": "room"}), "'iat'"), (grant("cy", "other"), None),
+        (grant("bob", "room"), "another user"),
+        (grant("cy", "room", lifetime=-1), "expired"),
+        (create_grant(b"x" * 32, "cy", "room"), "signature"),
+        (grant("cy", "#"), "not one topic"),
+        (grant("cy", "room", admin=True), "can only have"),
+        (token("cy"), "'topic'"),
+        ("nonsense", "not a token"),
+        (create_token(SECRET, "cy", 600, tidings={"topic": "room"}), "'iat'"),
+        (grant("cy", "other"), None),
         (grant("cy", "$tidings/access"), "administrators"),
     ]:
         socket.send({"op": "subscribe", "id": "bad", "topic": "room", "grant": proof})
         error = socket.message("error")
-        assert (error["id"], error["code"]) == ("bad", "grant-refused" if reason else "forbidden") and (reason or "'room'") in error["detail"]
+        assert (error["id"], error["code"]) == ("bad", "grant-refused" if reason else "forbidden") and (
+            reason or "'room'"
+        ) in error["detail"]
         status, _, body = edge.get("/v1/events?topic=room", headers("cy", proof))
         assert status == 403 and (reason or "'room'") in json.loads(body)["detail"]
         assert device.subscribe(("room", 0), user_property=("tidings-grant", proof))[0] == [0x87]
@@ -183,19 +221,43 @@ def test_bad_grants(cluster, edge):
     proof = grant("cy", "room")
     assert edge.get("/v1/access", {"Authorization": f"Bearer {proof}"})[0] == 401
     assert edge.get(f"/v1/events?topic=room&grant={proof}")[0] == 401
-    assert edge.request("POST", "/v1/events", json.dumps({"topic": "room", "grants": [proof] * 1025}), headers("cy"))[0] == 400
-    for body in [{"topic": "room"}, {"user": "cy", "topic": "rooms/+"}, {"user": "cy", "topic": "#"}, {"token": "1", "topic": "room"}, {"user": "cy", "topic": ""}]:
+    assert (
+        edge.request("POST", "/v1/events", json.dumps({"topic": "room", "grants": [proof] * 1025}), headers("cy"))[0]
+        == 400
+    )
+    for body in [
+        {"topic": "room"},
+        {"user": "cy", "topic": "rooms/+"},
+        {"user": "cy", "topic": "#"},
+        {"token": "1", "topic": "room"},
+        {"user": "cy", "topic": ""},
+    ]:
         revoke(cluster, 400, **body)
 
 
 def test_what_a_grant_allows(edge):
     """A grant opens the history, the value and the members of its topic, for one request. Publishing needs 'publish'"""
     reading, writing = grant("di", "a/b"), grant("di", "a/b", publish=True)
-    assert [edge.request("PUT", "/v1/topics/a/b", "hello", headers("di", each))[0] for each in (reading, writing)] == [403, 200]
-    paths = ["/v1/history?topic=a/b", "/v1/topics/a/b", "/v1/presence?topic=a/b", "/v1/events?topic=a/b", "/v1/events?topic=a/%2B", "/v1/events?topic=a/b/%23"]
+    assert [edge.request("PUT", "/v1/topics/a/b", "hello", headers("di", each))[0] for each in (reading, writing)] == [
+        403,
+        200,
+    ]
+    paths = [
+        "/v1/history?topic=a/b",
+        "/v1/topics/a/b",
+        "/v1/presence?topic=a/b",
+        "/v1/events?topic=a/b",
+        "/v1/events?topic=a/%2B",
+        "/v1/events?topic=a/b/%23",
+    ]
     assert [edge.get(path, headers("di", reading))[0] for path in paths] == [200] * 4 + [403] * 2
     connection = http.client.HTTPConnection("127.0.0.1", edge.port, timeout=20)
-    for sent, status in [(headers("di", reading), 200), (headers("di"), 403), (headers("di", reading), 200), (headers("bob"), 403)]:
+    for sent, status in [
+        (headers("di", reading), 200),
+        (headers("di"), 403),
+        (headers("di", reading), 200),
+        (headers("bob"), 403),
+    ]:
         connection.request("GET", paths[0], headers=sent)
         with connection.getresponse() as response:
             assert response.status == status, response.read()
@@ -205,9 +267,19 @@ def test_what_a_grant_allows(edge):
 
 def test_stored_session(cluster):
     """A stored MQTT session continues with the rooms whose grants are in CONNECT, and is told the others"""
+
     def resume(*topics):
         grants = [("tidings-grant", grant("flo", topic)) for topic in topics]
-        return wire.Client(cluster.mqtt, "flo", timeout=20, clean=False, user="", password=token("flo"), session_expiry=60, user_property=grants)
+        return wire.Client(
+            cluster.mqtt,
+            "flo",
+            timeout=20,
+            clean=False,
+            user="",
+            password=token("flo"),
+            session_expiry=60,
+            user_property=grants,
+        )
 
     first = resume("s/1", "s/2")
     assert first.subscribe(("s/1", 1), ("s/2", 1))[0] == [1, 1]
@@ -229,6 +301,10 @@ def test_signing_out(cluster, edge, user):
         assert socket.message("error")["code"] == "unauthorized"
         new = headers(user, grant(user, "room"))
         revoking.result()
-    assert [edge.get("/v1/events?topic=room", each)[0] for each in (old, headers(user, old_grant), new)] == [401, 403, 200]
+    assert [edge.get("/v1/events?topic=room", each)[0] for each in (old, headers(user, old_grant), new)] == [
+        401,
+        403,
+        200,
+    ]
     status, _, body = edge.get("/v1/access", {"Authorization": f"Bearer {create_token(SECRET, user, 600)}"})
     assert status == 401 and b"'iat'" in body

@@ -22,14 +22,33 @@ from harness.websocket import WebSocket, WebSocketClosed
 from harness.wire import Wire, request
 
 DEFAULTS = {
-    "retention": "1d,16GiB", "topic-retention": "none", "unstored": "none", "max-message": "1MiB", "replicas": "3",
-    "replace-after": "10m", "durability": "fsync",
+    "retention": "1d,16GiB",
+    "topic-retention": "none",
+    "unstored": "none",
+    "max-message": "1MiB",
+    "replicas": "3",
+    "replace-after": "10m",
+    "durability": "fsync",
 }
-OTHERS = {"retention": "7d,2GiB", "topic-retention": "runs/#=1h", "unstored": "typing/#", "max-message": "2MiB", "replace-after": "1h", "durability": "memory"}
+OTHERS = {
+    "retention": "7d,2GiB",
+    "topic-retention": "runs/#=1h",
+    "unstored": "typing/#",
+    "max-message": "2MiB",
+    "replace-after": "1h",
+    "durability": "memory",
+}
 
 
 def command(node, *words, input=""):
-    return subprocess.run([BINARY, "settings", *words, "--url", node.url], input=input, env=VARIABLES, capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        [BINARY, "settings", *words, "--url", node.url],
+        input=input,
+        env=VARIABLES,
+        capture_output=True,
+        text=True,
+        timeout=60,
+    )
 
 
 def apply(node, values):
@@ -39,7 +58,13 @@ def apply(node, values):
 
 
 def post(node, values, query="", headers={}):
-    status, _, body = node.request("POST", f"/v1/settings?{query}", values if isinstance(values, str) else json.dumps(values), JSON | headers, timeout=40)
+    status, _, body = node.request(
+        "POST",
+        f"/v1/settings?{query}",
+        values if isinstance(values, str) else json.dumps(values),
+        JSON | headers,
+        timeout=40,
+    )
     return status, json.loads(body)
 
 
@@ -52,7 +77,11 @@ def differences(node):
 
 
 def wait_for_difference(node, *words):
-    return until(lambda: next((each for each in differences(node) if all(word in each for word in words)), None), 30, f"a difference with {words}")
+    return until(
+        lambda: next((each for each in differences(node) if all(word in each for word in words)), None),
+        30,
+        f"a difference with {words}",
+    )
 
 
 def restart(node, *options):
@@ -108,7 +137,11 @@ class TestRunningCluster:
             assert node.json("/v1/settings") == {"version": version, "settings": DEFAULTS | OTHERS}
             assert node.metric("tidings_settings_version") == version
         status = edge.status()
-        assert ({node["settings"] for node in status["nodes"]}, status["cluster"]["durability"], differences(edge)) == ({version}, "memory", [])
+        assert ({node["settings"] for node in status["nodes"]}, status["cluster"]["durability"], differences(edge)) == (
+            {version},
+            "memory",
+            [],
+        )
 
     def test_set_changes_one_and_apply_all(self, edge, tmp_path):
         assert "max-message: 1MiB -> 2MiB\n" in command(edge, "set", "max-message", "2048KiB").stdout
@@ -118,25 +151,48 @@ class TestRunningCluster:
         file = tmp_path / "node.json5"
         file.write_text("{node: 'ignored', replace_after: '1h', unstored: ['a/#', 'b'], // a comment\n}")
         shown = command(edge, "apply", file, "--dry-run").stdout
-        assert {line for line in shown.splitlines() if "->" in line} == {"unstored: none -> a/#,b", "max-message: 2MiB -> 1MiB"}
+        assert {line for line in shown.splitlines() if "->" in line} == {
+            "unstored: none -> a/#,b",
+            "max-message: 2MiB -> 1MiB",
+        }
         assert edge.json("/v1/settings") == before
         for _ in range(2):
             assert command(edge, "apply", file).returncode == 0
-            assert edge.json("/v1/settings") == {"version": before["version"] + 1, "settings": DEFAULTS | {"replace-after": "1h", "unstored": "a/#,b"}}
+            assert edge.json("/v1/settings") == {
+                "version": before["version"] + 1,
+                "settings": DEFAULTS | {"replace-after": "1h", "unstored": "a/#,b"},
+            }
         assert post(edge, settings(edge))[1]["changes"] == []
 
     def test_bad_input_changes_nothing(self, edge):
         before = edge.json("/v1/settings")
         for name, value, expected in [
-            ("retension", "1h", 400), ("http", "127.0.0.1:1", 400), ("shards", 2, 400), ("retention", "soon", 400), ("retention", "0s", 400),
-            ("retention", {}, 400), ("max-message", "65MiB", 400), ("max-message", 1, 400), ("replicas", 0, 400), ("replicas", 1e30, 400),
-            ("durability", "maybe", 400), ("unstored", "a/#/b", 400), ("topic-retention", "a/#=1h,a/b=1m", 400), ("replicas", 4, 409), ("topic-retention", "a/#=soon", 400),
+            ("retension", "1h", 400),
+            ("http", "127.0.0.1:1", 400),
+            ("shards", 2, 400),
+            ("retention", "soon", 400),
+            ("retention", "0s", 400),
+            ("retention", {}, 400),
+            ("max-message", "65MiB", 400),
+            ("max-message", 1, 400),
+            ("replicas", 0, 400),
+            ("replicas", 1e30, 400),
+            ("durability", "maybe", 400),
+            ("unstored", "a/#/b", 400),
+            ("topic-retention", "a/#=1h,a/b=1m", 400),
+            ("replicas", 4, 409),
+            ("topic-retention", "a/#=soon", 400),
         ]:
             status, problem = post(edge, {"replace-after": "1h", name: value}, "confirm=true")
             assert (status, name in problem.get("detail", "")) == (expected, True), (name, value, problem)
         assert [post(edge, body)[0] for body in ("", "[]", "{")] == [400] * 3
-        assert [post(edge, OTHERS, query)[0] for query in ("dryrun=true", "dryRun=maybe", "version=x", "version=999")] == [400, 400, 400, 409]
-        for done in (command(edge, "set", "retension", "1h"), command(edge, "apply", "-", input="{retension: '1h', replace_after: '1h'}")):
+        assert [
+            post(edge, OTHERS, query)[0] for query in ("dryrun=true", "dryRun=maybe", "version=x", "version=999")
+        ] == [400, 400, 400, 409]
+        for done in (
+            command(edge, "set", "retension", "1h"),
+            command(edge, "apply", "-", input="{retension: '1h', replace_after: '1h'}"),
+        ):
             assert done.returncode != 0 and "retension" in done.stderr
         assert command(edge, "apply", "-").returncode != 0, "an empty file would reset all settings"
         assert edge.json("/v1/settings") == before
@@ -153,13 +209,23 @@ class TestRunningCluster:
     def test_one_of_simultaneous_changes_wins(self, cluster, edge):
         version = edge.json("/v1/settings")["version"]
         with concurrent.futures.ThreadPoolExecutor(4) as pool:
-            statuses = list(pool.map(lambda node: post(node, {"unstored": node.name}, f"version={version}")[0], cluster.nodes))
+            statuses = list(
+                pool.map(lambda node: post(node, {"unstored": node.name}, f"version={version}")[0], cluster.nodes)
+            )
         assert sorted(statuses) == [200, 409, 409, 409]
-        expected = {"version": version + 1, "settings": DEFAULTS | {"unstored": cluster.nodes[statuses.index(200)].name}}
+        expected = {
+            "version": version + 1,
+            "settings": DEFAULTS | {"unstored": cluster.nodes[statuses.index(200)].name},
+        }
         until(lambda: all(node.json("/v1/settings") == expected for node in cluster.nodes))
 
     def test_open_connections_get_the_new_largest_message(self, edge):
-        with Wire(edge.port, 20) as http, contextlib.closing(WebSocket(edge.port)) as socket, wire.Client(edge.mqtt, timeout=20) as device:
+        with (
+            Wire(edge.port, 20) as http,
+            contextlib.closing(WebSocket(edge.port)) as socket,
+            wire.Client(edge.mqtt, timeout=20) as device,
+        ):
+
             def over_http(size):
                 return http.send(request("POST", "/v1/topics/sized", (), "x" * size)).response().status
 
@@ -190,6 +256,7 @@ class TestRunningCluster:
 
         def chunked(path, body):
             return f"POST {path} HTTP/1.1\r\nHost: 127.0.0.1\r\nTransfer-Encoding: chunked\r\n\r\n{len(body):x}\r\n{body}\r\n0\r\n\r\n".encode()
+
         for path, body in [("/v1/topics/small", "x" * 1025), ("/v1/settings", "{}".ljust((64 << 10) + 1))]:
             with Wire(edge.port, 20) as http:
                 assert http.send(chunked("/v1/settings", "{}".ljust(64 << 10))).response().status == 200
@@ -202,7 +269,11 @@ class TestRunningCluster:
         assert len(read(edge, "raised")) == 1
 
     def test_open_connections_stop_and_resume_storing(self, edge):
-        with Wire(edge.port, 20) as http, contextlib.closing(WebSocket(edge.port)) as socket, wire.Client(edge.mqtt, timeout=20) as device:
+        with (
+            Wire(edge.port, 20) as http,
+            contextlib.closing(WebSocket(edge.port)) as socket,
+            wire.Client(edge.mqtt, timeout=20) as device,
+        ):
             with RedisConnection(edge.redis) as redis:
                 for data, unstored in [("before", "none"), ("during", "ticks,@redis/ticks"), ("after", "none")]:
                     apply(edge, {"unstored": unstored})
@@ -215,7 +286,11 @@ class TestRunningCluster:
 
     def test_a_short_rule_asks_and_takes_effect(self, edge):
         edge.publish("runs/old", "x")
-        until(lambda: post(edge, {"topic-retention": "runs/#=1s"}, "dryRun=true")[1]["deletes"] > 0, 10, "the old message to count")
+        until(
+            lambda: post(edge, {"topic-retention": "runs/#=1s"}, "dryRun=true")[1]["deletes"] > 0,
+            10,
+            "the old message to count",
+        )
         assert post(edge, {"topic-retention": "runs/#=1s"})[0] == 412
         apply(edge, {"topic-retention": "runs/#=1s"})
         edge.publish("runs/new", "x")
@@ -246,7 +321,9 @@ def test_a_change_that_deletes_says_how_much_and_asks():
 def test_followers_of_an_idle_shard_delete_what_expires_after_a_change():
     def has_message(broker):
         try:
-            return any(b"soon gone" in file.read_bytes() for file in pathlib.Path(broker.data).glob("*/**/*") if file.is_file())
+            return any(
+                b"soon gone" in file.read_bytes() for file in pathlib.Path(broker.data).glob("*/**/*") if file.is_file()
+            )
         except FileNotFoundError:
             return True
 
@@ -254,7 +331,9 @@ def test_followers_of_an_idle_shard_delete_what_expires_after_a_change():
         leader = cluster.leader_of(0)
         leader.publish("first", "x")
         assert post(leader, {"retention": "4s"}, "confirm=true")[0] == 200
-        until(lambda: leader.publish("idle", "soon gone") and not read(leader, "first"), 30, "the first message to expire")
+        until(
+            lambda: leader.publish("idle", "soon gone") and not read(leader, "first"), 30, "the first message to expire"
+        )
         until(lambda: not read(leader, "idle"), 30, "all messages to expire")
         until(lambda: not any(map(has_message, cluster.brokers)), 30, "all replicas to delete them")
 
@@ -269,7 +348,9 @@ def test_redis_follows_a_largest_message_above_its_own():
 
 def test_wrong_flags_are_reported_and_never_obeyed():
     """A follower runs with a small retention and then leads. It has all messages."""
-    with Cluster(edges=1, shards=1, options=("--drain-window", "0s"), edge_options=("--unstored", "#", "--max-message", "1KiB")) as cluster:
+    with Cluster(
+        edges=1, shards=1, options=("--drain-window", "0s"), edge_options=("--unstored", "#", "--max-message", "1KiB")
+    ) as cluster:
         edge, leader = cluster.edges[0], cluster.leader_of(0)
         wrong = next(broker for broker in cluster.brokers if broker is not leader)
         right = wrong.options
@@ -279,7 +360,10 @@ def test_wrong_flags_are_reported_and_never_obeyed():
             assert leader.name not in wait_for_difference(leader, node.name, flag)
             assert (settings(node), f"--{flag}" in node.whole_log()) == (DEFAULTS, True)
         cluster.wait_healthy()
-        assert wait_for_difference(edge, wrong.name) in subprocess.run([BINARY, "status", "--url", edge.url], capture_output=True, text=True).stdout
+        assert (
+            wait_for_difference(edge, wrong.name)
+            in subprocess.run([BINARY, "status", "--url", edge.url], capture_output=True, text=True).stdout
+        )
         until(lambda: edge.metric("tidings_cluster_differences") == len(differences(edge)))
         for other in cluster.brokers:
             if other is not wrong:
@@ -297,7 +381,11 @@ def test_brokers_with_different_first_values_form_no_cluster():
     try:
         for broker in cluster.brokers:
             broker.start(wait=False)
-        until(lambda: "must be the same on all brokers" in first.whole_log() + second.whole_log(), 30, "the reason in the log")
+        until(
+            lambda: "must be the same on all brokers" in first.whole_log() + second.whole_log(),
+            30,
+            "the reason in the log",
+        )
         assert first.status()["cluster"]["id"] is None
         assert post(first, OTHERS)[0] == 503
         restart(second, *first.options)
@@ -313,23 +401,46 @@ def test_changes_need_a_majority_and_survive_restarts():
         apply(edge, OTHERS)
         second.kill()
         until(lambda: edge.status()["cluster"]["state"] == "unavailable", 30)
-        variables = {"PATH": f"{BINARY.parent}:{os.defpath}", "STAGE": "before", "URLS": edge.url, "DIGEST": "", "CONFIRMED": "", "SETTINGS": '{"replicas":"3"}'}
+        variables = {
+            "PATH": f"{BINARY.parent}:{os.defpath}",
+            "STAGE": "before",
+            "URLS": edge.url,
+            "DIGEST": "",
+            "CONFIRMED": "",
+            "SETTINGS": '{"replicas":"3"}',
+        }
         with concurrent.futures.ThreadPoolExecutor(2) as pool:
             unchanged = pool.submit(command, edge, "apply", "-", input=json.dumps(OTHERS))
-            chart = pool.submit(subprocess.run, ["sh", ROOT / "cluster/chart/scripts/settings.sh"], env=variables, capture_output=True, text=True, timeout=60)
+            chart = pool.submit(
+                subprocess.run,
+                ["sh", ROOT / "cluster/chart/scripts/settings.sh"],
+                env=variables,
+                capture_output=True,
+                text=True,
+                timeout=60,
+            )
             status, problem = post(edge, {"max-message": "3MiB"})
         assert (chart.result().returncode, "may repair" in chart.result().stdout) == (0, True), chart.result()
-        assert (unchanged.result().returncode, "majority" in unchanged.result().stderr) == (1, True), "the copy of a node may be old"
+        assert (unchanged.result().returncode, "majority" in unchanged.result().stderr) == (1, True), (
+            "the copy of a node may be old"
+        )
         assert (status, "majority" in problem["detail"]) == (503, True), problem
         assert settings(edge) == settings(first) == DEFAULTS | OTHERS
         for node in (edge, first):
             node.kill()
         cluster.start()
-        until(lambda: all(node.json("/v1/settings") == {"version": 2, "settings": DEFAULTS | OTHERS} for node in cluster.nodes))
+        until(
+            lambda: all(
+                node.json("/v1/settings") == {"version": 2, "settings": DEFAULTS | OTHERS} for node in cluster.nodes
+            )
+        )
 
 
 def test_the_number_of_replicas_changes_under_load():
-    with Cluster(brokers=5, edges=1, shards=2, options=("--event-loops", "1")) as cluster, publishing(cluster.edges[0], "load"):
+    with (
+        Cluster(brokers=5, edges=1, shards=2, options=("--event-loops", "1")) as cluster,
+        publishing(cluster.edges[0], "load"),
+    ):
         edge = cluster.edges[0]
         for count in (5, 3):
             apply(edge, {"replicas": count})
@@ -340,7 +451,11 @@ def test_the_number_of_replicas_changes_under_load():
 
 def test_files_of_nodes_are_compared_and_changes_are_recorded(tmp_path):
     rules, secret = "anyone status\nuser ann admin\n", secrets.token_hex(32)
-    files = {"access": (rules, rules + "users publish #\n"), "password-file": (f"ann:{HASH}\n", f"bob:{HASH}\n"), "jwt-secret-file": (secret, secret[::-1])}
+    files = {
+        "access": (rules, rules + "users publish #\n"),
+        "password-file": (f"ann:{HASH}\n", f"bob:{HASH}\n"),
+        "jwt-secret-file": (secret, secret[::-1]),
+    }
     cluster = Cluster(brokers=1, edges=2, shards=1)
     edge, odd = cluster.edges
     for node in cluster.nodes:
@@ -358,6 +473,7 @@ def test_files_of_nodes_are_compared_and_changes_are_recorded(tmp_path):
         def commands():
             events = edge.json("/v1/events?topic=$tidings/access&since=earliest", basic("ann"))["events"]
             return [str(event) for event in events if "max-message" in str(event)]
+
         assert post(edge, {"max-message": "3MiB"}, "dryRun=true", basic("ann"))[0] == 200
         assert post(edge, {"max-message": "2MiB"}, "", basic("ann"))[0] == 200
         [event] = until(commands)
@@ -391,7 +507,11 @@ def test_a_lost_file_brings_no_older_settings_back(tmp_path):
         node.terminate()
         restart(node, "--retention", "365d", "--topic-retention", "brief=1s")
         node.publish("brief", "x")
-        until(lambda: not node.json("/v1/topics?topic=brief")["topics"], 30, "the shard's maintenance, which also logs the settings")
+        until(
+            lambda: not node.json("/v1/topics?topic=brief")["topics"],
+            30,
+            "the shard's maintenance, which also logs the settings",
+        )
         node.terminate()
         (tmp_path / "state.a").unlink()
         node.start()
@@ -404,7 +524,9 @@ def test_a_restore_keeps_the_settings(tmp_path, is_broker):
     def cluster_options():
         return ("--cluster", f"127.0.0.1:{free_port()}", "--replicas", "1") if is_broker else ()
 
-    with Node("--shards", "1", "--topic-retention", "chat/#=30d", *cluster_options(), data=str(tmp_path / "directory")) as node:
+    with Node(
+        "--shards", "1", "--topic-retention", "chat/#=30d", *cluster_options(), data=str(tmp_path / "directory")
+    ) as node:
         node.publish("chat/1", "x" * 5000)
         apply(node, OTHERS | {"topic-retention": "chat/#=365d", "max-message": "1KiB", "replicas": 1})
         expected = settings(node)

@@ -13,7 +13,9 @@ from harness.stored import JSON, by_topic, consume, read, succeed
 
 
 def publish_all(node, topics):
-    status, _, body = node.request("POST", "/v1/publish", json.dumps([{"topic": topic, "data": topic} for topic in topics]), JSON)
+    status, _, body = node.request(
+        "POST", "/v1/publish", json.dumps([{"topic": topic, "data": topic} for topic in topics]), JSON
+    )
     assert (status, json.loads(body)["failed"]) == (200, 0)
 
 
@@ -30,13 +32,20 @@ def cluster():
 
 def test_a_users_wildcard_has_one_shard_and_one_order(cluster):
     edge, topics = cluster.edges[0], [f"users/ann/{number}" for number in range(40)]
-    assert (len(shards_of(edge, "users/ann/%23")), shards_of(edge, "users/%23"), shards_of(edge, "%23")) == (1, [0, 1], [0, 1])
+    assert (len(shards_of(edge, "users/ann/%23")), shards_of(edge, "users/%23"), shards_of(edge, "%23")) == (
+        1,
+        [0, 1],
+        [0, 1],
+    )
     with SSEStream(edge.port, "/v1/events?topic=users/ann/%23") as stream:
         stream.wait_for_start()
         publish_all(edge, topics[:20] + ["users/bob/1"] + topics[20:])
         events = [stream.message() for _ in topics]
     assert [data.strip('"') for _, _, data in events] == topics
-    assert [event["topic"] for event in cluster.brokers[0].json(f"/v1/events?topic=users/ann/%23&cursor={events[9][0]}")["events"]] == topics[10:]
+    assert [
+        event["topic"]
+        for event in cluster.brokers[0].json(f"/v1/events?topic=users/ann/%23&cursor={events[9][0]}")["events"]
+    ] == topics[10:]
 
 
 def test_a_split_halves_the_size_unless_a_rule_stays_whole():

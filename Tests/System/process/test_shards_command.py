@@ -14,7 +14,9 @@ PATH = "/v1/cluster/shards"
 
 
 def command(node, *words):
-    return subprocess.run([BINARY, *words, "--url", node.url], input="", env=VARIABLES, capture_output=True, text=True, timeout=60)
+    return subprocess.run(
+        [BINARY, *words, "--url", node.url], input="", env=VARIABLES, capture_output=True, text=True, timeout=60
+    )
 
 
 def test_split():
@@ -27,7 +29,10 @@ def test_split():
         for _ in range(2):
             done = command(node, *words, "--yes")
             assert done.returncode == 0 and "the cluster has 3 shards" in done.stderr, done.stderr
-        for others, reason in [(("--to", "2"), "only a restore can merge"), (("--to", "3", "--together", "rooms/+"), "only a split can name")]:
+        for others, reason in [
+            (("--to", "2"), "only a restore can merge"),
+            (("--to", "3", "--together", "rooms/+"), "only a split can name"),
+        ]:
             refused = command(node, "shards", "split", *others, "--yes")
             assert refused.returncode != 0 and reason in refused.stderr, refused.stderr
         node.kill()
@@ -99,8 +104,21 @@ def test_a_nearly_empty_node_with_many_shards_accepts_a_large_value():
 def test_bad_input():
     """A refused request changes nothing."""
     bodies = [
-        [], {}, {"to": 0}, {"to": 1025}, {"to": "2"}, {"to": 2**64}, {"shard": 0}, {"shard": 1, "to": 2}, {"shard": -1, "to": 2}, {"topics": "$SYS/#"}, {"topics": "a/#/b"},
-        {"topics": "a/#", "to": 2}, {"to": 2, "together": ["a/#"]}, {"to": 2, "together": [str(number) for number in range(17)]}, {"to": 2, "by": "a"},
+        [],
+        {},
+        {"to": 0},
+        {"to": 1025},
+        {"to": "2"},
+        {"to": 2**64},
+        {"shard": 0},
+        {"shard": 1, "to": 2},
+        {"shard": -1, "to": 2},
+        {"topics": "$SYS/#"},
+        {"topics": "a/#/b"},
+        {"topics": "a/#", "to": 2},
+        {"to": 2, "together": ["a/#"]},
+        {"to": 2, "together": [str(number) for number in range(17)]},
+        {"to": 2, "by": "a"},
     ]
     with Node("--shards", "1") as node:
         before = node.json(PATH)

@@ -23,9 +23,13 @@ def test_the_same_seed_gives_the_same_run_in_every_process():
 
 def test_a_seed_takes_the_same_course_in_a_search_and_alone():
     search, alone = (sim(*words, "--duration", "10s").stdout for words in (["--seeds", "7..7"], ["--seed", "7"]))
-    assert search[search.index("\nfaults "):] in alone
+    assert search[search.index("\nfaults ") :] in alone
 
 
-@pytest.mark.parametrize("words", [[], ["--seed", "x"], ["--seeds", "5..1"], ["--seeds", "5"], ["--seed", "1", "--seeds", "1..2"]], ids=" ".join)
+@pytest.mark.parametrize(
+    "words",
+    [[], ["--seed", "x"], ["--seeds", "5..1"], ["--seeds", "5"], ["--seed", "1", "--seeds", "1..2"]],
+    ids=" ".join,
+)
 def test_invalid_options_are_refused(words):
     assert sim(*words).returncode == 2

@@ -17,7 +17,17 @@ DOCS = ROOT / "docs"
 
 def build(docs, folder):
     python = installed("mkdocs", *(DOCS / "site" / "requirements.txt").read_text().split()) / "bin" / "python"
-    command = [python, "-B", "-m", "mkdocs", "build", "--config-file", docs / "site" / "mkdocs.yml", "--site-dir", folder]
+    command = [
+        python,
+        "-B",
+        "-m",
+        "mkdocs",
+        "build",
+        "--config-file",
+        docs / "site" / "mkdocs.yml",
+        "--site-dir",
+        folder,
+    ]
     return subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True)
 
 
@@ -30,7 +40,10 @@ def site(tmp_path_factory):
 
 
 def pages():
-    return [str(path.relative_to(DOCS).with_suffix(".html")).replace("README", "index") for path in sorted(DOCS.rglob("*.md"))]
+    return [
+        str(path.relative_to(DOCS).with_suffix(".html")).replace("README", "index")
+        for path in sorted(DOCS.rglob("*.md"))
+    ]
 
 
 def test_navigation(site):
@@ -49,7 +62,11 @@ def test_links(site):
             if link.scheme in ("http", "https", "mailto"):
                 continue
             file = os.path.normpath(os.path.join(os.path.dirname(page), link.path)) if link.path else page
-            if not os.path.exists(file) or link.fragment and f'id="{urllib.parse.unquote(link.fragment)}"' not in texts.get(file, ""):
+            if (
+                not os.path.exists(file)
+                or link.fragment
+                and f'id="{urllib.parse.unquote(link.fragment)}"' not in texts.get(file, "")
+            ):
                 broken.append(f"{os.path.relpath(page, site)}: {target}")
     assert broken == []
 

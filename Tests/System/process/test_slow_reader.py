@@ -21,7 +21,10 @@ class SlowReaderTests(unittest.TestCase):
     def test_stopped(self):
         """Subscribers that stop reading use a bounded amount of memory, delay no one else, and receive everything in order when they continue"""
         with Node() as node:
-            stopped_subscribers = [SSEStream(node.port, "topic=slow/%23&format=json", receive_buffer=4096).wait_for_start() for _ in range(STOPPED)]
+            stopped_subscribers = [
+                SSEStream(node.port, "topic=slow/%23&format=json", receive_buffer=4096).wait_for_start()
+                for _ in range(STOPPED)
+            ]
             sockets = [WebSocket(node.port) for _ in range(4)]
             for socket in sockets:
                 socket.subscribe("slow/#")
@@ -50,13 +53,25 @@ class SlowReaderTests(unittest.TestCase):
             self.assertLess(peak - before, 250 << 20, f"{(peak - before) >> 20} MiB more than before")
             for stream in stopped_subscribers[:5] + sockets[:2]:
                 for number in range(MESSAGES):
-                    data = json.loads(stream.message()[2])["data"] if isinstance(stream, SSEStream) else stream.message("event")["data"]
+                    data = (
+                        json.loads(stream.message()[2])["data"]
+                        if isinstance(stream, SSEStream)
+                        else stream.message("event")["data"]
+                    )
                     self.assertTrue(data.startswith(f"{number} "), data[:20])
-            self.assertEqual(node.json("/v1/cluster")["nodes"][0]["connections"]["sse"], STOPPED + 1, "a slow subscriber was disconnected")
+            self.assertEqual(
+                node.json("/v1/cluster")["nodes"][0]["connections"]["sse"],
+                STOPPED + 1,
+                "a slow subscriber was disconnected",
+            )
             # After a disconnect, slow subscribers use no resources.
             for stream in [live, *stopped_subscribers, *sockets]:
                 stream.close()
-            until(lambda: node.json("/v1/cluster")["nodes"][0]["connections"]["sse"] == 0, 20, "all connections to be closed")
+            until(
+                lambda: node.json("/v1/cluster")["nodes"][0]["connections"]["sse"] == 0,
+                20,
+                "all connections to be closed",
+            )
 
     def test_value(self):
         """Hundreds of clients that request a large value and do not read it share one copy, and are disconnected after the write timeout"""
@@ -70,10 +85,18 @@ class SlowReaderTests(unittest.TestCase):
                 client.connect((node.host, node.port))
                 client.sendall(b"GET /v1/topics/large HTTP/1.1\r\nHost: a\r\n\r\n")
                 clients.append(client)
-            until(lambda: all(select.select([client], [], [], 0)[0] for client in clients), 20, "a response for every client")
+            until(
+                lambda: all(select.select([client], [], [], 0)[0] for client in clients),
+                20,
+                "a response for every client",
+            )
             self.assertLess(node.memory() - before, 30 << 20)
             cut = re.compile(r"^tidings_write_timeouts_total (\d+)$", re.MULTILINE)
-            until(lambda: int(cut.search(node.get("/metrics")[2].decode())[1]) == len(clients), 20, "the node to disconnect all clients")
+            until(
+                lambda: int(cut.search(node.get("/metrics")[2].decode())[1]) == len(clients),
+                20,
+                "the node to disconnect all clients",
+            )
             for client in clients:
                 with self.assertRaises(ConnectionResetError):
                     while client.recv(1 << 16):
@@ -85,7 +108,9 @@ class SlowReaderTests(unittest.TestCase):
         with Node() as node:
             stream = SSEStream(node.port, "topic=jerky&format=json", receive_buffer=4096).wait_for_start()
             stopped = threading.Event()
-            lead = threading.Semaphore(16)  # Messages that the publisher may be ahead, so that the longest bursts catch up.
+            lead = threading.Semaphore(
+                16
+            )  # Messages that the publisher may be ahead, so that the longest bursts catch up.
             count = 0
 
             def publish():

@@ -9,7 +9,16 @@ import pytest
 from harness import mqtt_packets
 from harness.node import Node, free_port, until
 from harness.resp import RedisConnection
-from harness.splitting import PROTOCOLS, SHARDS, RoundTrips, applications, grow_under_load, set_rules, split, wait_for_all_topics
+from harness.splitting import (
+    PROTOCOLS,
+    SHARDS,
+    RoundTrips,
+    applications,
+    grow_under_load,
+    set_rules,
+    split,
+    wait_for_all_topics,
+)
 from harness.sse import SSEStream, offsets_of
 from harness.stored import by_topic, consume, read, run, succeed
 from harness.webhook_load import receiver
@@ -35,6 +44,7 @@ def start(stack):
         stack.enter_context(node)
         stack.callback(lambda: print(node.log()))
         return node
+
     return start
 
 
@@ -92,7 +102,7 @@ def test_positions_and_cursors_of_every_age_hold(node):
             found = []
             while (page := node.json(f"/v1/events?topic=orders/%23&limit=5&cursor={cursor}"))["events"]:
                 found, cursor = found + page["events"], page["cursor"]
-            assert data(found) == data(events[age * len(TOPICS):])
+            assert data(found) == data(events[age * len(TOPICS) :])
         node.kill()
         node.start()
 
@@ -119,13 +129,17 @@ def test_history_and_starts_reach_across_a_split(node):
 def test_keys_values_and_conditions_hold(node):
     def put(topic):
         return node.publish(topic, topic, {"Idempotency-Key": topic}, "PUT")["position"]
+
     positions = [put(topic) for topic in TOPICS]
     split(node, to=4)
     assert [put(topic) for topic in TOPICS] == positions
     assert data(node.json("/v1/events?topic=%23&retained=true")["events"]) == sorted(TOPICS)
     for topic, position in zip(TOPICS, positions):
         assert node.get(f"/v1/topics/{topic}", {"If-None-Match": f'"{position}"'})[0] == 304
-        assert [node.request("PUT", f"/v1/topics/{topic}", "x", {"If-Match": position})[0] for _ in range(2)] == [200, 412]
+        assert [node.request("PUT", f"/v1/topics/{topic}", "x", {"If-Match": position})[0] for _ in range(2)] == [
+            200,
+            412,
+        ]
 
 
 def test_closed_and_deleted_topics_and_leases_hold(node):
@@ -152,6 +166,7 @@ def test_consumers_continue(node):
 def test_mqtt_sessions_continue(node):
     def connect(name):
         return contextlib.closing(mqtt_packets.Client(node.mqtt, name, timeout=30, clean=False, session_expiry=600))
+
     for name in NAMES:
         with connect(name) as client:
             client.subscribe(("orders/+", 2))
@@ -172,9 +187,13 @@ def test_a_group_continues(node):
         assert status in (200, 204), body
         events = json.loads(body)["events"] if status == 200 else []
         if positions := [event["position"] for event in events]:
-            assert node.request("POST", "/v1/groups/workers/ack?topic=orders/%23", json.dumps({"positions": positions}))[0] < 300
+            assert (
+                node.request("POST", "/v1/groups/workers/ack?topic=orders/%23", json.dumps({"positions": positions}))[0]
+                < 300
+            )
         done.extend(events)
         return len(done)
+
     done = []
     work()
     waiting = publish(node, "old")
@@ -199,6 +218,7 @@ def test_a_webhook_continues(node):
 def test_presence_and_counts_hold(node, stack):
     def members():
         return node.json("/v1/presence?topic=orders/%2B&count=true")["count"]
+
     ann = stack.enter_context(SSEStream(node.port, {"topic": "x", "enter": TOPICS[:8], "member": "ann"}))
     stack.enter_context(RedisConnection(node.redis)).call("SUBSCRIBE", "room")
     until(lambda: members() == 8, what="the members")
@@ -234,10 +254,27 @@ def test_the_command_asks_and_can_be_repeated(node):
 def test_bad_input_changes_nothing(node):
     before = node.json(SHARDS)
     for fields in [
-        {}, [], {"to": 0}, {"to": 1025}, {"to": 1e30}, {"to": "many"}, {"too": 2}, {"shard": 0}, {"shard": 1, "to": 2}, {"shard": -1, "to": 2}, {"topics": "a/#/b"}, {"topics": "$SYS/#"},
-        {"topics": "a" * 200}, {"topics": "a", "to": 2}, {"to": 2, "together": ["a/#"]}, {"to": 2, "together": TOPICS + NAMES},
+        {},
+        [],
+        {"to": 0},
+        {"to": 1025},
+        {"to": 1e30},
+        {"to": "many"},
+        {"too": 2},
+        {"shard": 0},
+        {"shard": 1, "to": 2},
+        {"shard": -1, "to": 2},
+        {"topics": "a/#/b"},
+        {"topics": "$SYS/#"},
+        {"topics": "a" * 200},
+        {"topics": "a", "to": 2},
+        {"to": 2, "together": ["a/#"]},
+        {"to": 2, "together": TOPICS + NAMES},
     ]:
         status, _, body = node.request("POST", SHARDS, json.dumps(fields))
         assert (status, b"Nothing was changed" in body) == (400, True), (fields, body)
-    assert [node.request("POST", f"{SHARDS}?{query}", '{"to":2}')[0] for query in ("version=99", "dryRun=true")] == [409, 200]
+    assert [node.request("POST", f"{SHARDS}?{query}", '{"to":2}')[0] for query in ("version=99", "dryRun=true")] == [
+        409,
+        200,
+    ]
     assert node.json(SHARDS) == before

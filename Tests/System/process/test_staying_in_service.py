@@ -36,8 +36,10 @@ class Publisher:
                     return edge.request("POST", f"/v1/topics/{topic}", message, {"Idempotency-Key": message})[0] == 200
                 except OSError:
                     return False
+
             until(is_acknowledged, seconds, f"shard {shard} to accept a publish through {edge.name}")
             self.acknowledged.append((topic, message))
+
         pairs = list(itertools.product(self.cluster.edges, self.topics))
         with concurrent.futures.ThreadPoolExecutor(len(pairs)) as pool:
             for result in [pool.submit(publish, *pair) for pair in pairs]:
@@ -61,6 +63,7 @@ def wait_for_handover(publisher, broker):
         status = observer.status()
         others = [node["id"] for node in status["nodes"] if node["name"] != broker.name]
         return all(shard.get("leader") in others for shard in status["shards"])
+
     until(has_handed_over, PATIENCE, f"{broker.name} to stop leading")
     publisher.publish_to_all_shards()
 
@@ -68,9 +71,13 @@ def wait_for_handover(publisher, broker):
 def wait_for_complaint(nodes, *words):
     """Waits until no node says `healthy`, and each gives a reason that has all these words."""
     for node in nodes:
+
         def complains():
             status = node.status()["cluster"]
-            return status["state"] != "healthy" and any(all(word in reason for word in words) for reason in status["why"])
+            return status["state"] != "healthy" and any(
+                all(word in reason for word in words) for reason in status["why"]
+            )
+
         try:
             until(complains, PATIENCE, f"the status of {node.name} to report {words}")
         except AssertionError as error:
@@ -136,7 +143,11 @@ def test_a_broker_with_a_frozen_disk_keeps_answering_and_is_no_successor():
 
         # Brokers write down how many they are.
         added = cluster.add("broker-4", "broker").start()
-        until(lambda: added.name in [node["name"] for node in frozen.status()["nodes"]], PATIENCE, "the frozen broker to list the new one")
+        until(
+            lambda: added.name in [node["name"] for node in frozen.status()["nodes"]],
+            PATIENCE,
+            "the frozen broker to list the new one",
+        )
         watched = time.monotonic()
         while time.monotonic() - watched < 3:
             assert frozen.get("/healthz")[0] == 200
@@ -197,7 +208,9 @@ def test_a_broker_that_stands_still_again_and_again_gets_no_shards_back():
         for _ in range(3):
             leads_after_a_pause()
         # On a busy machine, it can still win an election.
-        until(lambda: not any(leads_after_a_pause() for _ in range(2)), PATIENCE, f"{pausing.name} to stay without shards")
+        until(
+            lambda: not any(leads_after_a_pause() for _ in range(2)), PATIENCE, f"{pausing.name} to stay without shards"
+        )
         assert "stands still again and again" in pausing.whole_log()
         publisher.check_stored()
 
@@ -215,6 +228,7 @@ def test_two_brokers_of_three_are_neither_healthy_nor_safe():
             status = node.status()
             is_listed = any(each["name"] == dead.name and each["state"] != "left" for each in status["nodes"])
             return not is_listed and all(len(shard["replicas"]) == 2 for shard in status["shards"])
+
         for node in cluster.running():
             until(lambda: has_left(node), PATIENCE, f"{node.name} to know that {dead.name} has left")
         publisher.publish_to_all_shards()

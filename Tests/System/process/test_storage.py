@@ -13,7 +13,10 @@ from harness.node import Node, until
 
 
 def metric(node, name):
-    return sum(float(value) for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)$", node.get("/metrics")[2].decode(), re.MULTILINE))
+    return sum(
+        float(value)
+        for value in re.findall(rf"^{name}(?:{{.*}})? (\S+)$", node.get("/metrics")[2].decode(), re.MULTILINE)
+    )
 
 
 class NodeWithFewFiles(Node):
@@ -69,7 +72,11 @@ class DescriptorTests(unittest.TestCase):
             # With this retention, these need a new segment.
             for _ in range(15):
                 publish()
-            line = until(lambda: re.search("writes of a shard do not end.*", node.whole_log()), 30, "the node to report its waiting writes")[0]
+            line = until(
+                lambda: re.search("writes of a shard do not end.*", node.whole_log()),
+                30,
+                "the node to report its waiting writes",
+            )[0]
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
             node.publish("large", "afterwards")
             self.assertIn("too many open files", line)
@@ -96,7 +103,9 @@ class DamageTests(unittest.TestCase):
             until(lambda: segment.name in leader.whole_log(), 30, "the leader to name the damaged file")
             self.assertEqual(edge.request("POST", "/v1/topics/new", body=b"meanwhile", timeout=30)[0], 200)
             # While the shard has a member too many, the planner can drop the damaged replica, and add it again later.
-            until(lambda: re.search(r"repaired|(?s:replica-removed.*replica-added)", leader.whole_log()), 60, "the repair")
+            until(
+                lambda: re.search(r"repaired|(?s:replica-removed.*replica-added)", leader.whole_log()), 60, "the repair"
+            )
             cluster.wait_healthy()
             self.assertTrue([data for _, data in cluster.read_all("old")] == sent, "the messages differ")
 

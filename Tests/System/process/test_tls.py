@@ -23,8 +23,16 @@ class SecureNode(Node):
         self.https, self.mqtts = free_port(), free_port()
         self.certificates = certificates
         super().__init__(
-            "--https", f"127.0.0.1:{self.https}", "--mqtts", f"127.0.0.1:{self.mqtts}", "--certificate", f"{certificates}/node.pem",
-            "--key", key or f"{certificates}/node-key.pem", *options)
+            "--https",
+            f"127.0.0.1:{self.https}",
+            "--mqtts",
+            f"127.0.0.1:{self.mqtts}",
+            "--certificate",
+            f"{certificates}/node.pem",
+            "--key",
+            key or f"{certificates}/node-key.pem",
+            *options,
+        )
 
     def context(self):
         return ssl.create_default_context(cafile=f"{self.certificates}/ca.pem")
@@ -60,8 +68,12 @@ class TLSTest(unittest.TestCase):
 
     def run_command(self, node, *words, scheme="https", environment=None):
         return subprocess.run(
-            [BINARY, *words, "--url", f"{scheme}://localhost:{node.https}"], capture_output=True, text=True, timeout=30,
-            env={**os.environ, **(environment or {})})
+            [BINARY, *words, "--url", f"{scheme}://localhost:{node.https}"],
+            capture_output=True,
+            text=True,
+            timeout=30,
+            env={**os.environ, **(environment or {})},
+        )
 
     def test_curl_and_the_command_line_publish_and_read_over_https(self):
         """Curl and the command line publish and read over HTTPS"""
@@ -69,12 +81,16 @@ class TLSTest(unittest.TestCase):
             curl = ["curl", "-sS", "--fail", "--cacert", f"{self.folder}/ca.pem"]
             url = f"https://localhost:{node.https}/v1"
             subprocess.run([*curl, "-d", "two coffees", f"{url}/topics/orders/42"], check=True, capture_output=True)
-            read = subprocess.run([*curl, f"{url}/events?topic=orders/42&since=earliest"], check=True, capture_output=True)
+            read = subprocess.run(
+                [*curl, f"{url}/events?topic=orders/42&since=earliest"], check=True, capture_output=True
+            )
             self.assertIn(b"two coffees", read.stdout)
             trust = {"TIDINGS_CA": f"{self.folder}/ca.pem"}
             published = self.run_command(node, "pub", "orders/43", "one tea", environment=trust)
             self.assertEqual(published.returncode, 0, published.stderr)
-            received = self.run_command(node, "sub", "orders/#", "--since", "earliest", "--count", "2", "--ca", f"{self.folder}/ca.pem")
+            received = self.run_command(
+                node, "sub", "orders/#", "--since", "earliest", "--count", "2", "--ca", f"{self.folder}/ca.pem"
+            )
             self.assertEqual(sorted(received.stdout.splitlines()), ["one tea", "two coffees"], received.stderr)
             status = self.run_command(node, "status", environment=trust)
             self.assertEqual(status.returncode, 0, status.stderr)
@@ -99,16 +115,31 @@ class TLSTest(unittest.TestCase):
     def test_mosquitto_publishes_and_subscribes_with_tls(self):
         """Mosquitto publishes and subscribes with TLS"""
         with SecureNode(self.folder) as node:
-            options = ["-h", "localhost", "-p", str(node.mqtts), "--cafile", f"{self.folder}/ca.pem", "-t", "rooms/1", "-q", "1"]
+            options = [
+                "-h",
+                "localhost",
+                "-p",
+                str(node.mqtts),
+                "--cafile",
+                f"{self.folder}/ca.pem",
+                "-t",
+                "rooms/1",
+                "-q",
+                "1",
+            ]
             subprocess.run(["mosquitto_pub", *options, "-m", "warm", "-r"], check=True, timeout=20)
-            received = subprocess.run(["mosquitto_sub", *options, "-C", "1", "-W", "10"], check=True, capture_output=True, timeout=20)
+            received = subprocess.run(
+                ["mosquitto_sub", *options, "-C", "1", "-W", "10"], check=True, capture_output=True, timeout=20
+            )
             self.assertEqual(received.stdout, b"warm\n")
 
     def test_a_slow_subscriber_gets_every_byte_over_tls(self):
         """A slow subscriber gets every byte over TLS"""
         with SecureNode(self.folder) as node:
             with node.connect() as connection:
-                connection.sendall(b"GET /v1/events?topic=big HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+                connection.sendall(
+                    b"GET /v1/events?topic=big HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n"
+                )
                 received = connection.recv(65536)
                 messages = [f"{number} " + "x" * 50_000 for number in range(200)]
                 for message in messages:
@@ -119,7 +150,10 @@ class TLSTest(unittest.TestCase):
                     self.assertTrue(part, "the node closed the connection")
                     received += part
                 found = [line[6:].strip() for line in received.decode().split("\n") if line.startswith("data: ")]
-                self.assertTrue([text for text in found if text[:1].isdigit()] == messages, "messages are missing, damaged or repeated")
+                self.assertTrue(
+                    [text for text in found if text[:1].isdigit()] == messages,
+                    "messages are missing, damaged or repeated",
+                )
 
     def test_a_response_is_complete_when_the_node_closes_a_slow_connection(self):
         """A response is complete when the node closes a slow connection"""
@@ -137,7 +171,9 @@ class TLSTest(unittest.TestCase):
                 stream.settimeout(10)
                 stream.connect(("127.0.0.1", node.https))
                 connections[size] = node.context().wrap_socket(stream, server_hostname="localhost")
-                connections[size].sendall(f"GET /v1/topics/values/{size} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode())
+                connections[size].sendall(
+                    f"GET /v1/topics/values/{size} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n".encode()
+                )
             time.sleep(3)  # Longer than the node waits for a client after the end of a response.
             for size, connection in connections.items():
                 received = b""
@@ -158,6 +194,7 @@ class TLSTest(unittest.TestCase):
             def serial():
                 with node.connect() as connection:
                     return connection.getpeercert()["serialNumber"]
+
             until(lambda: serial() != first, 10, "the new certificate")
             self.assertIn(b"200 OK", node.ask(old))
 
@@ -181,13 +218,19 @@ class TLSTest(unittest.TestCase):
         for version in (ssl.TLSVersion.TLSv1_2, ssl.TLSVersion.TLSv1_3):
             context.minimum_version = context.maximum_version = version
             options = ["--cluster-secret-file", str(secret)]
-            with SecureNode(self.folder, *options) as first, SecureNode(self.folder, *options) as second, SecureNode(self.folder) as stranger:
+            with (
+                SecureNode(self.folder, *options) as first,
+                SecureNode(self.folder, *options) as second,
+                SecureNode(self.folder) as stranger,
+            ):
                 with first.connect(context) as connection:
                     self.assertFalse(connection.session_reused)
                     first.ask(connection)
                     session = connection.session
                 with second.connect(context, session) as connection:
-                    self.assertEqual((session.has_ticket, connection.session_reused), (version == ssl.TLSVersion.TLSv1_3,) * 2)
+                    self.assertEqual(
+                        (session.has_ticket, connection.session_reused), (version == ssl.TLSVersion.TLSv1_3,) * 2
+                    )
                     self.assertIn(b"200 OK", second.ask(connection))
                     if version == ssl.TLSVersion.TLSv1_3:
                         # Each ticket is used only once, so the client needs a new one.
@@ -210,12 +253,14 @@ class TLSTest(unittest.TestCase):
     def test_the_named_protocol_counts(self):
         """The protocol that a client has named decides how its bytes are read, whatever they are"""
         with SecureNode(self.folder) as node:
+
             def answer(protocol, request):
                 context = node.context()
                 context.set_alpn_protocols([protocol])
                 with node.connect(context) as connection:
                     connection.sendall(request)
                     return connection.recv(65536)
+
             self.assertNotIn(b"HTTP/1.1", answer("h2", b"GET /healthz HTTP/1.1\r\nHost: localhost\r\n\r\n"))
             self.assertIn(b"HTTP/1.1", answer("http/1.1", b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"))
 
@@ -224,7 +269,11 @@ class TLSTest(unittest.TestCase):
         with SecureNode(self.folder) as node:
             for options in (["-tls1"], ["-tls1_1"], ["-tls1_2", "-cipher", "AES128-SHA:@SECLEVEL=0"]):
                 client = subprocess.run(
-                    ["openssl", "s_client", *options, "-connect", f"127.0.0.1:{node.https}"], input=b"", capture_output=True, timeout=20)
+                    ["openssl", "s_client", *options, "-connect", f"127.0.0.1:{node.https}"],
+                    input=b"",
+                    capture_output=True,
+                    timeout=20,
+                )
                 self.assertIn(b"Cipher is (NONE)", client.stdout, options)
 
     def test_end_with_the_request(self):
@@ -257,9 +306,12 @@ class TLSTest(unittest.TestCase):
                 for _ in range(count):
                     connection = node.connect(context)
                     self.addCleanup(connection.close)
-                    connection.sendall(b"GET /v1/events?topic=news HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n")
+                    connection.sendall(
+                        b"GET /v1/events?topic=news HTTP/1.1\r\nHost: localhost\r\nAccept: text/event-stream\r\n\r\n"
+                    )
                     self.assertIn(b"200 OK", connection.recv(65536))
                 return node.memory()
+
             # The first connections also load code and create tables.
             before = subscribe(100)
             self.assertLess((subscribe(800) - before) / 800, 24 * 1024)
@@ -280,22 +332,57 @@ class TLSTest(unittest.TestCase):
         """A client with another TLS library can use every cipher, and change its keys"""
         with SecureNode(self.folder) as node:
             node.publish("large", "x" * 100_000, method="PUT")
-            for version, cipher in itertools.product(("1.2", "1.3"), ("AES-128-GCM", "AES-256-GCM", "CHACHA20-POLY1305")):
+            for version, cipher in itertools.product(
+                ("1.2", "1.3"), ("AES-128-GCM", "AES-256-GCM", "CHACHA20-POLY1305")
+            ):
                 request = "GET /v1/topics/large HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
-                client = subprocess.run([
-                    "gnutls-cli", "--x509cafile", f"{self.folder}/ca.pem", "--port", str(node.https), "--inline-commands", "localhost",
-                    "--priority", f"NORMAL:-VERS-ALL:+VERS-TLS{version}:-CIPHER-ALL:+{cipher}",
-                ], input=("^rekey^\n" if version == "1.3" else "") + request, capture_output=True, text=True, timeout=20)
-                self.assertTrue("x" * 100_000 in client.stdout, f"{version} {cipher}: {client.stderr} {client.stdout[-500:]}")
+                client = subprocess.run(
+                    [
+                        "gnutls-cli",
+                        "--x509cafile",
+                        f"{self.folder}/ca.pem",
+                        "--port",
+                        str(node.https),
+                        "--inline-commands",
+                        "localhost",
+                        "--priority",
+                        f"NORMAL:-VERS-ALL:+VERS-TLS{version}:-CIPHER-ALL:+{cipher}",
+                    ],
+                    input=("^rekey^\n" if version == "1.3" else "") + request,
+                    capture_output=True,
+                    text=True,
+                    timeout=20,
+                )
+                self.assertTrue(
+                    "x" * 100_000 in client.stdout, f"{version} {cipher}: {client.stderr} {client.stdout[-500:]}"
+                )
                 self.assertEqual("Rekey was completed" in client.stdout, version == "1.3")
 
     def test_long_validity(self):
         """A certificate can be valid for centuries"""
         folder = self.copy()
-        subprocess.run([
-            "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "200000", "-subj", "/CN=localhost",
-            "-keyout", f"{folder}/node-key.pem", "-out", f"{folder}/node.pem",
-        ], check=True, capture_output=True)
+        subprocess.run(
+            [
+                "openssl",
+                "req",
+                "-x509",
+                "-newkey",
+                "ec",
+                "-pkeyopt",
+                "ec_paramgen_curve:P-256",
+                "-nodes",
+                "-days",
+                "200000",
+                "-subj",
+                "/CN=localhost",
+                "-keyout",
+                f"{folder}/node-key.pem",
+                "-out",
+                f"{folder}/node.pem",
+            ],
+            check=True,
+            capture_output=True,
+        )
         with SecureNode(folder) as node:
             self.assertEqual(node.get("/healthz")[0], 200)
 
@@ -307,23 +394,58 @@ class TLSTest(unittest.TestCase):
         rules = folder / "rules"
         rules.write_text("users publish devices/{user}/#, subscribe devices/{user}/#\n")
         with SecureNode(folder, "--client-ca", f"{folder}/ca.pem", "--access", str(rules)) as node:
+
             def publish(version, device, topic):
                 command = [
-                    "curl", "-s", version, "-o", "/dev/null", "-w", "%{http_version} %{http_code}", "--cacert", f"{folder}/ca.pem", "-d", "21.5",
+                    "curl",
+                    "-s",
+                    version,
+                    "-o",
+                    "/dev/null",
+                    "-w",
+                    "%{http_version} %{http_code}",
+                    "--cacert",
+                    f"{folder}/ca.pem",
+                    "-d",
+                    "21.5",
                     *(["--cert", f"{folder}/{device}.pem", "--key", f"{folder}/{device}-key.pem"] if device else []),
                     f"https://localhost:{node.https}/v1/topics/{topic}",
                 ]
                 return subprocess.run(command, capture_output=True, text=True, timeout=20).stdout
+
             for version, shown in (("--http1.1", "1.1"), ("--http2", "2")):
                 self.assertEqual(publish(version, "device-7", "devices/device-7/temperature"), f"{shown} 200")
                 self.assertEqual(publish(version, "device-7", "devices/device-8/temperature"), f"{shown} 403")
                 self.assertEqual(publish(version, None, "devices/device-7/temperature"), f"{shown} 401")
 
             def mosquitto(device):
-                return subprocess.run([
-                    "mosquitto_pub", "-V", "5", "-q", "1", "-h", "localhost", "-p", str(node.mqtts), "--cafile", f"{folder}/ca.pem",
-                    "--cert", f"{folder}/{device}.pem", "--key", f"{folder}/{device}-key.pem", "-t", f"devices/{device}/battery", "-m", "80",
-                ], capture_output=True, text=True, timeout=20)
+                return subprocess.run(
+                    [
+                        "mosquitto_pub",
+                        "-V",
+                        "5",
+                        "-q",
+                        "1",
+                        "-h",
+                        "localhost",
+                        "-p",
+                        str(node.mqtts),
+                        "--cafile",
+                        f"{folder}/ca.pem",
+                        "--cert",
+                        f"{folder}/{device}.pem",
+                        "--key",
+                        f"{folder}/{device}-key.pem",
+                        "-t",
+                        f"devices/{device}/battery",
+                        "-m",
+                        "80",
+                    ],
+                    capture_output=True,
+                    text=True,
+                    timeout=20,
+                )
+
             self.assertEqual(mosquitto("device-7").returncode, 0)
 
             context = node.context()
@@ -331,12 +453,16 @@ class TLSTest(unittest.TestCase):
             session = None
             for is_resumed in (False, True):
                 with node.connect(context, session) as connection:
-                    self.assertIn(b"200 OK", node.ask(connection, "/v1/events?topic=devices/device-7/battery&since=earliest"))
+                    self.assertIn(
+                        b"200 OK", node.ask(connection, "/v1/events?topic=devices/device-7/battery&since=earliest")
+                    )
                     self.assertEqual(connection.session_reused, is_resumed)
                     session = connection.session
 
             rules.write_text(rules.read_text() + "revoke user device-7\n")
-            until(lambda: publish("--http2", "device-7", "devices/device-7/temperature") == "2 401", 10, "the revocation")
+            until(
+                lambda: publish("--http2", "device-7", "devices/device-7/temperature") == "2 401", 10, "the revocation"
+            )
             self.assertNotEqual(mosquitto("device-7").returncode, 0)
             self.assertEqual(mosquitto("device-8").returncode, 0)
 
@@ -359,16 +485,33 @@ class TLSTest(unittest.TestCase):
         cases = [
             (["--https", "127.0.0.1:1"], "--https needs a certificate"),
             (["--https", "127.0.0.1:1", "--certificate", "missing.pem"], "missing.pem cannot be read"),
-            (["--https", "127.0.0.1:1", "--certificate", f"{self.folder}/node.pem", "--key", f"{other}/node-key.pem"], "does not belong"),
+            (
+                [
+                    "--https",
+                    "127.0.0.1:1",
+                    "--certificate",
+                    f"{self.folder}/node.pem",
+                    "--key",
+                    f"{other}/node-key.pem",
+                ],
+                "does not belong",
+            ),
             (["--https", "127.0.0.1:1", "--certificate", f"{self.folder}/node.pem"], "no usable private key"),
         ]
         for options, message in cases:
-            check = subprocess.run([BINARY, "check-config", "--json", *options], capture_output=True, text=True, timeout=20)
+            check = subprocess.run(
+                [BINARY, "check-config", "--json", *options], capture_output=True, text=True, timeout=20
+            )
             self.assertEqual(check.returncode, 1, options)
             self.assertIn(message, json.dumps(json.loads(check.stdout)["mistakes"]))
             data = tempfile.mkdtemp(prefix="tidings-test-")
             self.addCleanup(shutil.rmtree, data)
-            start = subprocess.run([BINARY, "serve", "--http", "127.0.0.1:0", "--data", data, *options], capture_output=True, text=True, timeout=20)
+            start = subprocess.run(
+                [BINARY, "serve", "--http", "127.0.0.1:0", "--data", data, *options],
+                capture_output=True,
+                text=True,
+                timeout=20,
+            )
             self.assertNotEqual(start.returncode, 0, options)
             self.assertIn(message, start.stdout + start.stderr)
 

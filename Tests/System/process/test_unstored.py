@@ -22,15 +22,24 @@ class UnstoredTests(unittest.TestCase):
         with cluster:
             near, far = cluster.edges
             stream = self.enterContext(SSEStream(far.port, "/v1/events?topic=typing/%2B")).wait_for_start()
-            socket, writer, device, sensor = WebSocket(far.port), WebSocket(near.port), Client(ports[1]).subscribe("typing/+"), Client(ports[0])
+            socket, writer, device, sensor = (
+                WebSocket(far.port),
+                WebSocket(near.port),
+                Client(ports[1]).subscribe("typing/+"),
+                Client(ports[0]),
+            )
             for client in socket, writer, device, sensor:
                 self.addCleanup(client.close)
             socket.subscribe("typing/+")
             words = [BINARY, "pub", "--url", near.url, "--unstored", "typing/flag", "command"]
             publishers = {
-                "header": lambda: near.request("POST", "/v1/topics/typing/flag", b"header", {"Tidings-Stored": "false"}),
+                "header": lambda: near.request(
+                    "POST", "/v1/topics/typing/flag", b"header", {"Tidings-Stored": "false"}
+                ),
                 "json": lambda: writer.send({"op": "publish", "topic": "typing/flag", "data": "json", "stored": False}),
-                "property": lambda: sensor.publish("typing/flag", "property", UserProperty=[("tidings-stored", "false")]),
+                "property": lambda: sensor.publish(
+                    "typing/flag", "property", UserProperty=[("tidings-stored", "false")]
+                ),
                 "rule": lambda: sensor.publish("typing/7", "rule", qos=0),
                 "command": lambda: subprocess.run(words, check=True),
             }
@@ -38,7 +47,9 @@ class UnstoredTests(unittest.TestCase):
                 publish()
                 event, packet = socket.message("event"), device.message()
                 self.assertEqual((stream.message()[2], event["data"], packet.payload.decode()), (text, text, text))
-                self.assertEqual((len(stream.ids), event["stored"], "position" in event, packet.qos), (1, False, False, 0))
+                self.assertEqual(
+                    (len(stream.ids), event["stored"], "position" in event, packet.qos), (1, False, False, 0)
+                )
             self.assertEqual(far.json("/v1/events?topic=typing/%2B&since=earliest")["events"], [])
             self.assertEqual(near.metric("tidings_unstored_published_total"), len(publishers))
 
@@ -68,18 +79,29 @@ class UnstoredTests(unittest.TestCase):
             subscription = client.subscribe("prices", since="earliest", newest=True, timeout=20)
             self.assertEqual(next(subscription).data, 4)
             waiting = pool.submit(next, subscription)
-            until(lambda: client.publish("prices", "soon", stored=False).position == "" and waiting.done(), 20, "the long-poll gets a message")
-            self.assertEqual((waiting.result().data, waiting.result().position, waiting.result().cursor), ("soon", "", last.cursor))
+            until(
+                lambda: client.publish("prices", "soon", stored=False).position == "" and waiting.done(),
+                20,
+                "the long-poll gets a message",
+            )
+            self.assertEqual(
+                (waiting.result().data, waiting.result().position, waiting.result().cursor), ("soon", "", last.cursor)
+            )
 
     def test_slow(self):
         """Of two subscribers that stall, one misses unstored messages, which is counted, and the one with newest ends with the last one"""
         with Node("--event-loops", "1") as node:
             _, newest = (
-                self.enterContext(SSEStream(node.port, f"/v1/events?topic=ticks&newest={value}", receive_buffer=4096)).wait_for_start()
-                for value in ("false", "true"))
+                self.enterContext(
+                    SSEStream(node.port, f"/v1/events?topic=ticks&newest={value}", receive_buffer=4096)
+                ).wait_for_start()
+                for value in ("false", "true")
+            )
             count = 200
             for number in range(count):
-                node.request("POST", "/v1/topics/ticks", json.dumps([number, "x" * 50_000]).encode(), {"Tidings-Stored": "false"})
+                node.request(
+                    "POST", "/v1/topics/ticks", json.dumps([number, "x" * 50_000]).encode(), {"Tidings-Stored": "false"}
+                )
             self.assertGreater(node.metric("tidings_unstored_dropped_total"), 0)
             numbers = []
             while count - 1 not in numbers:

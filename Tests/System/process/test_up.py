@@ -20,7 +20,14 @@ class Up:
     def __init__(self, *options):
         # SwiftPM plans the build again whenever the environment has changed, which takes seconds.
         environment = {name: value for name, value in os.environ.items() if not name.startswith("PYTEST_")}
-        self.process = subprocess.Popen([UP, *options], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, start_new_session=True, env=environment)
+        self.process = subprocess.Popen(
+            [UP, *options],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
+            start_new_session=True,
+            env=environment,
+        )
         self.lines = []
 
     def __enter__(self):
@@ -37,7 +44,11 @@ class Up:
 
     def commands(self):
         """The commands that it shows: subscribe with curl, subscribe with tidings, publish."""
-        return [line.strip() for line in self.lines if line.strip().startswith(("curl", ".build", "/")) and ("curl" in line or " sub " in line)]
+        return [
+            line.strip()
+            for line in self.lines
+            if line.strip().startswith(("curl", ".build", "/")) and ("curl" in line or " sub " in line)
+        ]
 
     def signal_node(self, name, number):
         os.kill(next(int(line.split()[-1]) for line in self.lines if line.strip().startswith(name)), number)
@@ -72,7 +83,18 @@ class Up:
 
 def start_all(commands):
     """Starts the commands in the background."""
-    return [subprocess.Popen(command, shell=True, cwd=ROOT, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True, start_new_session=True) for command in commands]
+    return [
+        subprocess.Popen(
+            command,
+            shell=True,
+            cwd=ROOT,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+            start_new_session=True,
+        )
+        for command in commands
+    ]
 
 
 def kill_all(processes):
@@ -83,7 +105,9 @@ def kill_all(processes):
 
 
 def status(port):
-    return json.loads(subprocess.run(["curl", "-s", f"http://127.0.0.1:{port}/v1/cluster"], capture_output=True, check=True).stdout)
+    return json.loads(
+        subprocess.run(["curl", "-s", f"http://127.0.0.1:{port}/v1/cluster"], capture_output=True, check=True).stdout
+    )
 
 
 def publish(port, topic, text):
@@ -129,7 +153,10 @@ class UpTests(unittest.TestCase):
     def test_single(self):
         """cluster/up --single starts a node, prints commands that work, and stops on Ctrl-C"""
         port = free_ports(2)
-        with tempfile.TemporaryDirectory(prefix="tidings-test-") as folder, Up("--single", "--data", f"{folder}/data", "--http", f"127.0.0.1:{port}") as up:
+        with (
+            tempfile.TemporaryDirectory(prefix="tidings-test-") as folder,
+            Up("--single", "--data", f"{folder}/data", "--http", f"127.0.0.1:{port}") as up,
+        ):
             self.assertEqual(len(up.commands()), 3, up.lines)
             *subscribe_commands, command = up.commands()
             subscribers = start_all(subscribe_commands)
@@ -145,7 +172,11 @@ class UpTests(unittest.TestCase):
             finally:
                 kill_all(subscribers)
             self.assertEqual(processes_with(folder), [])
-            wrong = subprocess.run([UP, "--data", f"{folder}/data", "--http", f"127.0.0.1:{free_ports(14)}"], capture_output=True, text=True)
+            wrong = subprocess.run(
+                [UP, "--data", f"{folder}/data", "--http", f"127.0.0.1:{free_ports(14)}"],
+                capture_output=True,
+                text=True,
+            )
             self.assertEqual(wrong.returncode, 1)
             self.assertIn("holds the data of one node; run it with --single", wrong.stderr)
 
@@ -156,7 +187,10 @@ class UpTests(unittest.TestCase):
                 curl, subscribe, ping = [line.strip() for line in up.lines if "ca.pem " in line]
                 self.assertEqual(subprocess.check_output(ping, shell=True), b"PONG\n")
                 self.assertIn('"certificates"', subprocess.run(curl, shell=True, capture_output=True, text=True).stdout)
-                publish = subscribe.replace("mosquitto_sub", "mosquitto_pub").replace("orders/#", "orders/42") + " -r -m 'two coffees'"
+                publish = (
+                    subscribe.replace("mosquitto_sub", "mosquitto_pub").replace("orders/#", "orders/42")
+                    + " -r -m 'two coffees'"
+                )
                 subprocess.run(publish, shell=True, check=True)
                 received = subprocess.run(subscribe + " -C 1 -W 10", shell=True, capture_output=True, text=True)
                 self.assertEqual(received.stdout, "two coffees\n")
@@ -173,15 +207,25 @@ class UpTests(unittest.TestCase):
                     self.assertIn(name, output)
                 self.assertIn("The cluster is healthy (brokers: 3, edges: 2)", output)
                 backplane = next(line.split()[-2] for line in up.lines if line.strip().startswith("edge-2"))
-                self.assertEqual(subprocess.check_output(["redis-cli", "-u", f"redis://{backplane}", "ping"]), b"PONG\n")
+                self.assertEqual(
+                    subprocess.check_output(["redis-cli", "-u", f"redis://{backplane}", "ping"]), b"PONG\n"
+                )
                 *subscribe_commands, command = up.commands()
                 self.assertIn(str(first), subscribe_commands[0])
                 self.assertIn(str(first + 1), command, "the command must publish at the other edge")
                 subscribers = start_all(subscribe_commands)
                 try:
-                    until(lambda: all("\n" in each.stdout.readline() for each in subscribers[:1]), 5, "the output of curl")
-                    until(lambda: sum(node.get("connections", {}).get("sse", 0) for node in status(first)["nodes"]) == 2, 10, "two connected subscribers")
-                    self.assertIn('"position"', subprocess.run(command, shell=True, capture_output=True, text=True).stdout)
+                    until(
+                        lambda: all("\n" in each.stdout.readline() for each in subscribers[:1]), 5, "the output of curl"
+                    )
+                    until(
+                        lambda: sum(node.get("connections", {}).get("sse", 0) for node in status(first)["nodes"]) == 2,
+                        10,
+                        "two connected subscribers",
+                    )
+                    self.assertIn(
+                        '"position"', subprocess.run(command, shell=True, capture_output=True, text=True).stdout
+                    )
                     self.assertEqual(subscribers[1].stdout.readline(), "two coffees\n")
                     until(lambda: subscribers[0].stdout.readline() == "data: two coffees\n", 5, "the output of curl")
 
@@ -191,30 +235,63 @@ class UpTests(unittest.TestCase):
                     self.assertIn("are in use", second.stderr)
 
                     up.signal_node("broker-2", signal.SIGKILL)
-                    until(lambda: up.process.stdout.readline().startswith("broker-2 has stopped (exit code 137)"), 10, "the report of the killed broker")
-                    until(lambda: '"position"' in publish(first + 1, "orders/43", "one tea"), 20, "publishing without the killed broker")
+                    until(
+                        lambda: up.process.stdout.readline().startswith("broker-2 has stopped (exit code 137)"),
+                        10,
+                        "the report of the killed broker",
+                    )
+                    until(
+                        lambda: '"position"' in publish(first + 1, "orders/43", "one tea"),
+                        20,
+                        "publishing without the killed broker",
+                    )
                     self.assertEqual(subscribers[1].stdout.readline(), "one tea\n")
-                    restart = until(lambda: (line := up.process.stdout.readline().strip()) and " --restart " in line and line, 10, "the command that restarts the broker")
-                    self.assertEqual(subprocess.run(restart, shell=True, cwd=ROOT, stdout=subprocess.DEVNULL).returncode, 0)
-                    until(lambda: {node["state"] for node in status(first)["nodes"]} == {"alive"}, 30, "the broker to be alive again")
+                    restart = until(
+                        lambda: (line := up.process.stdout.readline().strip()) and " --restart " in line and line,
+                        10,
+                        "the command that restarts the broker",
+                    )
+                    self.assertEqual(
+                        subprocess.run(restart, shell=True, cwd=ROOT, stdout=subprocess.DEVNULL).returncode, 0
+                    )
+                    until(
+                        lambda: {node["state"] for node in status(first)["nodes"]} == {"alive"},
+                        30,
+                        "the broker to be alive again",
+                    )
                     up.interrupt()
                 finally:
                     kill_all(subscribers)
             self.assertEqual(processes_with(folder), [])
 
-            self.assertEqual(subprocess.run([UP, "--restart", "broker-2", *options[:2]], capture_output=True).returncode, 1, "no cluster is running")
+            self.assertEqual(
+                subprocess.run([UP, "--restart", "broker-2", *options[:2]], capture_output=True).returncode,
+                1,
+                "no cluster is running",
+            )
             other = subprocess.run([UP, *options, "--brokers", "5"], capture_output=True, text=True)
             self.assertIn("start it with --brokers 3", other.stderr)
             with Up(*options) as up:
-                events = json.loads(subprocess.run(["curl", "-s", f"http://127.0.0.1:{first}/v1/events?topic=orders/%23&since=earliest"], capture_output=True).stdout)["events"]
+                events = json.loads(
+                    subprocess.run(
+                        ["curl", "-s", f"http://127.0.0.1:{first}/v1/events?topic=orders/%23&since=earliest"],
+                        capture_output=True,
+                    ).stdout
+                )["events"]
                 self.assertEqual(sorted(event["data"] for event in events), ["one tea", "two coffees"])
                 # A paused edge cannot drain, so only the second Ctrl-C stops the brokers.
                 up.signal_node("edge-1", signal.SIGSTOP)
                 up.press_ctrl_c()
-                until(lambda: "Press Ctrl-C again" in up.process.stdout.readline(), 10, "the answer to the first Ctrl-C")
+                until(
+                    lambda: "Press Ctrl-C again" in up.process.stdout.readline(), 10, "the answer to the first Ctrl-C"
+                )
                 self.assertEqual(len(processes_with(f"{folder}/data/broker-")), 3)
                 up.press_ctrl_c()
-                until(lambda: len(processes_with(f"{folder}/data/broker-")) == 0, 30, "the brokers to stop without waiting for the edge")
+                until(
+                    lambda: len(processes_with(f"{folder}/data/broker-")) == 0,
+                    30,
+                    "the brokers to stop without waiting for the edge",
+                )
                 up.signal_node("edge-1", signal.SIGCONT)
                 up.expect_exit(0)
             self.assertEqual(processes_with(folder), [])
@@ -230,7 +307,16 @@ class UpTests(unittest.TestCase):
 
     def test_misuse(self):
         """cluster/up refuses invalid options before it builds anything"""
-        for words in (["--fly"], ["--brokers", "8"], ["--brokers", "0"], ["--edges", "9"], ["--single", "--edges", "1"], ["--data"], ["--http", "8080"], ["--http", "127.0.0.1:65530"]):
+        for words in (
+            ["--fly"],
+            ["--brokers", "8"],
+            ["--brokers", "0"],
+            ["--edges", "9"],
+            ["--single", "--edges", "1"],
+            ["--data"],
+            ["--http", "8080"],
+            ["--http", "127.0.0.1:65530"],
+        ):
             self.assertEqual(subprocess.run([UP, *words], capture_output=True).returncode, 2, words)
 
 

@@ -21,13 +21,19 @@ from harness.websocket import WebSocket
 
 
 def call(node, method, name, status, headers=None, **fields):
-    code, _, body = node.request(method, f"/v1/webhooks/{name}", json.dumps(fields) if method in ("POST", "PUT") else None, headers)
+    code, _, body = node.request(
+        method, f"/v1/webhooks/{name}", json.dumps(fields) if method in ("POST", "PUT") else None, headers
+    )
     assert code == status, body
     return json.loads(body or "null")
 
 
 def wait_for(node, name, condition, headers=None):
-    return until(lambda: (shown := call(node, "GET", name, 200, headers)) and condition(shown) and shown, 20, f"the state of {name}")
+    return until(
+        lambda: (shown := call(node, "GET", name, 200, headers)) and condition(shown) and shown,
+        20,
+        f"the state of {name}",
+    )
 
 
 def data(accepted):
@@ -38,7 +44,10 @@ def data(accepted):
 def test_the_receiver_of_the_guide(tmp_path):
     """The library of Standard Webhooks accepts the signatures, and refuses those with another secret"""
     python = tools.installed("standard-webhooks", "standardwebhooks==1.1.0") / "bin" / "python"
-    program, port = next(block for block in blocks(ROOT / "docs/guides/webhooks.md") if block.words == ["receiver.py"]), free_port()
+    program, port = (
+        next(block for block in blocks(ROOT / "docs/guides/webhooks.md") if block.words == ["receiver.py"]),
+        free_port(),
+    )
     output = tmp_path / "output"
     with Node("--shards", "2") as node, open(output, "w") as sink:
         secret = call(node, "POST", "orders", 201, url=f"http://127.0.0.1:{port}/events", topics=["orders/#"])["secret"]
@@ -62,7 +71,11 @@ def test_gaps_and_backups(tmp_path, source):
         with Node("--shards", "1", "--retention", "1h,2MiB", data=str(tmp_path / "directory")) as node:
             call(node, "POST", "bulk", 201, url=url, topics=["news"])
             node.publish("news", "lost")
-            until(lambda: node.publish("filler", "x" * 900_000) and not node.json("/v1/history?topic=news")["events"], 60, "retention")
+            until(
+                lambda: node.publish("filler", "x" * 900_000) and not node.json("/v1/history?topic=news")["events"],
+                60,
+                "retention",
+            )
             node.publish("news", "kept", {"Tidings-Close": "true"})
             subprocess.run([BINARY, "backup", tmp_path / "backup", "--url", node.url], check=True)
         subprocess.run([BINARY, "restore", "--data", tmp_path / "data", "--shards", "2", tmp_path / source], check=True)
@@ -71,7 +84,11 @@ def test_gaps_and_backups(tmp_path, source):
             shown = wait_for(node, "bulk", lambda shown: shown["delivered"] == 2)
             assert (shown["gaps"], shown["state"], node.metric("tidings_webhook_gaps_total")) == (1, "ok", 1)
             assert [event.get("type") for _, event in accepted] == ["tidings.gap", None, "tidings.closed"]
-            assert (accepted[0][1]["data"]["reason"], accepted[1][1]["data"], len(dict(accepted))) == ("expired", "kept", 3)
+            assert (accepted[0][1]["data"]["reason"], accepted[1][1]["data"], len(dict(accepted))) == (
+                "expired",
+                "kept",
+                3,
+            )
 
 
 def test_many_topics_while_the_broker_is_killed():
@@ -89,6 +106,7 @@ def test_many_topics_while_the_broker_is_killed():
 
 def test_a_refused_message():
     """The rest of its topic waits for a message that the receiver refuses. What other topics have delivered meanwhile is not posted again"""
+
     def status(event):
         if event["data"] != "refused" or is_repaired.is_set():
             return 204
@@ -125,7 +143,9 @@ def test_messages_expire_while_they_wait():
     """A slow receiver does not get messages long after their time to live"""
     with receiver(lambda _: (time.sleep(1), 204)[1]) as (url, accepted), Node("--shards", "1") as node:
         call(node, "POST", "slow", 201, url=url, topics=["news"])
-        node.request("POST", "/v1/publish", json.dumps([{"topic": "news", "data": number, "ttl": "5s"} for number in range(100)]))
+        node.request(
+            "POST", "/v1/publish", json.dumps([{"topic": "news", "data": number, "ttl": "5s"} for number in range(100)])
+        )
         node.publish("news", "last")
         until(lambda: "last" in data(accepted), 60, "the last message")
         assert len(accepted) < 25
@@ -133,6 +153,7 @@ def test_messages_expire_while_they_wait():
 
 def test_a_receiver_with_few_workers():
     """A receiver that refuses more than four requests at once is not overloaded again after each wait"""
+
     def status(_):
         if not workers.acquire(blocking=False):
             return 429
@@ -142,7 +163,9 @@ def test_a_receiver_with_few_workers():
 
     workers = threading.Semaphore(4)
     with receiver(status) as (url, accepted), Node("--shards", "1") as node:
-        node.request("POST", "/v1/publish", json.dumps([{"topic": f"news/{number}", "data": number} for number in range(600)]))
+        node.request(
+            "POST", "/v1/publish", json.dumps([{"topic": f"news/{number}", "data": number} for number in range(600)])
+        )
         call(node, "POST", "few", 201, url=url, topics=["news/#"], since="earliest")
         until(lambda: len(accepted) == 600, 60, "all messages")
         assert node.metric('tidings_webhook_attempts_total{result="failed"}') < 40
@@ -150,6 +173,7 @@ def test_a_receiver_with_few_workers():
 
 def test_occasional_errors():
     """A receiver that fails once in 400 requests keeps getting many at once"""
+
     def refuses(_):
         at_once.append(slow.running)
         return len(at_once) % 400 == 0
@@ -171,7 +195,9 @@ def test_more_than_the_queue_holds():
         call(node, "POST", "all", 201, url=url, topics=["#"], since="earliest")
         wait_for(node, "all", lambda shown: shown["delivered"] >= len(texts))
         for topic in range(6):
-            assert [int(event["data"][:3]) for _, event in accepted if event["topic"] == f"large/{topic}"] == list(range(topic, 120, 6))
+            assert [int(event["data"][:3]) for _, event in accepted if event["topic"] == f"large/{topic}"] == list(
+                range(topic, 120, 6)
+            )
 
 
 def test_only_stored_messages():
@@ -179,7 +205,10 @@ def test_only_stored_messages():
     with receiver() as (url, accepted):
         with Node("--shards", "1", "--unstored", "cursors/#") as node:
             call(node, "POST", "all", 201, url=url, topics=["#", "$tidings/access"])
-            assert "--client-events stored" in call(node, "POST", "clients", 409, url=url, topics=["$tidings/clients"])["detail"]
+            assert (
+                "--client-events stored"
+                in call(node, "POST", "clients", 409, url=url, topics=["$tidings/clients"])["detail"]
+            )
             assert "unstored" in call(node, "PUT", "all", 409, topics=["news", "cursors/+"])["detail"]
         with Node("--shards", "1", "--client-events", "stored") as node:
             call(node, "POST", "clients", 201, url=url, topics=["$tidings/#"])
@@ -192,30 +221,58 @@ class BadReceiverTests(TestWithUsers):
         """Receivers that hang or redirect delay neither other webhooks nor signing in, and an administrator sees why and repairs them"""
         node, admin, released = self.start("user ann admin, publish #\n"), basic("ann"), threading.Event()
         self.addCleanup(released.set)
-        with (receiver() as (url, accepted), receiver(lambda _: released.wait() and 500) as (hanging, _),
-              website(lambda _: (307, {"Location": url}, "")) as redirecting):
-            for name, target in [*((f"hangs-{number:02}", hanging) for number in range(20)), ("moved", redirecting.url), ("works", url)]:
+        with (
+            receiver() as (url, accepted),
+            receiver(lambda _: released.wait() and 500) as (hanging, _),
+            website(lambda _: (307, {"Location": url}, "")) as redirecting,
+        ):
+            for name, target in [
+                *((f"hangs-{number:02}", hanging) for number in range(20)),
+                ("moved", redirecting.url),
+                ("works", url),
+            ]:
                 call(node, "POST", name, 201, admin, url=target, topics=["news"])
             call(node, "POST", "works", 409, admin, url=url, topics=["news"])
             call(node, "POST", "events", 201, admin, url=url, topics=["$tidings/access"])
             node.publish("news", "first", admin)
             # Changed rules do not apply to webhooks, and are a system event.
             self.replace("rules", "user ann admin, publish #\nuser bob publish news\n")
-            until(lambda: node.request("POST", "/v1/topics/news", "second", basic("bob") | {"Content-Type": "text/plain"})[0] == 200, 10, "the new rules")
-            until(lambda: {event["topic"] for _, event in accepted} == {"news", "$tidings/access"} and "second" in data(accepted), 10, "the posts")
+            until(
+                lambda: (
+                    node.request("POST", "/v1/topics/news", "second", basic("bob") | {"Content-Type": "text/plain"})[0]
+                    == 200
+                ),
+                10,
+                "the new rules",
+            )
+            until(
+                lambda: (
+                    {event["topic"] for _, event in accepted} == {"news", "$tidings/access"}
+                    and "second" in data(accepted)
+                ),
+                10,
+                "the posts",
+            )
             call(node, "DELETE", "events", 204, admin)
             # The node reads for a webhook like a client, but nobody can find or disconnect it, and its end is no disconnect.
             assert node.json("/v1/clients", admin)["items"] == []
-            assert 'tidings_disconnects_total{reason="connection-closed"} 0\n' in node.get("/metrics", admin)[2].decode()
+            assert (
+                'tidings_disconnects_total{reason="connection-closed"} 0\n' in node.get("/metrics", admin)[2].decode()
+            )
 
-            moved = wait_for(node, "moved", lambda shown: shown["state"] == "failing" and shown["lagSeconds"] > 0, admin)
+            moved = wait_for(
+                node, "moved", lambda shown: shown["state"] == "failing" and shown["lagSeconds"] > 0, admin
+            )
             assert "307" in moved["lastError"]["reason"] and "secret" not in moved
             assert 'tidings_webhooks_failing{shard="0"} 1\n' in node.get("/metrics", admin)[2].decode()
             page = node.json("/v1/webhooks?search=hangs&limit=19", admin)
-            assert [item["name"] for item in node.json(f"/v1/webhooks?search=hangs&after={page['next']}", admin)["items"]] == ["hangs-19"]
+            assert [
+                item["name"] for item in node.json(f"/v1/webhooks?search=hangs&after={page['next']}", admin)["items"]
+            ] == ["hangs-19"]
 
             def news():
                 return [event["data"] for _, event in accepted if event["topic"] == "news"]
+
             assert news() == ["first", "second"]
             call(node, "PUT", "hangs-00", 200, admin, url=url)
             until(lambda: news() == ["first", "second"] * 2, 10, "the posts to the new URL")

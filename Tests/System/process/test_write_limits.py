@@ -29,9 +29,20 @@ class WriteLimitTests(unittest.TestCase):
         self.rules = folder / "rules"
         self.rules.write_text(rules)
         self.mqtt = free_port()
-        self.node = self.enterContext(Node(
-            "--event-loops", "2", "--shards", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--access", str(self.rules),
-            "--jwt-secret-file", str(folder / "secret")))
+        self.node = self.enterContext(
+            Node(
+                "--event-loops",
+                "2",
+                "--shards",
+                "1",
+                "--mqtt",
+                f"127.0.0.1:{self.mqtt}",
+                "--access",
+                str(self.rules),
+                "--jwt-secret-file",
+                str(folder / "secret"),
+            )
+        )
         self.before = self.stored_bytes()
 
     def stored_bytes(self):
@@ -74,7 +85,9 @@ class WriteLimitTests(unittest.TestCase):
         self.assertEqual(self.split_line_feeds().status, 429)
         self.assert_stored(100 * MiB)
         for user, has_limit in (("-", True), ("ann", True), ("server", False)):
-            text = subprocess.check_output([BINARY, "access", "explain", "--access", self.rules, user, "publish", "a"], text=True)
+            text = subprocess.check_output(
+                [BINARY, "access", "explain", "--access", self.rules, user, "publish", "a"], text=True
+            )
             self.assertEqual("'writes 100MiB/day', the default" in text, has_limit, text)
 
     def test_topic_alias(self):

@@ -10,10 +10,16 @@ import tidings
 NODE = "http://127.0.0.1:8080"
 PAUSE = 0.06  # seconds between two words
 SENTENCES = [
-    "That is a good question.", "Let us look at it step by step.", "A message is written to the log first, and only then sent to anybody.",
-    "So every reader can start at the beginning, or continue where it was.", "If a connection breaks, the text waits in the log.",
-    "A second tab, a phone and a colleague all see the same words.", "Nobody has to generate them again.", "Reload this page, and you will see.",
-    "When the last word is written, the topic is closed, and all readers know that nothing follows.", "I hope that this helps.",
+    "That is a good question.",
+    "Let us look at it step by step.",
+    "A message is written to the log first, and only then sent to anybody.",
+    "So every reader can start at the beginning, or continue where it was.",
+    "If a connection breaks, the text waits in the log.",
+    "A second tab, a phone and a colleague all see the same words.",
+    "Nobody has to generate them again.",
+    "Reload this page, and you will see.",
+    "When the last word is written, the topic is closed, and all readers know that nothing follows.",
+    "I hope that this helps.",
 ]
 
 

@@ -48,8 +48,10 @@ def send_message(sender, receiver, text):
     """Publishes as the application, so that nobody can send in the name of another user."""
     token = create_token(tidings={"server": True, "publish": ["messages/+"]})
     request = urllib.request.Request(
-        f"{NODE}/v1/topics/messages/{receiver}", data=json.dumps({"from": sender, "text": text}).encode(),
-        headers={"Authorization": f"Bearer {token}", "Content-Type": "application/json"})
+        f"{NODE}/v1/topics/messages/{receiver}",
+        data=json.dumps({"from": sender, "text": text}).encode(),
+        headers={"Authorization": f"Bearer {token}", "Content-Type": "application/json"},
+    )
     urllib.request.urlopen(request, timeout=10).close()
 
 
@@ -58,7 +60,11 @@ class Application(http.server.BaseHTTPRequestHandler):
         path, _, query = self.path.partition("?")
         if path == "/":
             page = pathlib.Path("index.html").read_text()
-            self.answer(200, page.replace("[[user]]", html.escape(self.user() or "")).replace("[[query]]", html.escape(query)), "text/html")
+            self.answer(
+                200,
+                page.replace("[[user]]", html.escape(self.user() or "")).replace("[[query]]", html.escape(query)),
+                "text/html",
+            )
         elif path == "/token" and self.user():
             self.answer(200, create_token(sub=self.user()))
         else:

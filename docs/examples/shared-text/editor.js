@@ -27,7 +27,8 @@ area.oninput = () => {
   // An edit ends at the cursor, or later. It must not divide the two halves of a character such as an emoji.
   const isSecondHalf = (index) => /[\udc00-\udfff]/.test(after[index] ?? "");
   let [start, end] = [0, 0];
-  while (end < Math.min(before.length, after.length - area.selectionEnd) && before.at(-1 - end) === after.at(-1 - end)) end++;
+  while (end < Math.min(before.length, after.length - area.selectionEnd) && before.at(-1 - end) === after.at(-1 - end))
+    end++;
   if (isSecondHalf(after.length - end)) end--;
   while (start < Math.min(before.length, after.length) - end && before[start] === after[start]) start++;
   if (isSecondHalf(start)) start--;
@@ -67,7 +68,12 @@ function drawCursors() {
   for (const [id, state] of awareness.getStates()) {
     const copy = Object.assign(document.createElement("div"), { className: "copy", ariaHidden: "true" });
     const index = id === doc.clientID ? null : cursorOf(state);
-    copy.append(area.value.slice(0, index ?? 0), index === null ? "" : label(id, state), area.value.slice(index ?? 0), " ");
+    copy.append(
+      area.value.slice(0, index ?? 0),
+      index === null ? "" : label(id, state),
+      area.value.slice(index ?? 0),
+      " ",
+    );
     area.after(copy);
   }
 }

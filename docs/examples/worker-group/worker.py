@@ -46,7 +46,13 @@ async def work(name, socket):
                     continue
                 print(f"{name} did {message['data']}", flush=True)
                 # If a worker dies before the acknowledgement, another one repeats the job. Thanks to the key, the result is stored only once.
-                await send("publish", ref=message["position"], key=message["position"], topic="results", data=f"{message['data']}, by {name}")
+                await send(
+                    "publish",
+                    ref=message["position"],
+                    key=message["position"],
+                    topic="results",
+                    data=f"{message['data']}, by {name}",
+                )
             case "published":  # The result is on disk, so the job is done.
                 await send("ack", id="jobs", position=message["ref"])
             case "error":

@@ -3,8 +3,16 @@
 from ._blocking import Client, Subscription
 from ._client import AsyncClient
 from ._errors import (
-    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, RunTakenError, TidingsError,
-    TopicClosedError, UnavailableError,
+    AddressError,
+    AuthenticationError,
+    ConflictError,
+    ForbiddenError,
+    InvalidRequestError,
+    PositionGoneError,
+    RunTakenError,
+    TidingsError,
+    TopicClosedError,
+    UnavailableError,
 )
 from ._messages import Gap, Message
 from ._publishing import Published
@@ -15,7 +23,31 @@ from ._users import Disconnected, Member, Presence
 from ._writing import Relayed, RunWriter
 
 __all__ = [
-    "AddressError", "AsyncClient", "AsyncSubscription", "AuthenticationError", "Client", "ConflictError", "Disconnected", "ForbiddenError",
-    "Gap", "InvalidRequestError", "Member", "Message", "Piece", "PositionGoneError", "Presence", "Published", "Relayed", "Run", "RunError",
-    "RunTakenError", "RunWriter", "Subscription", "TidingsError", "TopicClosedError", "UnavailableError", "create_grant", "create_token",
+    "AddressError",
+    "AsyncClient",
+    "AsyncSubscription",
+    "AuthenticationError",
+    "Client",
+    "ConflictError",
+    "Disconnected",
+    "ForbiddenError",
+    "Gap",
+    "InvalidRequestError",
+    "Member",
+    "Message",
+    "Piece",
+    "PositionGoneError",
+    "Presence",
+    "Published",
+    "Relayed",
+    "Run",
+    "RunError",
+    "RunTakenError",
+    "RunWriter",
+    "Subscription",
+    "TidingsError",
+    "TopicClosedError",
+    "UnavailableError",
+    "create_grant",
+    "create_token",
 ]

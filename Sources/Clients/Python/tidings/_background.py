@@ -57,6 +57,7 @@ def in_background(coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
 
 def bound_to(loop: asyncio.AbstractEventLoop, function: Any) -> Any:
     """Makes a function for tokens or grants usable on the background loop. A coroutine stays on `loop`, to which its connections belong."""
+
     async def finish(awaitable: Any) -> Any:
         return await awaitable
 

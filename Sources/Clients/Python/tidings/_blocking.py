@@ -49,12 +49,28 @@ class Client:
     """Like `AsyncClient`, for plain code. Threads can share it, and a forked process can continue to use it."""
 
     def __init__(
-        self, urls: str | Sequence[str], *, token: str | Callable[[], str] | None = None, auth: tuple[str, str] | None = None,
-        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60,
-        grants: Callable[[list[str]], Mapping[str, str | None] | None] | None = None, on_retry: OnRetry | None = None,
+        self,
+        urls: str | Sequence[str],
+        *,
+        token: str | Callable[[], str] | None = None,
+        auth: tuple[str, str] | None = None,
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 10,
+        retry_for: float = 60,
+        grants: Callable[[list[str]], Mapping[str, str | None] | None] | None = None,
+        on_retry: OnRetry | None = None,
     ) -> None:
         self._create = functools.partial(
-            AsyncClient, urls, token=token, auth=auth, tls=tls, timeout=timeout, retry_for=retry_for, grants=grants, on_retry=on_retry)
+            AsyncClient,
+            urls,
+            token=token,
+            auth=auth,
+            tls=tls,
+            timeout=timeout,
+            retry_for=retry_for,
+            grants=grants,
+            on_retry=on_retry,
+        )
         self._clients = {os.getpid(): self._create()}
 
     @property
@@ -72,25 +88,74 @@ class Client:
         block_on(self._client.aclose())
 
     def publish(
-        self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
-        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
-        stored: bool = True, properties: Mapping[str, str | Sequence[str]] | None = None, response_topic: str | None = None,
+        self,
+        topic: str,
+        data: object,
+        *,
+        type: str | None = None,
+        content_type: str | None = None,
+        key: str | None = None,
+        ttl: float | None = None,
+        retain: bool = False,
+        if_match: str | None = None,
+        close: bool = False,
+        lease: float | None = None,
+        stored: bool = True,
+        properties: Mapping[str, str | Sequence[str]] | None = None,
+        response_topic: str | None = None,
         correlation_data: bytes | None = None,
     ) -> Published:
         """Publishes a message, and returns when it is on disk. See `AsyncClient.publish`."""
-        return block_on(self._client.publish(
-            topic, data, type=type, content_type=content_type, key=key, ttl=ttl, retain=retain, if_match=if_match, close=close, lease=lease,
-            stored=stored, properties=properties, response_topic=response_topic, correlation_data=correlation_data))
+        return block_on(
+            self._client.publish(
+                topic,
+                data,
+                type=type,
+                content_type=content_type,
+                key=key,
+                ttl=ttl,
+                retain=retain,
+                if_match=if_match,
+                close=close,
+                lease=lease,
+                stored=stored,
+                properties=properties,
+                response_topic=response_topic,
+                correlation_data=correlation_data,
+            )
+        )
 
     def subscribe(
-        self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
-        last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
-        timeout: float | None = None, newest: bool = False, on_refused: OnRefused | None = None,
+        self,
+        filters: str | Sequence[str],
+        *,
+        cursor: str | None = None,
+        since: str | datetime.datetime | None = None,
+        last: int | None = None,
+        retained: bool = False,
+        consumer: str | None = None,
+        include_closed: bool = False,
+        timeout: float | None = None,
+        newest: bool = False,
+        on_refused: OnRefused | None = None,
     ) -> Subscription:
         """Starts a subscription. See `AsyncClient.subscribe`."""
-        return Subscription(block_on(self._client.subscribe(
-            filters, cursor=cursor, since=since, last=last, retained=retained, consumer=consumer, include_closed=include_closed, timeout=timeout,
-            newest=newest, on_refused=on_refused)))
+        return Subscription(
+            block_on(
+                self._client.subscribe(
+                    filters,
+                    cursor=cursor,
+                    since=since,
+                    last=last,
+                    retained=retained,
+                    consumer=consumer,
+                    include_closed=include_closed,
+                    timeout=timeout,
+                    newest=newest,
+                    on_refused=on_refused,
+                )
+            )
+        )
 
     def follow(self, filters: str | Sequence[str], load: Callable[[], str]) -> Iterator[Message]:
         """Yields the messages after the state that `load` has fetched. See `AsyncClient.follow`."""
@@ -108,12 +173,22 @@ class Client:
         return block_on(self._client.history(topic, before=before, limit=limit))
 
     @contextlib.contextmanager
-    def write_run(self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> Iterator[RunWriter]:
+    def write_run(
+        self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT
+    ) -> Iterator[RunWriter]:
         """Shows the work inside the `with` block as a run. See `AsyncClient.write_run`."""
         with self._writing(topic, ttl, lease, wait, is_relay=False) as writer:
             yield writer
 
-    def relay(self, topic: str, source: Iterable[object], *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> Relayed:
+    def relay(
+        self,
+        topic: str,
+        source: Iterable[object],
+        *,
+        ttl: float | None = None,
+        lease: float = LEASE,
+        wait: float = WAIT,
+    ) -> Relayed:
         """Writes what `source` yields as a run, and then closes the source. See `AsyncClient.relay`.
 
         The source runs on the calling thread. After `stop(topic)` the topic is closed at once, but this call only returns when the source
@@ -149,6 +224,7 @@ class Client:
 
     def read_run(self, topic: str, *, start_within: float = START_WITHIN) -> Iterator[Run]:
         """Reads a run from its beginning. See `AsyncClient.read_run`."""
+
         async def step() -> Run | None:
             return await anext(runs, None)
 

@@ -35,8 +35,15 @@ class AsyncClient:
     """
 
     def __init__(
-        self, urls: str | Sequence[str], *, token: Token | None = None, auth: tuple[str, str] | None = None,
-        tls: ssl.SSLContext | None = None, timeout: float = 10, retry_for: float = 60, grants: Grants | None = None,
+        self,
+        urls: str | Sequence[str],
+        *,
+        token: Token | None = None,
+        auth: tuple[str, str] | None = None,
+        tls: ssl.SSLContext | None = None,
+        timeout: float = 10,
+        retry_for: float = 60,
+        grants: Grants | None = None,
         on_retry: OnRetry | None = None,
     ) -> None:
         self._transport = Transport(urls, token, auth, tls, timeout, retry_for, grants, on_retry)
@@ -44,8 +51,15 @@ class AsyncClient:
         self._poller = Poller(self._transport)
         self._writers: Writers | None = None
         self._connect_writers: Callable[[asyncio.AbstractEventLoop], AsyncClient] = lambda loop: AsyncClient(
-            urls, token=bound_to(loop, token), auth=auth, tls=tls, timeout=timeout, retry_for=RETRY_ROUND, grants=bound_to(loop, grants),
-            on_retry=on_retry)
+            urls,
+            token=bound_to(loop, token),
+            auth=auth,
+            tls=tls,
+            timeout=timeout,
+            retry_for=RETRY_ROUND,
+            grants=bound_to(loop, grants),
+            on_retry=on_retry,
+        )
 
     async def __aenter__(self) -> "AsyncClient":
         return self
@@ -62,9 +76,21 @@ class AsyncClient:
             await self._transport.close()
 
     async def publish(
-        self, topic: str, data: object, *, type: str | None = None, content_type: str | None = None, key: str | None = None,
-        ttl: float | None = None, retain: bool = False, if_match: str | None = None, close: bool = False, lease: float | None = None,
-        stored: bool = True, properties: Mapping[str, str | Sequence[str]] | None = None, response_topic: str | None = None,
+        self,
+        topic: str,
+        data: object,
+        *,
+        type: str | None = None,
+        content_type: str | None = None,
+        key: str | None = None,
+        ttl: float | None = None,
+        retain: bool = False,
+        if_match: str | None = None,
+        close: bool = False,
+        lease: float | None = None,
+        stored: bool = True,
+        properties: Mapping[str, str | Sequence[str]] | None = None,
+        response_topic: str | None = None,
         correlation_data: bytes | None = None,
     ) -> Published:
         """Publishes text, bytes, or any other value as JSON, and returns when the message is on disk.
@@ -80,21 +106,40 @@ class AsyncClient:
         payload, default_type = encode(data)
         key = secrets.token_hex(16) if key is None else key
         fields: dict[str, str | bool | None] = {
-            "datacontenttype": content_type or default_type, "key": key, "type": type or None, "ifMatch": if_match, "ttl": _duration(ttl),
-            "lease": _duration(lease), "retain": retain or None, "close": close or None, "stored": None if stored else False,
+            "datacontenttype": content_type or default_type,
+            "key": key,
+            "type": type or None,
+            "ifMatch": if_match,
+            "ttl": _duration(ttl),
+            "lease": _duration(lease),
+            "retain": retain or None,
+            "close": close or None,
+            "stored": None if stored else False,
         }
         try:
             return await self._publisher.publish(
-                topic, payload, {name: value for name, value in fields.items() if value is not None},
-                Properties(properties or {}, response_topic, correlation_data))
+                topic,
+                payload,
+                {name: value for name, value in fields.items() if value is not None},
+                Properties(properties or {}, response_topic, correlation_data),
+            )
         except TidingsError as error:
             error.key = key
             raise
 
     async def subscribe(
-        self, filters: str | Sequence[str], *, cursor: str | None = None, since: str | datetime.datetime | None = None,
-        last: int | None = None, retained: bool = False, consumer: str | None = None, include_closed: bool = False,
-        timeout: float | None = None, newest: bool = False, on_refused: OnRefused | None = None,
+        self,
+        filters: str | Sequence[str],
+        *,
+        cursor: str | None = None,
+        since: str | datetime.datetime | None = None,
+        last: int | None = None,
+        retained: bool = False,
+        consumer: str | None = None,
+        include_closed: bool = False,
+        timeout: float | None = None,
+        newest: bool = False,
+        on_refused: OnRefused | None = None,
     ) -> AsyncSubscription:
         """Starts a subscription. It receives every message that is published after this call has returned.
 
@@ -108,7 +153,9 @@ class AsyncClient:
         """
         if isinstance(since, datetime.datetime):
             since = since.astimezone(datetime.UTC).isoformat(timespec="milliseconds")
-        subscription = AsyncSubscription(self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused)
+        subscription = AsyncSubscription(
+            self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused
+        )
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
 
@@ -135,7 +182,9 @@ class AsyncClient:
         return await read_history(self._transport, topic, before, limit)
 
     @contextlib.asynccontextmanager
-    async def write_run(self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT) -> AsyncIterator[RunWriter]:
+    async def write_run(
+        self, topic: str, *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT
+    ) -> AsyncIterator[RunWriter]:
         """Shows the work inside the `with` block as a run, which ends with the block: as `complete`, `stopped` or `failed` (see `RunError`).
 
         It needs `manage` for the topic, and `subscribe` for it and for `TOPIC/stop`.
@@ -147,7 +196,13 @@ class AsyncClient:
             yield writer
 
     async def relay(
-        self, topic: str, source: AsyncIterable[object], *, ttl: float | None = None, lease: float = LEASE, wait: float = WAIT,
+        self,
+        topic: str,
+        source: AsyncIterable[object],
+        *,
+        ttl: float | None = None,
+        lease: float = LEASE,
+        wait: float = WAIT,
     ) -> Relayed:
         """Writes what `source` yields as a run, like `write_run` and `RunWriter.write`, and then closes the source.
 
@@ -175,7 +230,9 @@ class AsyncClient:
 
         A run that is not stored after `start_within` seconds has expired.
         """
-        async for run in read_run(self._transport, await self.subscribe(topic, since="earliest", include_closed=True), topic, start_within):
+        async for run in read_run(
+            self._transport, await self.subscribe(topic, since="earliest", include_closed=True), topic, start_within
+        ):
             yield run
 
     async def stop(self, topic: str) -> None:
@@ -235,6 +292,7 @@ async def _writing(writer: RunWriter) -> AsyncIterator[RunWriter]:
 
 async def _read(source: AsyncIterable[object], writer: RunWriter) -> None:
     """Passes the pieces to the writer. If the run ends first, this interrupts a source that waits for its next piece."""
+
     async def copy() -> None:
         async for piece in source:
             writer.write(piece)

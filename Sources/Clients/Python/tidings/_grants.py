@@ -22,7 +22,11 @@ def needing_grants(filters: Sequence[str], token: str | None, action: Action) ->
     names = ("publish", "manage") if action == "publish" else ("subscribe",)
     lists = [permissions.get(name) for name in names] if isinstance(permissions, dict) else []
     allowed = [str(filter) for each in lists if isinstance(each, list) for filter in each]
-    return [topic for topic in filters if "+" not in topic and "#" not in topic and not any(matches(filter, topic) for filter in allowed)]
+    return [
+        topic
+        for topic in filters
+        if "+" not in topic and "#" not in topic and not any(matches(filter, topic) for filter in allowed)
+    ]
 
 
 class GrantCache:
@@ -45,7 +49,9 @@ class GrantCache:
 
     def discard(self, grants: Mapping[str, str]) -> None:
         for topic, grant in grants.items():
-            if topic in self._known and self._known[topic][0] == grant:  # Otherwise another request has renewed it already.
+            if (
+                topic in self._known and self._known[topic][0] == grant
+            ):  # Otherwise another request has renewed it already.
                 del self._known[topic]
 
     def _enqueue(self, topic: str) -> Call:

@@ -44,4 +44,8 @@ def _was_present(response: httpx.Response) -> bool:
 def _decode(response: httpx.Response) -> tuple[list[Message], str | None]:
     page: dict[str, Any] = response.json()
     cluster = parse_cursor(page["cursor"])[0] if page["events"] else ""
-    return [decode_message(event, f"v1~{cluster}~{event['position']}") for event in page["events"] if event.get("type") != CLOSED], page.get("before")
+    return [
+        decode_message(event, f"v1~{cluster}~{event['position']}")
+        for event in page["events"]
+        if event.get("type") != CLOSED
+    ], page.get("before")

@@ -85,8 +85,17 @@ class Snapshot:
 
 
 def decode_page(response: httpx.Response) -> Page:
-    page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
-    return Page(page["events"], page["cursor"], page.get("gap"), page.get("closed", False), len(response.content), page.get("origins", {}))
+    page: Any = (
+        {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
+    )
+    return Page(
+        page["events"],
+        page["cursor"],
+        page.get("gap"),
+        page.get("closed", False),
+        len(response.content),
+        page.get("origins", {}),
+    )
 
 
 def items_of(events: list[Any], cursor: str, origins: dict[str, str]) -> tuple[str, list[Message]]:
@@ -126,10 +135,19 @@ def decode_message(event: dict[str, Any], cursor: str) -> Message:
     if "correlationData_base64" in event:
         correlation_data = base64.b64decode(event["correlationData_base64"])
     return Message(
-        topic=event["topic"], data=base64.b64decode(event["data_base64"]) if "data_base64" in event else event.get("data"),
-        type=event.get("type"), content_type=event.get("datacontenttype"), time=datetime.datetime.fromisoformat(event["time"]),
-        position=event.get("position", ""), retained=event.get("retained", False), cursor=cursor, sender=event.get("sender"),
-        properties=event.get("properties", {}), response_topic=event.get("responseTopic"), correlation_data=correlation_data)
+        topic=event["topic"],
+        data=base64.b64decode(event["data_base64"]) if "data_base64" in event else event.get("data"),
+        type=event.get("type"),
+        content_type=event.get("datacontenttype"),
+        time=datetime.datetime.fromisoformat(event["time"]),
+        position=event.get("position", ""),
+        retained=event.get("retained", False),
+        cursor=cursor,
+        sender=event.get("sender"),
+        properties=event.get("properties", {}),
+        response_topic=event.get("responseTopic"),
+        correlation_data=correlation_data,
+    )
 
 
 def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:
@@ -145,7 +163,9 @@ def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:
         first, packed = part.split("-", 1)
         width = int(packed[0])
         for index, at in enumerate(range(1, len(packed), width)):
-            if number := sum(DIGITS.index(digit) * 64**power for power, digit in enumerate(reversed(packed[at:at + width]))):
+            if number := sum(
+                DIGITS.index(digit) * 64**power for power, digit in enumerate(reversed(packed[at : at + width]))
+            ):
                 offsets[int(first) + index] = number - 1
     return cluster, offsets
 

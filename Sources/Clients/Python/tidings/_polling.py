@@ -16,7 +16,9 @@ from ._transport import SharedGrantError, Transport
 WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
 MAX_FILTERS = 1_024  # in one request; this is the limit of a node
 MAX_BACKLOG = 1_048_576  # bytes that a shared poll keeps for a slow subscription. The log keeps the rest
-JOIN_DELAY = 0.05  # seconds for which new members are collected, because a long-poll that is interrupted costs its connection
+JOIN_DELAY = (
+    0.05  # seconds for which new members are collected, because a long-poll that is interrupted costs its connection
+)
 
 
 class Inbox:
@@ -46,13 +48,22 @@ class Poller:
         self._polls: list[SharedPoll] = []
 
     async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
-        return await self.transport.request("POST", "/v1/events", decode_page, body={"topics": filters, **parameters}, topics=filters, forever=forever)
+        return await self.transport.request(
+            "POST", "/v1/events", decode_page, body={"topics": filters, **parameters}, topics=filters, forever=forever
+        )
 
     async def refusal_of(self, filters: list[str], forever: bool) -> ForbiddenError | None:
         """Asks whether the client may read these filters, with the token and the grants that it has."""
         try:
             await self.transport.request(
-                "POST", "/v1/events", decode_page, body={"topics": filters, "limit": 1}, topics=filters, renews="nothing", forever=forever)
+                "POST",
+                "/v1/events",
+                decode_page,
+                body={"topics": filters, "limit": 1},
+                topics=filters,
+                renews="nothing",
+                forever=forever,
+            )
         except ForbiddenError as error:
             return error
         return None
@@ -61,7 +72,11 @@ class Poller:
         cluster, offsets = parse_cursor(inbox.end)
         self._polls = [poll for poll in self._polls if poll.filter_count > 0]
         # With `newest`, the node must see how far behind this one subscription is.
-        usable = (poll for poll in self._polls if poll.cluster == cluster and poll.last_split == inbox.last_split and not inbox.newest)
+        usable = (
+            poll
+            for poll in self._polls
+            if poll.cluster == cluster and poll.last_split == inbox.last_split and not inbox.newest
+        )
         poll = next((poll for poll in usable if poll.filter_count + len(inbox.filters) <= self.max_filters), None)
         if poll is None:
             poll = SharedPoll(self, cluster, inbox.last_split, inbox.newest)
@@ -159,7 +174,9 @@ class SharedPoll:
             except (AuthenticationError, ForbiddenError, InvalidRequestError) as error:
                 if len(self._members) == 1 and not self._joining:
                     self._wake(next(iter(self._members)), error)
-                elif isinstance(error, InvalidRequestError):  # Each member was accepted alone, so they are too many together.
+                elif isinstance(
+                    error, InvalidRequestError
+                ):  # Each member was accepted alone, so they are too many together.
                     self._poller.max_filters = min(self._poller.max_filters, self.filter_count // 2)
                 return self._dissolve()
             # A request without a wait is never interrupted, so a stream of new members cannot keep the others from their messages.
@@ -192,11 +209,26 @@ class SharedPoll:
     async def _request(self, wait: int) -> Page | None:
         """Returns `None` if new members have interrupted the request."""
         transport = self._poller.transport
-        query = {"topics": list(self._by_filter), "cursor": format_cursor(self.cluster, self._offsets), "newest": self._newest, "wait": wait}
+        query = {
+            "topics": list(self._by_filter),
+            "cursor": format_cursor(self.cluster, self._offsets),
+            "newest": self._newest,
+            "wait": wait,
+        }
         # The members must not wait behind subscriptions that are only starting. After a refusal, each of them finds out alone whether it needs new grants.
-        request = transport.spawn(transport.request(
-            "POST", "/v1/events", decode_page, body=query, topics=list(self._by_filter), renews="all" if len(self._members) == 1 else "token",
-            wait=wait, forever=True, takes_turns=False))
+        request = transport.spawn(
+            transport.request(
+                "POST",
+                "/v1/events",
+                decode_page,
+                body=query,
+                topics=list(self._by_filter),
+                renews="all" if len(self._members) == 1 else "token",
+                wait=wait,
+                forever=True,
+                takes_turns=False,
+            )
+        )
         self._interruption = asyncio.get_running_loop().create_future()
         try:
             either: list[asyncio.Future[Any]] = [request, self._interruption]
@@ -228,7 +260,9 @@ class SharedPoll:
             inbox.backlog = (inbox.backlog if inbox.items else 0) + page.size * len(events) // len(page.events)
             inbox.items.extend(items_of(events, inbox.end, page.origins)[1])
             self._wake(inbox)
-            if inbox.backlog >= MAX_BACKLOG or any(event.get("type") == CLOSED and event["topic"] in inbox.filters for event in events):
+            if inbox.backlog >= MAX_BACKLOG or any(
+                event.get("type") == CLOSED and event["topic"] in inbox.filters for event in events
+            ):
                 self._remove(inbox)
         # After a split, each member finds out alone which shards it needs.
         if page.is_closed or new_shards:

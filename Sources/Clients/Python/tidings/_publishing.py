@@ -19,13 +19,21 @@ from ._transport import Credentials, Transport, refusal
 
 MAX_BATCH = 262_144  # bytes in one request, until a node or a proxy refuses that as too large
 MAX_GRANT_HEADER = 6_000  # bytes of the grants of one request. Common proxies accept a header of 8 KiB
-STALL = 0.1  # seconds after which a request no longer holds up the next one, because its node or one of its shards may hang
+STALL = (
+    0.1  # seconds after which a request no longer holds up the next one, because its node or one of its shards may hang
+)
 BATCH_PATH = "/v1/publish"
 TEXT = "text/plain; charset=utf-8"
 # The header of a single publish for each field of an event. `retain` is its method.
 HEADERS = {
-    "datacontenttype": "Content-Type", "key": "Idempotency-Key", "type": "Tidings-Event", "ifMatch": "If-Match", "ttl": "Tidings-TTL",
-    "lease": "Tidings-Lease", "close": "Tidings-Close", "stored": "Tidings-Stored",
+    "datacontenttype": "Content-Type",
+    "key": "Idempotency-Key",
+    "type": "Tidings-Event",
+    "ifMatch": "If-Match",
+    "ttl": "Tidings-TTL",
+    "lease": "Tidings-Lease",
+    "close": "Tidings-Close",
+    "stored": "Tidings-Stored",
 }
 
 
@@ -103,7 +111,9 @@ class Publisher:
         self._max_batch = MAX_BATCH
         self._queues: dict[_Route, tuple[collections.deque[_Waiting], asyncio.Task[None]]] = {}
 
-    async def publish(self, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties) -> Published:
+    async def publish(
+        self, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties
+    ) -> Published:
         """`fields` are those of an event in a batch."""
         for name, value in fields.items():
             # A batch would accept more than headers do, and the size of a message must not decide what is valid.
@@ -111,7 +121,12 @@ class Publisher:
                 raise InvalidRequestError(f"The {name} is empty, or contains a line break or outer spaces. Correct it.")
         line = None
         if len(payload) <= self._max_batch:
-            event: dict[str, object] = {"topic": topic, "data_base64": base64.b64encode(payload).decode(), **fields, **properties.fields()}
+            event: dict[str, object] = {
+                "topic": topic,
+                "data_base64": base64.b64encode(payload).decode(),
+                **fields,
+                **properties.fields(),
+            }
             line = json.dumps(event, ensure_ascii=False, separators=(",", ":")).encode() + b"\n"
         can_wait = "lease" in fields and "type" not in fields and not payload
 
@@ -128,21 +143,43 @@ class Publisher:
         return await self._transport.retry(attempt, [topic], action="publish")
 
     async def _send_alone(
-        self, url: str, credentials: Credentials, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties,
+        self,
+        url: str,
+        credentials: Credentials,
+        topic: str,
+        payload: bytes,
+        fields: dict[str, str | bool],
+        properties: Properties,
     ) -> Published:
         """Without base64 and the fields around it, a payload can be as large as the node allows."""
-        headers = {HEADERS[name]: value if isinstance(value, str) else json.dumps(value) for name, value in fields.items() if name != "retain"}
+        headers = {
+            HEADERS[name]: value if isinstance(value, str) else json.dumps(value)
+            for name, value in fields.items()
+            if name != "retain"
+        }
         # httpx would resolve the levels `.` and `..`, and publish to another topic.
-        levels = [level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level) for level in topic.split("/")]
+        levels = [
+            level.replace(".", "%2E") if level in (".", "..") else urllib.parse.quote(level)
+            for level in topic.split("/")
+        ]
         return await self._transport.send(
-            url, credentials, "PUT" if "retain" in fields else "POST", "/v1/topics/" + "/".join(levels),
-            lambda response: _published(response.json()), body=payload, headers=headers | properties.headers())
+            url,
+            credentials,
+            "PUT" if "retain" in fields else "POST",
+            "/v1/topics/" + "/".join(levels),
+            lambda response: _published(response.json()),
+            body=payload,
+            headers=headers | properties.headers(),
+        )
 
     def _enqueue(self, route: _Route, line: bytes, grants: tuple[str, ...]) -> asyncio.Future[Published | None]:
         if route not in self._queues or self._queues[route][1].done():
             queue: collections.deque[_Waiting] = collections.deque()
             # In the first caller's context, an instrumented httpx would give that caller's trace and baggage to the messages of all others.
-            self._queues[route] = queue, contextvars.Context().run(lambda: self._transport.spawn(self._drain(route, queue)))
+            self._queues[route] = (
+                queue,
+                contextvars.Context().run(lambda: self._transport.spawn(self._drain(route, queue))),
+            )
         waiting = _Waiting(line, grants, asyncio.get_running_loop().create_future())
         self._queues[route][0].append(waiting)
         return waiting.result
@@ -167,14 +204,26 @@ class Publisher:
     async def _send_batch(self, route: _Route, batch: list[_Waiting]) -> None:
         def decode(response: httpx.Response) -> list[Published | Exception | None]:
             return [
-                refusal(route.url, BATCH_PATH, result["error"]["status"], result["error"]) if "error" in result else _published(result)
-                for _, result in zip(batch, response.json()["results"], strict=True)]
+                refusal(route.url, BATCH_PATH, result["error"]["status"], result["error"])
+                if "error" in result
+                else _published(result)
+                for _, result in zip(batch, response.json()["results"], strict=True)
+            ]
 
         body = b"".join(waiting.line for waiting in batch)
-        credentials = Credentials(route.token, tuple(dict.fromkeys(grant for waiting in batch for grant in waiting.grants)))
+        credentials = Credentials(
+            route.token, tuple(dict.fromkeys(grant for waiting in batch for grant in waiting.grants))
+        )
         try:
             outcomes = await self._transport.send(
-                route.url, credentials, "POST", BATCH_PATH, decode, body=body, headers={"Content-Type": "application/x-ndjson"})
+                route.url,
+                credentials,
+                "POST",
+                BATCH_PATH,
+                decode,
+                body=body,
+                headers={"Content-Type": "application/x-ndjson"},
+            )
         except Exception as error:
             if isinstance(error, TidingsError) and error.status == 413:
                 self._max_batch = min(self._max_batch, len(body) // 2)

@@ -38,7 +38,9 @@ class Piece:
 
     def __post_init__(self) -> None:
         if self.type in (STARTED, "stopped", "failed"):
-            raise ValueError(f"The type '{self.type}' begins or ends a run. Raise RunError to fail, or choose another type.")
+            raise ValueError(
+                f"The type '{self.type}' begins or ends a run. Raise RunError to fail, or choose another type."
+            )
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -78,7 +80,9 @@ def _with_message(run: Run, message: Message) -> Run:
     return Run(pieces=(*run.pieces, piece))
 
 
-async def read_run(transport: Transport, subscription: AsyncSubscription, topic: str, start_within: float) -> AsyncGenerator[Run, None]:
+async def read_run(
+    transport: Transport, subscription: AsyncSubscription, topic: str, start_within: float
+) -> AsyncGenerator[Run, None]:
     run = None
     has_started = False
     patience = start_within
@@ -120,6 +124,7 @@ async def _may_be_stored(transport: Transport, topic: str) -> bool:
 
 async def queued_at(transport: Transport, topic: str) -> str | None:
     """Returns the position of the topic's newest message, if that has the type `queued`."""
+
     def decode(response: httpx.Response) -> str | None:
         if "Tidings-Behind" in response.headers:
             raise UnavailableError(f"The shard of {topic} has no leader.")

@@ -15,7 +15,9 @@ from ._errors import ForbiddenError, InvalidRequestError
 from ._messages import CLOSED, Gap, Message, Snapshot, items_of
 from ._polling import Inbox, Poller
 
-RECENT = 1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
+RECENT = (
+    1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
+)
 RELOAD_PAUSE = 1  # seconds before `follow` loads again, because the next cursor can have a gap too
 FULL_EVENTS = 1_000  # a node ends a response after this many events
 LARGE_PAGE = 262_144  # bytes. A node also ends a response before the event that would exceed 1 MiB, so this one or the next is large
@@ -30,11 +32,19 @@ class AsyncSubscription:
     """
 
     def __init__(
-        self, poller: Poller, filters: list[str], consumer: str | None, include_closed: bool, timeout: float | None, newest: bool,
+        self,
+        poller: Poller,
+        filters: list[str],
+        consumer: str | None,
+        include_closed: bool,
+        timeout: float | None,
+        newest: bool,
         on_refused: OnRefused | None,
     ) -> None:
         if on_refused and consumer is not None:
-            raise InvalidRequestError("A consumer cannot continue without one of its topics. Pass either consumer or on_refused.")
+            raise InvalidRequestError(
+                "A consumer cannot continue without one of its topics. Pass either consumer or on_refused."
+            )
         self.cursor = ""
         """Subscribe with this cursor to continue after the last item that this subscription has returned."""
         self._poller = poller
@@ -65,7 +75,12 @@ class AsyncSubscription:
             raise ValueError("Only a consumer can acknowledge. Subscribe with consumer=NAME.")
         path = f"/v1/consumers/{urllib.parse.quote(self._consumer)}/ack"
         await self._poller.transport.request(
-            "POST", path, lambda response: str(response.json()["cursor"]), body={"cursor": item.cursor}, topics=self._inbox.filters)
+            "POST",
+            path,
+            lambda response: str(response.json()["cursor"]),
+            body={"cursor": item.cursor},
+            topics=self._inbox.filters,
+        )
 
     async def _start(self, start: dict[str, object]) -> None:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.
@@ -101,7 +116,9 @@ class AsyncSubscription:
             if inbox.poll and not inbox.items:
                 inbox.poll.settle(inbox)
                 self.cursor = self._seen.add_to(inbox.end)
-            raise TimeoutError(f"No message has arrived on {', '.join(inbox.filters)} within {self._timeout} s.") from None
+            raise TimeoutError(
+                f"No message has arrived on {', '.join(inbox.filters)} within {self._timeout} s."
+            ) from None
 
     async def _advance(self) -> None:
         inbox = self._inbox
@@ -117,7 +134,11 @@ class AsyncSubscription:
 
         The node's answer does not list them, so halving finds them.
         """
-        if not self._on_refused or len(self._inbox.filters) == 1 or not (error := await self._poller.refusal_of(suspects, forever)):
+        if (
+            not self._on_refused
+            or len(self._inbox.filters) == 1
+            or not (error := await self._poller.refusal_of(suspects, forever))
+        ):
             return False
         if middle := len(suspects) // 2:
             return any([await self._drop_refused(half, forever) for half in (suspects[:middle], suspects[middle:])])
@@ -127,7 +148,11 @@ class AsyncSubscription:
 
     def _has_item(self) -> bool:
         items = self._inbox.items
-        while items and isinstance(first := items[0], Message) and (self._seen.has(first) or (first.type == CLOSED and not self._include_closed)):
+        while (
+            items
+            and isinstance(first := items[0], Message)
+            and (self._seen.has(first) or (first.type == CLOSED and not self._include_closed))
+        ):
             self._pop()
         return bool(items)
 

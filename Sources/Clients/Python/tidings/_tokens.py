@@ -18,8 +18,16 @@ Spawn = Callable[[Coroutine[Any, Any, Any]], asyncio.Task[Any]]
 
 
 def create_token(
-    secret: str | bytes, user: str | int, *, publish: str | Sequence[str] = (), subscribe: str | Sequence[str] = (),
-    manage: str | Sequence[str] = (), stamp: str | Sequence[str] = (), server: bool = False, admin: bool = False, expires_in: float = 600,
+    secret: str | bytes,
+    user: str | int,
+    *,
+    publish: str | Sequence[str] = (),
+    subscribe: str | Sequence[str] = (),
+    manage: str | Sequence[str] = (),
+    stamp: str | Sequence[str] = (),
+    server: bool = False,
+    admin: bool = False,
+    expires_in: float = 600,
     claims: Mapping[str, object] | None = None,
 ) -> str:
     """Signs a token (a JWT with HS256) that allows `user` to use these filters for `expires_in` seconds.
@@ -29,12 +37,20 @@ def create_token(
     as their `sender`. `server` frees your application from the limits of users, and `admin` controls the cluster: give neither to a browser.
     """
     optional = {"manage": as_list(manage), "stamp": as_list(stamp), "server": server, "admin": admin}
-    permissions = {"publish": as_list(publish), "subscribe": as_list(subscribe)} | {name: value for name, value in optional.items() if value}
+    permissions = {"publish": as_list(publish), "subscribe": as_list(subscribe)} | {
+        name: value for name, value in optional.items() if value
+    }
     return _sign(secret, user, expires_in, {"jti": secrets.token_hex(8), "tidings": permissions, **(claims or {})})
 
 
 def create_grant(
-    secret: str | bytes, user: str | int, topic: str, *, publish: bool = False, expires_in: float = 3600, claims: Mapping[str, object] | None = None,
+    secret: str | bytes,
+    user: str | int,
+    topic: str,
+    *,
+    publish: bool = False,
+    expires_in: float = 3600,
+    claims: Mapping[str, object] | None = None,
 ) -> str:
     """Signs a grant that allows `user` to read one topic and to be present in it, for `expires_in` seconds, and at most for a day.
 
@@ -96,7 +112,9 @@ async def call(function: Callable[..., Any], *arguments: object) -> Any:
 class TokenCache:
     """Keeps the result of the application's token function until it is about to expire or a node refuses it."""
 
-    def __init__(self, function: Callable[[], str | None | Awaitable[str | None]], timeout: float, spawn: Spawn) -> None:
+    def __init__(
+        self, function: Callable[[], str | None | Awaitable[str | None]], timeout: float, spawn: Spawn
+    ) -> None:
         self._function = function
         self._timeout = timeout
         self._spawn = spawn

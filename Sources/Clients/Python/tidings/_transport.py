@@ -15,7 +15,14 @@ from typing import Any, Literal, TypeVar
 import httpx
 
 from ._errors import (
-    AddressError, AuthenticationError, ConflictError, ForbiddenError, InvalidRequestError, PositionGoneError, TidingsError, TopicClosedError,
+    AddressError,
+    AuthenticationError,
+    ConflictError,
+    ForbiddenError,
+    InvalidRequestError,
+    PositionGoneError,
+    TidingsError,
+    TopicClosedError,
     UnavailableError,
 )
 from ._grants import Action, GrantCache, Grants, needing_grants
@@ -51,8 +58,15 @@ class Transport:
     """The connections to the nodes. Requests go to one node until it fails, and then to the next."""
 
     def __init__(
-        self, urls: str | Sequence[str], token: Token | None, auth: tuple[str, str] | None, tls: ssl.SSLContext | None,
-        timeout: float, retry_for: float, grants: Grants | None, on_retry: OnRetry | None,
+        self,
+        urls: str | Sequence[str],
+        token: Token | None,
+        auth: tuple[str, str] | None,
+        tls: ssl.SSLContext | None,
+        timeout: float,
+        retry_for: float,
+        grants: Grants | None,
+        on_retry: OnRetry | None,
     ) -> None:
         self._urls = [_checked_url(url) for url in as_list(urls)]
         if not self._urls:
@@ -60,7 +74,9 @@ class Transport:
         if token is not None and auth is not None:
             raise ValueError("Pass either token or auth, not both.")
         if not 0 <= retry_for <= LONGEST_RETRY:
-            raise ValueError(f"retry_for must be 0 to {LONGEST_RETRY} seconds. A later retry could store a message twice.")
+            raise ValueError(
+                f"retry_for must be 0 to {LONGEST_RETRY} seconds. A later retry could store a message twice."
+            )
         self._token = TokenCache(token, timeout, self.spawn) if callable(token) else token
         self._grants = GrantCache(grants, timeout, self.spawn) if grants else None
         self._on_retry = on_retry
@@ -99,17 +115,29 @@ class Transport:
         return task
 
     async def request(
-        self, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: Mapping[str, object] | None = None,
-        topics: Sequence[str] = (), renews: Renewal = "all", wait: float = 0, forever: bool = False, takes_turns: bool = True,
+        self,
+        method: str,
+        path: str,
+        decode: Callable[[httpx.Response], T],
+        *,
+        body: Mapping[str, object] | None = None,
+        topics: Sequence[str] = (),
+        renews: Renewal = "all",
+        wait: float = 0,
+        forever: bool = False,
+        takes_turns: bool = True,
     ) -> T:
         """Returns the decoded response. The request must be safe to repeat. `wait` is the time that the node may hold it."""
+
         async def attempt(url: str, credentials: Credentials) -> T:
             document = body
             if body and credentials.grants:  # A header has no room for many.
                 document = {**body, "grants": credentials.grants}
                 credentials = Credentials(credentials.token, ())
             encoded = b"" if document is None else json.dumps(document).encode()
-            return await self.send(url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait)
+            return await self.send(
+                url, credentials, method, path, decode, body=encoded, headers=JSON_HEADERS, wait=wait
+            )
 
         return await self.retry(attempt, topics, renews=renews, forever=forever, takes_turns=takes_turns)
 
@@ -128,8 +156,14 @@ class Transport:
             release()
 
     async def retry(
-        self, attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]], topics: Sequence[str], *, action: Action = "subscribe",
-        renews: Renewal = "all", forever: bool = False, takes_turns: bool = False,
+        self,
+        attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]],
+        topics: Sequence[str],
+        *,
+        action: Action = "subscribe",
+        renews: Renewal = "all",
+        forever: bool = False,
+        takes_turns: bool = False,
     ) -> T:
         """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
         deadline = time.monotonic() + self._retry_for
@@ -146,9 +180,15 @@ class Transport:
                     async with self._turn() if takes_turns else contextlib.nullcontext():
                         index = self._current  # Only now, because an earlier turn may have found that a node hangs.
                         token = await self._get_token()
-                        return await self._run(attempt(self._urls[index], Credentials(token, tuple(filter(None, grants.values())))))
+                        return await self._run(
+                            attempt(self._urls[index], Credentials(token, tuple(filter(None, grants.values()))))
+                        )
                 except (AuthenticationError, ForbiddenError):
-                    if has_renewed or renews == "nothing" or not (isinstance(self._token, TokenCache) or (grants and renews == "all")):
+                    if (
+                        has_renewed
+                        or renews == "nothing"
+                        or not (isinstance(self._token, TokenCache) or (grants and renews == "all"))
+                    ):
                         raise
                     if isinstance(self._token, TokenCache):
                         self._token.discard(token)
@@ -171,7 +211,9 @@ class Transport:
                 delay = self._delay(failures, failure)
                 if not forever:
                     if time.monotonic() >= deadline and failures >= len(self._urls):
-                        last = UnavailableError(f"{failure} Gave up after {self._retry_for:g} s. Check the address and the cluster, and try again.")
+                        last = UnavailableError(
+                            f"{failure} Gave up after {self._retry_for:g} s. Check the address and the cluster, and try again."
+                        )
                         last.status = failure.status
                         raise last from failure.__cause__
                     delay = max(0, min(delay, deadline - time.monotonic()))
@@ -239,8 +281,16 @@ class Transport:
             raise UnavailableError(f"The token function has failed: {error!r}.") from error
 
     async def send(
-        self, url: str, credentials: Credentials, method: str, path: str, decode: Callable[[httpx.Response], T], *, body: bytes,
-        headers: Mapping[str, str], wait: float = 0,
+        self,
+        url: str,
+        credentials: Credentials,
+        method: str,
+        path: str,
+        decode: Callable[[httpx.Response], T],
+        *,
+        body: bytes,
+        headers: Mapping[str, str],
+        wait: float = 0,
     ) -> T:
         """Makes one attempt."""
         fields = {name.encode(): value.encode() for name, value in headers.items()}
@@ -248,7 +298,9 @@ class Transport:
             fields[b"Tidings-Grant"] = ",".join(grant.strip() for grant in credentials.grants).encode()
         if (token := credentials.token) is not None:
             if not token.strip().isprintable():
-                raise AuthenticationError("The token contains a line break or another character that a header cannot have. Check it.")
+                raise AuthenticationError(
+                    "The token contains a line break or another character that a header cannot have. Check it."
+                )
             fields[b"Authorization"] = b"Bearer " + token.strip().encode()
         timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
         try:
@@ -257,10 +309,14 @@ class Transport:
             raise InvalidRequestError("The topic is too long. Use a shorter one.") from None
         except httpx.LocalProtocolError:
             # The original error could show the token.
-            raise InvalidRequestError("A key, type or token is empty, or contains a character that a header cannot have. Correct it.") from None
+            raise InvalidRequestError(
+                "A key, type or token is empty, or contains a character that a header cannot have. Correct it."
+            ) from None
         except (httpx.RequestError, OSError) as cause:
             if "CERTIFICATE_VERIFY_FAILED" in str(cause) or "WRONG_VERSION_NUMBER" in str(cause):
-                raise AddressError(f"TLS with {url} has failed: {cause}. Check the address, or pass the node's CA in tls.") from cause
+                raise AddressError(
+                    f"TLS with {url} has failed: {cause}. Check the address, or pass the node's CA in tls."
+                ) from cause
             error = UnavailableError(f"No answer from {url}: {cause!r}.")
             if not isinstance(cause, (httpx.ConnectError, httpx.ConnectTimeout)):
                 error.outcome = "unknown"
@@ -285,12 +341,19 @@ class _BusyError(UnavailableError):
 def _checked_url(text: str) -> str:
     try:
         url = httpx.URL(text)
-        if url.scheme in ("http", "https") and url.host and not (url.userinfo or url.query or url.fragment) and (url.port or 0) < 65536:
+        if (
+            url.scheme in ("http", "https")
+            and url.host
+            and not (url.userinfo or url.query or url.fragment)
+            and (url.port or 0) < 65536
+        ):
             return text.rstrip("/")
     except httpx.InvalidURL:
         pass
     # The message does not repeat the address, which may contain a password.
-    raise AddressError("An address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in token or auth.")
+    raise AddressError(
+        "An address is not valid. Write it like http://127.0.0.1:8080, and pass credentials in token or auth."
+    )
 
 
 def _not_a_node(url: str, status: int) -> TidingsError:

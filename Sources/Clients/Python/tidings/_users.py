@@ -42,7 +42,10 @@ class Disconnected:
 async def members(transport: Transport, topic: str) -> Presence:
     def decode(response: httpx.Response) -> Presence:
         result = response.json()
-        found = (Member(each["id"], each.get("data"), datetime.datetime.fromisoformat(each["since"])) for each in result["members"])
+        found = (
+            Member(each["id"], each.get("data"), datetime.datetime.fromisoformat(each["since"]))
+            for each in result["members"]
+        )
         return Presence(result["count"], tuple(found))
 
     # The answer for a filter lists topics instead.

@@ -28,7 +28,9 @@ if TYPE_CHECKING:
 LEASE = 20  # seconds after which the node ends the topic of a writer that has disappeared
 WAIT = 10  # seconds for which a producer waits for a node that stores nothing
 GRACE = 5  # seconds that a writer has to tell its readers when it is cancelled, or its client is closed
-RETRY_ROUND = 3  # seconds after which the back-off begins again, so that a node that is back is found well within `WAIT`
+RETRY_ROUND = (
+    3  # seconds after which the back-off begins again, so that a node that is back is found well within `WAIT`
+)
 ROUND_PAUSE = 1  # seconds between two rounds, at most
 PROGRESS_INTERVAL = 0.2  # seconds between two reports of progress, at least
 MAX_PIECES = 1_000  # that wait to be stored; beyond that, a relay slows its source down
@@ -91,7 +93,9 @@ class RunWriter:
     stay in order through retries. All coroutines of this class run on that loop.
     """
 
-    def __init__(self, writers: "Writers", topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> None:
+    def __init__(
+        self, writers: "Writers", topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool
+    ) -> None:
         self.error: Exception | None = None
         """Why readers may not get the whole run, or `None`."""
         self._writers = writers
@@ -128,7 +132,9 @@ class RunWriter:
         """Adds text, or a `Piece` with another type, to the run. `None` and empty text are skipped."""
         typed = piece if isinstance(piece, Piece) else Piece("text", piece)
         # Models send empty text between their words. The result of a tool counts even if it is empty.
-        is_empty = typed.type in JOINED and (typed.data is None or (isinstance(typed.data, (str, bytes)) and not typed.data))
+        is_empty = typed.type in JOINED and (
+            typed.data is None or (isinstance(typed.data, (str, bytes)) and not typed.data)
+        )
         if is_empty or self._has_ended or self._has_given_up:
             return
         encoded = self._encode(typed.type, typed.data)
@@ -139,7 +145,11 @@ class RunWriter:
             self._size += sum(part.size for part in parts)
             is_over = self._size > MAX_BUFFER
         if is_over:
-            self._give_up(UnavailableError(f"More than {MAX_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less."))
+            self._give_up(
+                UnavailableError(
+                    f"More than {MAX_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less."
+                )
+            )
         elif was_empty:
             self._loop.call_soon_threadsafe(self._notify)
 
@@ -187,7 +197,9 @@ class RunWriter:
             else:
                 await self._wait_for_node(task.done, since=time.monotonic())
             if not task.done() and not self.error:
-                self.error = UnavailableError("No node has stored its end yet. If this process exits first, readers see the run as failed.")
+                self.error = UnavailableError(
+                    "No node has stored its end yet. If this process exits first, readers see the run as failed."
+                )
                 log.warning("The run %s has ended. %s", self._topic, self.error)
         # After a request to stop, it is normal that the source of a relay fails.
         return self._cause if self._is_relay and self._is_working and not is_interrupt else error
@@ -217,12 +229,18 @@ class RunWriter:
             encoded = _Encoded(type, *encode(data))
         except (TypeError, ValueError, RecursionError) as error:
             return self._omit(type, f"It is not valid text or JSON: {error}.")
-        return encoded if encoded.is_text or len(encoded.payload) <= MAX_PIECE else self._omit(type, "It is too large for a message.")
+        return (
+            encoded
+            if encoded.is_text or len(encoded.payload) <= MAX_PIECE
+            else self._omit(type, "It is too large for a message.")
+        )
 
     def _omit(self, type: str, reason: str) -> _Encoded:
         """Returns what readers get in place of a piece."""
         if not self._has_omitted:
-            log.warning("The run %s omits a piece of the type %r, and does not log further ones. %s", self._topic, type, reason)
+            log.warning(
+                "The run %s omits a piece of the type %r, and does not log further ones. %s", self._topic, type, reason
+            )
         self._has_omitted = True
         return _Encoded(OMITTED, *encode({"type": type}))
 
@@ -230,7 +248,9 @@ class RunWriter:
         self._changed.set()
         self._changed = asyncio.Event()
 
-    async def _wait_until(self, condition: Callable[[], object], deadline: Callable[[], float] = lambda: math.inf) -> None:
+    async def _wait_until(
+        self, condition: Callable[[], object], deadline: Callable[[], float] = lambda: math.inf
+    ) -> None:
         while not condition() and (seconds := deadline() - time.monotonic()) > 0:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(None if seconds == math.inf else seconds):
@@ -267,6 +287,7 @@ class RunWriter:
 
     async def _claim(self) -> None:
         """Stores `started` if the topic is empty or queued. Of two writers, the node lets only one do that."""
+
         async def start(after: str) -> None:
             # Readers cannot see a lease. Without a message, a model that thinks would look like a run that has expired.
             await self._publish("", type=STARTED, ttl=self._ttl, lease=self._lease, if_match=after)
@@ -279,15 +300,21 @@ class RunWriter:
                     raise
                 await start(position)
         except ConflictError:
-            raise RunTakenError(f"The run {self._topic} already has a writer. Leave the work to it, or use a new topic.") from None
+            raise RunTakenError(
+                f"The run {self._topic} already has a writer. Leave the work to it, or use a new topic."
+            ) from None
         except TopicClosedError:
-            raise RunTakenError(f"The run {self._topic} has already ended. Use a new topic for another attempt.") from None
+            raise RunTakenError(
+                f"The run {self._topic} has already ended. Use a new topic for another attempt."
+            ) from None
 
     async def _store_all(self) -> None:
         progress_at = -math.inf
 
         def is_progress_due() -> bool:
-            return self._progress is not None and (time.monotonic() >= progress_at or (self._has_ended and not self._pieces))
+            return self._progress is not None and (
+                time.monotonic() >= progress_at or (self._has_ended and not self._pieces)
+            )
 
         while not self._has_given_up:
             if is_progress_due():
@@ -302,7 +329,9 @@ class RunWriter:
                 return
             else:
                 await self._wait_until(
-                    lambda: self._pieces or self._has_ended or self._has_given_up, lambda: progress_at if self._progress else math.inf)
+                    lambda: self._pieces or self._has_ended or self._has_given_up,
+                    lambda: progress_at if self._progress else math.inf,
+                )
 
     async def _store_next(self) -> None:
         """Stores the first piece, together with the text that follows it. They count as waiting until they are stored."""
@@ -310,7 +339,10 @@ class RunWriter:
             first = self._pieces[0]
             payload, count = bytearray(first.payload), 1
             for following in itertools.islice(self._pieces, 1, None):
-                if not (first.is_text and following.is_text and following.type == first.type) or len(payload) + len(following.payload) > MAX_JOINED:
+                if (
+                    not (first.is_text and following.is_text and following.type == first.type)
+                    or len(payload) + len(following.payload) > MAX_JOINED
+                ):
                     break
                 payload += following.payload
                 count += 1
@@ -326,7 +358,9 @@ class RunWriter:
         # Plain text has no event type, so that `EventSource` passes it to `onmessage`.
         event_type = None if message.type == "text" else message.type
         try:
-            await self._publish(message.payload, deadline, content_type=message.content_type, type=event_type, ttl=self._ttl)
+            await self._publish(
+                message.payload, deadline, content_type=message.content_type, type=event_type, ttl=self._ttl
+            )
             self._count += 1
         except InvalidRequestError as error:
             if message.type == OMITTED:
@@ -341,14 +375,21 @@ class RunWriter:
             if self._has_given_up:
                 await self._publish(INCOMPLETE, type="failed", ttl=self._ttl, close=True)
             elif self._ending:
-                await self._publish(_reason(self._cause) if self._ending == "failed" else "", type=self._ending, ttl=self._ttl, close=True)
+                await self._publish(
+                    _reason(self._cause) if self._ending == "failed" else "",
+                    type=self._ending,
+                    ttl=self._ttl,
+                    close=True,
+                )
             else:
                 await self._publish("", properties={FIRST_EVENT: STARTED}, close=True)
         except Exception as error:
             self._give_up(error)
 
     async def _publish(self, data: object, deadline: float = math.inf, **options: Any) -> None:
-        await self._persist(functools.partial(self._client.publish, self._topic, data, key=secrets.token_hex(16), **options), deadline)
+        await self._persist(
+            functools.partial(self._client.publish, self._topic, data, key=secrets.token_hex(16), **options), deadline
+        )
 
     async def _persist(self, request: Callable[[], Awaitable[T]], deadline: float = math.inf) -> T:
         """Repeats a request while no node answers: as long as the work lasts, and then for `LONGEST_RETRY`."""
@@ -373,7 +414,9 @@ class RunWriter:
                 if isinstance(item, Message):
                     return self._request_stop()
         except Exception as error:
-            log.warning("The run %s continues, but can no longer be stopped: %s: %s", self._topic, type(error).__name__, error)
+            log.warning(
+                "The run %s continues, but can no longer be stopped: %s: %s", self._topic, type(error).__name__, error
+            )
 
     async def _keep_lease(self) -> None:
         # No renewal waits for an earlier one, whose node may hang.

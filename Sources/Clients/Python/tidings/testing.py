@@ -31,17 +31,33 @@ def start_node(*options: str) -> Iterator[str]:
     """
     program = shutil.which(os.environ.get("TIDINGS_BINARY") or _installed_program() or "tidings")
     if program is None:
-        raise FileNotFoundError("Cannot find the program 'tidings'. Add it to the PATH, or set TIDINGS_BINARY to its path.")
+        raise FileNotFoundError(
+            "Cannot find the program 'tidings'. Add it to the PATH, or set TIDINGS_BINARY to its path."
+        )
     # The variables of the developer's own node must not configure this one.
     environment = {name: value for name, value in os.environ.items() if not name.startswith("TIDINGS_")}
     with tempfile.TemporaryDirectory(prefix="tidings-") as folder:
         log = pathlib.Path(folder, "log")
-        command = [program, "serve", "--data", f"{folder}/data", "--http", "127.0.0.1:0", "--mqtt", "off", "--log-format", "json", *options]
+        command = [
+            program,
+            "serve",
+            "--data",
+            f"{folder}/data",
+            "--http",
+            "127.0.0.1:0",
+            "--mqtt",
+            "off",
+            "--log-format",
+            "json",
+            *options,
+        ]
         with log.open("wb") as sink:
             process = subprocess.Popen(command, stdin=subprocess.DEVNULL, stdout=sink, stderr=sink, env=environment)
         try:
             deadline = time.monotonic() + START_WITHIN
-            while not (started := re.search(r'"event":"started".*"http":"([^",]+)[",]', log.read_text(errors="replace"))):
+            while not (
+                started := re.search(r'"event":"started".*"http":"([^",]+)[",]', log.read_text(errors="replace"))
+            ):
                 if process.poll() is not None or time.monotonic() > deadline:
                     raise RuntimeError(f"The node did not start. Its log:\n{log.read_text(errors='replace')}")
                 time.sleep(0.01)

@@ -22,7 +22,8 @@ export function signedIn() {
 
 // This covers the requests of tidings.js too, which knows no passwords. The page's policy allows requests only to this node.
 const plainFetch = fetch;
-globalThis.fetch = (url, init = {}) => plainFetch(url, { ...init, headers: { ...(authorization && { Authorization: authorization }), ...init.headers } });
+globalThis.fetch = (url, init = {}) =>
+  plainFetch(url, { ...init, headers: { ...(authorization && { Authorization: authorization }), ...init.headers } });
 
 let skew = 0;
 /** The node's time. The browser's clock may be wrong. */
@@ -38,7 +39,11 @@ export function query(parameters = {}) {
 export async function send(method, path, parameters, { json, ...init } = {}) {
   if (json) Object.assign(init, { body: JSON.stringify(json), headers: { "Content-Type": "application/json" } });
   // With the origin, because the page's own address can contain a password, with which fetch() does not work.
-  const response = await fetch(location.origin + path + query(parameters), { method, cache: "no-store", ...init }).catch((cause) => {
+  const response = await fetch(location.origin + path + query(parameters), {
+    method,
+    cache: "no-store",
+    ...init,
+  }).catch((cause) => {
     throw new Error("This node does not respond.", { cause });
   });
   const difference = Date.parse(response.headers.get("Date")) - Date.now();
@@ -73,7 +78,12 @@ export function say(element, words) {
 export function element(tag, className, ...children) {
   const made = document.createElement(tag);
   if (className) made.className = className;
-  made.append(...children.flat(Infinity).filter((child) => child || child === 0).map((child) => (child instanceof Node ? child : visible(child))));
+  made.append(
+    ...children
+      .flat(Infinity)
+      .filter((child) => child || child === 0)
+      .map((child) => (child instanceof Node ? child : visible(child))),
+  );
   return made;
 }
 
@@ -81,7 +91,12 @@ export function element(tag, className, ...children) {
 export function payload(data) {
   if (data === undefined || data === "") return null;
   const hex = () => Array.from(data.slice(0, 64), (byte) => byte.toString(16).padStart(2, "0")).join(" ");
-  const text = data instanceof Uint8Array ? `${data.length} bytes: ${hex()}` : typeof data === "string" ? data : JSON.stringify(data);
+  const text =
+    data instanceof Uint8Array
+      ? `${data.length} bytes: ${hex()}`
+      : typeof data === "string"
+        ? data
+        : JSON.stringify(data);
   const shown = text.length > LONGEST ? `${text.slice(0, LONGEST)}… (${count(text.length)} characters)` : text;
   return Object.assign(element("pre"), { textContent: visible(shown, /(?![\n\t\u200d]|\r\n)[\p{Cc}\p{Cf}]/gu) });
 }
@@ -125,7 +140,12 @@ export function rate(value) {
 
 export function age(seconds) {
   if (seconds === undefined) return NONE;
-  const units = [[86_400, "d"], [3600, "h"], [60, "m"], [1, "s"]];
+  const units = [
+    [86_400, "d"],
+    [3600, "h"],
+    [60, "m"],
+    [1, "s"],
+  ];
   const first = units.findIndex(([length]) => seconds >= length);
   if (first < 0) return "0s";
   const next = units[first + 1];
@@ -137,7 +157,10 @@ export function bytes(value) {
   if (value === undefined) return NONE;
   const units = ["B", "KiB", "MiB", "GiB", "TiB"];
   let power = 0;
-  while (value >= 1024 && power < units.length - 1) { value /= 1024; power += 1; }
+  while (value >= 1024 && power < units.length - 1) {
+    value /= 1024;
+    power += 1;
+  }
   return `${power && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
 }
 

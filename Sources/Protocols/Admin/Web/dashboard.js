@@ -1,6 +1,25 @@
 // The overview of the cluster, and signing in. The node sends its status every second, and whenever something changes.
 
-import { NONE, age, authorization, authorize, byId, bytes, count, each, element, many, mark, now, rate, request, say, send, signedIn, whole } from "/common.js";
+import {
+  NONE,
+  age,
+  authorization,
+  authorize,
+  byId,
+  bytes,
+  count,
+  each,
+  element,
+  many,
+  mark,
+  now,
+  rate,
+  request,
+  say,
+  send,
+  signedIn,
+  whole,
+} from "/common.js";
 import { TRANSPORTS, showPages } from "/pages.js";
 import "/messages.js";
 
@@ -42,7 +61,8 @@ async function listen() {
       }
     } catch (error) {
       if (signedOut.aborted) return;
-      if (error.status === 401 || error.status === 403) return askToSignIn(authorization || error.status === 403 ? error.message : "");
+      if (error.status === 401 || error.status === 403)
+        return askToSignIn(authorization || error.status === 403 ? error.message : "");
       if (error.status) link("lost", error.message);
     }
     control.abort();
@@ -68,7 +88,9 @@ function link(state, words) {
 
 /** Loads the last hour, and offers what the user may do. */
 async function enter(signal) {
-  const [{ enforced, user, admin }, history] = await Promise.all(["/v1/access", "/v1/cluster/history"].map((path) => request("GET", path, {}, { signal })));
+  const [{ enforced, user, admin }, history] = await Promise.all(
+    ["/v1/access", "/v1/cluster/history"].map((path) => request("GET", path, {}, { signal })),
+  );
   samples = history.items.map(({ time, totals }) => sampleOf(totals, Date.parse(time)));
   say(byId("user"), user ?? "");
   byId("sign-out").hidden = !authorization;
@@ -94,7 +116,9 @@ byId("login").addEventListener("submit", async (event) => {
   event.preventDefault();
   const { user, secret, keep } = event.target.elements;
   const pair = new TextEncoder().encode(`${user.value}:${secret.value}`);
-  const header = user.value ? `Basic ${btoa(String.fromCharCode(...pair))}` : `Bearer ${encodeURI(secret.value.trim())}`;
+  const header = user.value
+    ? `Basic ${btoa(String.fromCharCode(...pair))}`
+    : `Bearer ${encodeURI(secret.value.trim())}`;
   say(byId("refused"), "");
   try {
     await request("GET", "/v1/access", {}, { headers: { Authorization: header } });
@@ -134,7 +158,9 @@ function show(status) {
   say(byId("node"), own);
   say(byId("cluster"), cluster.id ?? "not created yet");
   showHealth(cluster, nodes, totals);
-  const sorted = [...nodes].sort((a, b) => (a.role === "edge") - (b.role === "edge") || a.name.localeCompare(b.name, "en", { numeric: true }));
+  const sorted = [...nodes].sort(
+    (a, b) => (a.role === "edge") - (b.role === "edge") || a.name.localeCompare(b.name, "en", { numeric: true }),
+  );
   const hues = huesOf(nodes, shards);
   showNodes(sorted, here, hues);
   showShards(shards, new Map(nodes.map((node) => [node.id, node])), hues);
@@ -148,25 +174,42 @@ function showHealth(cluster, nodes, totals) {
   byId("verdict").dataset.state = cluster.state;
   say(byId("health"), cluster.state);
   const partly = `Publishing is stopped on ${cluster.refusing} of ${cluster.shards} shards.`;
-  say(byId("publishing"), { ok: "Publishing works.", partial: partly, stopped: "Publishing is stopped." }[cluster.publishing]);
+  say(
+    byId("publishing"),
+    { ok: "Publishing works.", partial: partly, stopped: "Publishing is stopped." }[cluster.publishing],
+  );
   mark(byId("alert"), "state", cluster.state);
   say(byId("alert"), cluster.state === "healthy" ? "" : cluster.state);
   const alive = nodes.filter((node) => node.state === "alive").length;
   say(byId("summary-nodes"), `${alive === nodes.length ? "" : `${alive} of `}${many(nodes.length, "node")} alive`);
   const parts = [];
-  if (cluster.shards) parts.push(`${many(cluster.shards, "shard")}${cluster.replicas > 1 ? ` × ${cluster.replicas}` : ""}`);
+  if (cluster.shards)
+    parts.push(`${many(cluster.shards, "shard")}${cluster.replicas > 1 ? ` × ${cluster.replicas}` : ""}`);
   parts.push(many(totals.topics, "topic"));
   say(byId("summary-shards"), parts.join(" · "));
-  const why = [...cluster.why ?? [], ...cluster.differences ?? [], ...cluster.notices ?? []];
+  const why = [...(cluster.why ?? []), ...(cluster.differences ?? []), ...(cluster.notices ?? [])];
   byId("why").hidden = why.length === 0;
-  each(byId("why"), why, (reason) => reason, () => element("li"), say);
+  each(
+    byId("why"),
+    why,
+    (reason) => reason,
+    () => element("li"),
+    say,
+  );
   document.title = cluster.state === "healthy" ? `${own} · Tidings` : `${cluster.state} · ${own} · Tidings`;
 }
 
 let samples = [];
 
-const slowestOf = (totals) => Object.entries(totals.latency ?? {}).sort(([, a], [, b]) => b.p99 - a.p99 || b.p50 - a.p50)[0];
-const sampleOf = (totals, at) => ({ at, publish: totals.publishRate, deliver: totals.deliverRate, client: totals.connections, latency: slowestOf(totals)?.[1].p99 });
+const slowestOf = (totals) =>
+  Object.entries(totals.latency ?? {}).sort(([, a], [, b]) => b.p99 - a.p99 || b.p50 - a.p50)[0];
+const sampleOf = (totals, at) => ({
+  at,
+  publish: totals.publishRate,
+  deliver: totals.deliverRate,
+  client: totals.connections,
+  latency: slowestOf(totals)?.[1].p99,
+});
 const CHARTS = { publish: rate, deliver: rate, client: count, latency: duration };
 
 /** The time that the charts cover: an hour, or less if the node has started since. */
@@ -214,17 +257,23 @@ function roundUp(value) {
 /** Draws a line for each period without interruptions. The latest sample is at the right end. */
 function curve(picture, name, latest, length) {
   const top = roundUp(Math.max(1, ...samples.map((sample) => sample[name] ?? 0)));
-  say(picture.parentElement.querySelector(".top"), name !== "latency" ? count(top) : top < 1000 ? `${top} ms` : `${top / 1000} s`);
+  say(
+    picture.parentElement.querySelector(".top"),
+    name !== "latency" ? count(top) : top < 1000 ? `${top} ms` : `${top / 1000} s`,
+  );
   let line = "";
   let area = "";
   let start = null;
   let last = null;
-  const end = () => { if (start !== null) area += `V32H${start}Z`; start = last = null; };
+  const end = () => {
+    if (start !== null) area += `V32H${start}Z`;
+    start = last = null;
+  };
   for (const sample of samples) {
     if (sample[name] === undefined || (last && sample.at - last > GAP)) end();
     if (sample[name] === undefined) continue;
     const x = (120 * (1 - (latest - sample.at) / length)).toFixed(2);
-    const y = (31 - 30 * sample[name] / top).toFixed(2);
+    const y = (31 - (30 * sample[name]) / top).toFixed(2);
     line += `${start === null ? "M" : "L"}${x} ${y}`;
     area += start === null ? `M${x} 32V${y}` : `L${x} ${y}`;
     start ??= x;
@@ -251,7 +300,11 @@ const FIGURES = [
   ["Up", (node) => age(node.uptime)],
   ["Leads", (node) => count(node.shards?.leader)],
   ["Follows", (node) => count(node.shards?.follower)],
-  ["Disk free", (node) => bytes(node.disk?.free) + (node.disk?.fullIn < DISK_WARNING ? `, full in ${age(node.disk.fullIn)}` : ""), (node) => node.disk?.fullIn < DISK_WARNING],
+  [
+    "Disk free",
+    (node) => bytes(node.disk?.free) + (node.disk?.fullIn < DISK_WARNING ? `, full in ${age(node.disk.fullIn)}` : ""),
+    (node) => node.disk?.fullIn < DISK_WARNING,
+  ],
   ["Published /s", (node) => rate(node.rates?.published)],
   ["Delivered /s", (node) => rate(node.rates?.delivered)],
   ["Behind", (node) => count(node.behind), (node) => node.behind > 0],
@@ -266,32 +319,41 @@ function makeNode() {
   head.scope = "row";
   head.append(element("span", "name"), element("span", "here", "this page"), element("span", "address"));
   row.append(head, element("td", "role"), element("td", "state"));
-  for (const [label] of FIGURES) row.append(element("td", "number")), row.lastChild.dataset.label = label;
+  for (const [label] of FIGURES) (row.append(element("td", "number")), (row.lastChild.dataset.label = label));
   row.append(element("td", "split"));
   for (const cell of row.querySelectorAll("td")) cell.setAttribute("role", "cell");
   return row;
 }
 
 function showNodes(nodes, here, hues) {
-  each(byId("nodes"), nodes, (node) => node.id, makeNode, (row, node) => {
-    mark(row, "state", node.state);
-    mark(row, "name", node.name);
-    const name = row.querySelector(".name");
-    say(name, node.name);
-    mark(name, "hue", hues.get(node.id));
-    row.querySelector(".here").hidden = node !== here;
-    say(row.querySelector(".address"), node.http ?? "");
-    say(row.querySelector(".role"), node.role);
-    say(row.querySelector(".state"), node.state);
-    row.querySelectorAll(".number").forEach((cell, place) => {
-      const words = FIGURES[place][1](node);
-      say(cell, words);
-      cell.classList.toggle("absent", words === NONE);
-      cell.classList.toggle("late", FIGURES[place][2]?.(node) ?? false);
-    });
-    const split = transportsOf([node]).filter((kind) => node.connections?.[kind] > 0);
-    say(row.querySelector(".split"), split.map((kind) => `${count(node.connections[kind])}\u00a0${TRANSPORTS[kind] ?? kind}`).join(" · "));
-  });
+  each(
+    byId("nodes"),
+    nodes,
+    (node) => node.id,
+    makeNode,
+    (row, node) => {
+      mark(row, "state", node.state);
+      mark(row, "name", node.name);
+      const name = row.querySelector(".name");
+      say(name, node.name);
+      mark(name, "hue", hues.get(node.id));
+      row.querySelector(".here").hidden = node !== here;
+      say(row.querySelector(".address"), node.http ?? "");
+      say(row.querySelector(".role"), node.role);
+      say(row.querySelector(".state"), node.state);
+      row.querySelectorAll(".number").forEach((cell, place) => {
+        const words = FIGURES[place][1](node);
+        say(cell, words);
+        cell.classList.toggle("absent", words === NONE);
+        cell.classList.toggle("late", FIGURES[place][2]?.(node) ?? false);
+      });
+      const split = transportsOf([node]).filter((kind) => node.connections?.[kind] > 0);
+      say(
+        row.querySelector(".split"),
+        split.map((kind) => `${count(node.connections[kind])}\u00a0${TRANSPORTS[kind] ?? kind}`).join(" · "),
+      );
+    },
+  );
 }
 
 // -- Shards
@@ -300,7 +362,13 @@ function makeShard() {
   const cell = element("li");
   const pips = element("span", "pips");
   pips.setAttribute("aria-hidden", "true");
-  cell.append(element("span", "leader"), element("span", "id"), element("span", "status"), pips, element("span", "unseen"));
+  cell.append(
+    element("span", "leader"),
+    element("span", "id"),
+    element("span", "status"),
+    pips,
+    element("span", "unseen"),
+  );
   return cell;
 }
 
@@ -318,37 +386,62 @@ function showShards(shards, nodes, hues) {
   const nameOf = (id) => nodes.get(id)?.name ?? id;
   const isLed = (shard) => shard.leader && !isDown(nodes.get(shard.leader));
   const stateOf = (shard) => (isLed(shard) || shard.state === "stalled" ? shard.state : "electing");
-  const wrong = ["stalled", "electing", "under-replicated"].map((state) => [shards.filter((shard) => stateOf(shard) === state).length, state]).filter(([number]) => number > 0);
-  say(byId("shards-note"), wrong.map(([number, state]) => `${number} ${state}`).join(", ") || (shards.length === 0 ? "none yet" : "all have a leader and all replicas"));
-  each(byId("shards"), shards, (shard) => shard.id, makeShard, (cell, shard) => {
-    const leader = isLed(shard) ? nameOf(shard.leader) : "no leader";
-    mark(cell, "state", stateOf(shard));
-    mark(cell, "leader", isLed(shard) ? leader : "");
-    mark(cell, "hue", isLed(shard) ? hues.get(shard.leader) : undefined);
-    const replicas = shard.replicas ?? [];
-    const lag = Math.max(0, ...replicas.map((replica) => replica.lag ?? 0));
-    say(cell.querySelector(".leader"), leader);
-    say(cell.querySelector(".id"), String(shard.id));
-    const words = cell.dataset.state === "ok" ? (lag > 0 ? `lag ${count(lag)}` : `term ${shard.term}`) : cell.dataset.state;
-    say(cell.querySelector(".status"), words);
-    each(cell.querySelector(".pips"), replicas, (replica) => replica.node, () => element("span", "pip"), (pip, replica) => {
-      mark(pip, "hue", hues.get(replica.node));
-      mark(pip, "is", conditionOf(replica, shard, nodes));
-      pip.classList.toggle("leads", replica.node === shard.leader);
-    });
-    const list = replicas.map((replica) => `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, lag ${whole.format(replica.lag)}`}`);
-    const text = `term ${shard.term}, ${shard.state}, committed ${whole.format(shard.committed)}, replicas: ${list.join("; ")}`;
-    say(cell.querySelector(".unseen"), text);
-    const title = `shard ${shard.id}, leader ${leader}: ${text}`;
-    if (cell.title !== title) cell.title = title;
-  });
+  const wrong = ["stalled", "electing", "under-replicated"]
+    .map((state) => [shards.filter((shard) => stateOf(shard) === state).length, state])
+    .filter(([number]) => number > 0);
+  say(
+    byId("shards-note"),
+    wrong.map(([number, state]) => `${number} ${state}`).join(", ") ||
+      (shards.length === 0 ? "none yet" : "all have a leader and all replicas"),
+  );
+  each(
+    byId("shards"),
+    shards,
+    (shard) => shard.id,
+    makeShard,
+    (cell, shard) => {
+      const leader = isLed(shard) ? nameOf(shard.leader) : "no leader";
+      mark(cell, "state", stateOf(shard));
+      mark(cell, "leader", isLed(shard) ? leader : "");
+      mark(cell, "hue", isLed(shard) ? hues.get(shard.leader) : undefined);
+      const replicas = shard.replicas ?? [];
+      const lag = Math.max(0, ...replicas.map((replica) => replica.lag ?? 0));
+      say(cell.querySelector(".leader"), leader);
+      say(cell.querySelector(".id"), String(shard.id));
+      const words =
+        cell.dataset.state === "ok" ? (lag > 0 ? `lag ${count(lag)}` : `term ${shard.term}`) : cell.dataset.state;
+      say(cell.querySelector(".status"), words);
+      each(
+        cell.querySelector(".pips"),
+        replicas,
+        (replica) => replica.node,
+        () => element("span", "pip"),
+        (pip, replica) => {
+          mark(pip, "hue", hues.get(replica.node));
+          mark(pip, "is", conditionOf(replica, shard, nodes));
+          pip.classList.toggle("leads", replica.node === shard.leader);
+        },
+      );
+      const list = replicas.map(
+        (replica) =>
+          `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, lag ${whole.format(replica.lag)}`}`,
+      );
+      const text = `term ${shard.term}, ${shard.state}, committed ${whole.format(shard.committed)}, replicas: ${list.join("; ")}`;
+      say(cell.querySelector(".unseen"), text);
+      const title = `shard ${shard.id}, leader ${leader}: ${text}`;
+      if (cell.title !== title) cell.title = title;
+    },
+  );
   if (byId("shard-details").open) showRows(shards, nameOf);
   last = { shards, nameOf };
 }
 
 let last = { shards: [], nameOf: String };
 
-byId("shard-details").addEventListener("toggle", () => byId("shard-details").open && showRows(last.shards, last.nameOf));
+byId("shard-details").addEventListener(
+  "toggle",
+  () => byId("shard-details").open && showRows(last.shards, last.nameOf),
+);
 
 const COLUMNS = [
   ["number", (shard) => shard.id],
@@ -358,7 +451,13 @@ const COLUMNS = [
   ["number", (shard) => whole.format(shard.first)],
   ["number", (shard) => whole.format(shard.committed)],
   ["number", (shard) => bytes(shard.bytes)],
-  ["", (shard, nameOf) => (shard.replicas ?? []).map(({ node, lag }) => nameOf(node) + (lag > 0 ? ` (${whole.format(lag)} behind)` : "")).join(", ")],
+  [
+    "",
+    (shard, nameOf) =>
+      (shard.replicas ?? [])
+        .map(({ node, lag }) => nameOf(node) + (lag > 0 ? ` (${whole.format(lag)} behind)` : ""))
+        .join(", "),
+  ],
 ];
 
 function showRows(shards, nameOf) {
@@ -367,21 +466,33 @@ function showRows(shards, nameOf) {
     row.append(...COLUMNS.map(([className]) => element("td", className)));
     return row;
   };
-  each(byId("shard-rows"), shards, (shard) => shard.id, make, (row, shard) => {
-    COLUMNS.forEach(([, words], place) => say(row.children[place], String(words(shard, nameOf))));
-  });
+  each(
+    byId("shard-rows"),
+    shards,
+    (shard) => shard.id,
+    make,
+    (row, shard) => {
+      COLUMNS.forEach(([, words], place) => say(row.children[place], String(words(shard, nameOf))));
+    },
+  );
 }
 
 // -- Transports
 
 /** Those with a label come first. A node can have further ones. */
 function transportsOf(nodes) {
-  return Object.keys(Object.assign({}, TRANSPORTS, ...nodes.map((node) => node.connections))).filter((kind) => kind !== "total");
+  return Object.keys(Object.assign({}, TRANSPORTS, ...nodes.map((node) => node.connections))).filter(
+    (kind) => kind !== "total",
+  );
 }
 
 function showTransports(nodes, totals) {
   const kinds = transportsOf(nodes)
-    .map((kind) => ({ kind, clients: nodes.reduce((sum, node) => sum + (node.connections?.[kind] ?? 0), 0), ...totals.latency?.[kind] }))
+    .map((kind) => ({
+      kind,
+      clients: nodes.reduce((sum, node) => sum + (node.connections?.[kind] ?? 0), 0),
+      ...totals.latency?.[kind],
+    }))
     .filter(({ kind, clients }) => clients > 0 || ["websocket", "sse", "ndjson", "longpoll", "http"].includes(kind));
   const make = () => {
     const row = element("tr");
@@ -390,13 +501,24 @@ function showTransports(nodes, totals) {
     row.append(head, ...[0, 1, 2].map(() => element("td", "number")));
     return row;
   };
-  each(byId("transports"), kinds, ({ kind }) => kind, make, (row, { kind, clients, p50, p99 }) => {
-    const words = [(TRANSPORTS[kind] ?? kind) + (kind === "http" ? " requests" : ""), count(clients), duration(p50), duration(p99)];
-    words.forEach((text, place) => {
-      say(row.children[place], text);
-      row.children[place].classList.toggle("absent", text === NONE);
-    });
-  });
+  each(
+    byId("transports"),
+    kinds,
+    ({ kind }) => kind,
+    make,
+    (row, { kind, clients, p50, p99 }) => {
+      const words = [
+        (TRANSPORTS[kind] ?? kind) + (kind === "http" ? " requests" : ""),
+        count(clients),
+        duration(p50),
+        duration(p99),
+      ];
+      words.forEach((text, place) => {
+        say(row.children[place], text);
+        row.children[place].classList.toggle("absent", text === NONE);
+      });
+    },
+  );
 }
 
 // -- Access

@@ -81,7 +81,12 @@ function draw() {
   // Single messages are highlighted. With many messages this would only flicker.
   const isCalm = waiting.length < 3 && performance.now() - drawnAt > 300;
   drawnAt = performance.now();
-  list.prepend(...waiting.splice(0).reverse().map((item) => row(item, isCalm)));
+  list.prepend(
+    ...waiting
+      .splice(0)
+      .reverse()
+      .map((item) => row(item, isCalm)),
+  );
   while (list.children.length > SHOWN) list.lastElementChild.remove();
 }
 
@@ -111,8 +116,17 @@ function row(item, isCalm) {
 function clear() {
   received = 0;
   waiting = [];
-  const hint = element("div", "empty", client ? "No messages yet. Publish one here, or in a terminal:" : "Subscribe or select a topic to see messages. Publish one here, or in a terminal:");
-  hint.append(document.createElement("br"), element("code", "", `curl -d 'hello' ${location.origin}/v1/topics/orders/42`));
+  const hint = element(
+    "div",
+    "empty",
+    client
+      ? "No messages yet. Publish one here, or in a terminal:"
+      : "Subscribe or select a topic to see messages. Publish one here, or in a terminal:",
+  );
+  hint.append(
+    document.createElement("br"),
+    element("code", "", `curl -d 'hello' ${location.origin}/v1/topics/orders/42`),
+  );
   list.replaceChildren(hint);
   byId("count").textContent = "none yet";
   byId("cursor").textContent = "";
@@ -133,7 +147,11 @@ publish.addEventListener("submit", async (event) => {
   const { topic, payload: body, type, retain } = publish.elements;
   try {
     const options = { type: type.value || undefined, retain: retain.checked, contentType: contentType(body.value) };
-    const { position } = await (client ?? connect(location.origin, signedIn())).publish(topic.value, body.value, options);
+    const { position } = await (client ?? connect(location.origin, signedIn())).publish(
+      topic.value,
+      body.value,
+      options,
+    );
     report("published", position ? `stored on disk at ${position}` : "sent, but not stored", "good");
   } catch (error) {
     report("published", error.message, "bad");

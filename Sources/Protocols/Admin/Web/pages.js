@@ -4,38 +4,82 @@ import { NONE, age, byId, bytes, count, element, many, payload, rate, request, s
 import { connect } from "/tidings.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
-export const TRANSPORTS = { websocket: "WebSocket", sse: "SSE", ndjson: "NDJSON", longpoll: "long-poll", mqtt: "MQTT", redis: "Redis", pusher: "Pusher", mercure: "Mercure", webhook: "webhook", http: "HTTP" };
+export const TRANSPORTS = {
+  websocket: "WebSocket",
+  sse: "SSE",
+  ndjson: "NDJSON",
+  longpoll: "long-poll",
+  mqtt: "MQTT",
+  redis: "Redis",
+  pusher: "Pusher",
+  mercure: "Mercure",
+  webhook: "webhook",
+  http: "HTTP",
+};
 
 const segment = encodeURIComponent;
-const lines = (text) => text.split("\n").map((line) => line.trim()).filter(Boolean);
+const lines = (text) =>
+  text
+    .split("\n")
+    .map((line) => line.trim())
+    .filter(Boolean);
 const same = (...values) => Object.fromEntries(values.map((value) => [value, value]));
 const only = (kind, ...labels) => ({ ...kind, columns: kind.columns.filter(([label]) => labels.includes(label)) });
 const found = (words) => words && link(words, "find", { search: words });
 const hostOf = (address) => address?.replace(/^\[(.*)\]:\d+$|^([^:]*):\d+$/, "$1$2");
-const transportOf = ({ transport, protocolVersion }) => [TRANSPORTS[transport] ?? transport, protocolVersion].filter(Boolean).join(" ");
-const someFilters = ({ filters, subscriptions }) => filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
-const allFilters = (filters) => filters.length > 0 && element("ul", "", filters.map((filter) => element("li", "", filter)));
+const transportOf = ({ transport, protocolVersion }) =>
+  [TRANSPORTS[transport] ?? transport, protocolVersion].filter(Boolean).join(" ");
+const someFilters = ({ filters, subscriptions }) =>
+  filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
+const allFilters = (filters) =>
+  filters.length > 0 &&
+  element(
+    "ul",
+    "",
+    filters.map((filter) => element("li", "", filter)),
+  );
 const remove = (what, explanation, path, parameters, then) =>
-  ask(`Delete ${what}?`, explanation, { verb: "Delete", isDangerous: true, run: () => request("DELETE", path, parameters), done: `Deleted ${what}.`, then });
+  ask(`Delete ${what}?`, explanation, {
+    verb: "Delete",
+    isDangerous: true,
+    run: () => request("DELETE", path, parameters),
+    done: `Deleted ${what}.`,
+    then,
+  });
 
 // -- Clients
 
 const nameOf = (client) => client.clientId || client.user || client.address || client.id;
 
 function behindOf({ behind }) {
-  const parts = [behind.entries > 0 && `up to ${many(behind.entries, "message")}`, behind.bytes > 0 && bytes(behind.bytes)].filter(Boolean);
+  const parts = [
+    behind.entries > 0 && `up to ${many(behind.entries, "message")}`,
+    behind.bytes > 0 && bytes(behind.bytes),
+  ].filter(Boolean);
   return parts.length > 0 ? badge(parts.join(", "), "wait") : "no";
 }
 
 const disconnect = (what, path, parameters, then) =>
   ask(`Disconnect ${what}?`, "A client can connect again at once. To keep it out, revoke its user.", {
-    verb: "Disconnect", isDangerous: true, run: () => request("DELETE", path, parameters), done: `Disconnected ${what}.`, then,
+    verb: "Disconnect",
+    isDangerous: true,
+    run: () => request("DELETE", path, parameters),
+    done: `Disconnected ${what}.`,
+    then,
   });
 
 const CLIENTS = {
-  path: "/v1/clients", key: ({ id }) => id, empty: "No such client is connected.",
+  path: "/v1/clients",
+  key: ({ id }) => id,
+  empty: "No such client is connected.",
   columns: [
-    ["Client", (client) => (client.transport === "mqtt" ? link(client.clientId, "device", { name: client.clientId, owner: client.owner }) : link(nameOf(client), "client", { id: client.id }))],
+    [
+      "Client",
+      (client) =>
+        client.transport === "mqtt"
+          ? link(client.clientId, "device", { name: client.clientId, owner: client.owner })
+          : link(nameOf(client), "client", { id: client.id }),
+    ],
     ["User", ({ user }) => user],
     ["Address", ({ address }) => address, "short"],
     ["Transport", transportOf, "short"],
@@ -52,7 +96,12 @@ const clients = (parameters) => [
   list(CLIENTS, parameters, {
     hint: "Search by client, user or address",
     choices: {
-      transport: { "": "All transports", ...Object.fromEntries(["mqtt", "websocket", "sse", "ndjson", "redis", "pusher", "mercure"].map((name) => [name, TRANSPORTS[name]])) },
+      transport: {
+        "": "All transports",
+        ...Object.fromEntries(
+          ["mqtt", "websocket", "sse", "ndjson", "redis", "pusher", "mercure"].map((name) => [name, TRANSPORTS[name]]),
+        ),
+      },
       behind: { "": "Behind or not", true: "Only those behind" },
     },
   }),
@@ -65,16 +114,25 @@ async function client({ id }) {
   const search = clientId || user || hostOf(first.address);
   const back = () => address("clients");
   return [
-    title(nameOf(first), "A connected client.",
+    title(
+      nameOf(first),
+      "A connected client.",
       button("Trace", () => startTrace(clientId ? "client" : user ? "user" : "address", search)),
       button("Disconnect", () => disconnect(nameOf(first), path, {}, back)),
-      user && button("Disconnect all of the user", () => disconnect(`all clients of ${user}`, "/v1/clients", { user }, back)),
-      user && button("Revoke the user", () => revoke(user))),
+      user &&
+        button("Disconnect all of the user", () => disconnect(`all clients of ${user}`, "/v1/clients", { user }, back)),
+      user && button("Revoke the user", () => revoke(user)),
+    ),
     facts(async (signal) => {
       const client = await request("GET", path, {}, { signal });
       return {
-        User: found(client.user), Address: client.address, Transport: transportOf(client), Node: client.node, Connected: when(client.since),
-        Behind: behindOf(client), Subscriptions: allFilters(client.filters) || "none",
+        User: found(client.user),
+        Address: client.address,
+        Transport: transportOf(client),
+        Node: client.node,
+        Connected: when(client.since),
+        Behind: behindOf(client),
+        Subscriptions: allFilters(client.filters) || "none",
       };
     }),
     list(REFUSALS, { search }, { heading: "Refusals", more: link("All", "refusals", { search }) }),
@@ -83,17 +141,26 @@ async function client({ id }) {
 
 // -- Refusals and traces
 
-const whoOf = ({ client, user, address }) => [found(client || user || hostOf(address)), client && user && user !== client && small("user ", user)];
+const whoOf = ({ client, user, address }) => [
+  found(client || user || hostOf(address)),
+  client && user && user !== client && small("user ", user),
+];
 
 const REFUSALS = {
-  path: "/v1/refusals", key: ({ time, count, ...rest }) => rest, empty: "Nothing was refused.",
+  path: "/v1/refusals",
+  key: ({ time, count, ...rest }) => rest,
+  empty: "Nothing was refused.",
   columns: [
     ["Client", whoOf],
     ["When", (refusal) => [when(refusal.time), refusal.count > 1 && small(`${count(refusal.count)} times`)], "short"],
     ["Reason", ({ reason }) => badge(reason, "wait")],
     ["Why", ({ detail }) => detail, "long"],
     ["Topic", ({ topic }) => topic, "long"],
-    ["From", (refusal) => [refusal.address, small([transportOf(refusal), refusal.node].filter(Boolean).join(" at "))], "short"],
+    [
+      "From",
+      (refusal) => [refusal.address, small([transportOf(refusal), refusal.node].filter(Boolean).join(" at "))],
+      "short",
+    ],
   ],
 };
 
@@ -101,62 +168,108 @@ const refusals = (parameters) => [
   title("Refusals", "What the nodes have refused and why, newest first."),
   list(REFUSALS, parameters, {
     hint: "Search by client, user, address or topic",
-    choices: { reason: { "": "All reasons", ...same("tls", "credentials", "forbidden", "invalid", "too-large", "limit", "conflict", "storage", "unavailable") } },
+    choices: {
+      reason: {
+        "": "All reasons",
+        ...same(
+          "tls",
+          "credentials",
+          "forbidden",
+          "invalid",
+          "too-large",
+          "limit",
+          "conflict",
+          "storage",
+          "unavailable",
+        ),
+      },
+    },
   }),
 ];
 
 const TRACED = { client: "Client identifier", user: "User", address: "Address", topic: "Topic or filter" };
-const subjectOf = (trace) => Object.keys(TRACED).filter((name) => trace[name]).map((name) => `${name} ${trace[name]}`).join(", ");
+const subjectOf = (trace) =>
+  Object.keys(TRACED)
+    .filter((name) => trace[name])
+    .map((name) => `${name} ${trace[name]}`)
+    .join(", ");
 
 const startTrace = (what = "client", value = "") =>
   ask("Start a trace", "All nodes record what happens, with the beginning of each payload.", {
     fields: [
-      field("What", "what", { choices: TRACED, value: what }), field("Name", "value", { value, required: true }),
+      field("What", "what", { choices: TRACED, value: what }),
+      field("Name", "value", { value, required: true }),
       field("For", "length", { choices: { "5m": "5 minutes", "15m": "15 minutes", "1h": "1 hour" } }),
     ],
-    verb: "Start", run: ({ what, value, length }) => request("POST", "/v1/traces", { [what]: value, for: length }),
-    done: "The trace has started.", then: ({ id }) => address("trace", { id }),
+    verb: "Start",
+    run: ({ what, value, length }) => request("POST", "/v1/traces", { [what]: value, for: length }),
+    done: "The trace has started.",
+    then: ({ id }) => address("trace", { id }),
   });
 
-const removeTrace = (id) => remove("the trace", "It stops, and its events are forgotten.", `/v1/traces/${segment(id)}`, {}, () => address("traces"));
+const removeTrace = (id) =>
+  remove("the trace", "It stops, and its events are forgotten.", `/v1/traces/${segment(id)}`, {}, () =>
+    address("traces"),
+  );
 
 const traces = () => [
-  title("Traces", "Record everything about one client or topic for some minutes.", button("Start a trace", () => startTrace(), "")),
-  list({
-    load: (_, signal) => request("GET", "/v1/traces", {}, { signal }), // there are few, so this list has no pages
-    key: ({ id }) => id, empty: "There are no traces.",
-    columns: [
-      ["Of", (trace) => link(subjectOf(trace), "trace", { id: trace.id })],
-      ["State", ({ running }) => (running ? badge("running", "good") : badge("ended"))],
-      ["Started", ({ started }) => when(started), "short"],
-      ["End", ({ until }) => when(until), "short"],
-      ["Events", ({ events }) => count(events), "number"],
-      ["", ({ id }) => actions(button("Delete", () => removeTrace(id)))],
-    ],
-  }, {}),
+  title(
+    "Traces",
+    "Record everything about one client or topic for some minutes.",
+    button("Start a trace", () => startTrace(), ""),
+  ),
+  list(
+    {
+      load: (_, signal) => request("GET", "/v1/traces", {}, { signal }), // there are few, so this list has no pages
+      key: ({ id }) => id,
+      empty: "There are no traces.",
+      columns: [
+        ["Of", (trace) => link(subjectOf(trace), "trace", { id: trace.id })],
+        ["State", ({ running }) => (running ? badge("running", "good") : badge("ended"))],
+        ["Started", ({ started }) => when(started), "short"],
+        ["End", ({ until }) => when(until), "short"],
+        ["Events", ({ events }) => count(events), "number"],
+        ["", ({ id }) => actions(button("Delete", () => removeTrace(id)))],
+      ],
+    },
+    {},
+  ),
 ];
 
 async function trace({ id, search }) {
   const known = (await request("GET", "/v1/traces")).items.find((trace) => trace.id === id);
   let number = 0; // Events have no identifier, and can be equal.
   return [
-    title(known ? `Trace of ${subjectOf(known)}` : "Trace", "Its events, oldest first.", button("Delete", () => removeTrace(id))),
-    list({
-      path: `/v1/traces/${segment(id)}`, key: () => number++, empty: "Nothing has happened.",
-      summary: ({ running, dropped }) => {
-        number = 0;
-        return [running ? "The trace is running." : "The trace has ended.", dropped > 0 && ` It has dropped ${many(dropped, "older event")}.`];
+    title(
+      known ? `Trace of ${subjectOf(known)}` : "Trace",
+      "Its events, oldest first.",
+      button("Delete", () => removeTrace(id)),
+    ),
+    list(
+      {
+        path: `/v1/traces/${segment(id)}`,
+        key: () => number++,
+        empty: "Nothing has happened.",
+        summary: ({ running, dropped }) => {
+          number = 0;
+          return [
+            running ? "The trace is running." : "The trace has ended.",
+            dropped > 0 && ` It has dropped ${many(dropped, "older event")}.`,
+          ];
+        },
+        columns: [
+          ["Time", ({ time }) => clock(time), "short"],
+          ["Event", ({ event }) => badge(event, event === "refused" ? "wait" : "")],
+          ["Client", whoOf],
+          ["Topic", ({ topic }) => topic, "long"],
+          ["Details", (event) => [event.detail ?? event.reason, payload(event.payload)], "long"],
+          ["Size", (event) => event.bytes !== undefined && bytes(event.bytes), "number"],
+          ["Node", ({ node }) => node],
+        ],
       },
-      columns: [
-        ["Time", ({ time }) => clock(time), "short"],
-        ["Event", ({ event }) => badge(event, event === "refused" ? "wait" : "")],
-        ["Client", whoOf],
-        ["Topic", ({ topic }) => topic, "long"],
-        ["Details", (event) => [event.detail ?? event.reason, payload(event.payload)], "long"],
-        ["Size", (event) => event.bytes !== undefined && bytes(event.bytes), "number"],
-        ["Node", ({ node }) => node],
-      ],
-    }, { search }, { hint: "Search the events", rows: 200 }),
+      { search },
+      { hint: "Search the events", rows: 200 },
+    ),
   ];
 }
 
@@ -168,37 +281,76 @@ const FIGURES = [
   ["Size", (topic) => bytes(topic.bytes), "number"],
   ["Last message", ({ updated }) => when(updated), "number"],
 ];
-const sumOf = ({ total }) => `${many(total.topics, "topic")} · ${rate(total.rate)} messages /s · ${count(total.messages)} published, ${bytes(total.bytes)}`;
+const sumOf = ({ total }) =>
+  `${many(total.topics, "topic")} · ${rate(total.rate)} messages /s · ${count(total.messages)} published, ${bytes(total.bytes)}`;
 
 const TOPICS = {
-  path: "/v1/cluster/topics", key: ({ name }) => name, empty: "There are no topics.",
-  columns: [["Topic", ({ name, hasValue, closed }) => [link(name, "topic", { name }), hasValue && badge("value"), closed && badge("closed")]], ...FIGURES],
+  path: "/v1/cluster/topics",
+  key: ({ name }) => name,
+  empty: "There are no topics.",
+  columns: [
+    [
+      "Topic",
+      ({ name, hasValue, closed }) => [
+        link(name, "topic", { name }),
+        hasValue && badge("value"),
+        closed && badge("closed"),
+      ],
+    ],
+    ...FIGURES,
+  ],
 };
 
 const topics = (parameters) => [
   title("Topics", "All stored topics. The counts include messages that have expired, but not unstored ones."),
-  list({ ...TOPICS, summary: sumOf }, { sort: "rate", ...parameters }, {
-    hint: "Search by name", choices: { sort: { rate: "Busiest first", messages: "Most messages first", bytes: "Largest first", name: "By name" } },
-  }),
+  list(
+    { ...TOPICS, summary: sumOf },
+    { sort: "rate", ...parameters },
+    {
+      hint: "Search by name",
+      choices: {
+        sort: { rate: "Busiest first", messages: "Most messages first", bytes: "Largest first", name: "By name" },
+      },
+    },
+  ),
 ];
 
 /** Links to the levels of the tree above a topic or a prefix. */
-const pathTo = (name) => [link("All topics", "tree"), name.split("/").slice(0, -1).map((level, place, levels) => [" / ", link(level || "(empty)", "tree", { prefix: `${levels.slice(0, place + 1).join("/")}/` })])];
+const pathTo = (name) => [
+  link("All topics", "tree"),
+  name
+    .split("/")
+    .slice(0, -1)
+    .map((level, place, levels) => [
+      " / ",
+      link(level || "(empty)", "tree", { prefix: `${levels.slice(0, place + 1).join("/")}/` }),
+    ]),
+];
 
 const tree = ({ prefix = "", search }) => [
   title("Topic tree", pathTo(prefix), link("Show the busiest", "topics", { search: prefix })),
-  list({
-    path: "/v1/cluster/tree", key: ({ name }) => name, empty: "There are no topics here.", summary: sumOf,
-    columns: [
-      ["Name", ({ name, topics, isTopic }) => {
-        const level = name.slice(prefix.length) || "(empty)";
-        const below = topics > (isTopic ? 1 : 0) && link(`${level}/`, "tree", { prefix: `${name}/` });
-        return [isTopic && link(level, "topic", { name }), isTopic && below && " and ", below];
-      }],
-      ["Topics", ({ topics }) => count(topics), "number"],
-      ...FIGURES,
-    ],
-  }, { prefix, search }, { hint: "Search below this level" }),
+  list(
+    {
+      path: "/v1/cluster/tree",
+      key: ({ name }) => name,
+      empty: "There are no topics here.",
+      summary: sumOf,
+      columns: [
+        [
+          "Name",
+          ({ name, topics, isTopic }) => {
+            const level = name.slice(prefix.length) || "(empty)";
+            const below = topics > (isTopic ? 1 : 0) && link(`${level}/`, "tree", { prefix: `${name}/` });
+            return [isTopic && link(level, "topic", { name }), isTopic && below && " and ", below];
+          },
+        ],
+        ["Topics", ({ topics }) => count(topics), "number"],
+        ...FIGURES,
+      ],
+    },
+    { prefix, search },
+    { hint: "Search below this level" },
+  ),
 ];
 
 /** Returns a topic's current value as text or bytes, or why it cannot be read. */
@@ -214,14 +366,19 @@ async function valueOf(path, signal) {
 
 /** Returns a page of a topic's messages: the newest first, or with `since` the oldest first. */
 async function readMessages(topic, { since, limit, after }, signal) {
-  const [path, start] = since ? ["/v1/events", after ? { cursor: after } : { since }] : ["/v1/history", { before: after }];
+  const [path, start] = since
+    ? ["/v1/events", after ? { cursor: after } : { since }]
+    : ["/v1/history", { before: after }];
   const text = await (await send("GET", path, { topic, limit, ...start }, { signal })).text();
   // Numbers in payloads keep all their digits, if the browser can do that.
-  const { events, before, cursor } = JSON.parse(text, (_, value, context) => (typeof value === "number" && context ? JSON.rawJSON(context.source) : value));
+  const { events, before, cursor } = JSON.parse(text, (_, value, context) =>
+    typeof value === "number" && context ? JSON.rawJSON(context.source) : value,
+  );
   return { items: events, next: since ? events.length > 0 && cursor : before };
 }
 
-const payloadOf = ({ data, data_base64: base64 }) => payload(base64 === undefined ? data : Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)));
+const payloadOf = ({ data, data_base64: base64 }) =>
+  payload(base64 === undefined ? data : Uint8Array.from(atob(base64), (byte) => byte.charCodeAt(0)));
 
 const RUN_STATES = { running: "good", complete: "good", failed: "bad" };
 
@@ -249,7 +406,12 @@ function runOf(topic, leaving) {
     }
     if (!run) return {};
     const report = run.pieces.findLast(({ type }) => type === "progress");
-    return { Run: badge(run.state, RUN_STATES[run.state]), Reason: run.reason, Progress: report && payload(report.data), Text: payload(run.text) };
+    return {
+      Run: badge(run.state, RUN_STATES[run.state]),
+      Reason: run.reason,
+      Progress: report && payload(report.data),
+      Text: payload(run.text),
+    };
   });
   return section;
 }
@@ -259,7 +421,9 @@ const MEMBERS = {
     const { count, members, truncated } = await request("GET", "/v1/presence", { topic, limit, after }, { signal });
     return { count, items: members, next: truncated && members.at(-1).id };
   },
-  key: ({ id }) => id, empty: "Nobody has entered it.", summary: ({ count }) => count > 0 && many(count, "member"),
+  key: ({ id }) => id,
+  empty: "Nobody has entered it.",
+  summary: ({ count }) => count > 0 && many(count, "member"),
   columns: [
     ["Member", ({ id }) => found(id)],
     ["Data", ({ data }) => payload(data), "long"],
@@ -270,57 +434,116 @@ const MEMBERS = {
 
 const presence = (parameters) => [
   title("Presence", "The topics that users have entered, such as chat rooms."),
-  list({
-    load: async ({ search, limit }, signal) => {
-      const { topics, truncated } = await request("GET", "/v1/presence", { topic: search || "#", count: true, limit }, { signal });
-      return { items: topics, truncated };
+  list(
+    {
+      load: async ({ search, limit }, signal) => {
+        const { topics, truncated } = await request(
+          "GET",
+          "/v1/presence",
+          { topic: search || "#", count: true, limit },
+          { signal },
+        );
+        return { items: topics, truncated };
+      },
+      key: ({ topic }) => topic,
+      empty: "Nobody is present.",
+      summary: ({ truncated }) => truncated && "There are more. Use a filter to see them.",
+      columns: [
+        ["Topic", ({ topic }) => link(topic, "topic", { name: topic })],
+        ["Members", (room) => count(room.count), "number"],
+      ],
     },
-    key: ({ topic }) => topic, empty: "Nobody is present.", summary: ({ truncated }) => truncated && "There are more. Use a filter to see them.",
-    columns: [["Topic", ({ topic }) => link(topic, "topic", { name: topic })], ["Members", (room) => count(room.count), "number"]],
-  }, parameters, { hint: "Topic filter, such as rooms/#" }),
+    parameters,
+    { hint: "Topic filter, such as rooms/#" },
+  ),
 ];
 
 function topic({ name, since }, leaving) {
   const path = `/v1/topics/${segment(name)}`;
   const load = async (signal) => {
     const { items, missing } = await request("GET", "/v1/cluster/topics", { topic: name, limit: 1 }, { signal });
-    if (items.length === 0) throw new Error(missing ? `No answer from ${missing.join(", ")}.` : "Nothing is stored in this topic.");
+    if (items.length === 0)
+      throw new Error(missing ? `No answer from ${missing.join(", ")}.` : "Nothing is stored in this topic.");
     return items[0];
   };
   const watch = () => {
     location.hash = "#/playground";
-    addEventListener("hashchange", () => document.dispatchEvent(new CustomEvent("topic", { detail: name })), { once: true });
+    addEventListener("hashchange", () => document.dispatchEvent(new CustomEvent("topic", { detail: name })), {
+      once: true,
+    });
   };
-  const close = () => ask(`Close ${name}?`, "Its messages stay. Subscribers are told that nothing follows, and nobody can publish to it.", {
-    verb: "Close the topic", isDangerous: true, run: () => request("POST", path, {}, { headers: { "Tidings-Close": "true" } }), done: `Closed ${name}.`,
-  });
+  const close = () =>
+    ask(
+      `Close ${name}?`,
+      "Its messages stay. Subscribers are told that nothing follows, and nobody can publish to it.",
+      {
+        verb: "Close the topic",
+        isDangerous: true,
+        run: () => request("POST", path, {}, { headers: { "Tidings-Close": "true" } }),
+        done: `Closed ${name}.`,
+      },
+    );
   const erase = async () => {
-    const amount = await load().then((topic) => `up to ${many(topic.messages, "message")} (${bytes(topic.bytes)})`, () => "all its messages");
-    remove(name, `This deletes ${amount}, and cannot be undone.`, `/v1/streams/${segment(name)}`, {}, () => address("topics"));
+    const amount = await load().then(
+      (topic) => `up to ${many(topic.messages, "message")} (${bytes(topic.bytes)})`,
+      () => "all its messages",
+    );
+    remove(name, `This deletes ${amount}, and cannot be undone.`, `/v1/streams/${segment(name)}`, {}, () =>
+      address("topics"),
+    );
   };
   return [
-    title(name, pathTo(name), button("Watch live", watch), button("Trace", () => startTrace("topic", name)), button("Close", close), button("Delete", erase)),
+    title(
+      name,
+      pathTo(name),
+      button("Watch live", watch),
+      button("Trace", () => startTrace("topic", name)),
+      button("Close", close),
+      button("Delete", erase),
+    ),
     facts(async (signal) => {
       const topic = await load(signal);
       const figures = Object.fromEntries(FIGURES.map(([label, content]) => [label, content(topic)]));
-      return { ...figures, State: topic.closed ? "closed" : "open", "Current value": topic.hasValue && (await valueOf(path, signal)) };
+      return {
+        ...figures,
+        State: topic.closed ? "closed" : "open",
+        "Current value": topic.hasValue && (await valueOf(path, signal)),
+      };
     }),
     runOf(name, leaving),
     list(MEMBERS, { topic: name }, { heading: "Present", rows: 5 }),
-    list({ ...CLIENTS, empty: "No connected client subscribes to it." }, { topic: name }, { heading: "Subscribers", rows: 5 }),
-    list({
-      load: (parameters, signal) => readMessages(name, parameters, signal),
-      key: ({ position }) => position, empty: "No messages are stored.",
-      columns: [
-        ["Time", ({ time }) => clock(time), "short"],
-        ["Position", ({ position }) => position, "short"],
-        ["Type", ({ type }) => type],
-        ["Payload", payloadOf, "long"],
-      ],
-    }, { since }, {
-      heading: "Messages", rows: 20,
-      choices: { since: { "": "Newest first", earliest: "Oldest first", "5m": "From 5 minutes ago", "1h": "From 1 hour ago", "24h": "From 24 hours ago" } },
-    }),
+    list(
+      { ...CLIENTS, empty: "No connected client subscribes to it." },
+      { topic: name },
+      { heading: "Subscribers", rows: 5 },
+    ),
+    list(
+      {
+        load: (parameters, signal) => readMessages(name, parameters, signal),
+        key: ({ position }) => position,
+        empty: "No messages are stored.",
+        columns: [
+          ["Time", ({ time }) => clock(time), "short"],
+          ["Position", ({ position }) => position, "short"],
+          ["Type", ({ type }) => type],
+          ["Payload", payloadOf, "long"],
+        ],
+      },
+      { since },
+      {
+        heading: "Messages",
+        rows: 20,
+        choices: {
+          since: {
+            "": "Newest first",
+            earliest: "Oldest first",
+            "5m": "From 5 minutes ago",
+            "1h": "From 1 hour ago",
+            "24h": "From 24 hours ago",
+          },
+        },
+      },
+    ),
   ];
 }
 
@@ -333,95 +556,215 @@ const LAG = [
   ["Lag", ({ lag }) => (lag ? delay(lag.seconds) : NONE), "number"],
   ["Last progress", ({ updated }) => when(updated), "number"],
 ];
-const SINCE = { latest: "the newest message: skip all that wait", "5m": "5 minutes ago", "1h": "1 hour ago", "24h": "24 hours ago", earliest: "the oldest message" };
+const SINCE = {
+  latest: "the newest message: skip all that wait",
+  "5m": "5 minutes ago",
+  "1h": "1 hour ago",
+  "24h": "24 hours ago",
+  earliest: "the oldest message",
+};
 
 /** Consumers and groups differ only in their filters and members. */
 function readers(page, noun, columns) {
   const buttons = ({ name, owner, topic }) => {
     const [path, what] = [`/v1/${page}/${segment(name)}`, `the ${noun} ${name}`];
-    const reset = () => ask(`Reset ${what}?`, "It skips messages, or gets them again.", {
-      fields: field("Continue from", "since", { choices: SINCE }), verb: "Reset", isDangerous: true,
-      run: ({ since }) => request("POST", `${path}/reset`, { since, owner, topic }), done: `Reset ${what}.`,
-    });
-    return actions(button("Reset", reset), button("Delete", () => remove(what, "Its position is lost. The messages stay.", path, { owner, topic })));
+    const reset = () =>
+      ask(`Reset ${what}?`, "It skips messages, or gets them again.", {
+        fields: field("Continue from", "since", { choices: SINCE }),
+        verb: "Reset",
+        isDangerous: true,
+        run: ({ since }) => request("POST", `${path}/reset`, { since, owner, topic }),
+        done: `Reset ${what}.`,
+      });
+    return actions(
+      button("Reset", reset),
+      button("Delete", () => remove(what, "Its position is lost. The messages stay.", path, { owner, topic })),
+    );
   };
   return {
-    path: `/v1/${page}`, key: ({ name, owner, topic }) => [name, owner, topic], empty: `There are no ${page}.`,
-    columns: [["Name", ({ name }) => link(name, page, { search: name })], ["Owner", ({ owner }) => owner], ...columns, ...LAG, ["", buttons]],
+    path: `/v1/${page}`,
+    key: ({ name, owner, topic }) => [name, owner, topic],
+    empty: `There are no ${page}.`,
+    columns: [
+      ["Name", ({ name }) => link(name, page, { search: name })],
+      ["Owner", ({ owner }) => owner],
+      ...columns,
+      ...LAG,
+      ["", buttons],
+    ],
   };
 }
 
 const CONSUMERS = readers("consumers", "consumer", [["Filters", ({ topics }) => topics.join(", "), "long"]]);
-const GROUPS = readers("groups", "group", [["Filter", ({ topic }) => topic, "long"], ["Members", ({ members }) => count(members), "number"]]);
-const byLag = (kind, parameters) => list(kind, { sort: "lag", ...parameters }, { hint: "Search by name", choices: { sort: { lag: "Slowest first", name: "By name" } } });
+const GROUPS = readers("groups", "group", [
+  ["Filter", ({ topic }) => topic, "long"],
+  ["Members", ({ members }) => count(members), "number"],
+]);
+const byLag = (kind, parameters) =>
+  list(
+    kind,
+    { sort: "lag", ...parameters },
+    { hint: "Search by name", choices: { sort: { lag: "Slowest first", name: "By name" } } },
+  );
 
-const consumers = (parameters) => [title("Consumers", "Subscribers whose position the cluster stores. The lag is the age of the oldest message that waits."), byLag(CONSUMERS, parameters)];
-const groups = (parameters) => [title("Groups", "Worker groups and shared subscriptions of MQTT. The lag is the age of the oldest message that waits."), byLag(GROUPS, parameters)];
+const consumers = (parameters) => [
+  title(
+    "Consumers",
+    "Subscribers whose position the cluster stores. The lag is the age of the oldest message that waits.",
+  ),
+  byLag(CONSUMERS, parameters),
+];
+const groups = (parameters) => [
+  title(
+    "Groups",
+    "Worker groups and shared subscriptions of MQTT. The lag is the age of the oldest message that waits.",
+  ),
+  byLag(GROUPS, parameters),
+];
 
 const FORMATS = { standard: "the event, in JSON", data: "only the data", pusher: "Pusher's events" };
 const HIDDEN = "(hidden)"; // stands for the value of a header, which the node never tells
 
-const parseHeaders = (text) => Object.fromEntries(lines(text).map((line) => {
-  const [, name, value] = line.match(/^([^:]+):\s*(.+)$/) ?? [];
-  if (!name) throw new Error("Write each header like Authorization: Token abc.");
-  if (value === HIDDEN) throw new Error(`The headers are replaced together, so enter the value of ${name} again.`);
-  return [name, value];
-}));
+const parseHeaders = (text) =>
+  Object.fromEntries(
+    lines(text).map((line) => {
+      const [, name, value] = line.match(/^([^:]+):\s*(.+)$/) ?? [];
+      if (!name) throw new Error("Write each header like Authorization: Token abc.");
+      if (value === HIDDEN) throw new Error(`The headers are replaced together, so enter the value of ${name} again.`);
+      return [name, value];
+    }),
+  );
 
 async function editWebhook(name) {
   // The row may be older than the last change.
-  const { url = "", topics = [], headers: names = [], format = "standard", batch = 1, attempts = 10 } = name ? await request("GET", `/v1/webhooks/${name}`) : {};
+  const {
+    url = "",
+    topics = [],
+    headers: names = [],
+    format = "standard",
+    batch = 1,
+    attempts = 10,
+  } = name ? await request("GET", `/v1/webhooks/${name}`) : {};
   const oldHeaders = names.map((header) => `${header}: ${HIDDEN}`).join("\n");
-  ask(name ? `Change the webhook ${name}` : "Create a webhook", "The cluster posts the messages of its filters to the URL: each topic in order, signed, and at least once.", {
-    fields: [
-      !name && field("Name", "created", { required: true }), field("URL", "url", { value: url, type: "url", required: true }),
-      field("Filters, one on each line", "filters", { value: topics.join("\n"), rows: 2, required: true }),
-      field("Headers, one on each line", "headers", { value: oldHeaders, rows: 2, placeholder: "Authorization: Token abc" }),
-      element("div", "pair",
-        field("Format", "format", { choices: FORMATS, value: format }),
-        field(name ? "Continue from" : "Start from", "since", { choices: name ? { "": "where it is", ...SINCE } : { ...SINCE, latest: "new messages" } }),
-        field("Batch: most messages in a request", "batch", { value: batch, type: "number", required: true }),
-        field("Attempts, or 0 to never give up", "attempts", { value: attempts, type: "number", required: true })),
-      name && field("Secret", "secret", { choices: { "": "keep it", new: "create a new one" } }),
-    ],
-    verb: name ? "Save" : "Create", done: "Saved the webhook.",
-    run: ({ created, url, filters, headers, format, since, batch, attempts, secret }) => request(name ? "PUT" : "POST", `/v1/webhooks/${segment(name ?? created)}`, {}, {
-      json: {
-        url, topics: lines(filters), format, batch: Number(batch), attempts: Number(attempts),
-        ...(headers !== oldHeaders && { headers: parseHeaders(headers) }), ...(since && { since }), ...(secret && { newSecret: true }),
-      },
-    }),
-  });
+  ask(
+    name ? `Change the webhook ${name}` : "Create a webhook",
+    "The cluster posts the messages of its filters to the URL: each topic in order, signed, and at least once.",
+    {
+      fields: [
+        !name && field("Name", "created", { required: true }),
+        field("URL", "url", { value: url, type: "url", required: true }),
+        field("Filters, one on each line", "filters", { value: topics.join("\n"), rows: 2, required: true }),
+        field("Headers, one on each line", "headers", {
+          value: oldHeaders,
+          rows: 2,
+          placeholder: "Authorization: Token abc",
+        }),
+        element(
+          "div",
+          "pair",
+          field("Format", "format", { choices: FORMATS, value: format }),
+          field(name ? "Continue from" : "Start from", "since", {
+            choices: name ? { "": "where it is", ...SINCE } : { ...SINCE, latest: "new messages" },
+          }),
+          field("Batch: most messages in a request", "batch", { value: batch, type: "number", required: true }),
+          field("Attempts, or 0 to never give up", "attempts", { value: attempts, type: "number", required: true }),
+        ),
+        name && field("Secret", "secret", { choices: { "": "keep it", new: "create a new one" } }),
+      ],
+      verb: name ? "Save" : "Create",
+      done: "Saved the webhook.",
+      run: ({ created, url, filters, headers, format, since, batch, attempts, secret }) =>
+        request(
+          name ? "PUT" : "POST",
+          `/v1/webhooks/${segment(name ?? created)}`,
+          {},
+          {
+            json: {
+              url,
+              topics: lines(filters),
+              format,
+              batch: Number(batch),
+              attempts: Number(attempts),
+              ...(headers !== oldHeaders && { headers: parseHeaders(headers) }),
+              ...(since && { since }),
+              ...(secret && { newSecret: true }),
+            },
+          },
+        ),
+    },
+  );
 }
 
-const retry = (name) => ask(`Retry ${name} now?`, "It does not wait for the end of its back-off.", {
-  verb: "Retry", run: () => request("PUT", `/v1/webhooks/${name}`, {}, { json: {} }), done: `Retrying ${name}.`,
-});
+const retry = (name) =>
+  ask(`Retry ${name} now?`, "It does not wait for the end of its back-off.", {
+    verb: "Retry",
+    run: () => request("PUT", `/v1/webhooks/${name}`, {}, { json: {} }),
+    done: `Retrying ${name}.`,
+  });
 
-const skip = (name) => ask(`Skip the failing message of ${name}?`, "The webhook tries it once more. If that fails, the message goes to the failures, and its topic continues.", {
-  verb: "Skip", run: () => request("POST", `/v1/webhooks/${name}/skip`), done: `${name} is skipping the message.`,
-});
+const skip = (name) =>
+  ask(
+    `Skip the failing message of ${name}?`,
+    "The webhook tries it once more. If that fails, the message goes to the failures, and its topic continues.",
+    {
+      verb: "Skip",
+      run: () => request("POST", `/v1/webhooks/${name}/skip`),
+      done: `${name} is skipping the message.`,
+    },
+  );
 
 const WEBHOOKS = {
-  path: "/v1/webhooks", key: ({ name }) => name, empty: "There are no webhooks.",
+  path: "/v1/webhooks",
+  key: ({ name }) => name,
+  empty: "There are no webhooks.",
   columns: [
     ["Webhook", ({ name, url }) => [name, small(url)]],
     ["Filters", ({ topics }) => topics.join(", "), "long"],
-    ["State", ({ state, node, gaps }) => [badge(state, state === "ok" ? "good" : "bad"), node && small("on ", node), gaps > 0 && small(`${many(gaps, "gap")} by retention`)], "short"],
+    [
+      "State",
+      ({ state, node, gaps }) => [
+        badge(state, state === "ok" ? "good" : "bad"),
+        node && small("on ", node),
+        gaps > 0 && small(`${many(gaps, "gap")} by retention`),
+      ],
+      "short",
+    ],
     ["Delivered", ({ delivered }) => count(delivered), "number"],
     ["Given up", ({ givenUp }) => (givenUp > 0 ? link(count(givenUp), "failures") : 0), "number"],
     ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"],
-    ["Last error", ({ lastError: error, failedAttempts }) => error && [
-      error.reason, small(error.topic && [link(error.topic, "topic", { name: error.topic }), ` at ${error.position}, `], when(error.time), failedAttempts > 1 && `, ${count(failedAttempts)} in a row`),
-    ], "long"],
-    ["", ({ name, state }) => actions(
-      state === "failing" && [button("Retry", () => retry(name)), button("Skip", () => skip(name))], button("Change", () => editWebhook(name)),
-      button("Delete", () => remove(`the webhook ${name}`, "Messages that wait for it are not posted.", `/v1/webhooks/${name}`)))],
+    [
+      "Last error",
+      ({ lastError: error, failedAttempts }) =>
+        error && [
+          error.reason,
+          small(
+            error.topic && [link(error.topic, "topic", { name: error.topic }), ` at ${error.position}, `],
+            when(error.time),
+            failedAttempts > 1 && `, ${count(failedAttempts)} in a row`,
+          ),
+        ],
+      "long",
+    ],
+    [
+      "",
+      ({ name, state }) =>
+        actions(
+          state === "failing" && [button("Retry", () => retry(name)), button("Skip", () => skip(name))],
+          button("Change", () => editWebhook(name)),
+          button("Delete", () =>
+            remove(`the webhook ${name}`, "Messages that wait for it are not posted.", `/v1/webhooks/${name}`),
+          ),
+        ),
+    ],
   ],
 };
 
 const webhooks = (parameters) => [
-  title("Webhooks", "Consumers whose far end is a URL.", button("Create a webhook", () => editWebhook(), "")),
+  title(
+    "Webhooks",
+    "Consumers whose far end is a URL.",
+    button("Create a webhook", () => editWebhook(), ""),
+  ),
   list(WEBHOOKS, parameters, { hint: "Search by name" }),
 ];
 
@@ -436,71 +779,162 @@ function resend(failure) {
   const [webhook, { data, position }] = [failed(failure, "webhook"), failure];
   const text = typeof data === "string" ? data : JSON.stringify(data); // undefined for bytes
   // Workers get a message as it is stored.
-  const editor = webhook && text?.length <= LONGEST_REPAIR && field("Data, which you can repair", "data", { value: text, rows: 6, required: text !== "" });
+  const editor =
+    webhook &&
+    text?.length <= LONGEST_REPAIR &&
+    field("Data, which you can repair", "data", { value: text, rows: 6, required: text !== "" });
   // The field changes line ends. If the user changes nothing, the node sends the bytes that it has.
   const unchanged = editor ? editor.control.value : undefined;
-  ask(`Send the message of ${failed(failure, "topic")} again?`, `Only the ${webhook ? `webhook ${webhook}` : `group ${failed(failure, "group")}`} gets it, after newer messages of its topic.`, {
-    fields: editor || payloadOf(failure), verb: "Send again", done: "Sent the message again.",
-    run: ({ data }) => request("POST", `/v1/failures/${position}`, {}, { body: data === unchanged ? undefined : data }),
-  });
+  ask(
+    `Send the message of ${failed(failure, "topic")} again?`,
+    `Only the ${webhook ? `webhook ${webhook}` : `group ${failed(failure, "group")}`} gets it, after newer messages of its topic.`,
+    {
+      fields: editor || payloadOf(failure),
+      verb: "Send again",
+      done: "Sent the message again.",
+      run: ({ data }) =>
+        request("POST", `/v1/failures/${position}`, {}, { body: data === unchanged ? undefined : data }),
+    },
+  );
 }
 
-const discard = (failure) => ask(`Discard the message of ${failed(failure, "topic")}?`, "It can then no longer be sent again. The original stays in its topic.", {
-  verb: "Discard", isDangerous: true, run: () => request("DELETE", `/v1/failures/${failure.position}`), done: "Discarded the message.",
-});
+const discard = (failure) =>
+  ask(
+    `Discard the message of ${failed(failure, "topic")}?`,
+    "It can then no longer be sent again. The original stays in its topic.",
+    {
+      verb: "Discard",
+      isDangerous: true,
+      run: () => request("DELETE", `/v1/failures/${failure.position}`),
+      done: "Discarded the message.",
+    },
+  );
 
 const FAILURES = {
   load: (parameters, signal) => readMessages("$tidings/failures", parameters, signal),
-  key: ({ position }) => position, empty: "There are no failures.",
+  key: ({ position }) => position,
+  empty: "There are no failures.",
   columns: [
-    ["Message", (failure) => [link(failed(failure, "topic"), "topic", { name: failed(failure, "topic") }), small("at ", failed(failure, "position"))]],
-    ["Receiver", (failure) => ["webhook", "group"].map((kind) => failed(failure, kind) && [link(failed(failure, kind), `${kind}s`, { search: failed(failure, kind) }), small(kind)])],
-    ["Given up", (failure) => [when(failure.time), small(many(Number(failed(failure, "attempts")), "attempt"))], "short"],
+    [
+      "Message",
+      (failure) => [
+        link(failed(failure, "topic"), "topic", { name: failed(failure, "topic") }),
+        small("at ", failed(failure, "position")),
+      ],
+    ],
+    [
+      "Receiver",
+      (failure) =>
+        ["webhook", "group"].map(
+          (kind) =>
+            failed(failure, kind) && [
+              link(failed(failure, kind), `${kind}s`, { search: failed(failure, kind) }),
+              small(kind),
+            ],
+        ),
+    ],
+    [
+      "Given up",
+      (failure) => [when(failure.time), small(many(Number(failed(failure, "attempts")), "attempt"))],
+      "short",
+    ],
     ["Reason", (failure) => failed(failure, "reason"), "long"],
     ["Data", payloadOf, "long"],
-    ["", (failure) => actions(button("Send again", () => resend(failure)), button("Discard", () => discard(failure)))],
+    [
+      "",
+      (failure) =>
+        actions(
+          button("Send again", () => resend(failure)),
+          button("Discard", () => discard(failure)),
+        ),
+    ],
   ],
 };
 
-const failures = () => [title("Failures", "The messages that webhooks and groups have given up (dead letters), newest first."), list(FAILURES, {}, { rows: 20 })];
+const failures = () => [
+  title("Failures", "The messages that webhooks and groups have given up (dead letters), newest first."),
+  list(FAILURES, {}, { rows: 20 }),
+];
 
 // -- Devices and revocations
 
-const permissionsField = (value = "") => field("Permissions, as in the access file", "permissions", { value, rows: 2, placeholder: "publish devices/{user}/#, subscribe commands/{user}" });
+const permissionsField = (value = "") =>
+  field("Permissions, as in the access file", "permissions", {
+    value,
+    rows: 2,
+    placeholder: "publish devices/{user}/#, subscribe commands/{user}",
+  });
 
-const addDevices = () => ask("Add devices", "Each device signs in with its name, and a generated secret as its password.", {
-  fields: [field("Names, one on each line", "names", { rows: 3, required: true }), permissionsField()], verb: "Add", done: "Added the devices.",
-  run: async ({ names, permissions }) => {
-    const { items } = await request("POST", "/v1/devices", {}, { json: { names: lines(names), permissions: lines(permissions).join(" ") } });
-    return { secret: items.map(({ name, secret }) => `${name} ${secret}`).join("\n") };
-  },
-});
+const addDevices = () =>
+  ask("Add devices", "Each device signs in with its name, and a generated secret as its password.", {
+    fields: [field("Names, one on each line", "names", { rows: 3, required: true }), permissionsField()],
+    verb: "Add",
+    done: "Added the devices.",
+    run: async ({ names, permissions }) => {
+      const { items } = await request(
+        "POST",
+        "/v1/devices",
+        {},
+        { json: { names: lines(names), permissions: lines(permissions).join(" ") } },
+      );
+      return { secret: items.map(({ name, secret }) => `${name} ${secret}`).join("\n") };
+    },
+  });
 
-const changePermissions = ({ name, permissions }) => ask(`Change the permissions of ${name}`, "The rules of the access file apply as well.", {
-  fields: permissionsField(permissions), verb: "Save", done: `Saved the permissions of ${name}.`,
-  run: ({ permissions }) => request("PUT", `/v1/devices/${segment(name)}/permissions`, {}, { json: { permissions: lines(permissions).join(" ") } }),
-});
+const changePermissions = ({ name, permissions }) =>
+  ask(`Change the permissions of ${name}`, "The rules of the access file apply as well.", {
+    fields: permissionsField(permissions),
+    verb: "Save",
+    done: `Saved the permissions of ${name}.`,
+    run: ({ permissions }) =>
+      request(
+        "PUT",
+        `/v1/devices/${segment(name)}/permissions`,
+        {},
+        { json: { permissions: lines(permissions).join(" ") } },
+      ),
+  });
 
-const rotate = (name) => ask(`Replace the secret of ${name}?`, "When the old secret ends, so do the connections that use it.", {
-  fields: field("The old secret ends", "grace", { choices: { "": "now", "1h": "in 1 hour", "24h": "in 24 hours", "30d": "in 30 days" } }),
-  verb: "Replace", isDangerous: true, run: ({ grace }) => request("POST", `/v1/devices/${segment(name)}/secret`, { grace }), done: `Replaced the secret of ${name}.`,
-});
+const rotate = (name) =>
+  ask(`Replace the secret of ${name}?`, "When the old secret ends, so do the connections that use it.", {
+    fields: field("The old secret ends", "grace", {
+      choices: { "": "now", "1h": "in 1 hour", "24h": "in 24 hours", "30d": "in 30 days" },
+    }),
+    verb: "Replace",
+    isDangerous: true,
+    run: ({ grace }) => request("POST", `/v1/devices/${segment(name)}/secret`, { grace }),
+    done: `Replaced the secret of ${name}.`,
+  });
 
 const STATES = { online: ["online", "good"], offline: ["offline", "wait"], "never-seen": ["never seen"] };
 const stateOf = ({ state, revoked }) => [badge(...STATES[state]), revoked && badge("revoked", "bad")];
 const keepAliveOf = ({ keepAlive }) => keepAlive !== undefined && (keepAlive > 0 ? age(keepAlive) : "off");
 const FOREVER = 2 ** 32 - 1;
-const sessionOf = ({ expiry, expiresAt }) => (expiresAt ? ["ends ", when(expiresAt)] : expiry === FOREVER ? "kept for ever" : `kept for ${age(expiry)}`);
+const sessionOf = ({ expiry, expiresAt }) =>
+  expiresAt ? ["ends ", when(expiresAt)] : expiry === FOREVER ? "kept for ever" : `kept for ${age(expiry)}`;
 
 const DEVICES = {
-  path: "/v1/devices", key: ({ name, owner }) => [name, owner], empty: "There are no such devices.",
-  summary: ({ total }) => `${count(total.online)} online · ${count(total.offline)} offline · ${count(total.revoked)} revoked`,
+  path: "/v1/devices",
+  key: ({ name, owner }) => [name, owner],
+  empty: "There are no such devices.",
+  summary: ({ total }) =>
+    `${count(total.online)} online · ${count(total.offline)} offline · ${count(total.revoked)} revoked`,
   columns: [
-    ["Device", ({ name, owner, user, clientId, created }) => [
-      link(name, "device", { name, owner: created ? "" : owner }), user && user !== name && small("user ", user), clientId && clientId !== name && small("client ", clientId),
-    ]],
+    [
+      "Device",
+      ({ name, owner, user, clientId, created }) => [
+        link(name, "device", { name, owner: created ? "" : owner }),
+        user && user !== name && small("user ", user),
+        clientId && clientId !== name && small("client ", clientId),
+      ],
+    ],
     ["State", stateOf, "short"],
-    ["Last seen", ({ since, lastSeen, reason }) => (since ? ["now", small("connected ", when(since))] : [when(lastSeen), reason && small(reason)]), "short"],
+    [
+      "Last seen",
+      ({ since, lastSeen, reason }) =>
+        since ? ["now", small("connected ", when(since))] : [when(lastSeen), reason && small(reason)],
+      "short",
+    ],
     ["Address", ({ address, node }) => [address, node && small("at ", node)], "short"],
     ["Protocol", transportOf, "short"],
     ["Keep-alive", keepAliveOf, "short"],
@@ -510,7 +944,11 @@ const DEVICES = {
 };
 
 const devices = (parameters) => [
-  title("Devices", "The devices that you have added, and all other MQTT clients that are connected or have a session.", button("Add devices", addDevices, "")),
+  title(
+    "Devices",
+    "The devices that you have added, and all other MQTT clients that are connected or have a session.",
+    button("Add devices", addDevices, ""),
+  ),
   list(DEVICES, parameters, {
     hint: "Search by name, user or client",
     choices: {
@@ -524,19 +962,57 @@ function device({ name, owner }) {
   const path = `/v1/devices/${segment(name)}`;
   // One request serves all parts of the page. The lists show its last answer.
   let latest = { clients: [], sessions: [] };
-  const part = (field, kind, heading) => list({ ...kind, load: async () => ({ items: latest[field] }), summary: () => latest.more && latest[field].length >= 10 && "There are more than these." }, {}, { heading });
-  const removeSession = ({ clientId }) => remove(
-    `the session of ${clientId}`, "The client loses its subscriptions, and does not get the messages that wait for it.", "/v1/owned", { kind: "sessions", owner: latest.owner, name: clientId });
-  const waitingOf = ({ waiting }) => waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`;
+  const part = (field, kind, heading) =>
+    list(
+      {
+        ...kind,
+        load: async () => ({ items: latest[field] }),
+        summary: () => latest.more && latest[field].length >= 10 && "There are more than these.",
+      },
+      {},
+      { heading },
+    );
+  const removeSession = ({ clientId }) =>
+    remove(
+      `the session of ${clientId}`,
+      "The client loses its subscriptions, and does not get the messages that wait for it.",
+      "/v1/owned",
+      { kind: "sessions", owner: latest.owner, name: clientId },
+    );
+  const waitingOf = ({ waiting }) =>
+    waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`;
   const filters = ["Subscriptions", ({ filters }) => allFilters(filters) || "none", "long"];
   const parts = [
-    part("clients", { ...CLIENTS, empty: "It is not connected.", columns: [
-      ["Client", nameOf], ...only(CLIENTS, "Address", "Transport", "Node", "Connected").columns, filters, ...only(CLIENTS, "Behind", "").columns,
-    ] }, "Connections"),
-    part("sessions", { key: ({ clientId }) => clientId, empty: "No session is stored.", columns: [
-      ["Client", ({ clientId }) => clientId], ["Left", ({ disconnectedAt }) => when(disconnectedAt) ?? "connected", "short"], ["Session", sessionOf, "short"],
-      ["Waiting", waitingOf, "short"], filters, ["", (session) => actions(button("Delete", () => removeSession(session)))],
-    ] }, "Sessions"),
+    part(
+      "clients",
+      {
+        ...CLIENTS,
+        empty: "It is not connected.",
+        columns: [
+          ["Client", nameOf],
+          ...only(CLIENTS, "Address", "Transport", "Node", "Connected").columns,
+          filters,
+          ...only(CLIENTS, "Behind", "").columns,
+        ],
+      },
+      "Connections",
+    ),
+    part(
+      "sessions",
+      {
+        key: ({ clientId }) => clientId,
+        empty: "No session is stored.",
+        columns: [
+          ["Client", ({ clientId }) => clientId],
+          ["Left", ({ disconnectedAt }) => when(disconnectedAt) ?? "connected", "short"],
+          ["Session", sessionOf, "short"],
+          ["Waiting", waitingOf, "short"],
+          filters,
+          ["", (session) => actions(button("Delete", () => removeSession(session)))],
+        ],
+      },
+      "Sessions",
+    ),
   ];
   const heading = title(name, "A device, on all nodes.");
   let offered;
@@ -545,15 +1021,29 @@ function device({ name, owner }) {
     if (offered === (offered = JSON.stringify([user, state, revoked, created]))) return;
     const isUser = created || (user === name && !owner);
     // Without a user, only the ID tells this client from those of other owners with the same identifier.
-    const kick = () => (user ? disconnect(name, "/v1/clients", { user, clientId: isUser ? "" : name }) : disconnect(name, `/v1/clients/${latest.clients[0]?.id}`));
-    heading.lastChild.replaceWith(actions(
-      button("Trace", () => startTrace(isUser ? "user" : "client", name)),
-      state === "online" && button("Disconnect", kick),
-      user && (revoked ? button("Undo the revocation", () => undo({ user })) : button(isUser ? "Revoke" : "Revoke the user", () => revoke(user, null))),
-      created && [
-        button("Permissions", () => changePermissions(latest)), button("New secret", () => rotate(name)),
-        button("Delete", () => remove(`the device ${name}`, "It is disconnected, and its secret no longer works.", path, {}, () => address("devices"))),
-      ]));
+    const kick = () =>
+      user
+        ? disconnect(name, "/v1/clients", { user, clientId: isUser ? "" : name })
+        : disconnect(name, `/v1/clients/${latest.clients[0]?.id}`);
+    heading.lastChild.replaceWith(
+      actions(
+        button("Trace", () => startTrace(isUser ? "user" : "client", name)),
+        state === "online" && button("Disconnect", kick),
+        user &&
+          (revoked
+            ? button("Undo the revocation", () => undo({ user }))
+            : button(isUser ? "Revoke" : "Revoke the user", () => revoke(user, null))),
+        created && [
+          button("Permissions", () => changePermissions(latest)),
+          button("New secret", () => rotate(name)),
+          button("Delete", () =>
+            remove(`the device ${name}`, "It is disconnected, and its secret no longer works.", path, {}, () =>
+              address("devices"),
+            ),
+          ),
+        ],
+      ),
+    );
   }
   const status = facts(async (signal) => {
     latest = await request("GET", path, { owner }, { signal });
@@ -561,45 +1051,96 @@ function device({ name, owner }) {
     offer(latest);
     for (const section of parts) section.dispatchEvent(new Event("refresh"));
     return {
-      State: stateOf(latest), "No answer from": missing && badge(missing.join(", "), "wait"), Connected: when(latest.since), "Last seen": when(latest.lastSeen),
-      Reason: latest.reason, Connections: latest.connections > 1 && count(latest.connections), User: user !== name && found(user),
-      Client: latest.clientId !== name && latest.clientId, Address: latest.address, Node: latest.node, Protocol: transportOf(latest),
-      "Keep-alive": keepAliveOf(latest), Session: session && sessionOf(session), "Will due": when(session?.willAt),
+      State: stateOf(latest),
+      "No answer from": missing && badge(missing.join(", "), "wait"),
+      Connected: when(latest.since),
+      "Last seen": when(latest.lastSeen),
+      Reason: latest.reason,
+      Connections: latest.connections > 1 && count(latest.connections),
+      User: user !== name && found(user),
+      Client: latest.clientId !== name && latest.clientId,
+      Address: latest.address,
+      Node: latest.node,
+      Protocol: transportOf(latest),
+      "Keep-alive": keepAliveOf(latest),
+      Session: session && sessionOf(session),
+      "Will due": when(session?.willAt),
       "Secret from": created && [when(latest.rotated ?? created), end && [", the old one ends ", when(end)]],
-      Will: will ? [
-        link(will.topic, "topic", { name: will.topic }), badge(`QoS ${will.qos}`), will.retain && badge("retained"), will.delay > 0 && badge(`after ${age(will.delay)}`), payload(will.payload),
-      ] : latest.since && latest.protocolVersion && "none",
+      Will: will
+        ? [
+            link(will.topic, "topic", { name: will.topic }),
+            badge(`QoS ${will.qos}`),
+            will.retain && badge("retained"),
+            will.delay > 0 && badge(`after ${age(will.delay)}`),
+            payload(will.payload),
+          ]
+        : latest.since && latest.protocolVersion && "none",
       Permissions: payload(latest.permissions),
     };
   });
   // A search also finds longer names, which are other devices.
   const refused = async (parameters, signal) => {
     const { items, missing } = await request("GET", REFUSALS.path, { search: name }, { signal });
-    return { items: items.filter(({ client, user }) => client === name || user === name).slice(0, parameters.limit), missing };
+    return {
+      items: items.filter(({ client, user }) => client === name || user === name).slice(0, parameters.limit),
+      missing,
+    };
   };
-  return [heading, status, ...parts, list({ ...REFUSALS, load: refused }, {}, { heading: "Refusals", more: link("All", "refusals", { search: name }) })];
+  return [
+    heading,
+    status,
+    ...parts,
+    list({ ...REFUSALS, load: refused }, {}, { heading: "Refusals", more: link("All", "refusals", { search: name }) }),
+  ];
 }
 
-const revoke = (user = "", then = () => address("revocations")) => ask("Revoke access", "All nodes disconnect the clients and refuse them from now on.", {
-  fields: [
-    field("What", "what", { choices: { user: "A user", before: "The tokens, certificates and secrets that a user has now", token: "One token, by its jti" } }),
-    field("Name or jti", "name", { value: user, required: true }), field("Reason", "reason", { placeholder: "optional" }),
-  ],
-  verb: "Revoke", isDangerous: true, done: "Revoked.", then,
-  run: ({ what, name, reason }) => {
-    const subject = { user: { user: name }, before: { user: name, before: "now" }, token: { token: name } }[what];
-    return request("POST", "/v1/revocations", {}, { json: { ...subject, ...(reason && { reason }) } });
-  },
-});
+const revoke = (user = "", then = () => address("revocations")) =>
+  ask("Revoke access", "All nodes disconnect the clients and refuse them from now on.", {
+    fields: [
+      field("What", "what", {
+        choices: {
+          user: "A user",
+          before: "The tokens, certificates and secrets that a user has now",
+          token: "One token, by its jti",
+        },
+      }),
+      field("Name or jti", "name", { value: user, required: true }),
+      field("Reason", "reason", { placeholder: "optional" }),
+    ],
+    verb: "Revoke",
+    isDangerous: true,
+    done: "Revoked.",
+    then,
+    run: ({ what, name, reason }) => {
+      const subject = { user: { user: name }, before: { user: name, before: "now" }, token: { token: name } }[what];
+      return request("POST", "/v1/revocations", {}, { json: { ...subject, ...(reason && { reason }) } });
+    },
+  });
 
-const undo = ({ user, token, topic }) => ask(`Undo the revocation of ${user ?? token}${topic ? ` for ${topic}` : ""}?`, "Credentials that have not expired work again.", {
-  verb: "Undo", run: () => request("DELETE", "/v1/revocations", { user, token, topic }), done: "The revocation is undone.",
-});
+const undo = ({ user, token, topic }) =>
+  ask(
+    `Undo the revocation of ${user ?? token}${topic ? ` for ${topic}` : ""}?`,
+    "Credentials that have not expired work again.",
+    {
+      verb: "Undo",
+      run: () => request("DELETE", "/v1/revocations", { user, token, topic }),
+      done: "The revocation is undone.",
+    },
+  );
 
 const REVOCATIONS = {
-  path: "/v1/revocations", key: ({ user, token, topic }) => [user, token, topic], empty: "Nothing is revoked.",
+  path: "/v1/revocations",
+  key: ({ user, token, topic }) => [user, token, topic],
+  empty: "Nothing is revoked.",
   columns: [
-    ["Revoked", ({ user, token, topic, before }) => [user ? found(user) : element("span", "", token), badge(user ? "user" : "token"), before && small(topic ? `grants for ${topic} from before ` : "credentials from before ", clock(before))]],
+    [
+      "Revoked",
+      ({ user, token, topic, before }) => [
+        user ? found(user) : element("span", "", token),
+        badge(user ? "user" : "token"),
+        before && small(topic ? `grants for ${topic} from before ` : "credentials from before ", clock(before)),
+      ],
+    ],
     ["Reason", ({ reason }) => reason, "long"],
     ["By", ({ by }) => by],
     ["When", ({ time }) => when(time), "short"],
@@ -608,7 +1149,11 @@ const REVOCATIONS = {
 };
 
 const revocations = (parameters) => [
-  title("Revocations", "Users and tokens that all nodes refuse.", button("Revoke", () => revoke(), "")),
+  title(
+    "Revocations",
+    "Users and tokens that all nodes refuse.",
+    button("Revoke", () => revoke(), ""),
+  ),
   list(REVOCATIONS, parameters, { hint: "Search by user or token" }),
 ];
 
@@ -625,38 +1170,56 @@ const MEANINGS = {
 };
 
 /** The node refuses the change if the settings are no longer those of `version`, which the user has seen. */
-const changeSetting = (name, { version, settings }) => ask(`Change ${name}`, MEANINGS[name], {
-  fields: field("Value", "value", { value: settings[name], required: true }), verb: "Review",
-  run: async ({ value }) => {
-    const post = (parameters) => request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
-    const { changes, deletes, risk, remarks = [] } = await post({ dryRun: true });
-    if (changes.length === 0) throw new Error("This is the current value.");
-    const warning = deletes > 0 ? `This deletes ${many(deletes, "message")}, and cannot be undone.` : risk && `Be careful: ${risk}.`;
-    const isDangerous = warning !== undefined;
-    return () => ask(`Change ${name}?`, [warning ?? "All nodes use it within seconds.", ...remarks.map((remark) => `Note: ${remark}.`)].join(" "), {
-      fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
-      verb: deletes > 0 ? "Apply and delete" : "Apply", isDangerous, run: () => post({ confirm: isDangerous || undefined }), done: `Changed ${name}.`,
-    });
-  },
-});
+const changeSetting = (name, { version, settings }) =>
+  ask(`Change ${name}`, MEANINGS[name], {
+    fields: field("Value", "value", { value: settings[name], required: true }),
+    verb: "Review",
+    run: async ({ value }) => {
+      const post = (parameters) =>
+        request("POST", "/v1/settings", { version, ...parameters }, { json: { [name]: value.trim() } });
+      const { changes, deletes, risk, remarks = [] } = await post({ dryRun: true });
+      if (changes.length === 0) throw new Error("This is the current value.");
+      const warning =
+        deletes > 0
+          ? `This deletes ${many(deletes, "message")}, and cannot be undone.`
+          : risk && `Be careful: ${risk}.`;
+      const isDangerous = warning !== undefined;
+      return () =>
+        ask(
+          `Change ${name}?`,
+          [warning ?? "All nodes use it within seconds.", ...remarks.map((remark) => `Note: ${remark}.`)].join(" "),
+          {
+            fields: changes.map(({ name, from, to }) => payload(`${name}: ${from} → ${to}`)),
+            verb: deletes > 0 ? "Apply and delete" : "Apply",
+            isDangerous,
+            run: () => post({ confirm: isDangerous || undefined }),
+            done: `Changed ${name}.`,
+          },
+        );
+    },
+  });
 
 function settings() {
   let latest; // A row keeps its button when the value changes.
   return [
     title("Settings", "They hold for all nodes, and change without a restart."),
-    list({
-      load: async (_, signal) => {
-        latest = await request("GET", "/v1/settings", {}, { signal });
-        return { items: Object.entries(latest.settings) };
+    list(
+      {
+        load: async (_, signal) => {
+          latest = await request("GET", "/v1/settings", {}, { signal });
+          return { items: Object.entries(latest.settings) };
+        },
+        key: ([name]) => name,
+        summary: () => `Version ${latest.version}`,
+        columns: [
+          ["Setting", ([name]) => name, "short"],
+          ["Value", ([, value]) => payload(value), "long"],
+          ["Meaning", ([name]) => MEANINGS[name], "long"],
+          ["", ([name]) => actions(button("Change", () => changeSetting(name, latest)))],
+        ],
       },
-      key: ([name]) => name, summary: () => `Version ${latest.version}`,
-      columns: [
-        ["Setting", ([name]) => name, "short"],
-        ["Value", ([, value]) => payload(value), "long"],
-        ["Meaning", ([name]) => MEANINGS[name], "long"],
-        ["", ([name]) => actions(button("Change", () => changeSetting(name, latest)))],
-      ],
-    }, {}),
+      {},
+    ),
   ];
 }
 
@@ -672,34 +1235,50 @@ async function reviewSplit(json) {
   const post = (parameters) => request("POST", "/v1/cluster/shards", parameters, { json });
   const { version, planned, splits, order } = await post({ dryRun: true });
   if (splits.length === 0) throw new Error("This needs no further split.");
-  return () => ask(`Split into ${planned} shards?`, `${order.join(" ")} Only a restore can undo this.`, {
-    fields: payload(splits.map((shard) => `shard ${shard.id}: ${origin(shard)}`).join("\n")),
-    verb: "Split now", isDangerous: true, run: () => post({ version }), done: "The split has begun.",
-  });
+  return () =>
+    ask(`Split into ${planned} shards?`, `${order.join(" ")} Only a restore can undo this.`, {
+      fields: payload(splits.map((shard) => `shard ${shard.id}: ${origin(shard)}`).join("\n")),
+      verb: "Split now",
+      isDangerous: true,
+      run: () => post({ version }),
+      done: "The split has begun.",
+    });
 }
 
-const halve = (shard) => ask(shard === undefined ? "Split all shards" : `Halve shard ${shard}`, "Each topic keeps its messages and its order, and clients stay connected.", {
-  fields: [
-    shard === undefined && field("Number of shards afterwards", "to", { type: "number", min: 2, required: true }),
-    field("Leading levels that stay together, such as users/+, one per line", "together", { rows: 2, placeholder: "As in the last split" }),
-  ],
-  verb: "Review",
-  run: async ({ to, together }) => {
-    to ??= (await request("GET", "/v1/cluster/shards")).planned + 1;
-    return reviewSplit({ shard, to: Number(to), ...(together.trim() && { together: lines(together) }) });
-  },
-});
+const halve = (shard) =>
+  ask(
+    shard === undefined ? "Split all shards" : `Halve shard ${shard}`,
+    "Each topic keeps its messages and its order, and clients stay connected.",
+    {
+      fields: [
+        shard === undefined && field("Number of shards afterwards", "to", { type: "number", min: 2, required: true }),
+        field("Leading levels that stay together, such as users/+, one per line", "together", {
+          rows: 2,
+          placeholder: "As in the last split",
+        }),
+      ],
+      verb: "Review",
+      run: async ({ to, together }) => {
+        to ??= (await request("GET", "/v1/cluster/shards")).planned + 1;
+        return reviewSplit({ shard, to: Number(to), ...(together.trim() && { together: lines(together) }) });
+      },
+    },
+  );
 
-const separate = () => ask("Separate topics", "They get shards of their own, and keep their messages.", {
-  fields: field("Topic filter", "topics", { placeholder: "telemetry/#", required: true }), verb: "Review", run: ({ topics }) => reviewSplit({ topics: topics.trim() }),
-});
+const separate = () =>
+  ask("Separate topics", "They get shards of their own, and keep their messages.", {
+    fields: field("Topic filter", "topics", { placeholder: "telemetry/#", required: true }),
+    verb: "Review",
+    run: ({ topics }) => reviewSplit({ topics: topics.trim() }),
+  });
 
 const SHARDS = {
   load: async (_, signal) => {
     const map = await request("GET", "/v1/cluster/shards", {}, { signal });
     return { ...map, items: map.shards };
   },
-  key: ({ id }) => id, summary: ({ progress, count }) => progress ?? `The cluster has ${many(count, "shard")}.`,
+  key: ({ id }) => id,
+  summary: ({ progress, count }) => progress ?? `The cluster has ${many(count, "shard")}.`,
   columns: [
     ["Shard", ({ id }) => id, "short"],
     ["Origin", origin, "long"],
@@ -709,7 +1288,12 @@ const SHARDS = {
 };
 
 const shards = () => [
-  title("Shards", "One shard is the cheapest. Split when the overview names a busy one.", button("Separate topics", separate), button("Split all", () => halve(), "")),
+  title(
+    "Shards",
+    "One shard is the cheapest. Split when the overview names a busy one.",
+    button("Separate topics", separate),
+    button("Split all", () => halve(), ""),
+  ),
   list(SHARDS, {}, { every: 1_000 }),
 ];
 
@@ -717,13 +1301,25 @@ const shards = () => [
 
 const find = ({ search }) => [
   title(search, "Everything that has this in its name."),
-  Object.entries({ Devices: DEVICES, Clients: CLIENTS, Refusals: REFUSALS, Topics: TOPICS, Revocations: REVOCATIONS, Consumers: CONSUMERS, Groups: GROUPS })
-    .map(([heading, kind]) => list(kind, { search }, { heading, more: link("All", heading.toLowerCase(), { search }) })),
+  Object.entries({
+    Devices: DEVICES,
+    Clients: CLIENTS,
+    Refusals: REFUSALS,
+    Topics: TOPICS,
+    Revocations: REVOCATIONS,
+    Consumers: CONSUMERS,
+    Groups: GROUPS,
+  }).map(([heading, kind]) =>
+    list(kind, { search }, { heading, more: link("All", heading.toLowerCase(), { search }) }),
+  ),
 ];
 
 const STRUGGLING = {
   key: ({ name }) => name,
-  columns: [["Webhook", ({ name }) => link(name, "webhooks", { search: name })], ...only(WEBHOOKS, "State", "Lag", "Last error").columns],
+  columns: [
+    ["Webhook", ({ name }) => link(name, "webhooks", { search: name })],
+    ...only(WEBHOOKS, "State", "Lag", "Last error").columns,
+  ],
   load: async ({ limit }, signal) => {
     const { items, missing } = await request("GET", "/v1/webhooks", {}, { signal });
     return { items: items.filter(({ state }) => state !== "ok").slice(0, limit), missing };
@@ -733,18 +1329,48 @@ const STRUGGLING = {
 /** Trouble comes first. The style sheet hides a list that is empty. */
 const highlights = () => [
   list(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
-  list(only(FAILURES, "Message", "Given up", "Reason"), {}, { heading: "Messages given up", more: link("All failures", "failures") }),
-  list(only(CLIENTS, "Client", "Behind"), { behind: true }, { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) }),
-  list(only(REFUSALS, "Client", "When", "Reason"), {}, { heading: "Latest refusals", more: link("All refusals", "refusals") }),
-  list(only(DEVICES, "Device", "State", "Last seen"), { state: "offline", sort: "newest" }, { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") }),
-  list(only(CONSUMERS, "Name", "Waiting", "Lag"), { sort: "lag" }, { heading: "Slowest consumers", more: link("All consumers", "consumers") }),
-  list(only(TOPICS, "Topic", "Messages /s"), { sort: "rate" }, { heading: "Busiest topics", more: link("All topics", "topics") }),
+  list(
+    only(FAILURES, "Message", "Given up", "Reason"),
+    {},
+    { heading: "Messages given up", more: link("All failures", "failures") },
+  ),
+  list(
+    only(CLIENTS, "Client", "Behind"),
+    { behind: true },
+    { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) },
+  ),
+  list(
+    only(REFUSALS, "Client", "When", "Reason"),
+    {},
+    { heading: "Latest refusals", more: link("All refusals", "refusals") },
+  ),
+  list(
+    only(DEVICES, "Device", "State", "Last seen"),
+    { state: "offline", sort: "newest" },
+    { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") },
+  ),
+  list(
+    only(CONSUMERS, "Name", "Waiting", "Lag"),
+    { sort: "lag" },
+    { heading: "Slowest consumers", more: link("All consumers", "consumers") },
+  ),
+  list(
+    only(TOPICS, "Topic", "Messages /s"),
+    { sort: "rate" },
+    { heading: "Busiest topics", more: link("All topics", "topics") },
+  ),
 ];
 
 // -- Navigation
 
 /** The pages of each tab. The tab leads to the first. */
-const TABS = [{ topics, tree, presence }, { clients, devices, traces }, { consumers, groups, webhooks, failures }, { refusals, revocations }, { settings, shards }];
+const TABS = [
+  { topics, tree, presence },
+  { clients, devices, traces },
+  { consumers, groups, webhooks, failures },
+  { refusals, revocations },
+  { settings, shards },
+];
 const PAGES = new Map([...TABS, { topic, client, device, trace, find }].flatMap(Object.entries));
 let isAdministrator = false;
 let visit = new AbortController(); // aborted when the user leaves the page
@@ -752,7 +1378,8 @@ let visit = new AbortController(); // aborted when the user leaves the page
 export function showPages(mayAdminister) {
   isAdministrator = mayAdminister;
   document.querySelector("nav").hidden = false;
-  for (const part of document.querySelectorAll("header nav a:not(:first-child, :last-child), #find, #highlights")) part.hidden = !isAdministrator;
+  for (const part of document.querySelectorAll("header nav a:not(:first-child, :last-child), #find, #highlights"))
+    part.hidden = !isAdministrator;
   navigate();
 }
 
@@ -768,8 +1395,9 @@ async function navigate() {
   // The page of one item, such as `device`, belongs to its list.
   const isCurrent = (each) => each === name || each === `${name}s`;
   const siblings = TABS.map(Object.keys).find((names) => names.some(isCurrent)) ?? [];
-  const current = shown === "home" ? "" : siblings[0] ?? name;
-  for (const tab of document.querySelectorAll("header nav a")) tab.ariaCurrent = tab.hash === address(current) ? "page" : null;
+  const current = shown === "home" ? "" : (siblings[0] ?? name);
+  for (const tab of document.querySelectorAll("header nav a"))
+    tab.ariaCurrent = tab.hash === address(current) ? "page" : null;
   if (!page) return;
   let content;
   try {
@@ -778,10 +1406,18 @@ async function navigate() {
     content = [title("This page cannot be shown", error.message)];
   }
   if (signal.aborted) return;
-  const links = siblings.map((each) => Object.assign(link(each[0].toUpperCase() + each.slice(1), each), { ariaCurrent: isCurrent(each) ? "page" : null }));
-  byId("page").replaceChildren(Object.assign(element("nav", "", links), { ariaLabel: "Pages of this tab", hidden: links.length === 0 }), ...content.flat());
+  const links = siblings.map((each) =>
+    Object.assign(link(each[0].toUpperCase() + each.slice(1), each), { ariaCurrent: isCurrent(each) ? "page" : null }),
+  );
+  byId("page").replaceChildren(
+    Object.assign(element("nav", "", links), { ariaLabel: "Pages of this tab", hidden: links.length === 0 }),
+    ...content.flat(),
+  );
   // On a phone, the focus in a field would open the keyboard.
-  ((matchMedia("(pointer: coarse)").matches ? null : byId("page").querySelector("input")) ?? byId("page").querySelector("h1")).focus();
+  (
+    (matchMedia("(pointer: coarse)").matches ? null : byId("page").querySelector("input")) ??
+    byId("page").querySelector("h1")
+  ).focus();
 }
 
 addEventListener("hashchange", navigate);
@@ -794,7 +1430,8 @@ byId("find").addEventListener("submit", (event) => {
 });
 
 addEventListener("keydown", (event) => {
-  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog")) return;
+  if (event.key !== "/" || event.ctrlKey || event.metaKey || event.target.closest("input, textarea, select, dialog"))
+    return;
   event.preventDefault();
   byId("find").elements.search.focus();
 });

@@ -17,8 +17,15 @@ class Uncompressed extends WebSocket {
 }
 
 function describe({ topic, type = null, sender = null, data, properties, responseTopic, correlationData }) {
-  const fields = { topic, type, sender, responseTopic, correlation: correlationData && Buffer.from(correlationData).toString("hex") };
-  if (properties) fields.properties = Object.fromEntries(Object.entries(properties).map(([name, value]) => [name, [value].flat()]));
+  const fields = {
+    topic,
+    type,
+    sender,
+    responseTopic,
+    correlation: correlationData && Buffer.from(correlationData).toString("hex"),
+  };
+  if (properties)
+    fields.properties = Object.fromEntries(Object.entries(properties).map(([name, value]) => [name, [value].flat()]));
   if (data instanceof Uint8Array) return { ...fields, hex: Buffer.from(data).toString("hex") };
   return { ...fields, [typeof data === "string" ? "text" : "json"]: data };
 }
@@ -31,13 +38,29 @@ const commands = {
 
   connect({ name, urls: [url], retryFor, tokenUrl, grantUrl }) {
     const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
-    const grants = grantUrl && (async (topics) => (await fetch(grantUrl, { method: "POST", body: JSON.stringify(topics) })).json());
-    clients[name] = connect(url, { transports: [process.argv[2]], WebSocket: Uncompressed, retryFor: retryFor * 1000, token, grants });
+    const grants =
+      grantUrl && (async (topics) => (await fetch(grantUrl, { method: "POST", body: JSON.stringify(topics) })).json());
+    clients[name] = connect(url, {
+      transports: [process.argv[2]],
+      WebSocket: Uncompressed,
+      retryFor: retryFor * 1000,
+      token,
+      grants,
+    });
   },
 
   async publish({ client, topic, text, json, hex, type, key, retain, close, properties, responseTopic, correlation }) {
-    const options = { type, key, retain, close, properties, responseTopic, correlationData: correlation && Buffer.from(correlation, "hex"), signal: control.signal };
-    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : text ?? json, options);
+    const options = {
+      type,
+      key,
+      retain,
+      close,
+      properties,
+      responseTopic,
+      correlationData: correlation && Buffer.from(correlation, "hex"),
+      signal: control.signal,
+    };
+    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : (text ?? json), options);
     return { duplicate };
   },
 
@@ -71,7 +94,12 @@ async function run({ id, op, ...options }) {
   } catch (error) {
     if (error.name === "AbortError") return;
     if (!(error instanceof TidingsError)) throw error;
-    console.log(JSON.stringify({ id, error: { kind: error.name, message: error.message, outcome: error.outcome, key: error.key } }));
+    console.log(
+      JSON.stringify({
+        id,
+        error: { kind: error.name, message: error.message, outcome: error.outcome, key: error.key },
+      }),
+    );
   }
 }
 

@@ -21,9 +21,16 @@ async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None):
     def grants(topics):
         with urllib.request.urlopen(grantUrl, json.dumps(topics).encode()) as response:
             return json.load(response)
+
     notes[name] = []
     clients[name] = tidings.AsyncClient(
-        urls, token=tokenUrl and token, grants=grantUrl and grants, retry_for=retryFor, tls=TLS, on_retry=lambda error, _: notes[name].append(str(error)))
+        urls,
+        token=tokenUrl and token,
+        grants=grantUrl and grants,
+        retry_for=retryFor,
+        tls=TLS,
+        on_retry=lambda error, _: notes[name].append(str(error)),
+    )
 
 
 async def reported(name):
@@ -52,10 +59,20 @@ def describe(item):
     if isinstance(item, tidings.Gap):
         return {"gap": item.reason}
     kind = {str: "text", bytes: "hex"}.get(type(item.data), "json")
-    fields = {"topic": item.topic, "type": item.type, "sender": item.sender, "cursor": item.cursor, kind: item.data.hex() if kind == "hex" else item.data}
+    fields = {
+        "topic": item.topic,
+        "type": item.type,
+        "sender": item.sender,
+        "cursor": item.cursor,
+        kind: item.data.hex() if kind == "hex" else item.data,
+    }
     if item.properties:
         lists = {name: [value] if isinstance(value, str) else value for name, value in item.properties.items()}
-        fields |= {"properties": lists, "responseTopic": item.response_topic, "correlation": item.correlation_data.hex()}
+        fields |= {
+            "properties": lists,
+            "responseTopic": item.response_topic,
+            "correlation": item.correlation_data.hex(),
+        }
     return fields
 
 
@@ -67,14 +84,19 @@ async def take(name, count):
 
 
 async def history(client, topic, count, before=None):
-    return [describe(message) | {"position": message.position} for message in await clients[client].history(topic, before=before, limit=count)]
+    return [
+        describe(message) | {"position": message.position}
+        for message in await clients[client].history(topic, before=before, limit=count)
+    ]
 
 
 async def run(id, op, **arguments):
     try:
         reply = {"value": await globals()[op](**arguments)}
     except tidings.TidingsError as error:
-        reply = {"error": {"kind": type(error).__name__, "message": str(error), "outcome": error.outcome, "key": error.key}}
+        reply = {
+            "error": {"kind": type(error).__name__, "message": str(error), "outcome": error.outcome, "key": error.key}
+        }
     print(json.dumps({"id": id, **reply}), flush=True)
 
 

@@ -34,6 +34,7 @@ def with_socket_io():
 
 def with_channels():
     from settings import CHANNEL_LAYERS
+
     settings.configure(CHANNEL_LAYERS=CHANNEL_LAYERS)
     django.setup()
 
@@ -80,7 +81,12 @@ def with_faststream():
 
 async def serve(port):
     sys.path.insert(0, port)
-    routes = {"socket.io": with_socket_io(), "channels": with_channels(), "stream": with_flask(), "faststream": with_faststream()}
+    routes = {
+        "socket.io": with_socket_io(),
+        "channels": with_channels(),
+        "stream": with_flask(),
+        "faststream": with_faststream(),
+    }
 
     async def route(scope, receive, send):
         await routes[scope["path"].split("/")[1]](scope, receive, send)

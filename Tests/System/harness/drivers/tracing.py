@@ -25,7 +25,11 @@ def post(path, body, headers):
 
 
 def describe(span):
-    return {"trace": f"{span.context.trace_id:032x}", "span": f"{span.context.span_id:016x}", "parent": span.parent and f"{span.parent.span_id:016x}"}
+    return {
+        "trace": f"{span.context.trace_id:032x}",
+        "span": f"{span.context.span_id:016x}",
+        "parent": span.parent and f"{span.parent.span_id:016x}",
+    }
 
 
 class Receiver(http.server.BaseHTTPRequestHandler):
@@ -43,7 +47,11 @@ class Receiver(http.server.BaseHTTPRequestHandler):
 
 server = http.server.HTTPServer(("127.0.0.1", 0), Receiver)
 threading.Thread(target=server.serve_forever, daemon=True).start()
-post("/v1/webhooks/traced", json.dumps({"url": f"http://127.0.0.1:{server.server_port}", "topics": ["requests/#", "orders/#"]}).encode(), {})
+post(
+    "/v1/webhooks/traced",
+    json.dumps({"url": f"http://127.0.0.1:{server.server_port}", "topics": ["requests/#", "orders/#"]}).encode(),
+    {},
+)
 
 device = paho.Client(paho.CallbackAPIVersion.VERSION2, protocol=paho.MQTTv5)
 device.on_subscribe = lambda *_: received.put(None)
@@ -67,10 +75,20 @@ with tracer.start_as_current_span("ask") as span:
 report["webhook"] = posted.get(timeout=30)[0]
 answer = received.get(timeout=30)
 with tracer.start_as_current_span("open", propagate.extract(dict(answer.properties.UserProperty))) as span:
-    report["answer"] = describe(span) | {"topic": answer.topic, "text": answer.payload.decode(), "correlation": answer.properties.CorrelationData.hex()}
+    report["answer"] = describe(span) | {
+        "topic": answer.topic,
+        "text": answer.payload.decode(),
+        "correlation": answer.properties.CorrelationData.hex(),
+    }
 
 # Each event must be the same at the webhook and at the device, whichever mode has published it.
-attributes = {"type": "com.example.ordered", "source": "/shop?a=1", "subject": 'grüner "Tee" 100%', "datacontenttype": "application/json", "topic": "orders/1"}
+attributes = {
+    "type": "com.example.ordered",
+    "source": "/shop?a=1",
+    "subject": 'grüner "Tee" 100%',
+    "datacontenttype": "application/json",
+    "topic": "orders/1",
+}
 sent = CloudEvent(attributes, {"cups": 2})
 binary, structured = to_binary_event(sent), to_structured_event(sent)
 report["events"] = []
@@ -78,14 +96,26 @@ for mode in ("binary", "structured", "mqtt"):
     if mode == "mqtt":
         properties = Properties(PacketTypes.PUBLISH)
         properties.ContentType = "application/json"
-        properties.UserProperty = [pair for pair in json.loads(structured.body).items() if pair[0] not in ("data", "datacontenttype")]
+        properties.UserProperty = [
+            pair for pair in json.loads(structured.body).items() if pair[0] not in ("data", "datacontenttype")
+        ]
         device.publish("orders/1", binary.body, 1, properties=properties)
     else:
-        post(*(("/v1/topics/orders/1", binary.body, binary.headers) if mode == "binary" else ("/v1/publish", structured.body, structured.headers)))
+        post(
+            *(
+                ("/v1/topics/orders/1", binary.body, binary.headers)
+                if mode == "binary"
+                else ("/v1/publish", structured.body, structured.headers)
+            )
+        )
     event, message = posted.get(timeout=30)[1], received.get(timeout=30)
     at_webhook = event["properties"] | {name: event[name] for name in ("topic", "datacontenttype", "data")}
     at_device = {name: value for name, value in message.properties.UserProperty if name != "tidings-event"}
-    at_device |= {"topic": message.topic, "datacontenttype": message.properties.ContentType, "data": json.loads(message.payload)}
+    at_device |= {
+        "topic": message.topic,
+        "datacontenttype": message.properties.ContentType,
+        "data": json.loads(message.payload),
+    }
     for fields in (at_webhook, at_device):
         found = from_structured_event(HTTPMessage(structured.headers, json.dumps(fields).encode()))
         assert (found.get_attributes(), found.get_data()) == (sent.get_attributes(), sent.get_data()), (mode, fields)
