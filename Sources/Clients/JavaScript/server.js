@@ -288,7 +288,10 @@ class RunWriter {
   }
 
   async #run(work, isStopped) {
-    const stop = () => (this.#stop.abort(), this.#notify());
+    const stop = () => {
+      this.#stop.abort();
+      this.#notify();
+    };
     if (this.signal?.aborted) stop();
     this.signal?.addEventListener("abort", stop);
     // A request to stop that came before this call counts as well.
@@ -492,7 +495,8 @@ class RunWriter {
 
   /** Repeats a request while no node answers. Each round lasts for the client's `retryFor`. */
   async #persist(request) {
-    const deadline = (this.#sendingSince = Date.now()) + LONGEST_RETRY;
+    this.#sendingSince = Date.now();
+    const deadline = this.#sendingSince + LONGEST_RETRY;
     this.#notify();
     for (;;) {
       try {
@@ -554,7 +558,8 @@ class RunWriter {
     while (!condition() && timeLeft() > 0) {
       let wake, timer;
       await new Promise((resolve) => {
-        this.#waiters.add((wake = resolve));
+        wake = resolve;
+        this.#waiters.add(wake);
         if (timeLeft() <= LONGEST_TIMER) timer = setTimeout(resolve, timeLeft());
       });
       this.#waiters.delete(wake);
@@ -610,7 +615,8 @@ class StandIn {
   async loadToken() {
     const { source } = this;
     this.#loadedAt = Date.now();
-    return (this.#token = await source());
+    this.#token = await source();
+    return this.#token;
   }
 
   renewal(topic, lease) {
@@ -647,7 +653,7 @@ let startedThread;
 
 /** Resolves with the one thread of this process, or with `null` if the runtime has no threads or does not allow them. */
 function renewingThread() {
-  return (startedThread ??= importFromNode("worker_threads")
+  startedThread ??= importFromNode("worker_threads")
     .then(({ Worker }) => {
       // Without `execArgv`, the thread would also load what the application preloads.
       const thread = new Worker(new URL(`data:text/javascript,${encodeURIComponent(RENEWING_PROGRAM)}`), {
@@ -662,5 +668,6 @@ function renewingThread() {
       thread.unref();
       return thread;
     })
-    .catch(() => null));
+    .catch(() => null);
+  return startedThread;
 }

@@ -4,11 +4,11 @@ import {
   connect,
   Cursor,
   matches,
-  Published,
+  type Published,
   RefusedError,
-  RemovedEvent,
-  Status,
-  TidingsEvent,
+  type RemovedEvent,
+  type Status,
+  type TidingsEvent,
   TopicClosedError,
 } from "tidings";
 import { useHistory, usePresence, useRun, useSubscription } from "tidings/react";
@@ -85,7 +85,12 @@ export function removeAgain({ topic, properties }: RemovedEvent): Promise<boolea
 }
 
 export async function countSteps(): Promise<number> {
-  return (await server.writeRun("typed/job", async (run) => (run.progress(50), run.shouldStop() ? 1 : 2))).value;
+  return (
+    await server.writeRun("typed/job", async (run) => {
+      run.progress(50);
+      return run.shouldStop() ? 1 : 2;
+    })
+  ).value;
 }
 
 export function useWrongly() {

@@ -48,7 +48,8 @@ async function listen() {
       const response = await send("GET", "/v1/cluster/events", {}, { signal });
       if (!heardAt) await enter(signal);
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
-      for (let rest = "", piece; !(piece = await reader.read()).done; ) {
+      let rest = "";
+      for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
         const lines = (rest + piece.value).split("\n");
         rest = lines.pop();
         const data = lines.findLast((line) => line.startsWith("data:"));
@@ -319,7 +320,10 @@ function makeNode() {
   head.scope = "row";
   head.append(element("span", "name"), element("span", "here", "this page"), element("span", "address"));
   row.append(head, element("td", "role"), element("td", "state"));
-  for (const [label] of FIGURES) (row.append(element("td", "number")), (row.lastChild.dataset.label = label));
+  for (const [label] of FIGURES) {
+    row.append(element("td", "number"));
+    row.lastChild.dataset.label = label;
+  }
   row.append(element("td", "split"));
   for (const cell of row.querySelectorAll("td")) cell.setAttribute("role", "cell");
   return row;
@@ -376,7 +380,7 @@ function makeShard() {
 const isDown = (node) => node && !["alive", "draining", "suspect"].includes(node.state);
 
 /** The state of a replica. Without a leader its lag is unknown. */
-function conditionOf(replica, shard, nodes) {
+function conditionOf(replica, nodes) {
   if (isDown(nodes.get(replica.node))) return "dead";
   if (replica.lag === undefined) return "unknown";
   return replica.lag > 0 || replica.role === "learner" ? "behind" : "level";
@@ -418,7 +422,7 @@ function showShards(shards, nodes, hues) {
         () => element("span", "pip"),
         (pip, replica) => {
           mark(pip, "hue", hues.get(replica.node));
-          mark(pip, "is", conditionOf(replica, shard, nodes));
+          mark(pip, "is", conditionOf(replica, nodes));
           pip.classList.toggle("leads", replica.node === shard.leader);
         },
       );

@@ -38,13 +38,13 @@ const allFilters = (filters) =>
     "",
     filters.map((filter) => element("li", "", filter)),
   );
-const remove = (what, explanation, path, parameters, then) =>
+const remove = (what, explanation, path, parameters, next) =>
   ask(`Delete ${what}?`, explanation, {
     verb: "Delete",
     isDangerous: true,
     run: () => request("DELETE", path, parameters),
     done: `Deleted ${what}.`,
-    then,
+    next,
   });
 
 // -- Clients
@@ -59,13 +59,13 @@ function behindOf({ behind }) {
   return parts.length > 0 ? badge(parts.join(", "), "wait") : "no";
 }
 
-const disconnect = (what, path, parameters, then) =>
+const disconnect = (what, path, parameters, next) =>
   ask(`Disconnect ${what}?`, "A client can connect again at once. To keep it out, revoke its user.", {
     verb: "Disconnect",
     isDangerous: true,
     run: () => request("DELETE", path, parameters),
     done: `Disconnected ${what}.`,
-    then,
+    next,
   });
 
 const CLIENTS = {
@@ -204,7 +204,7 @@ const startTrace = (what = "client", value = "") =>
     verb: "Start",
     run: ({ what, value, length }) => request("POST", "/v1/traces", { [what]: value, for: length }),
     done: "The trace has started.",
-    then: ({ id }) => address("trace", { id }),
+    next: ({ id }) => address("trace", { id }),
   });
 
 const removeTrace = (id) =>
@@ -354,7 +354,7 @@ const tree = ({ prefix = "", search }) => [
 ];
 
 /** Returns a topic's current value as text or bytes, or why it cannot be read. */
-async function valueOf(path, signal) {
+async function readValue(path, signal) {
   try {
     const data = new Uint8Array(await (await send("GET", path, {}, { signal })).arrayBuffer());
     const text = new TextDecoder().decode(data);
@@ -507,7 +507,7 @@ function topic({ name, since }, leaving) {
       return {
         ...figures,
         State: topic.closed ? "closed" : "open",
-        "Current value": topic.hasValue && (await valueOf(path, signal)),
+        "Current value": topic.hasValue && (await readValue(path, signal)),
       };
     }),
     runOf(name, leaving),
@@ -1018,7 +1018,9 @@ function device({ name, owner }) {
   let offered;
   function offer({ user, state, revoked, created }) {
     // The buttons are replaced only if they change, so that they keep the focus.
-    if (offered === (offered = JSON.stringify([user, state, revoked, created]))) return;
+    const wanted = JSON.stringify([user, state, revoked, created]);
+    if (wanted === offered) return;
+    offered = wanted;
     const isUser = created || (user === name && !owner);
     // Without a user, only the ID tells this client from those of other owners with the same identifier.
     const kick = () =>
@@ -1094,7 +1096,7 @@ function device({ name, owner }) {
   ];
 }
 
-const revoke = (user = "", then = () => address("revocations")) =>
+const revoke = (user = "", next = () => address("revocations")) =>
   ask("Revoke access", "All nodes disconnect the clients and refuse them from now on.", {
     fields: [
       field("What", "what", {
@@ -1110,7 +1112,7 @@ const revoke = (user = "", then = () => address("revocations")) =>
     verb: "Revoke",
     isDangerous: true,
     done: "Revoked.",
-    then,
+    next,
     run: ({ what, name, reason }) => {
       const subject = { user: { user: name }, before: { user: name, before: "now" }, token: { token: name } }[what];
       return request("POST", "/v1/revocations", {}, { json: { ...subject, ...(reason && { reason }) } });
@@ -1385,7 +1387,8 @@ export function showPages(mayAdminister) {
 
 async function navigate() {
   visit.abort();
-  const { signal } = (visit = new AbortController());
+  visit = new AbortController();
+  const { signal } = visit;
   const [name, parameters] = location.hash.slice(2).split("?");
   const page = isAdministrator && PAGES.get(name);
   const shown = page ? "page" : name === "playground" ? name : "home";

@@ -60,7 +60,8 @@ function keepCurrent(section, notice, load, every = REFRESH) {
     control?.abort();
     clearTimeout(timer);
     if (!section.isConnected) return;
-    const { signal } = (control = new AbortController());
+    control = new AbortController();
+    const { signal } = control;
     const began = performance.now();
     if (!document.hidden) {
       section.ariaBusy = true;
@@ -279,10 +280,10 @@ let doneTimer;
 
 /**
  * Asks before a change. `run` gets the values of the fields and makes the change. It returns the node's answer, whose `secret` is shown.
- * Afterwards the page says `done`, and goes to the address that `then` returns.
+ * Afterwards the page says `done`, and goes to the address that `next` returns.
  * If `run` only prepares the change, it returns a function that asks the next question.
  */
-export function ask(question, explanation, { fields, verb, isDangerous, run, done, then }) {
+export function ask(question, explanation, { fields, verb, isDangerous, run, done, next }) {
   const problem = Object.assign(element("div", "said bad"), { role: "alert" });
   const confirm = element("button", isDangerous ? "danger" : "", verb);
   open(
@@ -306,7 +307,7 @@ export function ask(question, explanation, { fields, verb, isDangerous, run, don
         say(byId("done"), answer.missing?.length ? "" : done);
         clearTimeout(doneTimer);
         doneTimer = setTimeout(() => say(byId("done"), ""), REFRESH);
-        if (then) location.hash = then(answer);
+        if (next) location.hash = next(answer);
         refresh();
       } catch (error) {
         say(problem, error.message);
