@@ -31,7 +31,13 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - name: Run all tests
+      - name: Install micromamba, with which cluster/format fetches its tools
+        run: |
+          apt-get update && apt-get install -y --no-install-recommends ca-certificates curl
+          platform=linux-$(uname -m | sed s/x86_//)
+          curl -fsSL -o /usr/local/bin/micromamba "https://github.com/mamba-org/micromamba-releases/releases/download/2.7.0-0/micromamba-$platform"
+          chmod +x /usr/local/bin/micromamba
+      - name: Check the format, and run all tests
         run: .ci/run
       - name: Keep the test logs
         if: always()
