@@ -16,12 +16,12 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness import mqtt_packets as mqtt, pusher_members  # noqa: E402
-from harness.guarded import TEXT, GuardedNode, bearer, token  # noqa: E402
-from harness.node import ROOT, until  # noqa: E402
-from harness.pusher_clients import SHOP, Page  # noqa: E402
-from harness.sse import SSE  # noqa: E402
-from harness.wire import Wire, request  # noqa: E402
+from harness import mqtt_packets as mqtt, pusher_members
+from harness.guarded import TEXT, GuardedNode, bearer, token
+from harness.node import ROOT, until
+from harness.pusher_clients import SHOP, Page
+from harness.sse import SSE
+from harness.wire import Wire, request
 
 MiB = 1 << 20
 PERMISSIONS = {"server": True, "manage": ["#"], "subscribe": ["#"]}

@@ -15,9 +15,9 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness.node import Node  # noqa: E402
-from harness.pusher_clients import Page, configure, server  # noqa: E402
-from harness.websocket import WebSocket  # noqa: E402
+from harness.node import Node
+from harness.pusher_clients import Page, configure, server
+from harness.websocket import WebSocket
 
 ROUNDS = 3
 

@@ -10,7 +10,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness import documents  # noqa: E402
+from harness import documents
 
 BEGAN = time.monotonic()
 documents.TIMEOUT = 1800

@@ -9,9 +9,9 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Tests" / "System"))
 
-from harness.cluster import Cluster  # noqa: E402, F401
-from harness.node import until  # noqa: E402, F401
-from harness.workload import Workload  # noqa: E402, F401
+from harness.cluster import Cluster  # noqa: F401
+from harness.node import until  # noqa: F401
+from harness.workload import Workload  # noqa: F401
 
 BEGAN = time.monotonic()
 

@@ -151,9 +151,9 @@ def shared_text(browser, example):
 
 
 def notification_bell(browser, example):
-    send = lambda title, text: example.node.publish(
-        "notifications/ann", json.dumps({"title": title, "text": text}), JSON
-    )
+    def send(title, text):
+        return example.node.publish("notifications/ann", json.dumps({"title": title, "text": text}), JSON)
+
     send("Welcome", "Good to have you here.")
     send("Cleo", "shared “Plans for spring” with you.")
     page = browser.open(example.serve_page(), size=(1000, 640))
@@ -209,7 +209,10 @@ def log_tail(browser, example):
 
 def worker_group(browser, example):
     workers = {name: example.start(example.command_with(f"worker.py {name}")) for name in ("ann", "bob", "cid")}
-    text = lambda name: example.text(workers[name][1])
+
+    def text(name):
+        return example.text(workers[name][1])
+
     until(lambda: all("waits" in text(name) for name in workers), 20, "the workers to join")
     example.run_command(example.command_with("tidings pub"))
     until(lambda: text("bob").count("did") >= 3, 20, "bob's third job")

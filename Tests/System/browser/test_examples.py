@@ -238,9 +238,14 @@ class ExampleTests(BrowserTestCase):
             example.run_command(example.command_with("tidings pub"))
             example.run_command(example.command_with("curl"))
             address = example.serve_page()
-            send = lambda text: example.node.publish(
-                "notifications/ann", json.dumps({"title": "Test", "text": text}), {"Content-Type": "application/json"}
-            )
+
+            def send(text):
+                return example.node.publish(
+                    "notifications/ann",
+                    json.dumps({"title": "Test", "text": text}),
+                    {"Content-Type": "application/json"},
+                )
+
             page = self.browser.open(address)
             page.until(f'({BADGE}) === "2" && document.title === "(2) Inbox"')
             page.navigate(address)
@@ -359,7 +364,10 @@ class ExampleTests(BrowserTestCase):
             pipe = example.command_with("pub logs/web-1").replace("./service.sh", "./service.sh 60 0.05")
             writer, _ = example.start(pipe)
             _, seen = example.start(example.command_with("colour.py").replace("--json", "--json --since earliest"))
-            numbers = lambda: [int(number) for number in re.findall(r"web-1.* #(\d+) ", example.text(seen))]
+
+            def numbers():
+                return [int(number) for number in re.findall(r"web-1.* #(\d+) ", example.text(seen))]
+
             until(lambda: len(numbers()) > 10, 20, "lines")
             example.kill_node()
             count = len(numbers())
@@ -382,13 +390,19 @@ class ExampleTests(BrowserTestCase):
         """Worker group: the others do a killed worker's jobs, a new worker gets its share, and each result is stored once"""
         with Example("worker-group") as example:
             workers = {name: example.start(example.command_with(f"worker.py {name}")) for name in ("ann", "bob", "cid")}
-            text = lambda name: example.text(workers[name][1])
+
+            def text(name):
+                return example.text(workers[name][1])
+
             until(lambda: all("waits" in text(name) for name in workers), 20, "the workers to join")
 
             example.run_command(example.command_with("seq -f"))
             until(lambda: "bob did" in text("bob"), 20, "bob's first job")
             kill(workers["bob"][0])
-            results = lambda: [data.split(",")[0] for _, data in example.published("results")]
+
+            def results():
+                return [data.split(",")[0] for _, data in example.published("results")]
+
             until(lambda: len(results()) == 40, 25, "all results")
             self.assertEqual(
                 sorted(results(), key=lambda text: int(text.split()[1])),

@@ -62,7 +62,7 @@ class BasicTests(StreamTest):
         self.call("DELETE", path, status=404)
         self.assertEqual(self.fetch("GET", f"/v1/events?topic={topic}&since=earliest").json()["events"], [])
         self.assertEqual(
-            self.fetch("GET", f"/v1/events?topic=runs/%2B&since=earliest&limit=1000").body.count(f'"{topic}"'.encode()),
+            self.fetch("GET", "/v1/events?topic=runs/%2B&since=earliest&limit=1000").body.count(f'"{topic}"'.encode()),
             0,
         )
         self.assertEqual(self.fetch("GET", f"/v1/history?topic={topic}").json()["events"], [])

@@ -12,10 +12,10 @@ from harness.durable_streams import JSON, START, TEXT, Events, StreamTest
 
 
 class ForkTests(StreamTest):
-    def fork(self, source, status=201, body=None, headers={}, path=None, **more):
+    def fork(self, source, status=201, body=None, headers=None, path=None, **more):
         path = path or self.path()
         more = {name.replace("_", "-"): str(value) for name, value in more.items()}
-        response = self.call("PUT", path, {"Stream-Forked-From": source, **headers, **more}, body, status)
+        response = self.call("PUT", path, {"Stream-Forked-From": source, **(headers or {}), **more}, body, status)
         return path if status < 300 else response
 
     def test_fork(self):

@@ -38,9 +38,9 @@ class FakeModel(http.server.BaseHTTPRequestHandler):
         self.send_response(200)
         self.send_header("Content-Type", "text/event-stream")
         self.end_headers()
-        for kind, data in self.openai(request) if "completions" in self.path else self.anthropic():
+        for kind, body in self.openai(request) if "completions" in self.path else self.anthropic():
             event = f"event: {kind}\n" if kind else ""
-            self.wfile.write(f"{event}data: {data if isinstance(data, str) else json.dumps(data)}\n\n".encode())
+            self.wfile.write(f"{event}data: {body if isinstance(body, str) else json.dumps(body)}\n\n".encode())
             if question == "Think forever":
                 self.server.hang_ups.put(self.rfile.read())
                 return

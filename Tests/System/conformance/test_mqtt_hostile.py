@@ -37,7 +37,9 @@ from harness.mqtt_test import MALFORMED, PROTOCOL_ERROR, MQTTTest
 
 class Hostile(MQTTTest):
     def cases(self, version):
-        p = lambda topic, payload=b"x", qos=0, mid=0, **more: publish(topic, payload, qos, mid, version=version, **more)
+        def p(topic, payload=b"x", qos=0, mid=0, **more):
+            return publish(topic, payload, qos, mid, version=version, **more)
+
         none = version_properties(version, b"")
         yield "type 0", "table 2-1", b"\x00\x00", MALFORMED
         yield "SUBSCRIBE with wrong flags", "3.8.1-1", b"\x80" + subscribe(1, ("a", 0), version=version)[1:], MALFORMED
@@ -151,7 +153,7 @@ class Hostile(MQTTTest):
         """Invalid packets end the connection, in MQTT 5 with a reason code, and nothing after them is processed [MQTT-4.13.1-1] [MQTT-4.13.2-1]"""
         for version in VERSIONS:
             leak = publish("hostile/leak", "taken", retain=True, version=version)
-            for number, (name, statement, sent, code) in enumerate(self.cases(version)):
+            for name, statement, sent, code in self.cases(version):
                 for size in (len(sent) + len(leak), 1):
                     if size == 1 and len(sent) > 300:
                         continue

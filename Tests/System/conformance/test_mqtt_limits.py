@@ -140,7 +140,7 @@ class FlowControl(MQTTTest):
     def test_receive_maximum(self):
         """Clients can send as many messages at the same time as the receive maximum allows, again and again [MQTT-3.3.4-7]"""
         client = self.client("quota")
-        for round in range(4):
+        for _ in range(4):
             client.send(b"".join(publish("quota", "x", 1, mid) for mid in self.window))
             self.assertEqual([client.packet().bytes for _ in self.window], [ack(PUBACK, mid) for mid in self.window])
 

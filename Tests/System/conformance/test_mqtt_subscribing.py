@@ -408,7 +408,7 @@ class Subscribing(MQTTTest):
                             for number in range(start, start + 100)
                         )
                     )
-                    for number in range(100):
+                    for _ in range(100):
                         self.assertEqual(writer.packet().kind, PUBACK)
                 got = []
                 while len(got) < 400:

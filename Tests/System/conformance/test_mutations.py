@@ -179,7 +179,6 @@ class Mutations(NodeTest):
         def run(number):
             random_source = random.Random(SEED * 31 + number)
             while time.monotonic() < deadline and not failures:
-                state = random_source.getstate()
                 counts[number] += 1
                 try:
                     once(random_source)

@@ -119,7 +119,10 @@ class ProxyTests:
             line = socket.create_connection(("127.0.0.1", port), 5, ("127.0.0.2", 0))
             self.addCleanup(line.close)
             line.sendall(data)
-        refusals = lambda: self.proxy.json("/v1/refusals?search=$where")["items"]
+
+        def refusals():
+            return self.proxy.json("/v1/refusals?search=$where")["items"]
+
         until(lambda: len(refusals()) == len(sent), 5, "the refusals")
         self.assertEqual({item["address"].split(":")[0] for item in refusals()}, {"127.0.0.2"})
 

@@ -325,9 +325,14 @@ class Publishing(NodeTest):
             "POST", "/v1/publish", JSON, json.dumps([{**event, "topic": "copy/to"} for event in events])
         )
         self.assertEqual([("error" in result) for result in response.json()["results"]], [False] * 3)
-        kept = lambda event: {
-            name: value for name, value in event.items() if name in ("type", "data", "data_base64", "datacontenttype")
-        }
+
+        def kept(event):
+            return {
+                name: value
+                for name, value in event.items()
+                if name in ("type", "data", "data_base64", "datacontenttype")
+            }
+
         copies = self.fetch("GET", "/v1/events?topic=copy/to&since=earliest").json()["events"]
         self.assertEqual([kept(event) for event in copies], [kept(event) for event in events])
 

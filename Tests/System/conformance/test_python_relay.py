@@ -2,7 +2,6 @@
 
 import asyncio
 import concurrent.futures
-import itertools
 import unittest
 
 from harness.cluster import Cluster

@@ -134,7 +134,7 @@ class Resuming(NodeTest):
                 self.publish(f"move/{sent % 4}", str(sent))
                 sent += 1
 
-        for round in range(4):
+        for _ in range(4):
             publish(3)
             with SSEStream(self.port, "topic=move/%23", {"Last-Event-ID": cursor}) as stream:
                 seen += [stream.kind_and_data()[1] for _ in range(3)]

@@ -172,7 +172,10 @@ class Compression(Echo):
 
     def test_wrong_uses(self):
         """Compressed data that is invalid, not text, too large or marked wrongly ends the connection"""
-        squeeze = lambda data: frame(TEXT, deflated(data), reserved=COMPRESSED)
+
+        def squeeze(data):
+            return frame(TEXT, deflated(data), reserved=COMPRESSED)
+
         bomb = deflated(b"\0" * (33 << 20), level=9)
         packer = zlib.compressobj(6, zlib.DEFLATED, -15)
         sentence = random.Random(3).randbytes(300).hex().encode()

@@ -172,11 +172,11 @@ class YjsTests(unittest.TestCase):
     def test_two_snapshots(self):
         """Yjs: two editors write snapshots in pieces at the same time, and both clear the same values"""
         self.start()
-        self.js.run(f"""
-          globalThis.ann = open(url, {{ pieceSize: 16384 }});
-          globalThis.bob = open(url, {{ pieceSize: 16384 }});
+        self.js.run("""
+          globalThis.ann = open(url, { pieceSize: 16384 });
+          globalThis.bob = open(url, { pieceSize: 16384 });
           await bob.provider.whenSynced();
-          for (const editor of editors) holdAt(editor, (topic, data, {{ type }}) => type === "manifest");
+          for (const editor of editors) holdAt(editor, (topic, data, { type }) => type === "manifest");
           while (!ann.release) await typeLines(ann, 1);
         """)
         self.until("bob.text.length === ann.text.length")

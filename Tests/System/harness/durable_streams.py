@@ -34,10 +34,10 @@ class StreamTest(NodeTest):
     def path(self):
         return f"/v1/streams/runs/{next(names)}"
 
-    def call(self, method, path, headers={}, body=None, status=None, **query):
+    def call(self, method, path, headers=None, body=None, status=None, **query):
         if query:
             path += "?" + urllib.parse.urlencode(query)
-        response = self.fetch(method, path, list(headers.items()), body)
+        response = self.fetch(method, path, list((headers or {}).items()), body)
         if status is not None:
             self.assertEqual(response.status, status, f"{method} {path}: {response}")
         if method != "OPTIONS":

@@ -179,7 +179,7 @@ class Socket(Wire):
         while True:
             try:
                 received.append(self.message())
-            except ConnectionEnded:
+            except ConnectionEnded as end:
                 if self.buffer:
-                    raise Malformed(f"an incomplete frame at the end: {self.buffer[:40]!r}")
+                    raise Malformed(f"an incomplete frame at the end: {self.buffer[:40]!r}") from end
                 return received

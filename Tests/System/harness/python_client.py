@@ -11,7 +11,7 @@ import threading
 from .documents import PYTHON_CLIENT
 
 sys.path.insert(0, str(PYTHON_CLIENT))
-import tidings
+import tidings  # noqa: F401 The tests import it from here.
 
 PATIENCE = 30  # seconds after which a test stops waiting for something that must happen
 

@@ -638,9 +638,9 @@ class Revocations(Use):
 USES = {use.__name__: use for use in Use.__subclasses__()}
 
 
-def store(node, root, at_once=len(USES)):
+def store(node, root, at_once=None):
     """Uses everything, with topics below `root`. Returns the notes."""
-    with concurrent.futures.ThreadPoolExecutor(at_once) as pool:
+    with concurrent.futures.ThreadPoolExecutor(at_once or len(USES)) as pool:
         return dict(zip(USES, pool.map(lambda use: use(node, root).store(), USES.values())))
 
 

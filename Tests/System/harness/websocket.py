@@ -5,7 +5,7 @@ import struct
 import zlib
 
 from . import frames
-from .frames import BINARY, CLOSE, PING, PONG, TEXT  # noqa: F401
+from .frames import BINARY, CLOSE, PING, PONG, TEXT
 from .wire import ConnectionEnded
 
 

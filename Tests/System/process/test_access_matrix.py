@@ -48,11 +48,11 @@ SIGNS_IN_EACH_TIME = (*REQUESTS, POLL)
 # -- What clients do. Each function returns another one, which tries the operation as a `Client` and returns the outcome.
 
 
-def request(method, path, body=None, allowed=None, headers={}):
+def request(method, path, body=None, allowed=None, headers=None):
     """`allowed` is the status of an allowed request that cannot succeed in this test."""
 
     def attempt(client):
-        status, data = client.fetch(method, path, body, **headers)
+        status, data = client.fetch(method, path, body, **(headers or {}))
         return ALLOWED if status == allowed else STATUSES.get(status, data)
 
     return attempt

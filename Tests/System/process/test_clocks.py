@@ -35,7 +35,10 @@ class JumpTests(unittest.TestCase):
             node.publish(f"after/value/{number}", "x", {"Tidings-TTL": "4s"}, method="PUT")
             self.connect_and_lose(port, f"after-{number}", f"after/will/{number}", 4)
         lost = time.monotonic()
-        count_left = lambda: len(node.json("/v1/events?topic=after/value/%23&since=earliest")["events"])
+
+        def count_left():
+            return len(node.json("/v1/events?topic=after/value/%23&since=earliest")["events"])
+
         if lost - began < 3.5:
             self.assertEqual(count_left(), COUNT)
         wills = {watcher.receive().payload.decode() for _ in range(COUNT)}

@@ -518,7 +518,7 @@ class StandaloneTests(unittest.TestCase):
     def test_damaged_alone(self):
         """A standalone node with a damaged shard still serves reads, and its status names the shard that refuses publishes"""
         with Node() as node:
-            for number in range(20):
+            for _ in range(20):
                 node.publish("damaged", "x" * 200)
             self.assertEqual(node.terminate(), 0)
             snapshot = next(pathlib.Path(node.data).glob("shards/*/*.snapshot"))

@@ -227,7 +227,7 @@ class DisplacementTests(AccessTestCase):
         rules = "anyone subscribe news/#\n"
         node = self.enterContext(Node("--shards", "1", "--retention", "24h,2MiB", *self.options(rules)))
         node.publish("ann/1", "kept", bearer("ann"))
-        for round in range(60):
+        for _ in range(60):
             client = wire.Client(self.mqtt, "reader", clean=True, session_expiry=3600, timeout=60)
             self.assertEqual(set(client.subscribe(*[(f"news/{os.urandom(115).hex()}", 1) for _ in range(800)])[0]), {1})
             client.socket.close()

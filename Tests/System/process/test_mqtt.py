@@ -349,8 +349,9 @@ class OffTests(unittest.TestCase):
             "Sec-WebSocket-Protocol": "mqtt",
         }
         with TwoListeners("--mqtt", "off") as node:
-            for node.port in node.ports:
-                with self.subTest(port=node.port):
+            for port in node.ports:
+                node.port = port
+                with self.subTest(port=port):
                     status, _, body = node.get("/mqtt", handshake)
                     self.assertEqual(status, 404)
                     self.assertIn("--mqtt off", json.loads(body)["detail"])

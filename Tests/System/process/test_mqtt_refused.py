@@ -29,7 +29,7 @@ class RefusedTests(NodeTestCase):
         self.addCleanup(subscriber.close)
         for version in (V31, V311):
             for qos in (0, 1, 2):
-                for number, (name, (topic, payload, reason)) in enumerate(REFUSED.items()):
+                for number, (name, (topic, payload, _)) in enumerate(REFUSED.items()):
                     with self.subTest(name, version=version, qos=qos):
                         before = self.dropped()
                         client = Client(self.mqtt, f"trapped-{version}{qos}{number}", version)

@@ -160,7 +160,10 @@ class Sessions(ClusterTestCase):
         """When an edge is killed, its clients' wills are sent, except for clients that reconnected. All sessions are available at the other edge"""
         watcher = self.client(1, keep_alive=0)
         watcher.subscribe(("testament/#", 1))
-        will = lambda name, delay=0: (f"testament/{name}", name, 1, False, {"will_delay": delay} if delay else {})
+
+        def will(name, delay=0):
+            return (f"testament/{name}", name, 1, False, {"will_delay": delay} if delay else {})
+
         self.client(0, "gone", will=will("gone"))
         self.client(0, "delayed", will=will("delayed", 2), **PERSISTENT).subscribe(("delayed", 1))
         self.client(0, "back", will=will("back", 2), **PERSISTENT).subscribe(("back", 1))

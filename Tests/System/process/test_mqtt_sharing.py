@@ -64,7 +64,10 @@ class GroupTestCase(ClusterTestCase):
 
     def all_of(self, expected, *members, seconds=20):
         """Checks that the members together received each expected message once."""
-        received = lambda: [payload for member in members for payload in member.payloads]
+
+        def received():
+            return [payload for member in members for payload in member.payloads]
+
         try:
             until(lambda: set(received()) >= set(expected), seconds, "all messages")
         finally:
@@ -98,10 +101,14 @@ class ClusterTests(GroupTestCase):
         self.addCleanup(stream.close)
         device = self.unacknowledging(1, "$share/mixed/mixed", 1)
         publish_all(first, ["mixed"], "abcd")
-        streamed = lambda: json.loads(stream.message()[2])
-        acknowledge = lambda event: first.request(
-            "POST", "/v1/groups/mixed/ack?topic=mixed", json.dumps({"positions": [event["position"]]})
-        )[0]
+
+        def streamed():
+            return json.loads(stream.message()[2])
+
+        def acknowledge(event):
+            return first.request(
+                "POST", "/v1/groups/mixed/ack?topic=mixed", json.dumps({"positions": [event["position"]]})
+            )[0]
 
         of_socket, of_stream, of_device = socket.message("event"), streamed(), device.message().payload.decode()
         [polled] = first.json(f"/v1/events?{query}&wait=9&ackWait=1")["events"]

@@ -203,8 +203,11 @@ class ClusterTests(ClusterTestCase):
                 # The number includes the clients above, once every edge has reported.
                 until(lambda: int(cluster(port)["clients/connected"]) >= len(clients), 30, "the clients of all edges")
                 self.assertRegex(cluster(port)["versions"], r"^[^,]+$")
+
                 # Brokers report this number to the edges from time to time.
-                retained = lambda: values(port, "$SYS/broker/retained messages/count", seconds=1)
+                def retained():
+                    return values(port, "$SYS/broker/retained messages/count", seconds=1)
+
                 until(
                     lambda: int(retained()["$SYS/broker/retained messages/count"]) >= 1,
                     30,

@@ -59,7 +59,7 @@ class ReadingTests(unittest.TestCase):
     def test_conditions(self):
         """With If-Match, only one of many simultaneous publishes succeeds"""
         head = "0"
-        for round_number in range(5):
+        for _ in range(5):
             responses = []
 
             def attempt(number):

@@ -57,12 +57,12 @@ def apply(node, values):
     assert done.returncode == 0, done.stderr
 
 
-def post(node, values, query="", headers={}):
+def post(node, values, query="", headers=None):
     status, _, body = node.request(
         "POST",
         f"/v1/settings?{query}",
         values if isinstance(values, str) else json.dumps(values),
-        JSON | headers,
+        JSON | (headers or {}),
         timeout=40,
     )
     return status, json.loads(body)

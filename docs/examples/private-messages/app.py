@@ -39,7 +39,10 @@ def create_token(**claims):
     """Returns a JSON Web Token (HS256) that is valid for ten minutes."""
     now = int(time.time())
     parts = [{"alg": "HS256", "typ": "JWT"}, {"iat": now, "exp": now + 600, **claims}]
-    encode = lambda data: base64.urlsafe_b64encode(data).rstrip(b"=")
+
+    def encode(data):
+        return base64.urlsafe_b64encode(data).rstrip(b"=")
+
     signed = b".".join(encode(json.dumps(part).encode()) for part in parts)
     return (signed + b"." + encode(hmac.digest(SECRET, signed, "sha256"))).decode()
 
@@ -104,9 +107,10 @@ class Application(http.server.BaseHTTPRequestHandler):
     def redirect(self, path, cookie=None):
         self.answer(303, headers={"Location": path} | ({"Set-Cookie": cookie} if cookie else {}))
 
-    def answer(self, status, text="", kind="text/plain", headers={}):
+    def answer(self, status, text="", kind="text/plain", headers=None):
         self.send_response(status)
-        for name, value in {"Content-Type": f"{kind}; charset=utf-8", "Cache-Control": "no-store", **headers}.items():
+        defaults = {"Content-Type": f"{kind}; charset=utf-8", "Cache-Control": "no-store"}
+        for name, value in (defaults | (headers or {})).items():
             self.send_header(name, value)
         self.end_headers()
         self.wfile.write(text.encode())
