@@ -22,6 +22,8 @@ BURSTS = 100
 class CountedNode(Node):
     """A cluster of one broker, so that each message passes through consensus and gets a key for retries."""
 
+    shards = 16  # A burst to many shards must stay cheap too.
+
     def __init__(self, folder):
         self.mqtt = free_port()
         self.profile = pathlib.Path(folder) / "profile"

@@ -21,7 +21,6 @@ from harness.access import create_token
 from harness.mqtt import wire
 from harness.node import Node, free_port
 
-Node.shards = None
 
 PER_REQUEST = 1000
 

@@ -18,7 +18,6 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.http2 import Connection
 from harness.node import Node, until
 
-Node.shards = None
 
 WORD = b"token\n"
 TEXTS_PER_CONNECTION = 100

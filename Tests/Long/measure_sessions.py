@@ -19,7 +19,6 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.mqtt import wire
 from harness.node import LAB, Node, free_port
 
-Node.shards = None
 
 CONCURRENT = 500
 ALARMS = 20

@@ -29,8 +29,6 @@ from harness.bursts import PAYLOAD, connect, receive, subscribe
 from harness.cluster import Cluster
 from harness.node import LAB, Node, free_port, until
 
-Node.shards = None
-
 
 def bench(node, words):
     command = [LAB, "bench", *words.split(), "--json", "--url", node.url, "--server-pid", str(node.process.pid)]

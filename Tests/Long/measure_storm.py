@@ -30,7 +30,6 @@ from harness.node import BINARY, Node, free_port, until
 from harness.sse import SSE
 from harness.wire import request
 
-Node.shards = None
 
 SECRET = b"the secret for the tokens of the storm"
 

@@ -25,7 +25,6 @@ from harness.http2 import Connection
 from harness.node import BINARY, Node, free_port, until
 from harness.threads import thread_files
 
-Node.shards = None
 
 MESSAGES = 60
 REQUESTS = 10_000

@@ -70,8 +70,6 @@ class Cost:
 class Target(GuardedNode):
     """A node with a copy of the prepared state. It has the default options, but one event loop, which the probe shares with the attack."""
 
-    shards = None
-
     def __init__(self, folder, is_public, options, is_confined):
         # A running node would load the files of the other one.
         files = folder / f"public-{is_public}"

@@ -80,7 +80,7 @@ class DashboardTests(BrowserTestCase):
 
     def test_one_node(self):
         """For a standalone node, the page shows one healthy node and the current numbers of published and delivered messages"""
-        with Node("--node", "<b>solo</b>") as node:
+        with Node("--node", "<b>solo</b>", shards=16) as node:
             page = self.open(node)
             page.until("document.querySelector('#verdict').dataset.state === 'healthy'")
             self.assertEqual(page.evaluate(STATES), {"<b>solo</b>": "alive"})
@@ -140,7 +140,7 @@ class DashboardTests(BrowserTestCase):
         """On a phone, the page fits the screen, in light and dark mode, and with long node names"""
         with (
             Cluster(shards=16, brokers=3, edges=1) as cluster,
-            Node("--node", "a-rather-long-name-of-a-node-" + "x" * 60) as node,
+            Node("--node", "a-rather-long-name-of-a-node-" + "x" * 60, shards=16) as node,
         ):
             for shown in (cluster.edges[0], node):
                 for scheme in ("light", "dark"):

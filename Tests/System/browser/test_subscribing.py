@@ -1,4 +1,7 @@
-"""Subscribing in a browser, with EventSource and tidings.js, while nodes and connections fail."""
+"""Subscribing in a browser, with EventSource and tidings.js, while nodes and connections fail.
+
+Where subscribers resume, the node has several shards, so that a cursor has several parts.
+"""
 
 import random
 import statistics
@@ -167,7 +170,7 @@ class SubscribingTests(BrowserTestCase):
                 self.assertLess(statistics.median(waits), 50, waits)
 
     def check_through_restarts(self, transport):
-        with Node() as node:
+        with Node(shards=16) as node:
             page = self.browser.open(node.url + EMPTY_PAGE)
             subscribe(page, client=f'{{ transports: ["{transport}"] }}')
             self.check(page, self.publish_through_restarts(node))
@@ -197,7 +200,7 @@ class SubscribingTests(BrowserTestCase):
 
     def test_changing_transports(self):
         """A client can change the transport and continue with its cursor, without gaps or duplicates"""
-        with Node() as node:
+        with Node(shards=16) as node:
             page = self.browser.open(node.url + EMPTY_PAGE)
             subscribe(page)
             numbers = []
@@ -252,7 +255,7 @@ class SubscribingTests(BrowserTestCase):
 
     def test_cut_every_half_second(self):
         """Behind a proxy that cuts every connection after half a second, EventSource and tidings.js receive every event once"""
-        with Node() as node, Proxy(node, cuts_after=0.5) as proxy:
+        with Node(shards=16) as node, Proxy(node, cuts_after=0.5) as proxy:
             page = self.browser.open(proxy.url + EMPTY_PAGE)
             subscribe(page)
             page.run("""

@@ -68,7 +68,8 @@ class ClientTests(JavaScriptTestCase):
     @classmethod
     def setUpClass(cls):
         super().setUpClass()
-        cls.node = cls.enterClassContext(Node())
+        # With several shards, a cursor has several parts.
+        cls.node = cls.enterClassContext(Node(shards=16))
 
     def test_deleted_topic(self):
         """JavaScript: a deleted topic is a gap only for the subscriptions that match it, although they share a stream with others"""

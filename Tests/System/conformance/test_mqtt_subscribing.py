@@ -23,6 +23,8 @@ from harness.mqtt_test import PROTOCOL_ERROR, MQTTTest
 
 
 class Subscribing(MQTTTest):
+    shards = 16  # A filter must find its messages in all shards.
+
     def test_granted(self):
         """SUBACK has a reason code for each filter, in order, including invalid ones [MQTT-3.8.4-2] [MQTT-3.8.4-5] [MQTT-3.8.4-6] [MQTT-3.8.4-7] [MQTT-3.9.3-1] [MQTT-4.7.1-1] [MQTT-4.7.1-2]"""
         subscriptions = [

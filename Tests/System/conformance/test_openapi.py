@@ -44,6 +44,8 @@ HANDSHAKE = {
 
 
 class Description(NodeTest):
+    shards = 16  # Generated positions then more often name a shard that exists.
+
     @classmethod
     def setUpClass(cls):
         cls.options = ("--mqtt", f"127.0.0.1:{free_port()}")

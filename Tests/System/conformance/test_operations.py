@@ -15,6 +15,7 @@ from test_socket_protocol import Client
 
 
 class Operations(NodeTest):
+    shards = 16  # The status lists each shard.
     options = ("--hosts", "x.example")
 
     def metrics(self):

@@ -358,7 +358,8 @@ class Prometheus:
 class Scraping(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.cluster = Cluster(brokers=3, edges=1)
+        # With several shards, every broker leads some and follows others.
+        cls.cluster = Cluster(brokers=3, edges=1, shards=4)
         cls.addClassCleanup(cls.cluster.stop)
         cls.cluster.start()
         cls.edge = cls.cluster.edges[0]

@@ -25,6 +25,8 @@ from harness.python_client import PATIENCE, Retries, data, lossy_proxy, serve, t
 
 
 class ClientTest(NodeTest):
+    shards = 16  # With several shards, a cursor has several parts.
+
     def setUp(self):
         self.retries = Retries(self)
         self.client = self.connect(self.node.url)

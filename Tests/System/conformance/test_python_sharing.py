@@ -1,4 +1,7 @@
-"""The publishes and subscriptions of a Python client share requests, and still succeed and fail one by one."""
+"""The publishes and subscriptions of a Python client share requests, and still succeed and fail one by one.
+
+With several shards, a cursor has several parts.
+"""
 
 import asyncio
 import pathlib
@@ -64,7 +67,7 @@ class SharingTests(unittest.TestCase):
             self.assertEqual({message.type for message in await asyncio.gather(*endings)}, {"stopped"})
             await asyncio.gather(*relays)
 
-        with Node() as node, running(Balancer([node.port])) as balancer:
+        with Node(shards=16) as node, running(Balancer([node.port])) as balancer:
             self.run_client(balancer.url, run)
 
     def test_batches(self):
@@ -96,7 +99,7 @@ class SharingTests(unittest.TestCase):
             await asyncio.gather(*(client.publish("many", payload) for payload in payloads))
             self.assertCountEqual(data(await client.history("many", limit=100)), payloads)
 
-        with Node("--max-message", "2KiB") as node, running(Balancer([node.port])) as balancer:
+        with Node("--max-message", "2KiB", shards=16) as node, running(Balancer([node.port])) as balancer:
             self.run_client(balancer.url, run)
 
     def test_overlap(self):
@@ -128,7 +131,7 @@ class SharingTests(unittest.TestCase):
                 data(await take(await client.subscribe("many/#", cursor=received[29].cursor), 30)), data(received[30:])
             )
 
-        with Node() as node:
+        with Node(shards=16) as node:
             self.run_client(node.url, run)
 
     def test_busy_topic(self):
@@ -141,7 +144,7 @@ class SharingTests(unittest.TestCase):
                 await client.publish("busy", "more")
                 await anext(subscription)
 
-        with Node() as node:
+        with Node(shards=16) as node:
             node.publish("busy", "first")
             self.run_client(node.url, run)
 
@@ -155,7 +158,7 @@ class SharingTests(unittest.TestCase):
                 await client.publish(topic, topic)
             self.assertEqual(data(await asyncio.gather(*tasks)), topics)
 
-        with Node("--max-message", "2KiB") as node:
+        with Node("--max-message", "2KiB", shards=16) as node:
             self.run_client(node.url, run)
 
     def test_revocation_and_gap(self):
@@ -181,7 +184,11 @@ class SharingTests(unittest.TestCase):
         (folder / "secret").write_text(secret)
         (folder / "rules").write_text("user ann subscribe #, publish #\n")
         options = ("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules")
-        with Node(*options) as node, Node(*options) as other, running(Balancer([node.port])) as balancer:
+        with (
+            Node(*options, shards=16) as node,
+            Node(*options, shards=16) as other,
+            running(Balancer([node.port])) as balancer,
+        ):
             self.run_client(balancer.url, run, token=token)
 
 

@@ -13,6 +13,7 @@ from test_publishing import CURSOR, JSON
 
 
 class Reading(NodeTest):
+    shards = 16  # A filter must find its messages in all shards.
     options = ("--heartbeat", "1s")
 
     def events(self, query, headers=(), **more):

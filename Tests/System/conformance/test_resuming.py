@@ -13,6 +13,8 @@ FOREIGN = "v1~0123456789ab~0.5"
 
 
 class Resuming(NodeTest):
+    shards = 16  # With several shards, a cursor has several parts.
+
     def events(self, query, headers=(), **more):
         response = self.fetch("GET", f"/v1/events?{query}", headers, **more)
         self.assertEqual(response.status, 200, response)

@@ -18,6 +18,8 @@ EXPIRED = "The run has expired, was deleted, or has never started."
 
 
 class LibraryTest(NodeTest):
+    shards = 16  # A position can belong to the wrong shard.
+
     @classmethod
     def setUpClass(cls):
         super().setUpClass()

@@ -62,6 +62,7 @@ class Client(Socket):
 
 
 class Protocol(NodeTest):
+    shards = 16  # With several shards, a cursor has several parts.
     options = ("--heartbeat", "1s")
 
     def test_welcome(self):

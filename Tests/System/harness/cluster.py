@@ -79,17 +79,18 @@ class ClusterNode(Node):
 class Cluster:
     """Brokers and edges. `with Cluster() as cluster:` starts them and waits until the cluster is healthy.
 
-    Unless the options say otherwise, it has only a few shards, because each one costs time to create and to keep alive.
+    Unless `shards` or the options say otherwise, it has one shard, like that of a user.
     With fewer than three brokers, it has as many replicas as brokers. If it `grows`, it wants three, and starts degraded.
     """
 
     def __init__(
-        self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=4, grows=False
+        self, brokers=3, edges=2, broker_options=(), edge_options=(), options=(), folder=None, shards=None, grows=False
     ):
         self.grows = grows
         if brokers < 3 and not grows and "--replicas" not in (*options, *broker_options):
             broker_options = ("--replicas", str(brokers), *broker_options)
-        if "--shards" not in (*options, *broker_options):
+        shards = shards or Node.shards
+        if shards and "--shards" not in (*options, *broker_options):
             broker_options = ("--shards", str(shards), *broker_options)
         self.folder = pathlib.Path(folder or tempfile.mkdtemp(prefix="tidings-cluster-"))
         ports = [free_port() for _ in range(brokers)]

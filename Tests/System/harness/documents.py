@@ -115,7 +115,6 @@ class Document:
                     self.ports[port] = str(free_port())
                     listeners += [option, f"127.0.0.1:{self.ports[port]}"]
             self.node = Node("--diagnostics", *listeners, data=str(self.directory / "tidings-data"))
-            self.node.shards = None  # like a reader's node
             self.node.start()
         elif any(f"--mqtt 127.0.0.1:{MQTT_PORT}" in line for line in console):
             self.ports[MQTT_PORT] = str(free_port())

@@ -28,8 +28,6 @@ ADMIN = {"Authorization": f"Bearer {ADMIN_TOKEN}"}
 class GuardedNode(Node):
     """Without rules, only tokens give permissions. `ports` has the port of each listener, by the name of its option."""
 
-    shards = 1
-
     def __init__(self, folder, *options, rules=None, applications=None, has_tls=False, data=None):
         folder = pathlib.Path(folder)
         files = {

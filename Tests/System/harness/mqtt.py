@@ -75,11 +75,12 @@ class NodeTestCase(unittest.TestCase):
     """Starts one node that serves MQTT, for all tests of a class."""
 
     options = ()
+    shards = None
 
     @classmethod
     def setUpClass(cls):
         cls.mqtt = free_port()
-        cls.node = Node("--mqtt", f"127.0.0.1:{cls.mqtt}", *cls.options)
+        cls.node = Node("--mqtt", f"127.0.0.1:{cls.mqtt}", *cls.options, shards=cls.shards)
         cls.addClassCleanup(cls.node.stop)
         cls.node.start()
 
@@ -87,9 +88,11 @@ class NodeTestCase(unittest.TestCase):
 class ClusterTestCase(unittest.TestCase):
     """Starts one cluster for all tests of a class. `ports` are the edges' ports for MQTT."""
 
+    shards = None
+
     @classmethod
     def setUpClass(cls):
-        cls.cluster = Cluster()
+        cls.cluster = Cluster(shards=cls.shards)
         cls.addClassCleanup(cls.cluster.stop)
         cls.ports = cls.cluster.serve_mqtt()
         cls.cluster.start()

@@ -112,7 +112,8 @@ def metrics_page():
     with tempfile.TemporaryDirectory(prefix="tidings-certificates-") as folder:
         output("certificate", "--out", folder)
         tls = ["--https", "127.0.0.1:0", "--certificate", f"{folder}/node.pem", "--key", f"{folder}/node-key.pem"]
-        with Node("--cluster", f"127.0.0.1:{free_port()}", *tls, "--postgres-file", "/dev/null") as node:
+        # The lists of the releases were made with this many shards.
+        with Node("--cluster", f"127.0.0.1:{free_port()}", *tls, "--postgres-file", "/dev/null", shards=16) as node:
             stream = WebSocket(node.port)
             stream.subscribe("metrics")
             node.publish("metrics", "creates a latency sample")

@@ -64,11 +64,10 @@ class Node:
     host = "127.0.0.1"
     program = BINARY
     group = None  # The control group of `confine`.
-    shards = (
-        16  # For a new directory, unless the options say otherwise. Several find more mistakes than the default of one.
-    )
+    shards = None  # For a new directory. Without it, the node has one shard, like that of a user.
 
-    def __init__(self, *options, data=None):
+    def __init__(self, *options, data=None, shards=None):
+        self.shards = shards or self.shards
         self.port = free_port()
         self.options = options
         self.keeps_data = data is not None

@@ -11,10 +11,11 @@ class NodeTest(unittest.TestCase):
     """Starts a node before the first test of the class. After the last one, the node must still be running and ready."""
 
     options = ()
+    shards = None
 
     @classmethod
     def setUpClass(cls):
-        cls.node = Node("--diagnostics", "--log-format", "json", *cls.options)
+        cls.node = Node("--diagnostics", "--log-format", "json", *cls.options, shards=cls.shards)
         cls.addClassCleanup(cls.node.stop)
         cls.node.start()
         cls.port = cls.node.port

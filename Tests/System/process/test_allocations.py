@@ -16,6 +16,8 @@ SUBSCRIBERS = 500
 
 
 class CountingNode(Node):
+    shards = 16  # A burst to many shards must stay cheap too.
+
     def __init__(self, folder):
         self.library, self.counter = pathlib.Path(folder, "count.so"), pathlib.Path(folder, "count")
         source = pathlib.Path(__file__).parents[1] / "harness" / "count_allocations.c"

@@ -16,7 +16,8 @@ class BadInputTests(unittest.TestCase):
 
     @classmethod
     def setUpClass(cls):
-        cls.node = Node().start()
+        # The forged cursors name 16 shards.
+        cls.node = Node(shards=16).start()
         cls.addClassCleanup(cls.node.stop)
         cls.node.publish("here/a", "1")
         cls.cluster = cls.node.json("/v1/cluster")["cluster"]["id"]

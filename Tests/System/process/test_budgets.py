@@ -31,7 +31,8 @@ def deep_filters(name, count, levels):
 class BudgetTestCase(unittest.TestCase):
     def start(self, *options):
         self.mqtt = free_port()
-        self.node = Node("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", *options)
+        # Several shards, because each has queues and tables of its own.
+        self.node = Node("--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", *options, shards=16)
         self.addCleanup(self.node.stop)
         self.node.start()
         self.before = self.node.peak_memory()
@@ -123,7 +124,7 @@ class FilterTests(BudgetTestCase):
 class InputTests(BudgetTestCase):
     def test_deferred(self):
         """Compressed operations that wait for an earlier one are limited by their size"""
-        cluster = self.enterContext(Cluster(brokers=1, edges=1, options=("--event-loops", "1")))
+        cluster = self.enterContext(Cluster(brokers=1, edges=1, options=("--event-loops", "1"), shards=4))
         [self.node] = cluster.edges
         self.before = self.node.peak_memory()
         client = self.keep(DeflatingSocket(self.node.port))

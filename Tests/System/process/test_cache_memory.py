@@ -10,7 +10,8 @@ from harness.sse import SSEStream
 class CacheMemoryTests(unittest.TestCase):
     def test_quiet_topic(self):
         """Small messages for a subscriber do not keep the large messages of other topics in memory"""
-        with Node("--event-loops", "1", "--durability", "memory") as node:
+        # The memory of the caches is divided among the shards.
+        with Node("--event-loops", "1", "--durability", "memory", shards=16) as node:
             subscriber = SSEStream(node.port, {"topic": "@shop/quiet"}).wait_for_start()
             self.addCleanup(subscriber.close)
             # The @ puts both topics into one shard.

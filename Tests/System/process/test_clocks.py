@@ -49,7 +49,8 @@ class JumpTests(unittest.TestCase):
 
     def test_a_leader_jumps(self):
         """When a leader's clock jumps an hour ahead and back, no idempotency key or session is lost, and no will is sent early"""
-        cluster = Cluster(edges=1)
+        # With several shards, the broker with the wrong clock leads one.
+        cluster = Cluster(edges=1, shards=4)
         self.addCleanup(cluster.stop)
         [port] = cluster.serve_mqtt()
         clock = Clock(cluster.folder)

@@ -44,8 +44,7 @@ class FormationTests(unittest.TestCase):
                 a.publish("jobs", str(number))
             start = a.json("/v1/events?topic=jobs&consumer=worker&since=earliest&ack=explicit")
             self.assertEqual([event["data"] for event in start["events"]], ["0", "1", "2", "3"])
-            place = start["cursor"].rsplit(".", 1)
-            half = f"{place[0]}.{int(place[1]) - 2}"
+            half = start["cursor"].rsplit("~", 1)[0] + "~" + start["events"][1]["position"]
             status, _, body = b.request("POST", "/v1/consumers/worker/ack", body=json.dumps({"cursor": half}).encode())
             self.assertEqual(status, 200, body)
             self.assertEqual([event["data"] for event in b.json("/v1/events?consumer=worker")["events"]], ["2", "3"])
@@ -151,7 +150,8 @@ class FailureTests(unittest.TestCase):
 
     def test_flipped_byte(self):
         """A broker detects a corrupt byte in its log, reports it, and repairs the shard from the others. No message is lost"""
-        with Cluster() as cluster:
+        # The other shards of the broker must go on.
+        with Cluster(shards=4) as cluster:
             shard = cluster.shard_of("rot")
             for number in range(50):
                 cluster.edges[0].publish("rot", f"message {number}")

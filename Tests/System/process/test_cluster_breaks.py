@@ -1,4 +1,7 @@
-"""Short failures in clusters of real processes. cluster/scenarios has longer ones."""
+"""Short failures in clusters of real processes. cluster/scenarios has longer ones.
+
+With several shards, every broker leads some and follows others.
+"""
 
 import pathlib
 import socket
@@ -65,7 +68,7 @@ class ShortFailureTests(unittest.TestCase):
 
     def test_paused(self):
         """When a broker hangs for some seconds and resumes, other brokers take over its shards, and no message is lost or duplicated"""
-        with Cluster() as cluster:
+        with Cluster(shards=4) as cluster:
             with Workload(
                 cluster, [f"pause/{number}" for number in range(16)], rate=10, separate_process=True, subscribers=3
             ) as workload:
@@ -80,7 +83,7 @@ class ShortFailureTests(unittest.TestCase):
 
     def test_corrupt_bit_while_running(self):
         """A running leader detects a corrupt bit when it reads the data, and repairs it without a restart"""
-        with Cluster() as cluster:
+        with Cluster(shards=4) as cluster:
             shard = cluster.shard_of("rot")
             for number in range(100):
                 cluster.edges[0].publish("rot", f"message {number}")

@@ -227,7 +227,6 @@ class StartTests(unittest.TestCase):
         file = self.folder / "tidings.json5"
         file.write_text("{\n  // of the file\n  node: 'from-file',\n  shards: 3,\n}\n")
         node = Node("--config", str(file))
-        node.shards = None
         with node:
             status = node.json("/v1/cluster")
             self.assertEqual((status["nodes"][0]["name"], status["cluster"]["shards"]), ("from-file", 3))
@@ -517,7 +516,8 @@ class StandaloneTests(unittest.TestCase):
 
     def test_damaged_alone(self):
         """A standalone node with a damaged shard still serves reads, and its status names the shard that refuses publishes"""
-        with Node() as node:
+        # One of several shards is damaged.
+        with Node(shards=16) as node:
             for _ in range(20):
                 node.publish("damaged", "x" * 200)
             self.assertEqual(node.terminate(), 0)

@@ -125,7 +125,8 @@ class ClusterTests(unittest.TestCase):
 class StandaloneTests(unittest.TestCase):
     def test_standalone(self):
         """A standalone node starts with a damaged group log, serves all readable messages, and refuses publishes to shards that may have lost some"""
-        with Node() as node:
+        # Only writes to several shards go through the group log.
+        with Node(shards=16) as node:
             publish(node, range(20))
             # The last write belongs to a single shard, so the damage affects only this one.
             self.assertEqual(node.request("POST", f"/v1/topics/{TOPICS[0]}", body=b"message 20")[0], 200)
@@ -177,7 +178,8 @@ class FormatTests(unittest.TestCase):
 
     def test_newer_group_log(self):
         """A group log from a newer release is refused too, and not reported as damaged"""
-        with Node() as node:
+        # Only writes to several shards go through the group log.
+        with Node(shards=16) as node:
             publish(node, range(3))
             node.kill()
             path = GroupLog(node.data).path

@@ -31,7 +31,8 @@ def contains(broker, text):
 class DeletionTests(unittest.TestCase):
     def test_space(self):
         """The disk space of deleted topics is free again within a minute, on all brokers. Other topics keep their messages, also on a new broker"""
-        with Cluster(brokers=3, edges=1) as cluster:
+        # Each shard reserves space.
+        with Cluster(brokers=3, edges=1, shards=4) as cluster:
             edge = cluster.edges[0]
             lines = b"\n".join(b"%d %s" % (number, TEXT) for number in range(2000))
             topics = [f"users/ann/{number}" for number in range(24)]

@@ -1,4 +1,7 @@
-"""A broker whose shard has committed messages that the others have lost: it stops that shard, keeps its data, and reports it."""
+"""A broker whose shard has committed messages that the others have lost: it stops that shard, keeps its data, and reports it.
+
+The clusters have several shards, because the others must go on.
+"""
 
 import base64
 import json
@@ -76,7 +79,7 @@ def make_diverged(cluster, count=PERSISTENT):
 class DivergenceTests(unittest.TestCase):
     def test_one_shard_stops(self):
         """A replica that would have to delete committed messages stops only its shard, also after a restart, and keeps its data"""
-        with Cluster(edges=1) as cluster:
+        with Cluster(edges=1, shards=4) as cluster:
             topic, shard, _ = make_diverged(cluster)
             first, second, third = cluster.brokers
             edge = cluster.edges[0]
@@ -108,7 +111,7 @@ class DivergenceTests(unittest.TestCase):
 
     def test_rescue(self):
         """Messages that only the diverged broker has can be exported, and published again after it accepted the others' version. None is duplicated"""
-        with Cluster(edges=1) as cluster:
+        with Cluster(edges=1, shards=4) as cluster:
             topic, shard, lost = make_diverged(cluster)
             second, edge = cluster.brokers[1], cluster.edges[0]
             self.assertIn("in use", tidings("export", "--data", cluster.brokers[0].data).stderr)

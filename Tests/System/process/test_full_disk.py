@@ -1,4 +1,7 @@
-"""A full disk heals: a broker can still delete, expire and start."""
+"""A full disk heals: a broker can still delete, expire and start.
+
+The nodes have several shards, which compete for the space.
+"""
 
 import contextlib
 import pathlib
@@ -50,7 +53,7 @@ class StandaloneTests(unittest.TestCase):
     def test_delete(self):
         """Deleting topics frees a disk that their messages or current values have filled. Other topics keep their messages"""
         for method in ("POST", "PUT"):
-            with self.subTest(method), SmallDisk(40) as disk, Node(*SMALL, data=disk.data) as node:
+            with self.subTest(method), SmallDisk(40) as disk, Node(*SMALL, data=disk.data, shards=16) as node:
                 node.publish("kept", "1")
                 self.assertGreater(fill(node, method), 20)
                 delete(node)
@@ -62,7 +65,7 @@ class StandaloneTests(unittest.TestCase):
 
     def test_retention(self):
         """Retention continues on a disk that another program has filled"""
-        with SmallDisk(40) as disk, Node(*SMALL, "--retention", "4s", data=disk.data) as node:
+        with SmallDisk(40) as disk, Node(*SMALL, "--retention", "4s", data=disk.data, shards=16) as node:
             for number in range(40):
                 self.assertEqual(publish(node, f"old/{number}"), 200)
             disk.fill()
@@ -71,7 +74,7 @@ class StandaloneTests(unittest.TestCase):
 
     def test_rule(self):
         """A new rule frees a disk that has no free byte, although messages that stay lie between those that go"""
-        with SmallDisk(40) as disk, Node(*SMALL, data=disk.data) as node:
+        with SmallDisk(40) as disk, Node(*SMALL, data=disk.data, shards=16) as node:
             for number in range(60):
                 node.publish(f"kept/{number}", "1")
                 self.assertEqual(publish(node, f"old/{number}"), 200)
@@ -101,7 +104,7 @@ class StandaloneTests(unittest.TestCase):
         # The start after a crash releases the space of the group log, but `memory` has none.
         for stop, durability in ((Node.kill, "memory"), (Node.terminate, "fsync")):
             options = (*SMALL, "--durability", durability)
-            with self.subTest(durability), SmallDisk(40) as disk, Node(*options, data=disk.data) as node:
+            with self.subTest(durability), SmallDisk(40) as disk, Node(*options, data=disk.data, shards=16) as node:
                 fill(node)
                 stop(node)
                 disk.fill()
@@ -112,7 +115,7 @@ class StandaloneTests(unittest.TestCase):
 
 class ClusterTests(unittest.TestCase):
     def cluster(self, *megabytes):
-        cluster = Cluster(brokers=3, edges=1, broker_options=SMALL)
+        cluster = Cluster(brokers=3, edges=1, broker_options=SMALL, shards=4)
         for broker, size in zip(cluster.brokers, megabytes):
             broker.data = self.enterContext(SmallDisk(size)).data
         return self.enterContext(cluster)
@@ -120,7 +123,7 @@ class ClusterTests(unittest.TestCase):
     def test_start(self):
         """A broker of a cluster starts on a disk without a free byte, and accepts publishes when there is space"""
         with SmallDisk(40) as disk:
-            cluster = Cluster(brokers=1, edges=0, broker_options=SMALL)
+            cluster = Cluster(brokers=1, edges=0, broker_options=SMALL, shards=4)
             broker = cluster.brokers[0]
             broker.data = disk.data
             with cluster:

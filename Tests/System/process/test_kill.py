@@ -1,4 +1,7 @@
-"""Kills a node again and again while clients publish and subscribe, and checks that no acknowledged message is lost."""
+"""Kills a node again and again while clients publish and subscribe, and checks that no acknowledged message is lost.
+
+The nodes have several shards, because only writes to several go through the group log.
+"""
 
 import http.client
 import json
@@ -20,7 +23,7 @@ TOPICS = 5  # per publisher
 class SmallClusterTests(unittest.TestCase):
     def test_single_broker(self):
         """A cluster with one broker publishes again after it was killed, however early"""
-        with Cluster(brokers=1, edges=1, options=("--replicas", "1")) as cluster:
+        with Cluster(brokers=1, edges=1, options=("--replicas", "1"), shards=4) as cluster:
             cluster.edges[0].publish("a", "first")
             for _ in range(2):
                 cluster.brokers[0].kill()
@@ -128,7 +131,7 @@ class KillTests(unittest.TestCase):
 
     def test_killed_at_random(self):
         """A node is killed twenty times while clients publish: every subscriber gets every acknowledged message exactly once, in order per topic"""
-        with Node() as node:
+        with Node(shards=16) as node:
             cursor_file = pathlib.Path(self.folder.name) / "cursor"
             subscribers = [
                 SSESubscriber(node, "kill/#"),
@@ -213,7 +216,7 @@ class KillTests(unittest.TestCase):
 
     def test_subscriber_killed(self):
         """`tidings sub --cursor-file` misses nothing when it is killed repeatedly"""
-        with Node() as node:
+        with Node(shards=16) as node:
             cursor_file = pathlib.Path(self.folder.name) / "cursor"
             publisher = Persistent(node, "persistent")
             subscriber = CommandSubscriber(node, "kill/#", cursor_file=cursor_file).start()

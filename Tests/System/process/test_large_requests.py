@@ -49,7 +49,7 @@ class StandaloneTests(unittest.TestCase):
 
     def test_unreadable_shard(self):
         """If the files of one shard cannot be read, the other shards serve, and the log says what to do"""
-        with Node() as node:
+        with Node(shards=16) as node:
             shards = {
                 f"t/{number}": int(node.publish(f"t/{number}", "kept")["cursor"].split("~")[2].split(".")[0])
                 for number in range(8)

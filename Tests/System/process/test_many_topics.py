@@ -12,7 +12,7 @@ from harness.terminal import VARIABLES
 class ManyTopicsTests(unittest.TestCase):
     def test_snapshots(self):
         """All shards of an event loop get their turn for a large snapshot, while each of them always has a new one due"""
-        with Node("--event-loops", "1", "--durability", "memory", "--retention", "1s,1GiB") as node:
+        with Node("--event-loops", "1", "--durability", "memory", "--retention", "1s,1GiB", shards=16) as node:
             values = [
                 json.dumps(
                     [{"topic": f"device/{first + number}", "data": "x" * 1000, "retain": True} for number in range(500)]

@@ -1,4 +1,7 @@
-"""Brokers that join, leave or are drained, while messages are published."""
+"""Brokers that join, leave or are drained, while messages are published.
+
+With several shards, every broker leads some and follows others.
+"""
 
 import shutil
 import subprocess
@@ -83,7 +86,7 @@ class GrowthTests(unittest.TestCase):
 class AdminCommandTests(unittest.TestCase):
     def test_drain_and_undo(self):
         """A drained node leads no shard, reports that it is not ready, disconnects its clients and keeps its replicas. Draining can be undone"""
-        with Cluster(options=("--drain-window", "1s")) as cluster:
+        with Cluster(options=("--drain-window", "1s"), shards=4) as cluster:
             edge, drained = cluster.edges[0], cluster.brokers[0]
             done = tidings("drain", "broker-1", "--url", edge.url)
             self.assertEqual(done.returncode, 0, done.stderr)
@@ -133,7 +136,7 @@ class AdminCommandTests(unittest.TestCase):
 
     def test_end_after_undone_drain(self):
         """After an undone drain, a node that is stopped still disconnects its clients over the whole drain window"""
-        with Cluster(options=("--drain-window", "2s")) as cluster:
+        with Cluster(options=("--drain-window", "2s"), shards=4) as cluster:
             edge, node = cluster.edges[0], cluster.brokers[0]
             self.assertEqual(tidings("drain", "broker-1", "--url", edge.url).returncode, 0)
             self.assertEqual(tidings("drain", "--undo", "broker-1", "--url", edge.url).returncode, 0)

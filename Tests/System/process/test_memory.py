@@ -1,4 +1,7 @@
-"""A node stays within its memory, and only messages displace messages."""
+"""A node stays within its memory, and only messages displace messages.
+
+Some nodes have several shards, because their limits must hold for all shards together.
+"""
 
 import concurrent.futures
 import contextlib
@@ -40,8 +43,8 @@ def publish_all(node, events, headers=()):
 class ConfinedNode(Node):
     """A node in a control group with a limit of memory. Where the test may not create one, the node gets the limit as an option."""
 
-    def __init__(self, limit, *options):
-        super().__init__(*options)
+    def __init__(self, limit, *options, **more):
+        super().__init__(*options, **more)
         try:
             self.confine(limit)
         except OSError as error:
@@ -73,7 +76,11 @@ class GroupTests(AccessTestCase):
     def test_groups_that_acknowledge_nothing(self):
         """A reader with many groups and a large backlog neither fills the node nor stops the groups of others"""
         with ConfinedNode(
-            512 * MiB, "--event-loops", "1", *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n")
+            512 * MiB,
+            "--event-loops",
+            "1",
+            *self.options("anyone subscribe eve/#\nuser eve writes unlimited\n"),
+            shards=16,
         ) as node:
             with wire.Client(self.mqtt, "absent", clean=False, session_expiry=3600, timeout=60) as absent:
                 absent.subscribe(*self.GROUPS)
@@ -172,7 +179,7 @@ class HostileUserTests(AccessTestCase):
 
     def test_everything_at_once(self):
         """A user without limits takes all that it can of a node with 512 MiB. The node serves another user, and starts again"""
-        self.node = self.enterContext(ConfinedNode(self.LIMIT, "--event-loops", "2", *self.options()))
+        self.node = self.enterContext(ConfinedNode(self.LIMIT, "--event-loops", "2", *self.options(), shards=16))
         self.eve = bearer("eve")
         self.assertEqual(self.node.json("/v1/cluster", bearer("root"))["nodes"][0]["memory"], self.LIMIT)
         for number in range(64):

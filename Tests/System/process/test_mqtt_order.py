@@ -31,6 +31,8 @@ def publish_and_subscribe(test, ports, name):
 
 
 class NodeTests(NodeTestCase):
+    shards = 16  # The order of a topic must survive the mixing of shards.
+
     def test_in_order(self):
         """A subscription returns the retained message that the client published before it, and delivers what it publishes afterwards"""
         publish_and_subscribe(self, [self.mqtt], "order")
@@ -53,6 +55,8 @@ class NodeTests(NodeTestCase):
 
 
 class ClusterTests(ClusterTestCase):
+    shards = 4  # The order of a topic must survive the mixing of shards.
+
     def test_in_order(self):
         """The order is kept if the topics' brokers are not the node that the client is connected to"""
         publish_and_subscribe(self, self.ports, "order")

@@ -17,6 +17,8 @@ def position(message):
 
 
 class Positions(NodeTestCase):
+    shards = 16  # With several shards, a cursor has several parts.
+
     def client(self, **more):
         client = Client(self.mqtt, **more)
         self.addCleanup(client.close)

@@ -133,6 +133,8 @@ class RecordingSubscriber(MovingClient):
 
 
 class Sessions(ClusterTestCase):
+    shards = 4  # A session is often in another shard than its messages.
+
     def client(self, edge, name="", **more):
         client = wire.Client(self.ports[edge], name, timeout=TIMEOUT, **more)
         self.addCleanup(client.close)

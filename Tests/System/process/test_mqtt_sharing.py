@@ -50,6 +50,8 @@ class Member:
 
 
 class GroupTestCase(ClusterTestCase):
+    shards = 4  # A group has state in each shard.
+
     def member(self, edge, filter, **more):
         member = Member(self.ports[edge], filter, **more)
         self.addCleanup(member.close)

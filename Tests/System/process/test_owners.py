@@ -197,7 +197,8 @@ class ValueQuotaTests(OwnerTestCase):
 
     def test_ways_of_publishing(self):
         """Values from batches, WebSockets, MQTT and wills count for their user"""
-        cluster = Cluster(brokers=3, edges=1, options=self.access_options(), broker_options=self.LIMITS)
+        # A group is confirmed when all shards have it.
+        cluster = Cluster(brokers=3, edges=1, options=self.access_options(), broker_options=self.LIMITS, shards=4)
         (self.mqtt,) = cluster.serve_mqtt()
         self.addCleanup(cluster.stop)
         self.node = cluster.start().edges[0]

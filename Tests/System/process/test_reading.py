@@ -21,7 +21,8 @@ EARLIEST = "&since=earliest"
 class ReadingTests(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.node = Node("--heartbeat", "1s").start()
+        # With several shards, a cursor has several parts.
+        cls.node = Node("--heartbeat", "1s", shards=16).start()
         cls.addClassCleanup(cls.node.stop)
 
     def events(self, filter, more=EARLIEST):

@@ -1,4 +1,7 @@
-"""Operators replace brokers: the reported status must be true at any time, and no acknowledged message may be lost."""
+"""Operators replace brokers: the reported status must be true at any time, and no acknowledged message may be lost.
+
+With several shards, every broker leads some and follows others.
+"""
 
 import http.client
 import shutil
@@ -26,7 +29,7 @@ class ReplacingTests(unittest.TestCase):
 
     def test_one_after_the_other(self):
         """Brokers can be replaced one after another, each as soon as the status says that it is safe. No message is lost"""
-        with Cluster(edges=1) as cluster:
+        with Cluster(edges=1, shards=4) as cluster:
             edge = cluster.edges[0]
             sent = []
             for broker in cluster.brokers:
@@ -69,7 +72,7 @@ class ReplacingTests(unittest.TestCase):
 
     def test_broker_just_stopped_responding(self):
         """`status --wait` also detects a broker that stopped responding a moment ago, and says that it is not safe to continue"""
-        with Cluster(edges=1) as cluster:
+        with Cluster(edges=1, shards=4) as cluster:
             cluster.brokers[2].pause()
             try:
                 result = wait_safe(cluster.edges[0], 0)

@@ -99,7 +99,7 @@ class FormerStandaloneTests(RestartTestCase):
         """A node that once was standalone, and is killed during its repair, does not take itself for the only replica again"""
         cluster = Cluster(shards=16, brokers=1, edges=1, grows=True)
         first, names = cluster.brokers[0], ["broker-1", "broker-2", "broker-3"]
-        with Node() as alone:
+        with Node(shards=16) as alone:
             sent = fill(alone, 40)
             alone.kill()
             shutil.copytree(alone.data, first.data)

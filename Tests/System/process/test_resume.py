@@ -1,4 +1,7 @@
-"""Subscribers that move between transports, lose connections, or reconnect after a restart."""
+"""Subscribers that move between transports, lose connections, or reconnect after a restart.
+
+With several shards, a cursor has several parts.
+"""
 
 import json
 import random
@@ -108,7 +111,7 @@ class ResumeTests(unittest.TestCase):
             self.over_ndjson,
             self.over_event_source,
         ]
-        with Node() as node:
+        with Node(shards=16) as node:
             cursor = node.json("/v1/events?" + query(["move/#"]))["cursor"]
             published = {f"move/{index}": [] for index in range(10)}
             stopped = threading.Event()
@@ -145,7 +148,7 @@ class ResumeTests(unittest.TestCase):
 
     def test_cut_at_once(self):
         """A stream that is cut again and again, at any point, loses and duplicates nothing"""
-        with Node() as node:
+        with Node(shards=16) as node:
             subscribers = [
                 SSESubscriber(node, "cut/#").start(),
                 WebSocketSubscriber(node, "cut/#").start(),
@@ -180,7 +183,7 @@ class ResumeTests(unittest.TestCase):
 
     def test_restart_keeps_everything(self):
         """History, current values, consumers and idempotency keys survive a restart"""
-        with Node() as node:
+        with Node(shards=16) as node:
             for number in range(20):
                 node.publish("kept/log", str(number))
             node.publish("kept/value", "first", method="PUT")

@@ -1,4 +1,7 @@
-"""Clients that read slowly or not at all."""
+"""Clients that read slowly or not at all.
+
+The nodes have several shards, because each has a cache of recent messages.
+"""
 
 import json
 import re
@@ -20,7 +23,7 @@ STOPPED = 20  # subscribers that stop reading
 class SlowReaderTests(unittest.TestCase):
     def test_stopped(self):
         """Subscribers that stop reading use a bounded amount of memory, delay no one else, and receive everything in order when they continue"""
-        with Node() as node:
+        with Node(shards=16) as node:
             stopped_subscribers = [
                 SSEStream(node.port, "topic=slow/%23&format=json", receive_buffer=4096).wait_for_start()
                 for _ in range(STOPPED)
@@ -75,7 +78,7 @@ class SlowReaderTests(unittest.TestCase):
 
     def test_value(self):
         """Hundreds of clients that request a large value and do not read it share one copy, and are disconnected after the write timeout"""
-        with Node("--write-timeout", "3s") as node:
+        with Node("--write-timeout", "3s", shards=16) as node:
             node.request("PUT", "/v1/topics/large", b"v" * (1 << 20))
             before = node.memory()
             clients = []
@@ -105,7 +108,7 @@ class SlowReaderTests(unittest.TestCase):
 
     def test_reads_in_bursts(self):
         """A subscriber that reads in bursts, and repeatedly falls behind and catches up, receives everything in order"""
-        with Node() as node:
+        with Node(shards=16) as node:
             stream = SSEStream(node.port, "topic=jerky&format=json", receive_buffer=4096).wait_for_start()
             stopped = threading.Event()
             lead = threading.Semaphore(

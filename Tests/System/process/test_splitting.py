@@ -40,7 +40,7 @@ def start(stack):
     def start(*options):
         mqtt, redis = free_port(), free_port()
         node = Node("--mqtt", f"127.0.0.1:{mqtt}", "--redis", f"127.0.0.1:{redis}", "--event-loops", "2", *options)
-        node.mqtt, node.redis, node.shards = mqtt, redis, None
+        node.mqtt, node.redis = mqtt, redis
         stack.enter_context(node)
         stack.callback(lambda: print(node.log()))
         return node
