@@ -14,7 +14,7 @@ struct ModuleTable {
 
   init(_ package: String) {
     var rows: [Row] = []
-    let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),\s*imports: \[([^\]]*)\]\)/
+    let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),(?: heat: \.\w+,)?\s*imports: \[([^\]]*)\]\)/
     for match in package.matches(of: module) {
       let name = String(match.1.split(separator: "/").last!)
       let isPlugin = match.2 == "plugin"
