@@ -85,7 +85,8 @@ let modules: [Module] = [
   Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, heat: .hot, imports: ["Core"]),
-  Module(path: "Sources/Broker/Shard", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
+  Module(
+    path: "Sources/Broker/Shard", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
   Module(
     path: "Sources/Edge/Edge", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Security", "Access", "ShardAPI", "Reading", "EdgeKit"]),
@@ -147,9 +148,11 @@ let modules: [Module] = [
       "Core", "ShardAPI", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "MQTTSessions",
       "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Presence",
     ]),
-  Module(path: "Sources/Cluster/Wire", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
   Module(
-    path: "Sources/Cluster/Links", kind: .pure, heat: .hot, imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
+    path: "Sources/Cluster/Wire", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
+  Module(
+    path: "Sources/Cluster/Links", kind: .pure, heat: .hot,
+    imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
   Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(
     path: "Sources/Broker/Broker", kind: .pure,
@@ -185,7 +188,8 @@ let modules: [Module] = [
       "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL", "FeatureKit", "HTTPServer",
       "Security",
     ]),
-  Module(path: "Sources/System/Linux", kind: .shell, heat: .hot, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
+  Module(
+    path: "Sources/System/Linux", kind: .shell, heat: .hot, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
   Module(path: "Sources/System/Client", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
   Module(
@@ -197,7 +201,8 @@ let modules: [Module] = [
       "Node", "Linux", "TLS",
       "Client", "SecureLinks", "CPostgres",
     ]),
-  Module(path: "Sources/Programs/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+  Module(
+    path: "Sources/Programs/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration"]),
   Module(
     path: "Sources/Programs/tidings", kind: .program, heat: .cold,
@@ -289,8 +294,9 @@ func closure(of name: String) -> Set<String> {
 let otherFiles = ["Admin": ["Clients/README.md", "Webhooks/README.md", "Web"], "Postgres": ["schema.sql"]]
 
 let moduleTargets: [Target] = modules.map { module in
-  let settings = strict + release + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
+  var settings = strict + release + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
   if module.kind == .program {
+    if build == .quick { settings.append(.define("QUICK_BUILD")) }
     return .executableTarget(
       name: module.name, dependencies: dependencies(module.imports), path: module.path, swiftSettings: settings)
   }

@@ -33,6 +33,12 @@ extension Command {
   }
 
   static let version = TidingsNode.version
+  // Nobody should measure or ship the quick build by mistake.
+  #if QUICK_BUILD
+  private static let buildRemark = " (quick build)"
+  #else
+  private static let buildRemark = ""
+  #endif
 
   /// All commands, under the headings of the help text.
   private static var groups: [(heading: String, commands: [Command])] {
@@ -112,7 +118,7 @@ extension Command {
     case "--help", "-h", "help":
       let command = first == "help" && words.count > 1 ? all.first { $0.names.contains(words[1]) } : nil
       Console.print(command?.description.helpText ?? helpText)
-    case "--version", "version": Console.print("tidings \(version)\n")
+    case "--version", "version": Console.print("tidings \(version)\(buildRemark)\n")
     default:
       guard let command = all.first(where: { $0.names.contains(first) }) else {
         let near = NearestName.of(first, among: all.flatMap(\.names))
