@@ -1,5 +1,6 @@
 import Core
 import Journal
+import TestSupport
 import Testing
 
 @testable import GroupLogs
@@ -27,7 +28,7 @@ import Testing
 
   @Test(
     "Confirmed writes survive a power cut at any operation, and further power cuts during the replay",
-    arguments: 1...10 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...10 as ClosedRange<UInt64>))
   func cutAnywhere(seed: UInt64) {
     let (whole, operations) = firstProblem(seed: seed, cutAt: nil)
     #expect(whole == nil, "seed \(seed)")
@@ -41,7 +42,7 @@ import Testing
 
   @Test(
     "Confirmed writes survive a failed operation that is followed by more work and a power cut",
-    arguments: 1...8 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...8 as ClosedRange<UInt64>))
   func failAnywhere(seed: UInt64) {
     let (_, operations) = firstProblem(seed: seed, cutAt: nil)
     for operation in 1...operations {

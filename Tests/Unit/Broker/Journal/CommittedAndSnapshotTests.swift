@@ -1,5 +1,6 @@
 import Core
 import Journal
+import TestSupport
 import Testing
 
 /// Tests of the committed offset and of snapshots that are read in parts.
@@ -134,7 +135,7 @@ import Testing
     bench.disk.defersSyncs = true
     while !bench.waiting.isEmpty {
       bench.runRound(of: .max) { bench in
-        for seed in 1...40 as ClosedRange<UInt64> {
+        for seed in seedsToRun(1...40 as ClosedRange<UInt64>) {
           let problem = bench.problemAfterCrash(seed: seed)
           #expect(problem == nil, "seed \(seed)")
         }

@@ -1,12 +1,13 @@
 import Core
 import Journal
+import TestSupport
 import Testing
 
 /// Random sequences of all operations of a journal, with crashes and full disks.
 @Suite struct RandomOperationTests {
   @Test("After random operations and crashes, the log is consistent and nothing durable is missing")
   func randomOperations() throws {
-    for seed in 1...400 as ClosedRange<UInt64> {
+    for seed in seedsToRun(1...400 as ClosedRange<UInt64>) {
       var run = try RandomOperations(seed: seed)
       for _ in 0..<60 where run.problem == nil { try run.step() }
       #expect(run.problem == nil, "seed \(seed): \(run.problem ?? "")")

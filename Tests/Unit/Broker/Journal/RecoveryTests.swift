@@ -158,7 +158,7 @@ import Testing
 
   @Test("A crash that loses or tears unsynced writes loses nothing acknowledged, and is not mistaken for corruption")
   func randomCrashes() throws {
-    for seed in 1...150 as ClosedRange<UInt64> {
+    for seed in seedsToRun(1...150 as ClosedRange<UInt64>) {
       var generator = TestGenerator(seed: seed)
       var bench = try JournalHarness()
       var acknowledged: UInt64 = 0
@@ -217,7 +217,7 @@ import Testing
     bench.append(count: 9, size: 300)
     try bench.runPart(1)
     for step in 0..<8 {
-      for seed in 1...30 as ClosedRange<UInt64> {
+      for seed in seedsToRun(1...30 as ClosedRange<UInt64>) {
         var disk = bench.disk
         disk.failing = (step, DiskError(.failed, operation: "test"))
         do throws(DiskError) { _ = try JournalLog.open(disk: &disk, settings: JournalHarness.small) } catch {

@@ -2,6 +2,7 @@ import Core
 import Journal
 import Shard
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Replica
@@ -9,7 +10,7 @@ import Testing
 @Suite struct CrashTests {
   @Test(
     "After any crash, every acknowledged message is stored once, and retries with the same key create no duplicates",
-    arguments: Array(200..<240) as [UInt64])
+    arguments: seedsToRun(200...239 as ClosedRange<UInt64>))
   func crashes(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     let harness = try Harness {

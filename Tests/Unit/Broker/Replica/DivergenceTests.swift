@@ -2,6 +2,7 @@ import Core
 import Journal
 import Raft
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Replica
@@ -43,7 +44,7 @@ import Testing
 
   @Test(
     "A replica whose leader lacks committed entries stops, names the difference, and keeps its log",
-    arguments: 1...12 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...12 as ClosedRange<UInt64>))
   func stops(seed: UInt64) throws {
     // More entries than were lost, fewer entries, and appends of single entries.
     let group = try diverged(seed: seed, after: seed.isMultiple(of: 3) ? 30 : 3) {
@@ -120,7 +121,7 @@ import Testing
 
   @Test(
     "Of two versions, the one of the majority continues, even if the other one has seen a later term",
-    arguments: 1...8 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...8 as ClosedRange<UInt64>))
   func majorityDecides(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)
     let first = group.members[0]

@@ -3,6 +3,7 @@ import Journal
 import Placement
 import Raft
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Replica
@@ -77,7 +78,7 @@ import Testing
 
   @Test(
     "A leader that fails is replaced within three seconds, and every acknowledged message remains",
-    arguments: 1...10 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...10 as ClosedRange<UInt64>))
   func failover(seed: UInt64) throws {
     let group = try ReplicaGroupHarness(3, seed: seed)
     var kept: [String: Offset] = [:]

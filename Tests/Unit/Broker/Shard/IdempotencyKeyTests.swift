@@ -1,5 +1,6 @@
 import Core
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Shard
@@ -132,7 +133,7 @@ import Testing
 
   @Test(
     "Keys of batches are found exactly, with gaps and late messages, also after a snapshot",
-    arguments: 1...20 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...20 as ClosedRange<UInt64>))
   func batches(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
     var keys = RetryKeys()

@@ -1,12 +1,13 @@
 import Core
 import Placement
+import TestSupport
 import Testing
 
 /// Random failures between the steps. No step may cost a shard its quorum, and without failures the placement settles
 /// as wanted.
 @Suite("Placement under random failures")
 struct PlannerModelTests {
-  static let seeds: ClosedRange<UInt64> = 1...250
+  static let seeds: ClosedRange<UInt64> = seedsToRun(1...250)
 
   @Test("No step costs a shard its quorum, and the placement settles when the failures end")
   func model() {
@@ -26,7 +27,7 @@ struct PlannerModelTests {
       copies += cluster.copies
     }
     print("seeds \(Self.seeds): \(steps) steps, \(copies) copies")
-    #expect(steps > 10_000, "too few steps for a meaningful test")
+    #expect(steps > 40 * Self.seeds.count, "too few steps for a meaningful test")
   }
 
   /// Runs one round: a broker may change, time passes, and some of the planned steps are carried out.

@@ -1,4 +1,5 @@
 import Core
+import TestSupport
 import Testing
 
 @testable import Raft
@@ -116,7 +117,7 @@ struct FaultyPeerTests {
     #expect(node.machine.last == Offset(3))
   }
 
-  @Test("No sequence of valid messages from any sender stops a replica", arguments: 0..<20)
+  @Test("No sequence of valid messages from any sender stops a replica", arguments: seedsToRun(0...19))
   func randomMessages(group: Int) throws {
     for seed in UInt64(group * 10)..<UInt64(group * 10 + 10) {
       var random = SeededGenerator(seed: seed)

@@ -1,5 +1,6 @@
 import Core
 import Foundation
+import TestSupport
 import Testing
 
 @testable import Raft
@@ -7,7 +8,7 @@ import Testing
 @Suite("Random events in a cluster of five")
 struct RandomizedClusterTests {
   /// Twenty groups with ten seeds and five thousand steps each: a million steps in total.
-  static let groups = 0..<20
+  static let groups = seedsToRun(0...19)
   static let seedsPerGroup = 10
   static let stepsPerSeed = 5000
 
@@ -34,7 +35,7 @@ struct RandomizedClusterTests {
   @Test("The invariants hold if one kind of fault is very frequent", arguments: 0..<4)
   func extremeMixes(index: Int) {
     let mixes: [FaultMix] = [.unstableLeaders, .frequentSnapshots, .stallingDisks, .frequentTransfers]
-    for seed in 0..<UInt64(Self.seedsPerGroup) {
+    for seed in seedsToRun(0...UInt64(Self.seedsPerGroup - 1)) {
       let exploration = RandomizedCluster(seed: seed, mix: mixes[index])
       exploration.run(steps: Self.stepsPerSeed)
       #expect(exploration.ledger.violations.isEmpty, "seed \(seed)")

@@ -1,6 +1,7 @@
 import Core
 import Reading
 import ShardAPI
+import TestSupport
 import Testing
 
 /// The reader alone, without an edge, a connection or a protocol.
@@ -110,7 +111,7 @@ struct LogReaderTests {
 
   @Test(
     "Every stored message after the cursor is delivered once and in order, or reported as deleted",
-    arguments: 1...200 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...200 as ClosedRange<UInt64>))
   func random(seed: UInt64) throws { #expect(try problem(seed: seed) == nil, "seed \(seed)") }
 
   /// Reads while messages are published and deleted and the client stalls. Returns what is wrong in the end, or nil.

@@ -1,5 +1,6 @@
 import Core
 import Reading
+import TestSupport
 import Testing
 
 @Suite("Reading across splits")
@@ -24,7 +25,8 @@ struct SplittingTests {
   }
 
   @Test(
-    "Every kind of cursor resumes exactly once, in the order of each topic and of the positions", arguments: 1...300)
+    "Every kind of cursor resumes exactly once, in the order of each topic and of the positions",
+    arguments: seedsToRun(1...300))
   func resuming(seed: UInt64) throws {
     let filters = try Self.filters[Int(seed) % Self.filters.count].map { try Filter($0) }
     let world = SplittingWorld(seed: seed, filters: filters)
@@ -52,7 +54,7 @@ struct SplittingTests {
     expect(world.messages.filter { filters.match($0.topic) }, in: world)
   }
 
-  @Test("Subscriptions with cursors of different ages each get their messages", arguments: 1...100)
+  @Test("Subscriptions with cursors of different ages each get their messages", arguments: seedsToRun(1...100))
   func differentAges(seed: UInt64) throws {
     let filters = try ["a/#", "+/1", "c/2"].map { try Filter($0) }
     let world = SplittingWorld(seed: seed, filters: filters)
@@ -71,7 +73,9 @@ struct SplittingTests {
     expect(wanted.map(\.element), in: world)
   }
 
-  @Test("The last messages of all topics stay the same if shards split while they are delivered", arguments: 1...50)
+  @Test(
+    "The last messages of all topics stay the same if shards split while they are delivered",
+    arguments: seedsToRun(1...50))
   func lastMessages(seed: UInt64) throws {
     let filters = [try Filter("#")]
     let world = SplittingWorld(seed: seed, filters: filters)

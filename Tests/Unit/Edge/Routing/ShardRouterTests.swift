@@ -1,6 +1,7 @@
 import Core
 import Routing
 import ShardAPI
+import TestSupport
 import Testing
 
 @Suite struct ShardRouterTests {
@@ -486,7 +487,7 @@ import Testing
 
   @Test(
     "Despite failures, every publish is answered once, and stored once if it was accepted",
-    arguments: 1...200 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...200 as ClosedRange<UInt64>))
   func storms(seed: UInt64) {
     var storm = RandomRouterTest(seed: seed)
     storm.run()

@@ -2,6 +2,7 @@ import Core
 import FeatureKit
 import FeatureKit
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Shard
@@ -211,7 +212,7 @@ import Testing
 
   @Test(
     "Despite changes of edges and leaders, no message is lost or assigned twice while its edge exists",
-    arguments: 1...150 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...150 as ClosedRange<UInt64>))
   func storm(seed: UInt64) { GroupStorm(seed: seed).run() }
 }
 

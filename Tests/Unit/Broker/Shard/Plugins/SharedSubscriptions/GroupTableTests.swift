@@ -1,6 +1,7 @@
 import Core
 import FeatureKit
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Shard
@@ -59,7 +60,8 @@ import Testing
   }
 
   @Test(
-    "Messages can be acknowledged in any order, and exactly these are done", arguments: 1...50 as ClosedRange<UInt64>)
+    "Messages can be acknowledged in any order, and exactly these are done",
+    arguments: seedsToRun(1...50 as ClosedRange<UInt64>))
   func anyOrder(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var (state, log) = try stateWithGroup()

@@ -1,6 +1,7 @@
 import Core
 import FeatureKit
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Shard
@@ -58,7 +59,7 @@ import Testing
 
   @Test(
     "A decision is the same whether the earlier records are committed, appended, or restored from a snapshot",
-    arguments: 1...40 as ClosedRange<UInt64>)
+    arguments: seedsToRun(1...40 as ClosedRange<UInt64>))
   func decisions(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
     var log = LogWriter()
