@@ -269,6 +269,7 @@ class SubOffsetTests(StreamTest):
 
 
 class ReplacedForkTests(StreamTest):
+    shards = 16  # Only streams in different shards can have the same offsets.
     fork = ForkTests.fork
 
     def test_tag(self):
