@@ -1,6 +1,6 @@
-# Prometheus and Grafana for the cluster of compose.yaml:
+# Adds Prometheus and Grafana to the cluster of compose.yaml. In this folder, run:
 #
-#     docker compose -f compose.yaml -f compose.observability.yaml up -d
+#     cat observability/env >>.env && docker compose up -d
 #
 # Grafana shows the dashboard on http://127.0.0.1:3000, read-only and without a login, to everyone who can connect. Prometheus and its
 # alerts are on http://127.0.0.1:9090.

@@ -1,6 +1,6 @@
 # Adds a PostgreSQL database whose transactions can publish. In this folder, run:
 #
-#     echo COMPOSE_FILE=compose.yaml:compose.postgres.yaml >>.env && docker compose up -d
+#     cat postgres/env >>.env && docker compose up -d
 #     docker compose exec -T broker-1 tidings postgres schema | docker compose exec -T postgres psql -U postgres --single-transaction
 #
 # Your application connects to 127.0.0.1:5432 as postgres. `docker compose exec postgres cat /secrets/postgres-password` prints the password.

@@ -16,6 +16,7 @@ x-node: &node
 services:
   setup:
     environment:
+      TIDINGS_AUTH:
       TIDINGS_NAMES: ${TIDINGS_NAMES:-localhost 127.0.0.1}
   broker-1: *node
   broker-2: *node

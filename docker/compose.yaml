@@ -14,6 +14,17 @@ x-tidings: &tidings
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
 
+# Runs its arguments, unless that would open a cluster that has been secured. Compose forgets a file with one `-f`, or with a new .env, but
+# the volume remembers: only compose.secure.yaml creates balancer.pem. Every node checks, because `start` and `--no-deps` skip `setup`.
+x-guard: &guard |
+  if [ "$$TIDINGS_AUTH" = none ] && [ -e /secrets/balancer.pem ] && [ ! -e /secrets/open-to-everyone ]; then
+    echo "This cluster has been secured, so it does not start without compose.secure.yaml."
+    echo "To keep it secured, leave out -f, and if .env does not name that file, run: cat secure/env >>.env"
+    echo "To let everyone read and change everything, run: docker compose run --rm setup touch open-to-everyone"
+    exit 2
+  fi >&2
+  exec "$$@"
+
 x-node: &node
   <<: *tidings
   environment: &environment
@@ -22,6 +33,7 @@ x-node: &node
     TIDINGS_JOIN: broker:7400 # This name resolves to all brokers.
     TIDINGS_CLUSTER_SECRET_FILE: /secrets/cluster-secret
     TIDINGS_DRAIN_WINDOW: 15s
+  command: [serve]
   mem_limit: ${NODE_MEMORY:-1g} # A node derives its limits from this. Without it, each would plan with all the memory of the machine.
   stop_grace_period: 40s # Longer than the drain window plus up to 20 s to close the log.
   restart: unless-stopped
@@ -33,6 +45,7 @@ x-broker: &broker
     TIDINGS_ROLE: broker
     TIDINGS_BOOTSTRAP_EXPECT: "3"
     TIDINGS_CONFIG: /secrets/settings.json5 # The first settings of a new cluster.
+  entrypoint: [sh, -c, *guard, guard, tidings]
   networks:
     default:
       aliases: [broker]
@@ -48,8 +61,10 @@ services:
     user: root
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
     network_mode: none
+    environment:
+      TIDINGS_AUTH: none
     entrypoint: [env]
-    command: [sh, /setup]
+    command: [sh, -c, *guard, guard, sh, /setup]
     working_dir: /secrets
     healthcheck: { disable: true }
     volumes: ["./setup:/setup:ro", "./settings.json5:/settings.json5:ro", "secrets:/secrets"]
@@ -91,11 +106,14 @@ services:
     entrypoint:
       - sh
       - -c
+      - *guard
+      - guard
+      - sh
+      - -c
       - |
         name=$$(getent -s dns hosts $$(hostname -i) | sed -n '1s/^[^ ]* *\([^. ]*\).*/\1/p')
         TIDINGS_NODE=$${name:-$$(hostname)} exec tidings "$$@"
       - tidings
-    command: [serve]
     volumes: ["secrets:/secrets:ro"]
     deploy:
       replicas: 2

@@ -1,7 +1,7 @@
 #!/usr/bin/python3 -B
 """Runs the Compose commands of README.md and docs/install/docker.md. Then scales, configures, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Long/check_compose.py RELEASE NEXT [readme | page | scale | settings | upgrade]…
+usage: Tests/Long/check_compose.py RELEASE NEXT [readme | page | secured | scale | settings | upgrade]…
 
 RELEASE and NEXT are folders that cluster/release has written. NEXT needs only the image, of a higher version. The check needs Docker,
 Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
@@ -24,6 +24,7 @@ import time
 
 from release_checks import Page, log, run, succeeds
 
+from harness import compose
 from harness.mqtt_publisher import MQTTPublisher
 from harness.node import ROOT, Node, free_port, until
 from harness.tools import installed
@@ -32,6 +33,7 @@ from harness.workload import Workload
 PROJECT = f"tidings-check-{os.getpid()}"
 PROJECT_VARIABLES = {"COMPOSE_PROJECT_NAME": PROJECT, "CLUSTER_NETWORK": f"10.75.{os.getpid() % 256}"}
 COMPOSE = "docker compose" if succeeds("docker", "compose", "version") else "docker-compose"
+IDLE = 'FROM debian:bookworm-slim\nSTOPSIGNAL SIGKILL\nENTRYPOINT ["sh", "-c", "sleep infinity"]\n'
 # Debian's Prometheus has the same options and user as the official image. Debian has no Grafana, so its container only waits.
 STAND_INS = {
     "PROMETHEUS_IMAGE": """FROM debian:bookworm-slim
@@ -39,7 +41,7 @@ RUN apt-get update && apt-get install -y --no-install-recommends prometheus && i
 USER nobody
 ENTRYPOINT ["prometheus"]
 """,
-    "GRAFANA_IMAGE": 'FROM debian:bookworm-slim\nSTOPSIGNAL SIGKILL\nCMD ["sleep", "infinity"]\n',
+    "GRAFANA_IMAGE": IDLE,
 }
 # The paths and the command of the official image, around the program on the PATH.
 CADDY = """FROM debian:bookworm-slim
@@ -296,6 +298,67 @@ def check_page(release, other):
         log(f"the commands of the page work with '{COMPOSE}'")
 
 
+def check_secured(release, _):
+    """Adds everything to a secured cluster, and then forgets its files. The added services only wait."""
+    balancer, idle = Port(), build("tidings-check-idle", IDLE)
+    variables = PROJECT_VARIABLES | published(balancer, Port())
+    variables |= {f"{name}_IMAGE": idle for name in ("CADDY", "POSTGRES", "PROMETHEUS", "GRAFANA")}
+    variables |= {f"{name}_PUBLISH": Port().address for name in ("CADDY", "POSTGRES", "PROMETHEUS", "GRAFANA")}
+    variables["CADDY_PUBLISH_HTTP"] = Port().address
+    with release_copy(release) as folder:
+        unpack(folder)
+
+        def shell(command):
+            words = ["sh", "-c", command.replace("docker compose", COMPOSE)]
+            options = {"cwd": folder / "tidings-compose", "env": os.environ | variables, "stdin": subprocess.DEVNULL}
+            return subprocess.run(words, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True, **options)
+
+        def do(command):
+            done = shell(command)
+            assert done.returncode == 0, f"{command}\n{done.stdout}"
+
+        def stranger(scheme):
+            url = f"{scheme}://localhost:{balancer.port}/v1/settings"
+            return shell(f"curl -sk --max-time 10 -o /dev/null -w '%{{http_code}}' {url}").stdout
+
+        def await_refusal():
+            def is_refused():
+                statuses = stranger("https"), stranger("http")
+                assert "200" not in statuses, "a stranger reads the settings"
+                return statuses[0] == "401"
+
+            until(is_refused, 120, "the cluster to refuse a stranger")
+
+        def check_forgetting():
+            assert shell(f"docker compose {compose.FORGETFUL} up -d").returncode != 0
+            # This skips `setup`, so the nodes themselves must refuse.
+            do(f"docker compose {compose.FORGETFUL} up -d --no-deps broker-1 broker-2 broker-3")
+            do(f"docker compose {compose.FORGETFUL} up -d --no-deps edge")
+            for service in ("broker-1", "edge"):
+                logs = f"docker compose logs {service}"
+                until(lambda: "has been secured" in shell(logs).stdout, 60, f"{service} to refuse")
+            assert "200" not in (stranger("https"), stranger("http"))
+
+        do(compose.additions()["secure"])
+        for change, options in compose.choices_of_files():
+            if options != compose.SINGLE_NODE and "brokers" not in change:
+                do(f"{change or 'true'} && docker compose {options} up -d")
+                await_refusal()
+                log(f"a stranger is refused after: {change or 'up'} {options}")
+
+        done = shell("COMPOSE_FILE=compose.yaml ./upgrade")
+        assert done.returncode == 1 and "has been secured" in done.stdout and "Nothing was changed" in done.stdout
+        check_forgetting()
+        log("without compose.secure.yaml, `upgrade` changes nothing, and no node starts")
+
+        do(f"{compose.OPEN} && docker compose {compose.FORGETFUL} up -d")
+        until(lambda: stranger("http") == "200", 120, "the cluster to open")
+        do("docker compose up -d")
+        await_refusal()
+        assert "has been secured" in shell(f"docker compose {compose.FORGETFUL} run --rm -T setup").stdout
+        log("one command opens the cluster, until it is secured again")
+
+
 # -- Under load
 
 
@@ -425,7 +488,7 @@ def check_bad_images(containers, own):
         and (containers.folder / ".env").read_text() == settings
     ), done.stdout
     others = containers.of("broker-2", "broker-3", "edge")
-    done = containers.upgrade(build("tidings-check-failing", f'FROM {own}\nCMD ["no-such-command"]\n'))
+    done = containers.upgrade(build("tidings-check-failing", f"FROM {own}\nENV TIDINGS_HTTP=192.0.2.1:8080\n"))
     assert (
         done.returncode == 1
         and "broker-1 did not become ready" in done.stdout
@@ -625,6 +688,7 @@ def main():
     checks = {
         "readme": check_readme,
         "page": check_page,
+        "secured": check_secured,
         "scale": check_scaling,
         "settings": check_settings,
         "upgrade": check_upgrades,

@@ -24,6 +24,7 @@ COMPOSE_FILES = [
     "caddy/Caddyfile",
     "caddy/env",
     "observability/**/*",
+    "postgres/env",
     "secure/env",
     "secure/rules",
 ]
