@@ -410,8 +410,16 @@ func narrow(_ target: Target, to module: String) -> Target? {
   return target
 }
 
+/// The image is built without the tests, so that a changed test does not compile it again.
+let hasTests = FileManager.default.fileExists(atPath: "\(Context.packageDirectory)/Tests")
+let programs = hasTests ? modules.filter { $0.kind == .program }.map(\.name) : ["tidings"]
+
 @MainActor func targets() -> [Target] {
   let all = cTargets + moduleTargets + testTargets
+  guard hasTests else {
+    let wanted = closure(of: "tidings")
+    return cTargets + moduleTargets.filter { wanted.contains($0.name) }
+  }
   guard let chosenModule else { return all }
   let tests = testTargets.compactMap { narrow($0, to: chosenModule) }
   guard !tests.isEmpty else {
@@ -426,8 +434,7 @@ func narrow(_ target: Target, to module: String) -> Target? {
 
 let package = Package(
   name: "tidings",
-  products: chosenModule == nil
-    ? modules.filter { $0.kind == .program }.map { .executable(name: $0.name, targets: [$0.name]) } : [],
+  products: chosenModule == nil ? programs.map { .executable(name: $0, targets: [$0]) } : [],
   targets: targets(),
   swiftLanguageModes: [.v6]
 )

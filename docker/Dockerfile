@@ -10,9 +10,11 @@ ARG BASE=debian:bookworm-slim
 ARG PROGRAM=compiled
 
 FROM ${SWIFT} AS compiled
-RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libnghttp2-dev libpq-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
+RUN apt-get update && apt-get install -y --no-install-recommends libcurl4-openssl-dev libmimalloc2.0 libnghttp2-dev libpq-dev libssl-dev pkg-config zlib1g-dev && rm -rf /var/lib/apt/lists/*
 COPY . /build
-RUN cd /build && swift build -c release -debug-info-format none --product tidings --static-swift-stdlib \
+# The compiler is a fifth faster with this allocator, as in cluster/lib.sh.
+RUN cd /build && LD_PRELOAD=libmimalloc.so.2 MIMALLOC_LARGE_OS_PAGES=1 \
+    swift build -c release -debug-info-format none --product tidings --static-swift-stdlib \
  && mkdir -p /program/bin && strip --strip-debug -o /program/bin/tidings .build/release/tidings && rm -rf .build
 
 # Without BuildKit, unused stages run too. So this one must not fail if there is no folder `program`.

@@ -74,6 +74,17 @@ class DeploymentTests(unittest.TestCase):
         options = self.accepted_options(image_environment(), *single["command"].split()[1:])
         self.assertGreater(int(single["stop_grace_period"][:-1]), int(options["drain-window"][:-1]) + CLOSING)
 
+    def test_context_of_the_image(self):
+        """The files that Docker gets are a whole package without the tests, so a changed test compiles nothing"""
+        included = re.findall(r"^!(.+)$", (ROOT / ".dockerignore").read_text(), re.MULTILINE)
+        self.assertNotIn("Tests", included)
+        subprocess.run(["cp", "--recursive", *included, self.folder], cwd=ROOT, check=True)
+        done = subprocess.run(
+            ["swift", "package", "describe", "--type", "json"], cwd=self.folder, capture_output=True, text=True
+        )
+        self.assertEqual(done.returncode, 0, done.stderr)
+        self.assertEqual([product["name"] for product in json.loads(done.stdout)["products"]], ["tidings"])
+
     def test_secured_compose(self):
         """The secured variant gives every node the access rules, which refuse clients that have not signed in"""
         (self.folder / "passwords").touch()
