@@ -137,19 +137,20 @@ def published(balancer, mqtt):
 
 def check_readme(release, _):
     """Runs in the repository and without an image, so that Compose compiles it."""
-    balancer, image = Port(), "tidings-check-compiled"
+    balancer, mqtt, image = Port(), Port(), "tidings-check-compiled"
     run("docker", "image", "rm", "--force", image, "tidings-balancer")
     with release_copy(release) as folder:
         replacements = {
             "cd docker": f"cd {shlex.quote(str(ROOT))}/docker",
             "docker compose": COMPOSE,
             "127.0.0.1:8080": balancer.address,
+            "-p 1883": f"-p {mqtt.port}",
         }
         page = Page(
             ROOT / "README.md",
             folder,
             replacements,
-            PROJECT_VARIABLES | published(balancer, Port()) | {"TIDINGS_IMAGE": image},
+            PROJECT_VARIABLES | published(balancer, mqtt) | {"TIDINGS_IMAGE": image},
         )
         for block in page.blocks:
             page.run_console(block)
@@ -282,6 +283,8 @@ def check_page(release, other):
             + " compose*.yaml */env",
         }
         page = Page(ROOT / "docs/install/docker.md", folder, replacements, variables)
+        # The page begins in a clone, as the check of the README does. This check begins with the release.
+        page.blocks.sort(key=lambda block: "docker load" not in block.lines[0])
         # Each check follows the block that contains its text.
         checks = {
             "cli passwd": lambda: check_addresses(page, ports),
