@@ -257,6 +257,20 @@ class DeploymentTests(unittest.TestCase):
             self.assertEqual(apply(node.url, "1s", "v2-abc").returncode, 0)
             self.assertEqual(node.json("/v1/settings")["version"], 3)
 
+    def test_chart_keeps_access(self):
+        """A rollback to a revision without access control stops if a broker has access control"""
+        down = f"http://127.0.0.1:{free_port()}"
+        for options, code in ((["--jwt-secret-file", str(self.secret)], 1), ([], 0)):
+            with Node(*options) as node:
+                done = subprocess.run(
+                    ["sh", CHART / "scripts" / "keep-access.sh"],
+                    env={"PATH": f"{BINARY.parent}:{os.defpath}", "URLS": f"{down} {node.url}"},
+                    capture_output=True,
+                    text=True,
+                    timeout=60,
+                )
+            self.assertEqual((done.returncode, "access.enabled=false" in done.stdout), (code, code == 1), done.stderr)
+
     def test_chart_backs_up(self):
         """The chart's backup signs in, skips a broker that is down, and fails if all are"""
         script = "".join((CHART / "scripts" / name).read_text() for name in ("sign-in.sh", "backup.sh"))

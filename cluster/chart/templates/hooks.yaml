@@ -59,6 +59,9 @@ spec:
   (dict "name" "settings" "script" "settings" "events" $before "env" (merge (dict "STAGE" "before") $apply))
   (dict "name" "hand-over" "script" "hand-over" "events" $before "env" $leave)
   (dict "name" "finish" "script" "settings" "events" "post-install,post-upgrade,post-rollback" "env" (merge (dict "STAGE" "after") $apply)) }}
+{{- if not .Values.access.enabled }}
+{{- $jobs = prepend $jobs (dict "name" "access" "script" "keep-access" "events" "pre-rollback" "env" (dict "URLS" $apply.URLS)) }}
+{{- end }}
 {{- if gt (int .Values.shards.count) 1 }}
 {{- $split := dict "URLS" $apply.URLS "COUNT" .Values.shards.count "TOGETHER" (join "," .Values.shards.together) }}
 {{- $jobs = append $jobs (dict "name" "split" "script" "split" "events" "post-install,post-upgrade" "env" $split) }}
