@@ -60,6 +60,7 @@ BUILDS = {
     "files": build("packs the files of a release into the folder dist", FILES, after=("programs",), shares=False),
     "next": build("a program and an image as the next release might be", NEXT, packages="patch rsync"),
     "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build", packages=Step.packages),
+    "simulator": build("the simulator with assertions", "choose_build checked; build_optimised --product tidings-lab"),
     "previous": build("the previous release, if there is one", PREVIOUS),
     "with-bugs": build(
         "the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"
@@ -96,7 +97,7 @@ CHECKS = {
         "Tests/Long/seeds",
         nightly="2000",
         gate="20",
-        after=("programs",),
+        after=("simulator",),
         packages="",
     ),
     "bugs": Step(

@@ -94,7 +94,10 @@ class Program:
         os.umask(0o022)
         self.workspace = workspace
         binary = binary.resolve()
-        version = re.fullmatch(r"tidings (\d+\.\d+\.\d+)\n", run(binary, "--version"))
+        said = run(binary, "--version")
+        if "(quick build)" in said:
+            raise ReleaseError(f"{binary} is the quick build, which is not shipped; leave out --binary")
+        version = re.fullmatch(r"tidings (\d+\.\d+\.\d+)\n", said)
         if not version:
             raise ReleaseError(f"{binary} is not the program tidings")
         self.version = version[1]

@@ -75,7 +75,7 @@ def test_nightly_is_complete():
 
 @pytest.fixture
 def shell(tmp_path):
-    """Runs commands in a repository whose steps do nothing. The release build fails if BROKEN is set, and the seeds run MEANWHILE."""
+    """Runs commands in a repository whose steps do nothing. The build fails if BROKEN is set, and the seeds run MEANWHILE."""
 
     def run(script):
         script = f'commit() {{ git add . && git -c user.name=Test -c user.email=test@example.com commit -qm Test; }}; {script}; echo "exit $?"'
@@ -85,7 +85,7 @@ def shell(tmp_path):
     shutil.copy(ROOT / ".gitignore", tmp_path)
     (tmp_path / "cluster").mkdir()
     (tmp_path / "cluster/lib.sh").write_text("""
-        need_packages() { :; }; Tests/Long/fuzz/run() { :; }; Tests/Long/seeds() { echo "$1 seeds"; ${MEANWHILE:-}; }
+        need_packages() { :; }; choose_build() { :; }; Tests/Long/fuzz/run() { :; }; Tests/Long/seeds() { echo "$1 seeds"; ${MEANWHILE:-}; }
         build_optimised() { echo 'no compiler'; [ -z "${BROKEN:-}" ]; }""")
     run("git init -q && commit")
     return run
@@ -99,7 +99,7 @@ def test_failed_step(shell):
         and f"The gate of commit {shell('git rev-parse HEAD').split()[0]}\n" in output
     )
     assert re.search(
-        r"builds.*\n  programs .* FAILED.*\n  fuzzers .* passed\nchecks.*\n  seeds .* needs the step programs\n  fuzz .* passed\n2 passed .* 2 failed.*\nexit 1",
+        r"builds.*\n  simulator .* FAILED.*\n  fuzzers .* passed\nchecks.*\n  seeds .* needs the step simulator\n  fuzz .* passed\n2 passed .* 2 failed.*\nexit 1",
         output,
     )
     assert re.search(r"1 passed .* 0 failed.*\nexit 0", shell("Tests/Long/gate --alone seeds"))
@@ -113,7 +113,7 @@ def test_resuming(shell):
         ("Tests/Long/gate seeds", 2),
         ("Tests/Long/nightly seeds", 0),
         ("Tests/Long/gate --again seeds", 1),
-        ("Tests/Long/gate --again programs; Tests/Long/gate seeds", 1),
+        ("Tests/Long/gate --again simulator; Tests/Long/gate seeds", 1),
         ("touch a; commit; Tests/Long/gate seeds", 0),
         ("touch b; Tests/Long/gate seeds", 0),
         ("Tests/Long/gate seeds", 0),

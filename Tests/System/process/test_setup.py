@@ -1,0 +1,159 @@
+"""What `cluster/up`, `Tests/run` and `.ci/run` do before they run anything. The compiler and apt-get are imitations."""
+
+import os
+import pty
+import shutil
+import signal
+import subprocess
+
+import pytest
+
+from harness.node import ROOT, free_port
+
+SCRIPTS = ["cluster/up", "Tests/run"]
+SERVERS = {"nginx", "postgresql", "redis-server", "mosquitto", "prometheus"}
+
+
+class Clone:
+    """The scripts in a folder of their own. All packages are missing, and each build fails."""
+
+    def __init__(self, folder):
+        self.folder = folder
+        for name in (*SCRIPTS, ".ci/run", "cluster/lib.sh", "Package.swift", "Tests/System/packages"):
+            (folder / name).parent.mkdir(parents=True, exist_ok=True)
+            shutil.copy(ROOT / name, folder / name)
+        self.environment = {"PATH": f"{folder}/bin:/usr/bin:/bin"}
+        self.imitate("bin/dpkg-query", "exit 1")
+        self.imitate("bin/sudo", 'shift; exec "$@"')
+        # Like a package, it starts its service with the program that it finds on the path that apt-get is told to use.
+        self.imitate(
+            "bin/apt-get",
+            f"""[ $1 = install ] || exit 0
+            echo "$@" >>{folder}/installed
+            path=$(echo "$@" | sed -n 's/.*DPkg::Path=\\([^ ]*\\).*/\\1/p')
+            for program in invoke-rc.d deb-systemd-invoke; do readlink -f "$(PATH=$path command -v $program)"; done >>{folder}/starters""",
+        )
+        self.compiler()
+
+    def imitate(self, name, script):
+        path = self.folder / name
+        path.parent.mkdir(exist_ok=True)
+        path.write_text(f"#!/bin/sh\n{script}\n")
+        path.chmod(0o755)
+
+    def compiler(self, build="exit 1", version="6.3.1"):
+        note = f'echo "$TIDINGS_BUILD $*" >>{self.folder}/builds'
+        self.imitate("bin/swift", f'[ $1 != --version ] || exec echo "Swift version {version}"; {note}; {build}')
+
+    def start(self, script, *words, stdin=subprocess.DEVNULL):
+        if script == "cluster/up":
+            port = free_port()
+            # The second port is that of Redis. Another address keeps both away from the nodes of other tests.
+            words = ("--single", "--http", f"127.0.0.77:{port}", *words)
+        return subprocess.Popen(
+            [self.folder / script, *words],
+            env=self.environment,
+            stdin=stdin,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            start_new_session=True,
+        )
+
+    def fails(self, script, *words, **more):
+        process = self.start(script, *words, **more)
+        output = process.communicate(timeout=60)[0]
+        assert process.returncode == 1, output
+        return output
+
+    def words_in(self, name):
+        path = self.folder / name
+        return path.read_text().split() if path.exists() else []
+
+
+@pytest.fixture
+def clone(tmp_path):
+    return Clone(tmp_path)
+
+
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_old_compiler(clone, script):
+    """A compiler that is too old is refused before anything is installed"""
+    clone.compiler(version="5.10")
+    assert "Swift 5.10 is too old; install Swift 6.3" in clone.fails(script)
+    assert clone.words_in("installed") == []
+
+
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_full_disk(clone, script):
+    """If the disk fills up during the build, the last message says so"""
+    clone.compiler("echo 'error: No space left on device'; exit 1")
+    assert "is full. Free about 1 GB and start again" in clone.fails(script)
+
+
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_interrupted_build(clone, script):
+    """Ctrl-C during the build says that nothing is lost"""
+    os.mkfifo(clone.folder / "compiling")
+    clone.compiler(f"exec sleep 60 3>{clone.folder}/compiling")
+    process = clone.start(script)
+    with open(clone.folder / "compiling"):
+        os.killpg(process.pid, signal.SIGINT)
+    output = process.communicate(timeout=30)[0]
+    assert "nterrupted. The next" in output and "the build failed" not in output
+
+
+def test_builds_have_their_own_folders(clone):
+    """The two commands of the README share the quick build, and the other builds leave it alone"""
+    for words, build, folder in [
+        (["cluster/up"], "quick", ".build/quick"),
+        (["Tests/run"], "quick", ".build/quick"),
+        (["cluster/up", "--release"], "release", ".build"),
+        (["Tests/run", "all"], "checked", ".build/checked"),
+    ]:
+        clone.fails(*words)
+        said = clone.words_in("builds")
+        assert (said[0], said[said.index("--scratch-path") + 1]) == (build, str(clone.folder / folder))
+        (clone.folder / "builds").unlink()
+
+
+@pytest.mark.parametrize("script", SCRIPTS)
+def test_trying_installs_no_server(clone, script):
+    """The two commands of the README name each package that they install, and none is a server"""
+    output = clone.fails(script)
+    packages = {word for word in clone.words_in("installed") if not word.startswith(("-", "DPkg", "install"))}
+    assert "libssl-dev" in packages and packages <= set(output.split())
+    assert not packages & SERVERS
+
+
+@pytest.mark.parametrize("answer", ["y", "n", None])
+def test_full_run_asks_about_servers(clone, answer):
+    """The full run names its servers, asks if it has a terminal, and keeps them from starting as services"""
+    keyboard, terminal = pty.openpty()
+    with open(keyboard, "w") as keys, open(terminal) as stdin:
+        print(answer, file=keys, flush=True)
+        output = clone.fails("Tests/run", "all", stdin=stdin if answer else subprocess.DEVNULL)
+    assert SERVERS <= set(output.partition("These tests need servers:")[2].splitlines()[0].split())
+    assert ("Install them?" in output) == (answer is not None)
+    if answer == "n":
+        assert clone.words_in("installed") == []
+    else:
+        assert SERVERS <= set(clone.words_in("installed"))
+        assert set(clone.words_in("starters")) == {os.path.realpath("/bin/true")}
+
+
+@pytest.mark.parametrize(
+    "full_run, last_line",
+    [
+        ("echo 20 passed, 0 failed", "24 passed, 0 failed"),
+        ("echo 18 passed, 2 failed; exit 1", "22 passed, 2 failed"),
+        ("kill -9 $$", "4 passed, 1 failed"),
+    ],
+)
+def test_ci_counts_everything(clone, full_run, last_line):
+    """The last line of CI counts the format check, the short run and the full run, also if one of them dies"""
+    clone.imitate("cluster/format", "exit 0")
+    clone.imitate("Tests/run", f'[ "$1" = all ] || exec echo 3 passed, 0 failed; {full_run}')
+    process = clone.start(".ci/run")
+    assert process.communicate(timeout=30)[0].splitlines()[-1] == last_line
+    assert (process.returncode == 0) == last_line.endswith(" 0 failed")
