@@ -34,6 +34,8 @@ final class RetentionController {
   /// Whether a command is not applied yet.
   private var isProposing = false
   private var isCounting = false
+  /// A finished count, and the last split that it has seen. See `proposeDueCommand`.
+  private var counted: (census: Census, sharedUpTo: Offset)?
   /// A count that has failed is not repeated before this time.
   private var countsAt = Instant.zero
   private var previews: [Preview] = []
@@ -55,27 +57,36 @@ final class RetentionController {
     guard role.appendRefusal == nil else { return }
     proposeDueCommand()
     writer.appendCommands(into: &output)
-    guard !isCounting, !isProposing, role.now >= countsAt,
+    guard !isCounting, counted == nil, !isProposing, role.now >= countsAt,
       let census = Census(for: store.state.expiry)
     else { return }
     isCounting = true
+    let sharedUpTo = store.state.visibility.sharedUpTo
     count(census, while: { [store] in census.isAwaited(by: store.state.expiry) }) { [unowned self] result in
       isCounting = false
       guard case .success(let census) = result else { return countsAt = role.now + .seconds(1) }
-      propose(.count(census))
+      counted = (census, sharedUpTo)
     }
   }
 
   /// New rules come first, so nothing expires under rules that the leader knows to be outdated.
+  ///
+  /// Only one command is on its way at a time, so each is applied to the state that it was checked against here. That
+  /// matters most for a census, which names the rules by their order: behind other rules, it would let the messages of
+  /// one rule expire by the limits of another.
   func proposeDueCommand() {
     writer.use(store.rules)
     guard !isProposing else { return }
     let (wanted, current) = (store.rules, store.state.expiry.rules)
-    if wanted.version >= max(1, current.version), !wanted.hasSameLimits(as: current) {
-      // A command takes an offset, which users see as a hole between the positions of their messages. So a shard with
-      // only the default limits writes them into its log when the first message must expire.
-      let isNeeded = current.version > 0 || wanted.areSpecific || store.state.expiry.isDue(at: role.time, under: wanted)
-      if isNeeded, !store.state.expiry.isChanging { propose(.useRules(wanted)) }
+    let isOutdated = wanted.version >= max(1, current.version) && !wanted.hasSameLimits(as: current)
+    // A command takes an offset, which users see as a hole between the positions of their messages. So a shard with
+    // only the default limits writes them into its log when the first message must expire.
+    if isOutdated, current.version > 0 || wanted.areSpecific || store.state.expiry.isDue(at: role.time, under: wanted) {
+      if !store.state.expiry.isChanging { propose(.useRules(wanted)) }
+    } else if let census = removeValidCensus() {
+      propose(.count(census))
+    } else if isOutdated {
+      return
     } else if store.state.expiry.isDue(at: role.time, under: current) {
       propose(.expire)
     } else if store.state.expiry.hasGuesses, maintenance.eraser.firstUndivided == nil {
@@ -83,7 +94,13 @@ final class RetentionController {
     }
   }
 
+  private func removeValidCensus() -> Census? {
+    guard let (census, sharedUpTo) = counted.take() else { return nil }
+    return sharedUpTo == store.state.visibility.sharedUpTo && census.isAwaited(by: store.state.expiry) ? census : nil
+  }
+
   private func propose(_ command: ShardCommand) {
+    assert(!isProposing, "the state can change before this command is applied")
     isProposing = true
     writer.addCleanup(command) { [unowned self] _ in isProposing = false }
   }

@@ -211,8 +211,8 @@ public struct Expiry: Equatable, Sendable {
     }
   }
 
-  /// Completes the tallies with the leader's count. The rules can have changed again while it was reading, so a part is
-  /// ignored unless its rule still waits for exactly that range.
+  /// Completes the tallies with the leader's count. The leader proposes it only under the rules that it has counted
+  /// for. A part is ignored unless its rule still waits for exactly that range.
   public mutating func apply(_ census: Census, at offset: Offset) {
     for part in census.parts where part.rule < accounts.count && accounts[part.rule].uncounted == part.range {
       accounts[part.rule].uncounted = nil

@@ -119,6 +119,37 @@ struct RuleTests {
     #expect(try harness.read(["#"], after: .zero).messages.map(\.topic) == ["chat/1"])
   }
 
+  @Test("Rules that change twice in a row delete nothing that both versions keep", arguments: 0..<12)
+  func quickChanges(stepsBetween: Int) throws {
+    let harness = try makeHarness([:])
+    for number in 0..<40 { harness.publish([Draft("audit/1", payload(number)), Draft("typing/1", payload(number))]) }
+    harness.run(seconds: 5)
+    let forever = ClusterSettings.Limits(age: ClusterSettings.Limits.forever)
+    func change(to rules: KeyValuePairs<String, ClusterSettings.Limits>) throws {
+      harness.settings.cluster = try harness.settings(rules)
+      harness.replica.learn(harness.settings.cluster)
+    }
+    try change(to: ["typing/#": age(1), "audit/#": forever])
+    for _ in 0..<stepsBetween {
+      harness.tick(after: 250)
+      harness.endTurn()
+      while !harness.batches.isEmpty { harness.write() }
+      if !harness.reads.isEmpty { harness.read() }
+    }
+    try change(to: ["audit/#": forever, "typing/#": age(1)])
+    // The count of the first rules ends while the disk is still writing the second.
+    for _ in 0..<100 {
+      harness.endTurn()
+      if harness.replica.hasQueuedReads {
+        harness.replica.continueRead(at: harness.now, wall: harness.wall, into: &harness.output)
+      }
+      if !harness.reads.isEmpty { harness.read() }
+    }
+    harness.run(seconds: 5)
+    #expect(try harness.read(["audit/#"], after: .zero).messages.count == 40)
+    #expect(try harness.read(["typing/#"], after: .zero).messages.isEmpty)
+  }
+
   @Test(
     "A preview names the number that the change then deletes",
     arguments: [ClusterSettings.Limits(age: .seconds(20)), .init(bytes: 20_000), .init(age: .seconds(1000))])
