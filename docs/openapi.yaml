@@ -2983,15 +2983,15 @@ components:
       not: {required: [data, data_base64]}
     Gap:
       type: object
-      required: [reason, from, to]
+      required: [reason, from, to, topics]
       additionalProperties: false
-      description: Messages after the cursor are missing.
+      description: Messages after the cursor may be gone. It comes before all events of its answer.
       properties:
         reason: {enum: [expired, deleted, future, foreign]}
         from: {$ref: "#/components/schemas/Cursor"}
         to: {$ref: "#/components/schemas/Cursor"}
         skipped: {type: integer, minimum: 0}
-        topics: {type: array, maxItems: 16, items: {$ref: "#/components/schemas/Filter"}, description: "With `deleted`: the subscriber's filters that match a deleted topic. If it is missing, any may."}
+        topics: {type: array, items: {$ref: "#/components/schemas/Filter"}, description: "The subscriber's filters that may have lost messages."}
     Events:
       type: object
       required: [events]

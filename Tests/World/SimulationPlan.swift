@@ -443,6 +443,7 @@ struct NodeSizes {
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window
+    settings.reading.catchUpFilters = sharedFilters
     if hasShortTurns {
       settings.inputTime = .zero
       settings.unansweredBytes = 16 << 10

@@ -24,3 +24,12 @@ extension ByteBuffer {
     ControlEntry.append(.erased, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &self)
   }
 }
+
+extension [Bytes] {
+  /// Where a cursor stays until the first of these records has been delivered. Nil if there are none.
+  public var offsetBeforeFirstRecord: Offset? {
+    first { !$0.isEmpty }?.withUnsafeBytes {
+      Offset(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset.value - 1)
+    }
+  }
+}

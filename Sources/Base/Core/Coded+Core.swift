@@ -82,7 +82,7 @@ extension Cursor: Coded {
 
   public func coded(by c: Coder) -> Cursor {
     var cursor = Cursor(cluster: c.value(cluster), positions: c.positions(positions))
-    cursor.known = c.positions(known)
+    cursor.known = c.positions(storedKnown)
     cursor.due = c.positions(due)
     return cursor
   }

@@ -7,7 +7,9 @@
 /// digits of base64url, and is the offset plus one, or 0 if the shard is not listed. Positions after this part replace
 /// its own, so a client can advance a cursor without unpacking it.
 ///
-/// A cursor from a database can have a `DatabaseSnapshot` among its positions. A poll that has not caught up can add `~known` and `~due`, each with its positions.
+/// A cursor from a database can have a `DatabaseSnapshot` among its positions. A poll that has lost messages ahead of
+/// it adds `~known` with positions, and then `~65535.CHECKSUM` of its filters. Release 0.3.0 takes that for the
+/// position of a shard that it does not read.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
@@ -17,15 +19,18 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   private static let fewestPacked = 5
   /// The width is one decimal digit.
   private static let widestPacked = 9
+  private static let checksumMark = "65535."
 
   public var cluster: ClusterID
   /// The positions in ascending order of shard, at most one for each shard.
   public private(set) var positions: [Position]
-  /// Where the shards ended when the reader began. What they had deleted by then is no gap for it, although it can lie
-  /// ahead, between older messages that are kept for longer.
+  /// The reader needs no gap for what the shards had lost up to these positions: it was told, or it began later. This
+  /// only suppresses gaps, so a cursor is still correct without it.
   public var known: [Position] = []
-  /// Where the reader is told of messages that have expired ahead of it, even if later ones have expired since.
-  public var due: [Position] = []
+  /// The checksum of the filters for which `known` holds. Nil if those are fixed, as they are for a consumer.
+  private var knownFilters: UInt32?
+  /// Only 0.3.0 has set this. Its cursors keep their bytes.
+  package var due: [Position] = []
   public var seen: DatabaseSnapshot?
 
   public init(cluster: ClusterID, positions: [Position] = []) {
@@ -48,21 +53,39 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
-  /// The same cursor with another `known`.
-  public func knowing(_ known: [Position]) -> Cursor {
+  /// Sets `known`, so that it hides no gap from a client that changes its filters.
+  public mutating func setKnown(_ positions: [Position], for filters: [Filter]?) {
+    known = positions
+    knownFilters = positions.isEmpty ? nil : filters.map(Cursor.checksum)
+  }
+
+  /// `known`, unless it was made for other filters.
+  public func known(for filters: [Filter]) -> [Position] {
+    knownFilters == nil || knownFilters == Cursor.checksum(of: filters) ? known : []
+  }
+
+  /// For the cursor with which a client begins to read. It chooses its filters, so notes without a checksum, which are
+  /// those of a consumer or of 0.3.0, can be for other ones.
+  public var startOfAnyFilters: Cursor {
     var cursor = self
-    cursor.known = known
+    if knownFilters == nil { cursor.known = [] }
     return cursor
+  }
+
+  /// What a stored cursor can keep of `known`. It has no room for the checksum.
+  var storedKnown: [Position] { knownFilters == nil ? known : [] }
+
+  private static func checksum(of filters: [Filter]) -> UInt32 {
+    Set(filters).reduce(0) { $0 &+ UInt32(truncatingIfNeeded: $1.bytes.withUnsafeBytes { StableHash.of($0) }) }
   }
 
   /// Only the cluster and the positions.
   public var withoutNotes: Cursor { Cursor(cluster: cluster, positions: positions) }
 
-  /// Moves a stored cursor to one that its reader has acknowledged. `known` stays that of the start.
+  /// Moves a stored cursor to one that its reader has acknowledged.
   public mutating func acknowledge(_ other: Cursor) {
     for position in other.positions { advance(to: position) }
-    // A cursor that a client has built from positions says nothing about the losses ahead.
-    if !other.due.isEmpty { due = other.due }
+    if !other.storedKnown.isEmpty { known = other.known }
   }
 
   /// Marks the message at `position` as seen. A position never moves backwards.
@@ -88,6 +111,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     guard !known.isEmpty || !due.isEmpty else { return }
     buffer.append(text: "~known")
     Cursor.write(known, into: &buffer)
+    if let knownFilters { buffer.append(text: "~\(Cursor.checksumMark)\(knownFilters)") }
     guard !due.isEmpty else { return }
     buffer.append(text: "~due")
     Cursor.write(due, into: &buffer)
@@ -188,10 +212,44 @@ extension Cursor {
     }
     let mark = parts.firstIndex(of: "known") ?? parts.count
     self.init(cluster: cluster, positions: try Cursor.positions(in: parts[2..<mark]))
-    let dueMark = parts[mark...].firstIndex(of: "due") ?? parts.count
     self.seen = seen
-    known = try Cursor.positions(in: parts[mark..<dueMark].dropFirst())
-    due = try Cursor.positions(in: parts[dueMark...].dropFirst())
+    if mark < parts.count { try readNotes(parts[(mark + 1)...]) }
+  }
+
+  /// The manual tells clients to advance a cursor by appending positions. These land behind the notes.
+  private mutating func readNotes(_ parts: ArraySlice<Substring>) throws(CursorError) {
+    let checksum = parts.firstIndex { $0.hasPrefix(Cursor.checksumMark) }
+    let end = checksum ?? endOfNotes(in: parts)
+    let dueMark = parts[..<end].firstIndex(of: "due") ?? end
+    known = try Cursor.positions(in: parts[..<dueMark])
+    due = try Cursor.positions(in: parts[dueMark..<end].dropFirst())
+    if let checksum {
+      knownFilters = UInt32(truncatingIfNeeded: try Position(parsing: parts[checksum]).offset.value)
+    }
+    for part in parts[(checksum.map { $0 + 1 } ?? end)...] {
+      let position = try Position(parsing: part)
+      self[position.shard] = position.offset
+    }
+    guard positions.count <= Cursor.maximumPositions else {
+      throw CursorError(description: "the cursor lists too many shards; \(hint)")
+    }
+  }
+
+  /// For notes without a checksum. A note is one packed part, or names shards that the cursor lists, each once.
+  private func endOfNotes(in parts: ArraySlice<Substring>) -> Int {
+    var unnamed = Set(positions.map(\.shard))
+    for index in parts.indices {
+      if parts[index] == "due" {
+        unnamed = Set(positions.map(\.shard))
+      } else if parts[index].contains("-") {
+        unnamed = []
+      } else if Cursor.decimal(parts[index].prefix { $0 != "." }).flatMap({ (shard: UInt16) in
+        unnamed.remove(ShardID(shard))
+      }) == nil {
+        return index
+      }
+    }
+    return parts.endIndex
   }
 
   private static func positions(in parts: ArraySlice<Substring>) throws(CursorError) -> [Position] {

@@ -131,14 +131,17 @@ public struct ReadReply: Sendable {
     public var upTo: Offset
     /// The newest committed offset at the time of the read. The read is complete when `upTo` has reached it.
     public var committed: Offset
-    /// Set if reading could not continue exactly at the start of the read.
+    /// Set if matching messages after the start of the read may be gone. It comes before the messages.
     public var gap: ReadGap?
     /// True if `pieces` contains current values and not a range of the log.
     public var isCurrentValues: Bool
     /// Further current values follow those of this page. `ReadStart.values` reads them.
     public var hasMoreValues = false
-    /// Where the reader would get its next gap, if nothing more expired; 0 if nowhere.
-    public var lossAhead = Offset.zero
+    /// What the next read sends as `ReadRequest.known`, once the client has been told of the gap. It is 0 if no loss
+    /// lies ahead, and nil if the page is no range of the log, or comes from a broker of 0.3.0.
+    public var known: Offset?
+    /// Only brokers of 0.3.0 set this. They report a gap only at this offset, after the page has passed a part of it.
+    package var lossAhead = Offset.zero
     /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer
     /// messages.
     public var isBehind: Bool
@@ -168,7 +171,7 @@ public struct ReadReply: Sendable {
   }
 }
 
-/// A range of one shard that a subscriber has requested and cannot receive.
+/// The notice that messages of one shard after a reader's cursor may be gone.
 public struct ReadGap: Sendable, Equatable {
   public enum Reason: String, Sendable, CaseIterable {
     /// Retention has deleted the messages.
@@ -184,17 +187,29 @@ public struct ReadGap: Sendable, Equatable {
   public var reason: Reason
   /// The offset in the subscriber's cursor.
   public var from: Offset
-  /// Reading continues after this offset.
+  /// Reading continues after this offset. It is before the next kept message, so it can equal `from`, and further lost
+  /// messages can follow.
   public var to: Offset
   /// The number of messages in the range that match the filters, or nil if it is unknown.
   public var skipped: UInt64?
-  /// Those of the reader's filters that have lost messages. Empty if all may have.
-  public var filters: [Filter]
+  /// Brokers and edges of 0.3.0 can decode only a short list, and take an empty one for all filters.
+  private var filters: [Filter] = []
+  private var manyFilters: [Filter]?
 
-  public static let maximumFilters = 16
+  private static let longestShortList = 16
+  /// With more bytes of filters, the page might not fit into a frame of its link. The gap is then for all.
+  private static let mostBytesOfFilters = 512 << 10
 
+  /// Those of the read's filters that may have lost messages; nil if all of them.
+  public var lostFilters: [Filter]? { manyFilters ?? (filters.isEmpty ? nil : filters) }
+
+  /// Without `filters`, it is for all those of the read.
   public init(reason: Reason, from: Offset, to: Offset, skipped: UInt64? = nil, filters: [Filter] = []) {
-    self.filters = filters
+    if filters.count <= Self.longestShortList {
+      self.filters = filters
+    } else if filters.reduce(0, { $0 + MemoryLayout<UInt32>.size + $1.bytes.count }) <= Self.mostBytesOfFilters {
+      manyFilters = filters
+    }
     self.reason = reason
     self.from = from
     self.to = to
@@ -207,10 +222,12 @@ extension ReadGap: Coded {
 
   public func coded(by c: Coder) -> ReadGap {
     let reasons = Reason.allCases
-    return ReadGap(
+    var gap = ReadGap(
       reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)],
       from: Offset(c.number(from.value)), to: c.value(to),
-      skipped: c.optional(skipped, blank: 0, c.number), filters: c.list(filters, atMost: Self.maximumFilters))
+      skipped: c.optional(skipped, blank: 0, c.number), filters: c.list(filters, atMost: Self.longestShortList))
+    gap.manyFilters = c.added(1, manyFilters, blank: []) { c.list($0, atMost: Self.mostBytesOfFilters) }
+    return gap
   }
 }
 

@@ -150,16 +150,13 @@ public struct ReadRequest: Sendable {
   public var filters: [Filter]
   public var start: ReadStart
   public var maximumBytes: Int
-  /// Where the log ended when the reader began. Messages that were already gone then are not reported as a gap; see
-  /// `Cursor.known`.
+  /// What the shard had lost when its log ended here is no gap; see `Cursor.known`.
   public var known: Offset
-  /// A `lossAhead` of an earlier page; see `Cursor.due`. Without one, it is the start itself if reading other topics
-  /// can have moved the cursor there. The reader may then lack the message at that offset.
-  public var due: Offset
+  /// Only edges of 0.3.0 set this, and only brokers of 0.3.0 use it.
+  package var due = Offset.zero
 
-  public init(filters: [Filter], start: ReadStart, maximumBytes: Int, known: Offset = .zero, due: Offset = .zero) {
+  public init(filters: [Filter], start: ReadStart, maximumBytes: Int, known: Offset = .zero) {
     self.known = known
-    self.due = due
     self.filters = filters
     self.start = start
     self.maximumBytes = maximumBytes

@@ -103,12 +103,12 @@ public struct ShardContext<Table: FeatureTable> {
   }
 
   /// Reads committed messages. `then` is never called before the feature has returned from the current call.
-  /// For `known` and `due`, see `ReadRequest`.
+  /// For `known`, see `ReadRequest`.
   public func read(
-    _ filters: [Filter], after offset: Offset, known: Offset = .zero, due: Offset = .zero, maximumBytes: Int,
+    _ filters: [Filter], after offset: Offset, known: Offset = .zero, maximumBytes: Int,
     then: @escaping (Result<LogPage, ShardError>) -> Void
   ) {
-    host.read(filters, after: offset, known: known, due: due, maximumBytes: maximumBytes, then: then)
+    host.read(filters, after: offset, known: known, maximumBytes: maximumBytes, then: then)
   }
 
   public typealias Completion = (Result<Table.Outcome, ShardError>) -> Void
@@ -151,16 +151,19 @@ public struct LogPage {
   public let pieces: [Bytes]
   /// Everything up to this offset was examined.
   public let upTo: Offset
-  /// Set if matching messages are gone before the first one of the page.
+  /// Set if matching messages after the start of the read may be gone.
   public let gap: ReadGap?
   /// See `ReadReply.Page`.
-  public let lossAhead: Offset
+  public let known: Offset
+  /// No later message of the shard is gone.
+  public let newestLoss: Offset
 
-  package init(pieces: [Bytes], upTo: Offset, gap: ReadGap?, lossAhead: Offset) {
+  package init(pieces: [Bytes], upTo: Offset, gap: ReadGap?, known: Offset, newestLoss: Offset) {
+    self.newestLoss = newestLoss
     self.pieces = pieces
     self.upTo = upTo
     self.gap = gap
-    self.lossAhead = lossAhead
+    self.known = known
   }
 }
 
@@ -193,6 +196,6 @@ package protocol FeatureHost: ShardContents {
   func append(change: Bytes, to topic: Bytes)
   func afterProposals(then: @escaping (ShardError?) -> Void)
   func read(
-    _ filters: [Filter], after offset: Offset, known: Offset, due: Offset, maximumBytes: Int,
+    _ filters: [Filter], after offset: Offset, known: Offset, maximumBytes: Int,
     then: @escaping (Result<LogPage, ShardError>) -> Void)
 }

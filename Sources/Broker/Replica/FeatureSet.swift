@@ -211,11 +211,11 @@ struct ReplicaFeatureHost: FeatureHost {
   func afterProposals(then: @escaping (ShardError?) -> Void) { writer.afterProposals(then) }
 
   func read(
-    _ filters: [Filter], after offset: Offset, known: Offset, due: Offset, maximumBytes: Int,
+    _ filters: [Filter], after offset: Offset, known: Offset, maximumBytes: Int,
     then: @escaping (Result<LogPage, ShardError>) -> Void
   ) {
     let request = ReadRequest(
-      filters: filters, start: .after(offset), maximumBytes: maximumBytes, known: known, due: due)
+      filters: filters, start: .after(offset), maximumBytes: maximumBytes, known: known)
     var scan = LogScan(
       request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset, committed: store.committed)
     scan.completion = then

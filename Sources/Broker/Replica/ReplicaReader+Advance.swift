@@ -18,11 +18,12 @@ extension ReplicaReader {
       if scan.isFull || scan.isExhausted || scan.examined >= settings.examinedBytesPerRead { return .done }
       let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
       if end > scan.position {
-        scan.skip(to: end, store.state)
+        scan.position = end
         continue
       }
       if scan.position < store.beforeFirst {
-        scan.skip(trimmed: store.beforeFirst)
+        scan.position = store.beforeFirst
+        scan.trimmedUpTo = store.beforeFirst
         continue
       }
       if let batch = store.tail.batch(holding: scan.position.next) {
@@ -30,7 +31,7 @@ extension ReplicaReader {
         continue
       }
       if let last = store.tail.lastSkipped(from: scan.position.next) {
-        scan.skip(to: last, store.state)
+        scan.position = last
         continue
       }
       if scan.isNearlyFull { return .done }
@@ -54,33 +55,10 @@ extension ReplicaReader {
     return .done
   }
 
-  /// The gap to report. There is none if the oldest message of the only topic directly follows what the subscriber has
-  /// seen.
-  func gap(of scan: LogScan) -> ReadGap? {
-    guard var gap = scan.gap, gap.reason == .expired else { return scan.gap }
-    if gap.filters.count == scan.filters.filters.count { gap.filters = [] }
-    // Otherwise earlier pages may have passed lost messages.
-    let isContiguous = store.state.expiry.hasOnlyOneStart
-    if isContiguous {
-      gap.skipped = store.state.messages(matching: scan.filters.filters, after: gap.from, upTo: gap.to)
-    }
-    guard scan.filters.isExact, scan.filters.filters.count == 1, let previous = scan.previousOfFirst else { return gap }
-    if scan.due > gap.from { return gap }
-    if previous == .zero { return store.state.mayHaveForgotten(after: gap.from) ? gap : nil }
-    // A reader can have passed `previous` without getting it, while it read the topics of another rule, or of the other
-    // half of a split. Then only a cursor that is the position of that message shows that it has arrived, and
-    // only if nothing else moves that cursor: a page of other topics can end exactly there.
-    guard isContiguous, gap.from > store.state.visibility.sharedUpTo || gap.from == .zero else {
-      return previous == gap.from && scan.due < gap.from ? nil : gap
-    }
-    if previous == gap.from.next { gap.skipped = 1 }
-    return previous <= gap.from ? nil : gap
-  }
-
   /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining
   /// everything since. A client that was away from a busy log for a day then costs only as much as its few messages.
   func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
-    guard scan.gap == nil, store.committed > scan.position else { return nil }
+    guard store.committed > scan.position else { return nil }
     guard !scan.followsFullPage else { return nil }
     let span = store.committed.value - scan.position.value
     let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
@@ -107,9 +85,7 @@ extension ReplicaReader {
 
   /// A chain cannot report a gap.
   private func hasLostNothing(_ scan: LogScan) -> Bool {
-    var trial = scan
-    trial.skip(to: store.committed, store.state)
-    return trial.gap == nil && store.state.endOfNothing(after: scan.position, for: scan.filters) >= store.beforeFirst
+    page(of: scan).gap == nil && store.state.endOfNothing(after: scan.position, for: scan.filters) >= store.beforeFirst
   }
 
   /// The number of entries that are read before the wanted one. The next record of the chain is often among them.

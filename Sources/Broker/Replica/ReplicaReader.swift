@@ -58,19 +58,16 @@ final class ReplicaReader {
     guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
     switch request.start {
     case .after(let offset):
-      // A reader of several rules passes expired messages between kept ones, and gets its gap at the last of them. If it
-      // went on at a replica that has not heard of that expiry, it would get the rest of these messages, and no gap.
-      if context.isBehind, offset < store.committed,
-        request.due > offset || store.state.spansSeveralRules(request.filters)
-      {
-        return answer(requester, .failure(context.refusal), into: &output)
+      guard offset <= store.committed else {
+        guard context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
+        var page = ReadReply.Page(
+          pieces: [], upTo: store.committed, committed: store.committed,
+          gap: ReadGap(reason: .future, from: offset, to: store.committed), isBehind: context.isBehind,
+          isLast: store.state.topics.areClosed(request.filters))
+        page.known = .zero
+        return answer(requester, .success(page), into: &output)
       }
       var scan = LogScan(request, for: requester, position: offset, committed: store.committed)
-      if offset > store.committed {
-        guard context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
-        scan.gap = ReadGap(reason: .future, from: offset, to: store.committed)
-        scan.position = store.committed
-      }
       scan.followsFullPage = pendingReads.isEndOfFullPage(scan.position)
       if let chain = sparseRead(scan, request, for: requester) {
         continueRead(.chain(chain), context, into: &output)
@@ -296,9 +293,12 @@ final class ReplicaReader {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
-        let page = LogPage(
-          pieces: scan.pieces, upTo: scan.position, gap: gap(of: scan), lossAhead: scan.lossAhead(store.state))
-        completion(.success(page))
+        let page = page(of: scan)
+        completion(
+          .success(
+            LogPage(
+              pieces: page.pieces, upTo: page.upTo, gap: page.gap, known: page.known ?? .zero,
+              newestLoss: max(store.state.newestLoss, scan.trimmedUpTo))))
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):
@@ -350,13 +350,9 @@ final class ReplicaReader {
       pendingReads.fullPageEnded(at: scan.position)
       beginReadAhead(after: scan, at: context.now, into: &output)
     }
-    // A new reader takes this for `Cursor.known`. What has expired since it began may be a loss that is still ahead.
-    let committed = scan.isOfNewReader ? max(scan.known, scan.position) : store.committed
-    var page = ReadReply.Page(
-      pieces: scan.pieces, upTo: scan.position, committed: committed, gap: gap(of: scan),
-      isBehind: context.isBehind,
-      isLast: scan.position >= store.committed && store.state.topics.areClosed(scan.filters.filters))
-    page.lossAhead = scan.lossAhead(store.state)
+    var page = page(of: scan)
+    page.isBehind = context.isBehind
+    page.isLast = page.upTo >= store.committed && store.state.topics.areClosed(scan.filters.filters)
     answer(scan.requester, .success(page), into: &output)
   }
 

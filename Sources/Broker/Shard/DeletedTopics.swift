@@ -27,7 +27,12 @@ public struct DeletedTopics {
 
   private(set) var count = 0
 
+  /// No entry has a later `cause`.
+  private(set) var newestCause = Offset.zero
+
   public var isEmpty: Bool { pages.isEmpty }
+  /// The highest `last`.
+  var newest: Offset { pages.last?.last?.last ?? .zero }
 
   public func entries(after start: Offset, upTo end: Offset) -> some Sequence<Entry> {
     let first = pages.lowerBound { $0[$0.count - 1].last <= start }
@@ -39,6 +44,7 @@ public struct DeletedTopics {
 
   mutating func add(_ entry: Entry) {
     count += 1
+    newestCause = max(newestCause, entry.cause)
     guard !isEmpty else { return pages = [[entry]] }
     let page = max(0, pages.lowerBound { $0[0].last <= entry.last } - 1)
     pages[page].insert(entry, at: pages[page].lowerBound { $0.last <= entry.last })

@@ -90,7 +90,8 @@ public struct Expiry: Equatable, Sendable {
   private mutating func noteExpired(_ index: Int, at offset: Offset) {
     needsSweep = true
     expiredUpTo = max(expiredUpTo, accounts[index].tally.start)
-    lose(accounts[index].tally.lastExpired, ofRule: index, at: offset)
+    let last = accounts[index].tally.lastExpired
+    if last > accounts[index].lastLost { lose(last, ofRule: index, at: offset) }
     accounts[index].deletedBytes = min(accounts[index].deletedBytes, accounts[index].tally.bytes)
     if accounts[index].tally.stretches.isEmpty {
       (accounts[index].isEstimate, accounts[index].isHalved) = (false, false)
@@ -98,8 +99,7 @@ public struct Expiry: Equatable, Sendable {
   }
 
   mutating func lose(_ message: Offset, ofRule index: Int, at offset: Offset) {
-    guard message > accounts[index].lastLost else { return }
-    accounts[index].lastLost = message
+    accounts[index].lastLost = max(accounts[index].lastLost, message)
     accounts[index].cause = max(accounts[index].cause, offset)
   }
 

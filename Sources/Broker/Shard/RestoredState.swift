@@ -28,6 +28,9 @@ package struct RestoredState {
       let (last, cause) = (min(loss.last, source.applied), min(loss.cause, source.applied))
       state.expiry.restore(Expiry.Loss(topics: loss.topics, last: last, cause: cause))
     }
+    for topic in source.visibility.deletedTopics.entries(after: .zero, upTo: source.applied) {
+      state.visibility.deletedTopics.add(topic)
+    }
   }
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.

@@ -110,7 +110,7 @@ extension ShardState {
     case .topics:
       let first = topics.withTopic(at: index) { firstKept(of: $0, atLeast: offset) }
       if expiry.isChanging { keepFormerStart(ofTopicAt: index) }
-      if topics.forget(at: index, before: first, time, newest: &forgottenUpTo) { return .removal }
+      if forgetTopic(at: index, before: first, time) { return .removal }
       return expiry.rules.areSpecific || expiry.isChanging ? .lookup : .look
     case .names:
       guard visibility.starts[at: index] <= offset else { return .look }
@@ -118,6 +118,18 @@ extension ShardState {
       visibility.removeStart(at: index)
       return .removal
     }
+  }
+
+  private mutating func forgetTopic(at index: Int, before first: Offset, _ time: WallTime) -> Bool {
+    var last = Offset.zero
+    var table = exchange(&forgottenTopics, with: ForgottenTopics())
+    let hasRemoved = topics.forget(at: index, before: first, time) { topic, head in
+      table.add(topic, endingAt: head.newest)
+      last = head.newest
+    }
+    forgottenTopics = table
+    forgottenUpTo = max(forgottenUpTo, last)
+    return hasRemoved
   }
 
   private func firstKept(of topic: UnsafeRawBufferPointer, atLeast first: Offset) -> Offset {
@@ -128,7 +140,10 @@ extension ShardState {
     let start = topics.withTopic(at: index, expiry.formerStart)
     guard start > topics.head(at: index).floor else { return }
     topics.setFloor(at: index, to: start)
-    // `lastLost` would take the raised floor for the beginning of the topic, and report no gap before it.
+    // The raised floor looks like the beginning of the topic, so its earlier messages count as a forgotten one.
+    let last = min(start, topics.head(at: index).newest)
+    let topic = topics.withTopic(at: index) { Bytes(copying: $0) }
+    topic.withUnsafeBytes { forgottenTopics.add($0, endingAt: last) }
     forgottenUpTo = max(forgottenUpTo, start)
   }
 

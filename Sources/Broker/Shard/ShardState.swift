@@ -34,6 +34,7 @@ public struct ShardState {
   var hiding: Sweep?
   /// No removed topic had a message after this offset.
   var forgottenUpTo = Offset.zero
+  var forgottenTopics = ForgottenTopics()
   private var keyName: [UInt8] = []
 
   /// What a topic that begins with a change takes in the `TopicTable`, besides its name.
@@ -144,6 +145,7 @@ public struct ShardState {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
       expiry.noteDeleted(bytes: head?.bytes ?? 0, of: record.topic, at: Offset(offset.value - 1))
       visibility.hiddenUpTo = offset
+      if let head { forgottenTopics.add(record.topic, endingAt: head.newest) }
       topics.ownedBytes.delete(record.topic, at: offset)
       topics.delete(record.topic)
       leases.remove(record.topic, &topics)

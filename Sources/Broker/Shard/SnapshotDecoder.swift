@@ -142,6 +142,11 @@ public struct SnapshotDecoder: ~Copyable {
       let name = try reader.copiedField()
       state.visibility.deletedTopics.add(
         DeletedTopics.Entry(last: Offset(try reader.u64()), cause: Offset(try reader.u64()), disguisedName: name))
+    case .ended:
+      state.forgottenTopics.unknownUpTo = Offset(try reader.u64())
+      while !reader.isAtEnd {
+        state.forgottenTopics.add(ForgottenTopics.Entry(hash: try reader.u64(), last: Offset(try reader.u64())))
+      }
     case .removal:
       guard let removal = MessageRemoval(offset: Offset(try reader.u64()), previous: Offset(try reader.u64())),
         state.visibility.add(removal)
@@ -201,6 +206,10 @@ public struct SnapshotDecoder: ~Copyable {
       let items = try reader.u64()
       guard topics == state.topics.count, keys == state.keys.count, items == featureItems else {
         throw ShardStateError.malformedSnapshot("wrong number of topics, keys or items of features")
+      }
+      // A restore and 0.3.0 write no table of the topics that they have forgotten.
+      if state.forgottenTopics.buckets.isEmpty {
+        state.forgottenTopics.unknownUpTo = max(state.forgottenUpTo, state.visibility.deletedTopics.newest)
       }
       hasEnded = true
     }

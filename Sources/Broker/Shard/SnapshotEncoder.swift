@@ -10,6 +10,7 @@ public struct SnapshotEncoder {
     case topics(Int)
     case starts(Int)
     case deleted(page: Int)
+    case ended(bucket: Int)
     case removals(Int)
     case leases(Int)
     case deposits(Int)
@@ -68,7 +69,7 @@ public struct SnapshotEncoder {
         section = .starts(index + 1)
       case .deleted(let page):
         guard page < state.visibility.deletedTopics.pages.count else {
-          section = .removals(0)
+          section = .ended(bucket: 0)
           continue
         }
         for entry in state.visibility.deletedTopics.pages[page] {
@@ -79,6 +80,13 @@ public struct SnapshotEncoder {
           }
         }
         section = .deleted(page: page + 1)
+      case .ended(let bucket):
+        guard bucket < state.forgottenTopics.buckets.count else {
+          section = .removals(0)
+          continue
+        }
+        write(state.forgottenTopics.buckets[bucket], into: &buffer)
+        section = .ended(bucket: bucket + 1)
       case .removals(let index):
         guard index < state.visibility.removals.count else {
           section = .leases(0)
@@ -167,6 +175,17 @@ public struct SnapshotEncoder {
     SnapshotEncoder.writeItem(.half, into: &buffer) { buffer in
       buffer.append(littleEndian: half.shard.value)
       buffer.append(field: half.map.encodedWithinLimits())
+    }
+  }
+
+  private func write(_ bucket: [ForgottenTopics.Entry], into buffer: inout ByteBuffer) {
+    guard !bucket.isEmpty else { return }
+    SnapshotEncoder.writeItem(.ended, into: &buffer) { buffer in
+      buffer.append(littleEndian: state.forgottenTopics.unknownUpTo.value)
+      for entry in bucket {
+        buffer.append(littleEndian: entry.hash)
+        buffer.append(littleEndian: entry.last.value)
+      }
     }
   }
 

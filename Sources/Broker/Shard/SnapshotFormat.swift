@@ -16,6 +16,7 @@ internal import Core
 /// lease        topic, u32 milliseconds, i64 renewed, the payer if any
 /// deposit      owner, u32 bytes, u64 offset; oldest first
 /// deleted      disguised name of a deleted topic, u64 offset of its last message, u64 offset of the deletion
+/// ended        u64 unknown up to, then u64 hash and u64 offset of each entry in one bucket of `ForgottenTopics`
 /// removal      u64 offset of a removed message, u64 offset of the one before
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
@@ -57,5 +58,6 @@ enum SnapshotFormat {
     case owned = 13
     case forgotten = 18
     case incomplete = 24
+    case ended = 128
   }
 }

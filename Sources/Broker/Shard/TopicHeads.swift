@@ -297,7 +297,9 @@ public struct TopicHeads {
 
   /// Removes the topic's current value if it has expired at `now`, and the topic if it has neither a message at or after
   /// `first` nor a current value. Returns whether it has removed anything.
-  mutating func forget(at index: Int, before first: Offset, _ now: WallTime, newest: inout Offset) -> Bool {
+  mutating func forget(
+    at index: Int, before first: Offset, _ now: WallTime, onRemoval: (UnsafeRawBufferPointer, Head) -> Void
+  ) -> Bool {
     let number = Int(table[at: index].retained)
     let hasExpired = expiringCount > 0 && number > 0 && retained[number - 1].recordView.isExpired(at: now)
     if hasExpired { dropRetained(at: index) }
@@ -306,8 +308,10 @@ public struct TopicHeads {
       if !ownedBytes.runs.isEmpty { table.withKey(at: index) { ownedBytes.release($0, before: first) } }
       return hasExpired
     }
-    newest = max(newest, head.newest)
-    table.key(at: index).withUnsafeBytes { remove($0, at: index) }
+    table.key(at: index).withUnsafeBytes { topic in
+      onRemoval(topic, head)
+      remove(topic, at: index)
+    }
     return true
   }
 }

@@ -149,6 +149,7 @@ extension ReadReply.Page: Coded {
       isCurrentValues: c.flag(isCurrentValues), isBehind: c.flag(isBehind), isLast: c.flag(isLast))
     page.hasMoreValues = c.flag(hasMoreValues)
     page.lossAhead = c.value(lossAhead)
+    page.known = c.added(1, known)
     return page
   }
 }

@@ -49,14 +49,7 @@ extension ShardRequest.Operation: Coded {
   public func coded(by c: Coder) -> Self {
     switch self {
     case .read(let read):
-      c.kind(
-        0,
-        .read(
-          ReadRequest(
-            filters: c.list(read.filters, atMost: WireLimits.elements), start: c.value(read.start),
-            maximumBytes: c.number(read.maximumBytes, atMost: WireLimits.pageBytes), known: c.clientOffset(read.known),
-            due: c.clientOffset(read.due)))
-      )
+      c.kind(0, .read(c.fields(of: read)))
     case .history(let history):
       c.kind(
         1,
@@ -113,6 +106,14 @@ extension Coder {
   /// It is not checked, because a client can send any value.
   func clientOffset(_ offset: Offset) -> Offset { Offset(number(offset.value)) }
   func filters(_ filters: [Filter]) -> [Filter] { list(filters, atMost: WireLimits.filters) }
+
+  fileprivate func fields(of read: ReadRequest) -> ReadRequest {
+    var request = ReadRequest(
+      filters: list(read.filters, atMost: WireLimits.elements), start: value(read.start),
+      maximumBytes: number(read.maximumBytes, atMost: WireLimits.pageBytes), known: clientOffset(read.known))
+    request.due = clientOffset(read.due)
+    return request
+  }
 }
 
 extension ByteBuffer {

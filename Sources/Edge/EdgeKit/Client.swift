@@ -150,8 +150,8 @@ public protocol ClientCommands: ClientState {
   var subscriptions: any SubscriptionCommands { get }
   /// Starts the only subscription of a client.
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
-  /// Finds out where a query starts, and delivers nothing. Subscriptions continue meanwhile.
-  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void)
+  /// Finds out where a query starts and what it has lost, and delivers nothing. Subscriptions continue meanwhile.
+  func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void)
   /// Throws unless the budgets cover a subscription to these filters alone.
   func checkBudget(for filters: [Filter]) throws(Problem)
 
@@ -163,8 +163,8 @@ public protocol ClientCommands: ClientState {
   /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
   /// start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
-  /// `Cursor.due` at these positions, for a client with one subscription.
-  var dueGaps: [Position] { get }
+  /// `Cursor.known` at these positions, for a client with one subscription.
+  var knownLosses: [Position] { get }
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 

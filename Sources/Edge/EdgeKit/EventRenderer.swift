@@ -171,6 +171,6 @@ extension JSONBuilder {
     member("from", gap.from)
     member("to", gap.to)
     if let skipped = gap.skipped { value("skipped") { $0.append(decimal: skipped) } }
-    if !gap.filters.isEmpty { array("topics", of: gap.filters.map(\.description)) }
+    array("topics", of: gap.filters.map(\.description))
   }
 }

@@ -147,6 +147,16 @@ public struct PollRequest {
   }
 }
 
+/// Where a subscription starts, and whether it has lost anything.
+public struct SubscriptionStart {
+  /// A reader that starts here is told of what it has lost.
+  public package(set) var cursor: Cursor
+  /// The same for a client that has been told in another way. Nil if nothing is lost.
+  public package(set) var afterGap: Cursor?
+
+  package init(cursor: Cursor) { self.cursor = cursor }
+}
+
 /// Clients that wait for the same messages get the same object.
 public final class PollResult {
   /// The messages in the format of the request.
@@ -154,11 +164,12 @@ public final class PollResult {
   public package(set) var count = 0
   /// Where the next poll continues.
   public package(set) var positions: [Position] = []
-  /// See `Cursor`.
-  public package(set) var notes: (known: [Position], due: [Position]) = ([], [])
+  /// See `Cursor.known`, and the filters for which that holds.
+  public package(set) var known: [Position] = []
+  public package(set) var filters: [Filter] = []
   /// Set if further current values follow after this one.
   public package(set) var valuesPosition: Position?
-  /// From the start of the first gap to the end of the last one.
+  /// It comes before all messages.
   public package(set) var gap: SubscriptionGap?
   /// Whether all topics are closed, and the result contains their last messages.
   public package(set) var hasEnded = false

@@ -17,7 +17,6 @@ struct Delivery {
 
   /// Delivers a record that the cursors want, and moves them to it.
   private func deliver(_ record: RecordView, _ aligned: AlignedCursors) -> Bool {
-    // They can already be at the record: a gap ends where `Cursor.due` says, and a message can have that offset.
     assert(record.offset >= reader.cursors.offset(of: aligned), "the cursors have passed this message")
     assert(aligned.limit(record.offset) == record.offset, "the cursors would overtake another subscription")
     assert(
@@ -161,13 +160,8 @@ struct Delivery {
 
   /// Delivers messages from before a split, until one shard needs more.
   func deliver(_ merge: inout InheritedMerge) -> Bool {
-    while let (item, aligned, filters) = merge.next() {
-      guard !client.isFull, !reader.isReplaced else { return false }
-      switch item {
-      case .gap(let gap):
-        report(merge.joinCopies(of: gap, in: client.feeds.shardMap, &reader.cursors), aligned)
-      case .record(let record): guard offer(record, aligned, filters) else { return false }
-      }
+    while let (record, aligned, filters) = merge.next() {
+      guard !reader.isReplaced, offer(record, aligned, filters) else { return false }
       merge.pass(&reader.cursors)
     }
     return true
@@ -175,36 +169,40 @@ struct Delivery {
 
   // MARK: Gaps
 
-  /// Moves the cursors past a gap, and reports the gap to each subscription that it concerns. The number of skipped
-  /// messages is only known for all their filters together.
-  func report(_ gap: ReadGap, _ aligned: AlignedCursors) {
+  /// Reports the gap of a page to each subscription that it concerns, with the filters of that subscription.
+  func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ purpose: ReadPurpose) {
     let shard = aligned.shard
-    var gap = aligned.reduce(gap) { reader.cursors[$1].whole($0) }
-    // An earlier connection can have ended within this gap, beyond the last loss of some filters. An index needs the
-    // names, or it would tell all its subscriptions.
-    if gap.reason == .expired, reader.cursors.index(of: aligned) == nil,
-      reader.cursors.mayHaveMerged(upTo: gap.from, aligned, client.feeds)
-    {
-      gap.filters = []
+    let lost = gap.lostFilters.map(Set.init)
+    let subscriptions = aligned.flatMap { slot in
+      reader.cursors[slot.cursor].subscriptions(
+        in: shard, part: slot.part, withIndex: purpose != .withoutIndex, client.feeds.shardMap
+      ) { lost?.contains($0) ?? true }
     }
-    let subscriptions = aligned.flatMap { reader.cursors[$0.cursor].subscriptions(concernedBy: gap, in: shard) }
-    reader.cursors.move(aligned, to: gap.to)
-    for (name, positions) in subscriptions {
-      let before = positions.map { $0.shard == shard ? Position(shard, gap.from) : $0 }
-      let after = positions.map { $0.shard == shard ? Position(shard, gap.to) : $0 }
+    // The client moves its one cursor to the end of the gap. That must not take it past the messages of subscriptions
+    // that this page was not read for, or past those of the other half of a split.
+    var told = gap
+    if gap.reason != .future { told.to = purpose == .messages ? aligned.limit(gap.to) : gap.from }
+    // The number of skipped messages is only known for all filters together.
+    if subscriptions.count > 1 || told.to != gap.to { told.skipped = nil }
+    reader.cursors.move(aligned, to: told.to)
+    for (name, filters, positions) in subscriptions {
+      let before = positions.map { $0.shard == shard ? Position(shard, told.from) : $0 }
+      let after = positions.map { $0.shard == shard ? Position(shard, told.to) : $0 }
       client.report(
         SubscriptionGap(
-          reason: SubscriptionGap.Reason(gap.reason), from: text(of: before), to: text(of: after),
-          skipped: subscriptions.count == 1 ? gap.skipped : nil, subscription: name, shardGap: (gap, shard)))
+          reason: SubscriptionGap.Reason(told.reason), from: text(of: before), to: text(of: after),
+          skipped: told.skipped, filters: filters, subscription: name, shardGap: (told, shard)))
     }
   }
 
   /// Reports, once, that a subscription came with the cursor of another cluster.
   func reportForeignCursor(of index: Int) {
     guard let foreign = reader.cursors[index].foreignCursor.take() else { return }
-    let start = text(of: reader.cursors[index].position.positions)
+    let cursor = reader.cursors[index]
     client.report(
-      SubscriptionGap(reason: .foreign, from: foreign, to: start, subscription: reader.cursors[index].subscriptionID))
+      SubscriptionGap(
+        reason: .foreign, from: foreign, to: text(of: cursor.position.positions), filters: cursor.filters,
+        subscription: cursor.subscriptionID))
   }
 
   private func text(of offsets: [Position]) -> String {

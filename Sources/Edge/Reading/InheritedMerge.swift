@@ -7,31 +7,20 @@ internal import ShardAPI
 ///   shard 0   0.6       0.8       │ 0.11  0.12      Clients build cursors from positions. One that got 0.8 or 0.11
 ///   shard 1        0.7       0.9  │ 1.11  1.12      first, and then lost its connection, would never get 0.7.
 /// ```
-///
-/// A gap waits for its turn like a message. Otherwise the other half would hold the client's cursor back, and the client
-/// would get the gap again with each request.
 struct InheritedMerge {
-  enum Item {
-    case gap(ReadGap)
-    /// Its memory belongs to the merge.
-    case record(RecordView)
-  }
-
   /// The part of a page that some cursors have not passed.
   fileprivate struct Source {
     let aligned: AlignedCursors
     let filters: [Filter]
     let upTo: Offset
-    /// It comes before the records.
-    var gap: ReadGap?
     var records: RecordQueue
 
-    /// The offset of the gap or of the record that is next.
-    var next: Offset? { (gap?.to ?? records.first?.offset).flatMap { $0 <= upTo ? $0 : nil } }
+    /// The offset of the record that is next.
+    var next: Offset? { (records.first?.offset).flatMap { $0 <= upTo ? $0 : nil } }
   }
 
   fileprivate private(set) var sources: [Source]
-  /// The source of the item that `next` has returned.
+  /// The source of the record that `next` has returned.
   private var current = 0
 
   fileprivate init(_ sources: [Source], _ cursors: inout Cursors) {
@@ -39,34 +28,20 @@ struct InheritedMerge {
     for index in sources.indices { moveToNext(index, &cursors) }
   }
 
-  /// Returns nil when one page has ended, because the next page of its shard may precede the rest of the others.
-  mutating func next() -> (item: Item, aligned: AlignedCursors, filters: [Filter])? {
+  /// Returns nil when one page has ended, because the next page of its shard may precede the rest of the others. The
+  /// memory of the record belongs to the merge.
+  mutating func next() -> (record: RecordView, aligned: AlignedCursors, filters: [Filter])? {
     var lowest = Offset(.max)
     for index in sources.indices {
       guard let offset = sources[index].next else { return nil }
       if offset < lowest { (current, lowest) = (index, offset) }
     }
-    let item = sources[current].gap.map(Item.gap) ?? sources[current].records.first.map(Item.record)
-    return item.map { ($0, sources[current].aligned, sources[current].filters) }
+    return sources[current].records.first.map { ($0, sources[current].aligned, sources[current].filters) }
   }
 
-  /// Both halves report a loss from before their split. A single subscription must hear of it only once, so this
-  /// removes the copies of the current gap, and returns one gap for all. Gaps that end at 0.4 and at 2.4 are two losses.
-  mutating func joinCopies(of gap: ReadGap, in map: ShardMap, _ cursors: inout Cursors) -> ReadGap {
-    guard cursors.count == 1, cursors[0].index == nil else { return gap }
-    var gap = gap
-    let end = map.position(sources[current].aligned.shard, gap.to)
-    for other in sources.indices where other != current && sources[other].gap?.to == gap.to {
-      guard map.position(sources[other].aligned.shard, gap.to) == end else { continue }
-      if sources[other].gap.take()?.filters != gap.filters { gap.filters = [] }
-      moveToNext(other, &cursors)
-    }
-    return gap
-  }
-
-  /// The client has accepted the item that `next` has returned.
+  /// The client has accepted the record that `next` has returned.
   mutating func pass(_ cursors: inout Cursors) {
-    if sources[current].gap.take() == nil { sources[current].records.removeFirst() }
+    sources[current].records.removeFirst()
     moveToNext(current, &cursors)
   }
 
@@ -97,12 +72,12 @@ struct InheritedPages {
 
   func merge(_ shards: [AlignedCursors], _ cursors: inout Cursors) -> InheritedMerge {
     let sources = shards.map { aligned in
-      // The gap of a page that a cursor holds was reported when the page arrived.
-      let held = cursors[aligned.first].heldPage
-      guard let page = held ?? pages[aligned.shard] else { preconditionFailure("a merge needs a page of each shard") }
+      guard let page = cursors[aligned.first].heldPage ?? pages[aligned.shard] else {
+        preconditionFailure("a merge needs a page of each shard")
+      }
       return InheritedMerge.Source(
         aligned: aligned, filters: cursors.filters(of: aligned), upTo: aligned.limit(page.upTo),
-        gap: held == nil ? page.gap : nil, records: RecordQueue(page.pieces))
+        records: RecordQueue(page.pieces))
     }
     return InheritedMerge(sources, &cursors)
   }
@@ -111,13 +86,6 @@ struct InheritedPages {
     for source in merge.sources {
       let slot = source.aligned.first
       let shard = source.aligned.shard
-      // The cursors have moved into a gap that they were not told of yet, and its page may have to be read again.
-      if let gap = source.gap { for each in source.aligned { cursors[each].enteredGap = cursors[each].whole(gap) } }
-      if let gap = source.gap, gap.reason == .expired {
-        cursors[slot].due = gap.to
-      } else if let page = pages[shard], page.gap?.reason == .expired {
-        cursors[slot].due = page.lossAhead
-      }
       if var page = cursors[slot].heldPage {
         page.pieces = source.records.rest
         cursors[slot].heldPage = cursors[slot].offset < page.upTo ? page : nil
@@ -125,7 +93,6 @@ struct InheritedPages {
         pages[shard] = nil
       } else {
         pages[shard]?.pieces = source.records.rest
-        pages[shard]?.gap = source.gap
       }
     }
   }

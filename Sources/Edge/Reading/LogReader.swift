@@ -34,7 +34,6 @@ open class LogReader {
     public var isProbe: Bool
     /// See `ReadRequest`.
     public var known = Offset.zero
-    public var due = Offset.zero
   }
 
   /// How far `advance` came.
@@ -61,6 +60,8 @@ open class LogReader {
   /// call. If this reader continued afterwards, both would deliver the same messages. `stopReading` sets it too, so
   /// that a client that stops within a call gets nothing more.
   public final var isReplaced = false
+  /// Whether the next page begins with a gap that the client does not accept in this response.
+  private var endsBeforeGap = false
   private var pendingReads = PendingReads()
   private var inheritedPages = InheritedPages()
 
@@ -94,13 +95,10 @@ open class LogReader {
     return shards.map { least[$0] ?? .zero }
   }
 
-  /// `Cursor.known` and `Cursor.due`, each empty when the reader has passed it.
-  public final var notes: (known: [Position], due: [Position]) {
-    func positions(_ note: (ShardCursor) -> Offset) -> [Position] {
-      guard cursors.count == 1, cursors[0].shardCursors.contains(where: { note($0) > $0.offset }) else { return [] }
-      return cursors[0].shardCursors.map { Position($0.shard, note($0)) }
-    }
-    return (positions(\.known), positions(\.due))
+  /// `Cursor.known` of the only subscription. Empty if it has passed all losses.
+  public final var known: [Position] {
+    guard cursors.count == 1, cursors[0].shardCursors.contains(where: { $0.known > $0.offset }) else { return [] }
+    return cursors[0].shardCursors.map { Position($0.shard, $0.known) }
   }
 
   /// The position up to which current values were delivered; nil if none remain.
@@ -189,6 +187,7 @@ open class LogReader {
   /// the client has space, or something that the reader waited for has happened.
   public final func advance(for client: any ReaderClient) -> Outcome {
     guard pendingReads.isEmpty, !client.isFull else { return .waiting }
+    if endsBeforeGap { return .responseFull }
     if let (slot, start) = cursors.firstUnknownStart {
       request(cursors.alone(slot), start, client)
       return .waiting
@@ -309,15 +308,10 @@ open class LogReader {
     let offset = cursors.offset(of: aligned)
     // A loss that is old news for one subscription can be a gap for another that began earlier.
     let known = aligned.reduce(Offset(.max)) { min($0, cursors[$1].known) }
-    var due = cursors[aligned.first].due
-    if due <= offset {
-      let isMovedByOthers = hasSubscriptions || cursors.mayHaveMerged(upTo: offset, aligned, client.feeds)
-      due = isMovedByOthers ? offset : .zero
-    }
     let read = Read(
       shard: aligned.shard, start: start, filters: filters,
       maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: purpose == .probe,
-      known: start == .after(offset) && known > offset ? known : .zero, due: due)
+      known: start == .after(offset) && known > offset ? known : .zero)
     let number = client.send(read)
     pendingReads.add(number, aligned, purpose)
   }
@@ -329,13 +323,19 @@ open class LogReader {
     assert(cursors[slot].shard == aligned.shard, "cursors must keep their slots while a read is pending")
     let delivery = Delivery(from: self, to: client)
     let start = cursors[slot].start
+    guard page.gap == nil || client.acceptsGap else {
+      endsBeforeGap = true
+      return client.continueReading()
+    }
     cursors[slot.cursor].update(slot.part, from: page)
     if page.isCurrentValues { return client.continueReading() }
     if let start {
       delivery.reportForeignCursor(of: slot.cursor)
       if cursors.postpone(page, from: start, at: slot) { return client.continueReading() }
-    } else if let gap = page.gap, purpose != .inherited {
-      delivery.report(gap, aligned)
+    } else if purpose != .probe || page.gap?.reason == .future {
+      if let gap = page.gap { delivery.report(gap, aligned, purpose) }
+      if isReplaced { return }
+      noteTold(of: page, aligned, purpose)
     }
     switch purpose {
     case .inherited: inheritedPages.store(page, of: aligned.shard)
@@ -348,6 +348,14 @@ open class LogReader {
       cursors[slot].heldPage = page
     }
     client.continueReading()
+  }
+
+  /// The subscriptions that the page was read for have been told of all losses so far.
+  private func noteTold(of page: ReadReply.Page, _ aligned: AlignedCursors, _ purpose: ReadPurpose) {
+    guard let known = page.known else { return }
+    for slot in aligned where purpose != .withoutIndex || cursors[slot.cursor].index == nil {
+      cursors[slot].known = known
+    }
   }
 
   /// Delivers about `limit` bytes from the start of a page, and removes them from it. The reader still waits for the

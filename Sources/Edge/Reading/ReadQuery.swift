@@ -27,7 +27,7 @@ public struct ReadQuery {
     public init(cursor text: String) throws(CursorError) {
       let parts = text.split(separator: "~", omittingEmptySubsequences: false)
       guard parts.count >= 4, "~\(parts[parts.count - 2])~" == Self.valuesMark else {
-        self = .cursor(try Cursor(parsing: text))
+        self = .cursor(try Cursor(parsing: text).startOfAnyFilters)
         return
       }
       let last = try Position(parsing: parts[parts.count - 1])

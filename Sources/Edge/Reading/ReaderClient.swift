@@ -11,6 +11,8 @@ public protocol ReaderClient: AnyObject {
   var feeds: FeedClients { get }
   /// Whether the client's output is full, or the client has gone.
   var isFull: Bool { get }
+  /// False for a response that has messages. It could not show that a gap comes after them, so it must end before.
+  var acceptsGap: Bool { get }
   /// The current time by the clock of the record's shard.
   func time(of record: RecordView, _ shard: ShardID) -> WallTime
 
@@ -42,6 +44,8 @@ public struct ReadingLimits: Sendable {
   public var pageBytes = 256 << 10
   /// Bytes that a shard may always return, however many shards are read together.
   public var smallestPageBytes = 4 << 10
+  /// A feed with more filters catches up by reading all topics, and skips what no subscriber wants.
+  public var catchUpFilters = 256
 
   public init() {}
 }

@@ -59,8 +59,6 @@ struct SourceFinder {
     // then waits for it. Otherwise it would ask for one empty page after the other.
     let withoutFeed: MessageSource = cursors[aligned.first].isAtEnd ? .waiting : .shard(.after(offset))
     guard offset <= end else { return withoutFeed }
-    // A page can take a reader past expired messages before the feed has heard of that. Only the shard has its gap.
-    if aligned.contains(where: { offset < cursors[$0].due && cursors[$0].due <= end }) { return .shard(.after(offset)) }
     if let index = cursors.index(of: aligned) {
       guard let indexFrom = index.coverage(in: shard, feeds) else { return withoutFeed }
       guard offset >= indexFrom else { return .shard(.after(offset)) }

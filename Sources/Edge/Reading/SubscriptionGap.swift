@@ -1,19 +1,19 @@
 public import Core
 public import ShardAPI
 
-/// Some messages of a subscription no longer exist, or its cursor is not valid here.
+/// Some messages after the cursor of a subscription may be gone, or its cursor is not valid here.
 public struct SubscriptionGap {
   public enum Reason: String, Sendable {
     case expired, foreign, future, deleted
   }
 
   public var reason: Reason
-  /// The subscription's cursors before and after the gap.
+  /// The subscription's cursors before and after the gap. `to` is before the next message that is kept.
   public var from: String
   public var to: String
   /// The number of matching messages that are no longer available; nil if it is unknown.
   public var skipped: UInt64?
-  /// Those of the subscription's filters that have lost messages. Empty if all may have.
+  /// Those of the subscription's filters that may have lost messages.
   public var filters: [Filter]
   /// The client's ID of the subscription; empty if there is none.
   public var subscription: String
@@ -21,7 +21,7 @@ public struct SubscriptionGap {
   public var shardGap: (gap: ReadGap, shard: ShardID)?
 
   public init(
-    reason: Reason, from: String, to: String, skipped: UInt64? = nil, subscription: String = "",
+    reason: Reason, from: String, to: String, skipped: UInt64? = nil, filters: [Filter], subscription: String = "",
     shardGap: (gap: ReadGap, shard: ShardID)? = nil
   ) {
     self.reason = reason
@@ -30,7 +30,7 @@ public struct SubscriptionGap {
     self.skipped = skipped
     self.subscription = subscription
     self.shardGap = shardGap
-    filters = shardGap?.gap.filters ?? []
+    self.filters = filters
   }
 }
 

@@ -39,7 +39,7 @@ public final class ConsumerService {
 
   public func isFromThisCluster(_ cursor: Cursor) -> Bool {
     cursor.cluster == edge.settings.cluster
-      && (cursor.positions + cursor.known + cursor.due).allSatisfy {
+      && (cursor.positions + cursor.known).allSatisfy {
         $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard)
       }
   }
@@ -66,8 +66,8 @@ public final class ConsumerService {
     client.findStart(of: query) { [self] start in
       switch start {
       case .failure(let problem): then(.failure(problem))
-      case .success(let cursor):
-        let open = ConsumerOperation.open(name: name, filters: query.filters, cursor: cursor)
+      case .success(let start):
+        let open = ConsumerOperation.open(name: name, filters: query.filters, cursor: start.cursor)
         request(open, named: name, client) { result in
           // The rules or the client's token may have changed since its request.
           then(

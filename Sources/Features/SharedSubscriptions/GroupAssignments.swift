@@ -275,13 +275,6 @@ struct GroupAssignments {
     advance(to: offset)
   }
 
-  /// Skips messages up to `offset` that have expired. Returns true if any of them was not assigned.
-  mutating func skipExpired(upTo offset: Offset) -> Bool {
-    let isLoss = offset > scanned || pending.contains { $0.edge == nil && $0.offset <= offset }
-    finishScan(at: offset)
-    return isLoss
-  }
-
   /// The edges take turns in proportion to the number of their members.
   private mutating func nextEdge() -> Int? {
     var best: Int?

@@ -20,12 +20,15 @@ struct GroupCoordinator {
     var lastPageBytes = 0
     /// Sent with the next push.
     var gap: ReadGap?
-    /// See `Cursor.due`. A new leader takes it from its first page.
-    var due = Offset.zero
+    /// See `Cursor.known`. A new leader lacks it, and may repeat a gap.
+    fileprivate var knownByLastPage = Offset.zero
     /// Requests whose acknowledgements are not in the log yet.
     var acknowledging: [Requester] = []
     /// Requests that end the group, each with its answer if the group turns out to have members.
     var leaving: [(requester: Requester, refusal: ShardError?, isPermanent: Bool)] = []
+
+    /// A new round goes back for messages that were assigned. Nobody was told if those have gone since.
+    var known: Offset { readAheadRound == assignments.round ? knownByLastPage : .zero }
 
     var heldBytes: Int {
       assignments.edges.reduce(reading == nil && readAhead.isEmpty ? 0 : lastPageBytes) { $0 + $1.bytes }
@@ -147,8 +150,7 @@ struct GroupCoordinator {
     entries[index].lastPageBytes = bytes
     guard bytes == 0 || memory.hasRoom(for: bytes, of: entries[index].owner) else { return }
     memory.add(bytes, for: entries[index].owner)
-    if let gap = page.gap, entries[index].assignments.skipExpired(upTo: gap.to) { entries[index].addGap(gap) }
-    if entries[index].due <= page.upTo { entries[index].due = page.lossAhead }
+    entries[index].noteGap(of: page)
     entries[index].readAheadUpTo = page.upTo
     entries[index].readAheadRound = entries[index].assignments.round
     for piece in page.pieces {
@@ -165,13 +167,26 @@ struct GroupCoordinator {
 }
 
 extension GroupCoordinator.Entry {
-  fileprivate mutating func addGap(_ gap: ReadGap) {
-    guard let known = self.gap else {
+  /// A group that reads a range again needs only the messages in it that are not assigned or done.
+  fileprivate mutating func noteGap(of page: LogPage) {
+    guard let gap = page.gap else { return knownByLastPage = page.known }
+    let found = Set(page.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } })
+    let lacksUnassigned = assignments.pending.contains {
+      $0.edge == nil && $0.offset > gap.from && $0.offset <= page.upTo && !found.contains($0.offset)
+    }
+    let isLoss = lacksUnassigned || min(page.upTo, page.newestLoss) > assignments.scanned
+    knownByLastPage = isLoss ? page.known : known
+    assignments.finishScan(at: gap.to)
+    if isLoss { addGap(gap) }
+  }
+
+  private mutating func addGap(_ gap: ReadGap) {
+    guard let earlier = self.gap else {
       self.gap = gap
       return
     }
-    let skipped = known.skipped.flatMap { before in gap.skipped.map { before + $0 } }
-    self.gap = ReadGap(reason: known.reason, from: known.from, to: gap.to, skipped: skipped)
+    let skipped = earlier.skipped.flatMap { before in gap.skipped.map { before + $0 } }
+    self.gap = ReadGap(reason: earlier.reason, from: earlier.from, to: gap.to, skipped: skipped)
   }
 
   /// Assigns the records that were read, as far as the edges accept them. Returns the records for each edge.

@@ -231,9 +231,8 @@ public final class GroupFeature: ShardFeature {
     guard let number = groups.beginRead(index, committed: committed) else { return }
     let name = groups[index].group
     let start = groups[index].assignments.position
-    let known = shard.table[name]?.known ?? .zero
-    let due = groups[index].due
-    shard.read([name.filter], after: start, known: known, due: due, maximumBytes: GroupCoordinator.pageBytes) {
+    let known = max(groups[index].known, shard.table[name]?.known ?? .zero)
+    shard.read([name.filter], after: start, known: known, maximumBytes: GroupCoordinator.pageBytes) {
       [self] result in
       // A page that could not be read is read again in the next turn.
       guard let index = groups.finishRead(number, of: name), case .success(let page) = result else { return }

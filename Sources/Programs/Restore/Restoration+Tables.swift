@@ -114,7 +114,6 @@ extension Restoration {
     }
     var cursor = Cursor(cluster: cluster, positions: withinLogs(old.positions))
     cursor.known = withinLogs(old.known)
-    cursor.due = withinLogs(old.due)
     return cursor
   }
 

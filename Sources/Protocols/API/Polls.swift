@@ -76,7 +76,7 @@ final class Polls {
     guard let stored, stored.acknowledgesAutomatically else { return then() }
     let edge = request.edge
     var cursor = Cursor(cluster: edge.settings.cluster, positions: edge.shardMap.cursorPositions(result.positions))
-    cursor.due = result.notes.due
+    cursor.known = result.known
     let waits = result.count > 0 || result.gap != nil
     consumers.request(.acknowledge(name: stored.name, cursor: cursor, reset: false), named: stored.name, request.client)
     { answer in
@@ -124,9 +124,7 @@ final class Polls {
       cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
     } else {
       var notes = Cursor(cluster: .blank)
-      // A consumer has stored `known` at its start, but learns `due` from the cursors that are acknowledged.
-      if poll.cursor == nil { notes.known = result.notes.known }
-      notes.due = result.notes.due
+      notes.setKnown(result.known, for: poll.cursor == nil ? result.filters : nil)
       notes.seen = poll.seen
       var longer = ByteBuffer()
       longer.append(cursor)

@@ -197,7 +197,7 @@ public struct ReadParameters {
       throw Problem(
         .badRequest, "Say where to continue: since=earliest, since=latest, a duration such as 5m, or a time.")
     }
-    let found = request.onSuccess { (cursor: Cursor) in then(cursor) }
+    let found = request.onSuccess { (start: SubscriptionStart) in then(start.cursor) }
     request.client.findStart(
       of: ReadQuery(filters: filters, start: since.start(at: request.edge.wallTime)), then: found)
   }

@@ -122,7 +122,7 @@ extension MQTTSession {
     scheduleMQTTTimer(client)
   }
 
-  /// Reports a gap in one shard.
+  /// Reports a gap in one shard, of which it is not known which subscriptions it concerns.
   func sendMQTTGap(_ gap: ReadGap, of shard: ShardID, _ client: Client) {
     edge.counters.gaps += 1
     rememberGap(gap, of: shard, client)
@@ -131,7 +131,8 @@ extension MQTTSession {
     }
     sendMQTTGap(
       SubscriptionGap(
-        reason: SubscriptionGap.Reason(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped),
+        reason: SubscriptionGap.Reason(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped,
+        filters: subscriptions.all.map(\.filter)),
       client)
   }
 

@@ -16,7 +16,7 @@ extension MQTTService {
   /// Returns the cursor that an MQTT 5.0 client sent as a user property. It can come from a client of any transport.
   func startCursor(of request: MQTTSubscribeRequest) -> Result<Cursor?, TextParseError> {
     guard let text = request.properties.userProperty(MQTTRecordProperties.cursorName) else { return .success(nil) }
-    do { return .success(try Cursor(parsing: text.text)) } catch {
+    do { return .success(try Cursor(parsing: text.text).startOfAnyFilters) } catch {
       return .failure(TextParseError("tidings-cursor is not a valid cursor."))
     }
   }

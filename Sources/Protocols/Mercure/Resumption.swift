@@ -2,13 +2,13 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Finds the offset after which a subscriber starts.
+/// Finds the offset of the update that a subscriber has received last.
 ///
 /// An ID that contains no cursor has a record in the index, which is a fixed number of topics. The records of a topic
 /// point to each other, so the search reads only those with the same hash, newest first. The index is replicated and
 /// expires like the updates, and its memory does not grow with the history.
 struct Resumption {
-  /// Gets nil if the update is unknown, or if some after it have expired. The subscriber then starts with the oldest.
+  /// Gets nil if the update is unknown. The subscriber then starts with the oldest.
   typealias Completion = (Result<Offset?, Problem>) -> Void
 
   private static let indexPage = 16
@@ -25,16 +25,11 @@ struct Resumption {
   let interest: Interest
   let then: Completion
 
-  /// Without an ID, the subscriber starts with the next update.
-  func find(_ id: Bytes?) {
-    guard let id else { return read(from: .latest) { then(.success($0.upTo)) } }
+  func find(_ id: Bytes) {
     if let cursor = EventID.cursor(in: id), cursor.cluster == client.context.settings.cluster {
       let map = client.context.shardMap
       guard !map.isOlder(than: cursor) else { return then(.failure(Problem(.split))) }
-      let offset = map.offset(of: topics.shard(in: map), in: cursor)
-      return read(from: .after(offset), bytes: 1) { page in
-        then(.success(page.gap == nil || page.gap?.reason == .deleted ? offset : nil))
-      }
+      return then(.success(map.offset(of: topics.shard(in: map), in: cursor)))
     }
     if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }
   }
@@ -98,7 +93,7 @@ struct Resumption {
   /// Finds the very record that the subscriber has received, because other updates can lie between those of one.
   private func findUpdate(_ entry: Entry, after offset: Offset) {
     guard entry.isWanted else { return then(.success(entry.offset)) }
-    read(from: .after(offset)) { page in
+    read(after: offset) { page in
       var found: Offset?
       var isOver = page.upTo >= page.committed
       forEachRecord(in: page.pieces) { record in
@@ -111,8 +106,8 @@ struct Resumption {
     }
   }
 
-  private func read(from start: ReadStart, bytes: Int = pageBytes, _ use: @escaping (ReadReply.Page) -> Void) {
-    let request = ReadRequest(filters: interest.filters, start: start, maximumBytes: bytes)
+  private func read(after offset: Offset, _ use: @escaping (ReadReply.Page) -> Void) {
+    let request = ReadRequest(filters: interest.filters, start: .after(offset), maximumBytes: Self.pageBytes)
     client.read(request, at: topics.shard) { result in
       switch result {
       case .success(let page): use(page)

@@ -33,22 +33,52 @@ struct Subscribing {
 
   func run(_ subscriptions: ActiveSubscriptions) {
     if request.options.isHead { return stream.begin(request) }
+    guard let lastEventID else { return findStart(after: nil, subscriptions) }
     let resumption = Resumption(client: request.client, topics: caller.hub.topics, interest: interest) {
       guard request.isWaiting else { return }
       switch $0 {
-      case .success(let offset): enter(subscriptions, startingAfter: offset)
+      case .success(let offset?): findStart(after: offset, subscriptions)
+      case .success(nil): enter(subscriptions, at: .earliest, isComplete: false)
       case .failure(let problem): request.respond(problem)
       }
     }
     resumption.find(lastEventID)
   }
 
-  private func enter(_ subscriptions: ActiveSubscriptions, startingAfter offset: Offset?) {
+  /// Mercure has no event for a gap: only the head of the response can say that updates are missing. So the start is
+  /// found before that is written. If the reader reported the same loss again, the stream would end, and the page would
+  /// reconnect for ever. Without an offset, the subscriber starts with the next update.
+  private func findStart(after offset: Offset?, _ subscriptions: ActiveSubscriptions) {
+    let (edge, topics) = (request.edge, caller.hub.topics)
+    let cursor = offset.map {
+      Cursor(cluster: edge.settings.cluster, positions: [topics.position($0, in: edge.shardMap)])
+    }
+    let query = ReadQuery(filters: interest.filters, start: cursor.map(ReadQuery.Start.cursor) ?? .latest)
+    request.client.findStart(of: query) {
+      guard request.isWaiting else { return }
+      switch $0 {
+      case .success(let start) where self.offset(in: start.cursor) < offset ?? .zero:
+        // The log has never had this update, so any that it has can be new to the subscriber.
+        enter(subscriptions, at: .earliest, isComplete: false)
+      case .success(let start):
+        enter(subscriptions, at: .cursor(start.afterGap ?? start.cursor), isComplete: start.afterGap == nil)
+      case .failure(let problem): request.respond(problem)
+      }
+    }
+  }
+
+  private func offset(in cursor: Cursor) -> Offset {
+    let map = request.edge.shardMap
+    return map.offset(of: caller.hub.topics.shard(in: map), in: cursor)
+  }
+
+  /// `isComplete` is false if updates after the subscriber's last one may be missing.
+  private func enter(_ subscriptions: ActiveSubscriptions, at start: ReadQuery.Start, isComplete: Bool) {
     subscriptions.add(interest.selectors, of: caller, request.client) { result in
       guard request.isWaiting else { return }
       do throws(Problem) {
         try result.get()
-        try begin(after: offset)
+        try begin(at: start, isComplete: isComplete)
       } catch {
         subscriptions.clientEnded(request.client)
         request.respond(error)
@@ -56,20 +86,18 @@ struct Subscribing {
     }
   }
 
-  private func begin(after offset: Offset?) throws(Problem) {
+  private func begin(at start: ReadQuery.Start, isComplete: Bool) throws(Problem) {
     guard !request.edge.isDraining else {
       throw Problem(.unavailable, "This node is draining. Connect to another one.")
     }
-    let cluster = request.edge.settings.cluster
-    let position = offset.map { caller.hub.topics.position($0, in: request.edge.shardMap) }
-    let start = position.map { ReadQuery.Start.cursor(Cursor(cluster: cluster, positions: [$0])) } ?? .earliest
     let format = stream.format.selecting(interest.selection)
     try request.client.subscribe(to: ReadQuery(filters: interest.filters, start: start), as: format, advancing: nil)
-    stream.begin(request, lastEventID: offset == nil ? EventID.earliest : lastEventID)
+    stream.begin(request, lastEventID: isComplete ? lastEventID : EventID.earliest)
     // With it, a page misses nothing if it is disconnected before its first update. Some libraries would report an
     // empty update.
-    if request.isFromBrowser, lastEventID == nil, let position {
-      stream.send(id: EventID.of(position, in: cluster), to: request.client)
+    if request.isFromBrowser, lastEventID == nil, case .cursor(let cursor) = start {
+      let position = caller.hub.topics.position(offset(in: cursor), in: request.edge.shardMap)
+      stream.send(id: EventID.of(position, in: cursor.cluster), to: request.client)
     }
   }
 }

@@ -115,7 +115,10 @@ import Testing
   @Test("The texts of cursors keep their meaning")
   func formatSamplesOfCursors() throws {
     let many = (2..<12).map { "~\($0).\(1000 * $0)" }.joined()
-    let texts = ["plain": "~0.7~3.9", "packed": many, "notes": "~0.7~known~0.9~due~0.8", "database": "~0.7~db-1-2-9-4"]
+    let texts = [
+      "plain": "~0.7~3.9", "packed": many, "notes": "~0.7~known~0.9~due~0.8", "database": "~0.7~db-1-2-9-4",
+      "checksum": "~0.7~known~0.9~65535.12345",
+    ]
     var samples = try FormatSamples("cursors")
     for (name, text) in texts.sorted(by: <) {
       try samples.check(name, examples: [Bytes(try Cursor(parsing: "v1~0123456789ab" + text).description)]) {
@@ -182,6 +185,8 @@ import Testing
     state.deletions.waiting = .init(first: Offset(23), last: Offset(24), bytes: 25, since: WallTime(milliseconds: 26))
     state.deletions.erasable = Offset(21)...Offset(22)
     state.deletions.commands = 27
+    state.forgottenTopics.unknownUpTo = Offset(70)
+    Bytes("a/b").withUnsafeBytes { state.forgottenTopics.add($0, endingAt: Offset(71)) }
     state.visibility.deletedTopics.add(.init(last: Offset(28), cause: Offset(29), disguisedName: Bytes("gone")))
     _ = state.visibility.add(MessageRemoval(offset: Offset(31), previous: Offset(30))!)
     let requests = Bytes(written: { buffer in

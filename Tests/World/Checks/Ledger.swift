@@ -341,9 +341,6 @@ struct Ledger {
       throw CheckError("\(name) received \(record), although it had already read up to offset \(seen.offset)")
     }
     try checkProgress(upTo: Offset(record.offset.value - 1), seen: &seen, by: name, because: "\(record)")
-    if let lost = seen.untold {
-      throw CheckError("\(name) received \(record), but was not told that \(lost) has expired")
-    }
     if let ends = record.expiresAt, currentTime > ends, !toleratesExpired {
       throw CheckError("\(name) received \(record) long after it expired")
     }
@@ -359,10 +356,9 @@ struct Ledger {
     guard offset > seen.offset else { return }
     for record in topics[seen.topic].records(after: seen.offset).prefix(while: { $0.offset <= offset })
     where record.expiresAt == nil {
-      // The gap comes when the subscriber has passed the last expired message of the rule.
       guard record.offset > topics[seen.topic].deleted else {
-        seen.lost = record
-        continue
+        guard record.offset > seen.told else { continue }
+        throw CheckError("\(name) was not told that \(record) has expired before it got \(cause())")
       }
       throw CheckError(
         "\(name) did not receive \(record), now in shard \(topics[seen.topic].owner): after offset \(seen.offset), it got \(cause())"
@@ -381,7 +377,7 @@ struct Ledger {
   /// The next message of a topic that a subscriber must receive, or be told of.
   func nextMessage(after seen: LedgerCursor) -> LedgerRecord? {
     let excused = min(seen.told, topics[seen.topic].deleted)
-    return seen.untold ?? topics[seen.topic].records(after: max(seen.offset, excused)).first { $0.expiresAt == nil }
+    return topics[seen.topic].records(after: max(seen.offset, excused)).first { $0.expiresAt == nil }
   }
 
   /// Moves a subscriber to the end of a gap, in which all messages must be gone.
@@ -440,17 +436,10 @@ struct Ledger {
 struct LedgerCursor {
   let topic: Int
   var offset = Offset.zero
-  /// The end of the last gap.
+  /// What had expired when the last gap named the topic.
   var told = Offset.zero
-  /// The last expired message that the subscriber has passed.
-  var lost: LedgerRecord?
 
-  var untold: LedgerRecord? { lost.flatMap { $0.offset > told ? $0 : nil } }
-
-  mutating func skip(to end: Offset) {
-    offset = max(offset, end)
-    if lost?.offset == end { lost = nil }
-  }
+  mutating func skip(to end: Offset) { offset = max(offset, end) }
 }
 
 extension ShardMap {

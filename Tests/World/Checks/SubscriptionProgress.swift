@@ -52,6 +52,10 @@ struct SubscriptionProgress {
     var start: Offset?
     /// Current values that came before their start was known.
     var currentValues: [LedgerRecord] = []
+    /// `LedgerCursor.told` of a gap that came before the start was known.
+    var toldBeforeStart = Offset.zero
+
+    func cursor(at offset: Offset) -> LedgerCursor { LedgerCursor(topic: topic, offset: offset, told: toldBeforeStart) }
   }
 
   let topics: TopicSet
@@ -73,6 +77,9 @@ struct SubscriptionProgress {
     resume = cursor
     for (index, offset) in offsets(of: cursor.positions, ledger) { progress[index].seen?.skip(to: offset) }
   }
+
+  /// What the subscription was told has expired of a topic.
+  func told(of topic: Int) -> Offset { progress.first { $0.topic == topic }?.seen?.told ?? .zero }
 
   /// The offsets are in the order of the topics.
   mutating func needsNoGap(upTo offsets: [Offset]) {
@@ -144,7 +151,7 @@ struct SubscriptionProgress {
       if offset == record.offset {
         progress[index].hasNewMessages = true
         progress[index].seen =
-          progress[index].seen ?? LedgerCursor(topic: progress[index].topic, offset: Offset(offset.value - 1))
+          progress[index].seen ?? progress[index].cursor(at: Offset(offset.value - 1))
       }
       guard index != own, progress[index].seen != nil else { continue }
       try cluster.ledger.checkProgress(upTo: offset, seen: &progress[index].seen!, by: name, because: "\(record)")
@@ -164,7 +171,7 @@ struct SubscriptionProgress {
         continue
       }
       let topic = progress[index].topic
-      progress[index].seen = LedgerCursor(topic: topic, offset: offset)
+      progress[index].seen = progress[index].cursor(at: offset)
       progress[index].start = offset
       for value in progress[index].currentValues { try cluster.ledger.checkCurrentValue(value, at: offset, to: name) }
       // Over a WebSocket, the current values follow the start.
@@ -182,13 +189,10 @@ struct SubscriptionProgress {
     if resume == nil { try receiveCursor(cursor, isFollowedByValues: true, cluster, by: name) }
   }
 
-  /// Checks the response to a poll. It reports all its gaps as one, so it can contain some messages of that range.
+  /// Checks the response to a poll. Its gap comes before its messages.
   mutating func receiveResponse(_ body: Bytes, _ cluster: SimulatedCluster, by name: String) throws(CheckError) {
     let members = try ReceivedJSON.members(of: body)
-    let gap = try members["gap"].map { text throws(CheckError) in
-      try ReceivedGap(ReceivedJSON.members(of: Bytes(text)), for: topics.filters(in: cluster.plan), cluster, by: name)
-    }
-    if let gap { note(gap, cluster.ledger) }
+    if let gap = members["gap"] { try receiveGap(ReceivedJSON.members(of: Bytes(gap)), cluster, by: name) }
     for event in try ReceivedJSON.elements(of: members["events"] ?? "") {
       let event = try ReceivedJSON.members(of: event)
       let position = try ReceivedJSON.position(event["position"] ?? "")
@@ -196,7 +200,6 @@ struct SubscriptionProgress {
       try receiveMessage(number, at: position, isCurrent: event["retained"] == "true", cluster, by: name)
       resume?.advance(to: position)
     }
-    if let gap { try skip(gap, cluster.ledger, by: name) }
     try receiveCursor(try ReceivedJSON.cursor(members["cursor"] ?? ""), cluster, by: name)
   }
 
@@ -208,13 +211,18 @@ struct SubscriptionProgress {
   }
 
   private mutating func note(_ gap: ReceivedGap, _ ledger: Ledger) {
-    for index in progress.indices where progress[index].seen != nil { gap.tell(&progress[index].seen!, ledger) }
+    for index in progress.indices {
+      var seen = progress[index].seen ?? progress[index].cursor(at: .zero)
+      gap.tell(&seen, ledger)
+      progress[index].toldBeforeStart = seen.told
+      progress[index].seen?.told = seen.told
+    }
   }
 
   private mutating func skip(_ gap: ReceivedGap, _ ledger: Ledger, by name: String) throws(CheckError) {
     for index in progress.indices {
       guard let range = gap.range(ofTopic: progress[index].topic, ledger) else { continue }
-      var seen = progress[index].seen ?? LedgerCursor(topic: progress[index].topic, offset: range.to)
+      var seen = progress[index].seen ?? progress[index].cursor(at: range.to)
       try ledger.checkGap(upTo: range.to, seen: &seen, by: name)
       progress[index].seen = seen
     }
@@ -228,6 +236,7 @@ struct SubscriptionProgress {
 /// A notice that messages have expired.
 struct ReceivedGap {
   private let from: Cursor
+  private let named: [String]
   /// The positions that it moves.
   let ends: [Position]
 
@@ -244,23 +253,20 @@ struct ReceivedGap {
     self.from = from
     ends = to.positions.filter { $0.offset > from[$0.shard] }
     for end in ends { try cluster.ledger.checkExists(end, for: name) }
-    // Before a split, a message of the other half can have the offset at which the gap ends. It follows the gap.
-    let map = cluster.ledger.map
-    let isBeforeSplit = from.positions.contains {
-      $0.shard.index < map.count && $0.offset < map.lastSharedOffset(of: $0.shard)
-    }
-    guard !ends.isEmpty || isBeforeSplit else {
-      throw CheckError("\(name) received a gap that does not move its cursor, \(from.positions)")
+    named = try ReceivedJSON.elements(of: members["topics"] ?? "[]").map { String($0.text.dropFirst().dropLast()) }
+    guard !named.isEmpty, named.allSatisfy(filters.contains) else {
+      throw CheckError("\(name) reads \(filters), and received a gap for \(named)")
     }
     guard
-      cluster.retentionCheck.hasLoss(after: from.positions, for: filters.compactMap { try? Filter($0) }, cluster.ledger)
+      cluster.retentionCheck.hasLoss(after: from.positions, for: named.compactMap { try? Filter($0) }, cluster.ledger)
     else {
-      throw CheckError("\(name) received a gap after \(from.positions), but nothing that \(filters) can match is gone")
+      throw CheckError("\(name) received a gap after \(from.positions), but nothing that \(named) can match is gone")
     }
   }
 
   func tell(_ seen: inout LedgerCursor, _ ledger: Ledger) {
-    seen.told = max(seen.told, ledger.offset(of: ends, inTopic: seen.topic) ?? .zero)
+    let isNamed = Bytes("t\(seen.topic)").withUnsafeBytes { topic in named.contains { try! Filter($0).matches(topic) } }
+    if isNamed { seen.told = max(seen.told, ledger.topics[seen.topic].deleted) }
   }
 
   func range(ofTopic topic: Int, _ ledger: Ledger) -> (from: Offset, to: Offset)? {

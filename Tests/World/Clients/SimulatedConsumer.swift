@@ -8,8 +8,8 @@ final class SimulatedConsumer: SimulatedClient {
   /// The state that a backup saves and restores.
   struct Progress {
     var isOpen = false
-    /// How far each topic had expired when the consumer was created. It begins at `earliest`, so that is no gap.
-    var expiredAtStart: [Offset] = []
+    /// How far each topic had expired when the consumer was created at `earliest`, or at its last gap.
+    var told: [Offset] = []
     /// The stored cursor is at or after `low`, and at or before `high`.
     var low = Cursor(cluster: ClusterID(0))
     var high = Cursor(cluster: ClusterID(0))
@@ -108,7 +108,7 @@ final class SimulatedConsumer: SimulatedClient {
     switch request {
     case .create:
       progress.isOpen = true
-      progress.expiredAtStart = cluster.ledger.topics.map(\.deleted)
+      progress.told = cluster.ledger.topics.map(\.deleted)
     case .show, .acknowledge: try checkStored(cursor, cluster.ledger)
     case .poll:
       guard let stored = progress.stored else { return }
@@ -123,8 +123,9 @@ final class SimulatedConsumer: SimulatedClient {
     do {
       var subscription = SubscriptionProgress(
         topics: topics, startingAt: start, cluster.ledger)
-      subscription.needsNoGap(upTo: progress.expiredAtStart)
+      subscription.needsNoGap(upTo: progress.told)
       try subscription.receiveResponse(body, cluster, by: description)
+      progress.told = progress.told.indices.map(subscription.told)
     } catch {
       guard var next = others.first else { throw error }
       for position in progress.low.positions { next.advance(to: position) }

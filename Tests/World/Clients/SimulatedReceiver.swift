@@ -114,7 +114,8 @@ final class SimulatedReceiver {
   private func checkGap(_ event: [String: String], _ accepted: inout [LedgerCursor], _ cluster: SimulatedCluster)
     throws(CheckError)
   {
-    let gap = try ReceivedGap(ReceivedJSON.members(of: Bytes(event["data"] ?? "")), for: ["#"], cluster, by: Self.name)
+    let gap = try ReceivedGap(
+      ReceivedJSON.members(of: Bytes(event["data"] ?? "")), for: [cluster.plan.wildcard], cluster, by: Self.name)
     for topic in accepted.indices {
       gap.tell(&accepted[topic], cluster.ledger)
       guard let range = gap.range(ofTopic: topic, cluster.ledger) else { continue }

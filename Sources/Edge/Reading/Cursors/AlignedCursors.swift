@@ -94,12 +94,6 @@ extension Cursors {
     aligned.others.isEmpty ? self[aligned.first].filters : aligned.flatMap { self[$0].filters }.distinct
   }
 
-  /// Whether an `InheritedMerge` can have taken the subscription to this offset, also on an earlier connection.
-  func mayHaveMerged(upTo offset: Offset, _ aligned: AlignedCursors, _ feeds: FeedClients) -> Bool {
-    self[aligned.first.cursor].shardCursors.count > 1 && offset > .zero
-      && offset <= feeds[aligned.shard].lastSharedOffset
-  }
-
   /// This can move them back: a client's cursor can be ahead of its shard.
   mutating func move(_ aligned: AlignedCursors, to offset: Offset) {
     self[aligned.first].offset = offset

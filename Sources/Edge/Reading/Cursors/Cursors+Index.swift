@@ -47,12 +47,12 @@ extension LogReader.SubscriptionCursor {
     for part in other.shardCursors {
       let at = shardCursors.firstIndex { $0.shard >= part.shard } ?? shardCursors.count
       if at == shardCursors.count || shardCursors[at].shard != part.shard {
-        shardCursors.insert(LogReader.ShardCursor(shard: part.shard, filters: [], offset: part.offset), at: at)
+        shardCursors.insert(
+          LogReader.ShardCursor(shard: part.shard, filters: [], offset: part.offset, known: part.known), at: at)
         startOffsets.insert(.zero, at: at)
       }
       assert(shardCursors[at].offset == part.offset, "joining at another offset would skip or repeat messages")
-      if shardCursors[at].due <= part.offset { shardCursors[at].due = part.due }
-      if let gap = part.enteredGap, gap.to > part.offset { shardCursors[at].enteredGap = gap }
+      shardCursors[at].known = Swift.min(shardCursors[at].known, part.known)
       if !keepingName { startOffsets[at] = part.offset }
     }
   }

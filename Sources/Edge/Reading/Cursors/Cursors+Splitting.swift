@@ -28,12 +28,9 @@ extension LogReader.ShardCursor {
     guard new.epoch(of: shard) >= old.count else { return [self] }
     return new.successors(of: Position(shard, offset), since: old.count).map { position in
       let half = ShardHalf(position.shard, in: new)
-      let known = new.offset(of: half.shard, in: Cursor(cluster: .blank, positions: [Position(shard, known)]))
+      let known = new.known(in: half.shard, by: [Position(shard, known)])
       var part = Self(
         shard: half.shard, filters: filters.filter(half.overlaps), offset: position.offset, phase: phase, known: known)
-      part.due = due
-      part.enteredGap = enteredGap
-      part.enteredGap?.skipped = nil
       part.heldPage = heldPage
       part.heldPage?.pieces.keep(half)
       part.values = values
@@ -44,6 +41,12 @@ extension LogReader.ShardCursor {
 }
 
 extension ShardMap {
+  /// `Cursor.known` for one shard. One that is not listed has split off since, with the losses of its parent.
+  func known(in shard: ShardID, by notes: [Position]) -> Offset {
+    guard !notes.isEmpty else { return .zero }
+    return notes.first { $0.shard == shard }?.offset ?? offset(of: shard, in: Cursor(cluster: .blank, positions: notes))
+  }
+
   /// Where a reader continues that had come to this position when the map had `count` shards.
   func successors(of position: Position, since count: Int) -> [Position] {
     let cursor = Cursor(cluster: .blank, positions: [position])

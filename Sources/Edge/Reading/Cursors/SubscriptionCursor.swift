@@ -50,9 +50,12 @@ extension LogReader {
 
     /// A new subscription, with the start in each of its shards.
     public init(_ query: ReadQuery, subscriptionID: String = "", in cluster: ClusterID, shardMap: ShardMap) {
+      let notes =
+        if case .cursor(let cursor) = query.start, cursor.cluster == cluster { cursor.known(for: query.filters) } else {
+          [Position]()
+        }
       let shardCursors = shardMap.shards(of: query.filters).map { shard in
         var offset = Offset.zero
-        var (known, due) = (Offset.zero, Offset.zero)
         let phase: Phase
         switch query.start {
         case .latest: phase = .awaitsLive
@@ -63,18 +66,13 @@ extension LogReader {
         case .cursor(let cursor) where cursor.cluster == cluster,
           .remainingValues(let cursor, _) where cursor.cluster == cluster:
           offset = shardMap.offset(of: shard, in: cursor)
-          if !cursor.known.isEmpty {
-            known = shardMap.offset(of: shard, in: Cursor(cluster: cluster, positions: cursor.known))
-          }
-          due = cursor.due.first { $0.shard == shard }?.offset ?? .zero
           phase = .ready
         case .cursor: phase = .start(.earliest)
         case .remainingValues: phase = .start(.current)
         }
-        var cursor = ShardCursor(
-          shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase, known: known)
-        cursor.due = due
-        return cursor
+        return ShardCursor(
+          shard: shard, filters: shardMap.filters(query.filters, in: shard), offset: offset, phase: phase,
+          known: shardMap.known(in: shard, by: notes))
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
       wantsNewest = query.wantsNewest
@@ -100,7 +98,7 @@ extension LogReader {
     mutating func update(_ shardIndex: Int, from page: ReadReply.Page) {
       if let wanted = shardCursors[shardIndex].start {
         start(shardIndex, at: page.startOffset)
-        shardCursors[shardIndex].known = page.committed
+        shardCursors[shardIndex].known = page.known ?? page.committed
         // The last messages of each topic are not a contiguous range. Another subscription that wants a message in
         // between must not leave it to this one.
         if case .last = wanted { startOffsets[shardIndex] = page.upTo }
@@ -110,14 +108,20 @@ extension LogReader {
 
     var position: Cursor { Cursor(cluster: .blank, positions: shardCursors.map { Position($0.shard, $0.offset) }) }
 
-    /// This subscription, or those of its index that have lost messages.
-    func subscriptions(concernedBy gap: ReadGap, in shard: ShardID) -> [(name: String, positions: [Position])] {
+    /// This subscription, or those of its index, as far as `hasLost` is true for some of their filters in the shard.
+    func subscriptions(in shard: ShardID, part: Int, withIndex: Bool, _ map: ShardMap, where hasLost: (Filter) -> Bool)
+      -> [(name: String, filters: [Filter], positions: [Position])]
+    {
       let position = position
-      guard let indexed = index?.subscriptions(in: shard), !indexed.isEmpty else {
-        return [(subscriptionID, position.positions)]
+      let indexed = withIndex ? index?.subscriptions(in: shard) ?? [] : []
+      let unnamed = withIndex && indexed.isEmpty ? index?.filters(in: shard) ?? [] : []
+      let all =
+        [(subscriptionID, shardCursors[part].filters + unnamed, position.positions)]
+        + indexed.map { ($0.name, map.filters($0.filters, in: shard), $0.shards.map { Position($0, position[$0]) }) }
+      return all.compactMap { name, filters, positions in
+        let lost = filters.filter(hasLost).distinct
+        return lost.isEmpty ? nil : (name, lost, positions)
       }
-      let concerned = indexed.filter { gap.filters.isEmpty || $0.filters.contains(where: gap.filters.contains) }
-      return concerned.map { ($0.name, $0.shards.map { Position($0, position[$0]) }) }
     }
 
     /// Removes the rest of a page if it can be read again, together with more messages. Returns whether it did.
@@ -148,49 +152,30 @@ extension LogReader {
     public var filters: [Filter]
     public var offset: Offset
     public var phase: Phase
-    /// See `Cursor`.
-    fileprivate(set) var known: Offset
-    var due = Offset.zero
+    /// See `Cursor.known`.
+    public var known: Offset
     /// Whether the last read reached the end of the committed log.
     public var isAtEnd = false
     /// Whether nothing can follow the last page, because its topics are closed.
     public private(set) var isLast = false
     /// An edge has a cursor for each subscription, and few have any of these. So they share one pointer.
-    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?, gap: ReadGap?)?
+    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?)?
 
     /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages
     /// are being merged.
     public internal(set) var heldPage: ReadReply.Page? {
       get { held?.page }
-      set { hold(newValue, values, enteredGap) }
+      set { hold(newValue, values) }
     }
 
     /// The current values that the client has yet to receive. They come before all messages after `offset`.
     public var values: PendingValues? {
       get { held?.values }
-      set { hold(heldPage, newValue, enteredGap) }
+      set { hold(heldPage, newValue) }
     }
 
-    /// A gap into which an `InheritedMerge` has moved the cursor before the client was told. A page that is read from
-    /// there has only the rest of it.
-    var enteredGap: ReadGap? {
-      get { held?.gap }
-      set { hold(heldPage, values, newValue) }
-    }
-
-    /// Adds the part of the gap that the cursor had passed when its page was read.
-    func whole(_ rest: ReadGap) -> ReadGap {
-      guard let entered = enteredGap, entered.reason == rest.reason, entered.from < rest.from, rest.from < entered.to
-      else { return rest }
-      let named = (entered.filters + rest.filters).distinct
-      let isForAll = entered.filters.isEmpty || rest.filters.isEmpty || named.count > ReadGap.maximumFilters
-      return ReadGap(
-        reason: rest.reason, from: entered.from, to: rest.to, skipped: entered.to == rest.to ? entered.skipped : nil,
-        filters: isForAll ? [] : named)
-    }
-
-    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?, _ gap: ReadGap?) {
-      held = page == nil && values == nil && gap == nil ? nil : (page, values, gap)
+    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?) {
+      held = page == nil && values == nil ? nil : (page, values)
       let valueBytes = values?.byteCount ?? 0
       heldBytes = UInt32(clamping: valueBytes + (page?.byteCount ?? 0))
     }
@@ -215,20 +200,14 @@ extension LogReader {
     /// The read that finds out the start, or checks that it exists.
     public var firstRead: ReadStart { start ?? .after(offset) }
 
-    /// The offset after which the messages begin, according to the reply to `firstRead`.
-    public func startOffset(with page: ReadReply.Page) -> Offset {
-      start == nil ? page.gap?.to ?? offset : page.startOffset
-    }
-
-    /// `Cursor.known` for this shard, according to the reply to `firstRead`.
-    public func known(with page: ReadReply.Page) -> Offset {
-      start == nil ? min(known, page.committed) : page.committed
+    /// Where the cursor begins according to the reply to `firstRead`, if its client is not told of that reply's gap.
+    public func started(by page: ReadReply.Page) -> (offset: Offset, known: Offset) {
+      guard start == nil else { return (page.startOffset, page.known ?? page.committed) }
+      return (min(offset, page.committed), min(known, page.committed))
     }
 
     fileprivate mutating func update(from page: ReadReply.Page) {
       isLast = page.isLast
-      // While a rule keeps deleting, each page names a later loss. A reader that adopted each would never reach one.
-      if due <= page.upTo { due = page.lossAhead }
       guard page.isCurrentValues else { return }
       values = PendingValues(page, after: values?.after ?? .zero)
       isAtEnd = offset == page.committed
@@ -364,8 +343,5 @@ public struct StoredCursor {
 
 extension ReadReply.Page {
   /// The offset before the first message, where a cursor stays until the messages have been written.
-  fileprivate var startOffset: Offset {
-    guard !isCurrentValues, let piece = pieces.first(where: { !$0.isEmpty }) else { return upTo }
-    return piece.withUnsafeBytes { Offset(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset.value - 1) }
-  }
+  fileprivate var startOffset: Offset { isCurrentValues ? upTo : pieces.offsetBeforeFirstRecord ?? upTo }
 }

@@ -13,8 +13,6 @@ struct FeedCatchUp {
 
   /// Above this size, held pushes are discarded and read again later.
   static let maximumHeldBytes = 1 << 20
-  /// With more filters than this, the feed reads all topics and skips what no subscriber wants.
-  static let maximumFilters = 256
 
   mutating func extend(to offset: Offset) { target = max(target, offset) }
 }
@@ -57,18 +55,17 @@ extension FeedClient {
   public var needsCatchUpRead: Bool { catchUp.map { $0.pendingRead == nil && upTo < $0.target } ?? false }
 
   /// The next read to send to the shard, if one is needed.
-  public mutating func nextCatchUpRead(for edge: EdgeReactorID, maximumBytes: Int) -> ShardRequest? {
+  public mutating func nextCatchUpRead(for edge: EdgeReactorID, _ limits: ReadingLimits) -> ShardRequest? {
     guard needsCatchUpRead else { return nil }
-    var filters = interruptedIndices.prefix(FeedCatchUp.maximumFilters + 1).map(filter(at:))
-    filters = filters.count > FeedCatchUp.maximumFilters ? [] : filters.filter(isOwn)
-    if filters.isEmpty { filters = [FeedClient.allTopics] }
+    var filters = interruptedIndices.prefix(limits.catchUpFilters + 1).map(filter(at:))
+    filters = filters.count > limits.catchUpFilters ? [] : filters.filter(isOwn)
+    if filters.isEmpty { filters = Filter.allTopics }
     let ticket = nextTicket()
     catchUp?.pendingRead = ticket
     return ShardRequest(
-      edge: edge, ticket: ticket, .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: maximumBytes)))
+      edge: edge, ticket: ticket,
+      .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: limits.pageBytes)))
   }
-
-  private static let allTopics = try! Filter("#")
 
   public enum CatchUpStep: Sendable {
     /// The read failed and is repeated in the next turn, or it belongs to an earlier opening of the feed.
@@ -86,8 +83,9 @@ extension FeedClient {
     switch reply.result {
     case .failure: return .failed
     case .success(let page):
-      // The page can have passed expired messages whose gap is beyond the target, where the feed no longer reads.
       guard page.gap == nil, page.lossAhead == .zero else { return .expired }
+      // Unlike a push, a page does not say which messages were removed meanwhile. Any in the cache can be among them.
+      cache.forget(upTo: page.upTo)
       return .page(FeedPush(shard: shard, pieces: page.pieces, upTo: page.upTo))
     }
   }

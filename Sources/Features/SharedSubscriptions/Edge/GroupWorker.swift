@@ -129,7 +129,9 @@ public final class GroupWorker: GroupMember {
       service.edge.counters.gaps += 1
       handler?(
         .gap(
-          SubscriptionGap(reason: .init(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped)),
+          SubscriptionGap(
+            reason: .init(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped,
+            filters: [options.filter])),
         client)
     }
   }

@@ -33,7 +33,7 @@ struct WebhookPost {
   var lane: Lane { message?.topic.bytes ?? Lane() }
   /// An estimate of its memory in a queue.
   var size: Int {
-    512 + body.count + (cursor.positions.count + cursor.due.count) * MemoryLayout<Position>.stride
+    512 + body.count + (cursor.positions.count + cursor.known.count) * MemoryLayout<Position>.stride
       + traceHeaders.reduce(0) { $0 + $1.value.utf8.count }
   }
 }

@@ -99,7 +99,7 @@ final class WebhookRunner: ClientProtocol {
 
   private func updateProgress(oldest: WebhookPost?, cursor: Cursor, _ client: Client) {
     let map = client.context.shardMap
-    progress.cursor = cursor.knowing(progress.cursor.known)
+    progress.cursor = cursor
     queue.forgetDone { map.offset(of: $0.withUnsafeBytes(map.shard(of:)), in: cursor) }
     let worst = readFailure.map { (failures: 1, last: $0) } ?? retries.worst
     if let oldest {
@@ -135,7 +135,7 @@ final class WebhookRunner: ClientProtocol {
 
   private func subscribe(_ client: Client) {
     hasCaughtUp = false
-    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end.knowing(progress.cursor.known)))
+    let query = ReadQuery(filters: webhook.filters, start: .cursor(queue.end))
     do { try client.subscribe(to: query, as: .individual, advancing: nil) } catch { failReading(error, client) }
   }
 
@@ -145,11 +145,11 @@ final class WebhookRunner: ClientProtocol {
     readFailure = WebhookProgress.Failure(time: client.context.wallTime, reason: reason)
   }
 
-  /// Each cursor in the queue has its own `due`, so a gap that is discarded with the queue is found again at its place.
+  /// Each cursor in the queue has its own `known`, so a gap that is discarded with the queue is found again.
   private func cursor(of client: Client) -> Cursor {
     let positions = client.context.shardMap.cursorPositions(client.positions(onlyKnown: false))
     var cursor = Cursor(cluster: client.context.settings.cluster, positions: positions)
-    cursor.due = client.dueGaps
+    cursor.known = client.knownLosses
     return cursor
   }
 

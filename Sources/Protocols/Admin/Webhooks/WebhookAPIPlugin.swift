@@ -148,7 +148,9 @@ extension Request {
     let query = try body.query(filters, at: edge.wallTime)
     let settings = edge.settings
     guard case .cursor(let cursor) = query.start else {
-      let found = onSuccess { (start: Cursor) throws(Problem) in try then(WebhookProgress(cursor: start)) }
+      let found = onSuccess { (start: SubscriptionStart) throws(Problem) in
+        try then(WebhookProgress(cursor: start.cursor))
+      }
       return client.findStart(of: query, then: found)
     }
     // It is stored as it is, so that the receiver is told if messages after it are gone.

@@ -14,10 +14,6 @@ struct Redelivery {
 
   /// The size of one read. Most sessions have few messages in flight, and these are close together.
   static let redeliveryReadBytes = 64 << 10
-  /// A message that has been sent is sent again even if its subscription has ended.
-  static let matchAllFilter: Filter = {
-    do { return try Filter("#") } catch { preconditionFailure("'#' must be a valid filter") }
-  }()
 
   private func redeliver(
     _ session: MQTTSession, _ result: Result<ReadReply.Page, Problem>, of shard: ShardID, _ client: Client,
@@ -57,8 +53,9 @@ struct Redelivery {
       persistence.redeliveryRequest = edge.requestNumbers.next()
       // Before a split, the next message is probably in another shard, so a whole page would be wasted.
       let isInherited = position.offset <= edge.shardMap.lastSharedOffset(of: position.shard)
+      // A message that has been sent is sent again even if its subscription has ended.
       let read = ReadRequest(
-        filters: [Self.matchAllFilter], start: .after(Offset(position.offset.value - 1)),
+        filters: Filter.allTopics, start: .after(Offset(position.offset.value - 1)),
         maximumBytes: isInherited ? 1 : Self.redeliveryReadBytes)
       // The permission is checked for each message that is sent.
       mqtt.authority.read(read, from: position.shard, for: client) { [self] in
@@ -92,7 +89,10 @@ struct Redelivery {
         }
       }
       if isClaiming { return }
-      if !isFound { noteMissing(in: shard, session, client, persistence) }
+      guard !isFound else { continue }
+      // The gap can stand for this message too. A read that begins here tells.
+      if position.offset > max(start, page.gap?.to ?? Offset(.max)) { return }
+      noteMissing(in: shard, session, client, persistence)
     }
   }
 

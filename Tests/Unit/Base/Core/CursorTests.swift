@@ -16,6 +16,30 @@ struct CursorTests {
     #expect(Cursor(cluster: ClusterID(1)).description == "v1~000000000001")
   }
 
+  @Test("Notes that were made for other filters are ignored")
+  func notesOfOtherFilters() throws {
+    let (a, b) = (try Filter("a"), try Filter("b/#"))
+    var original = cursor((0, 7))
+    original.setKnown([Position(ShardID(0), Offset(9))], for: [a, b])
+    let read = try Cursor(parsing: original.description)
+    #expect(read.known(for: [b, a, a]) == original.known)
+    for others in [[a], [a, b, try Filter("c")]] { #expect(read.known(for: others).isEmpty) }
+    #expect(read.startOfAnyFilters == read)
+    #expect(try Cursor(parsing: "v1~5f0c9a1be27d~0.7~known~0.9").startOfAnyFilters == cursor((0, 7)))
+    #expect(try Cursor(decoding: read.encoded()).known.isEmpty)
+  }
+
+  @Test(
+    "A position that a client appends moves the cursor, whatever notes are before it",
+    arguments: [
+      "~1.2~known~1.50~65535.1~0.7", "~0.3~1.2~known~0.50~1.50~65535.1~0.7", "~1.2~known~1.50~0.7",
+      "~0.3~1.2~known~0.50~1.50~0.7", "~1.2~known~1.50~due~1.9~0.7",
+      "~0-1ED~known~0-1zz~0.7",
+    ])
+  func appended(text: String) throws {
+    #expect(try Cursor(parsing: "v1~5f0c9a1be27d" + text).withoutNotes == cursor((0, 7), (1, 2)))
+  }
+
   @Test("A written cursor can be parsed again", arguments: [31, 32, 33] as [UInt64])
   func roundTrip(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)

@@ -158,10 +158,12 @@ final class Harness {
   func finishWork() {
     settle()
     while replica.hasQueuedReads {
-      replica.continueRead(at: now, wall: wall, into: &output)
+      continueQueuedRead()
       settle()
     }
   }
+
+  func continueQueuedRead() { replica.continueRead(at: now, wall: wall, into: &output) }
 
   func close() {
     replica.close(at: now, wall: wall, into: &output)

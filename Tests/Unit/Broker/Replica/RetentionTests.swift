@@ -42,7 +42,7 @@ import Testing
         == ReadGap(reason: .expired, from: Offset(7), to: harness.replica.state.expiry.expiredUpTo, skipped: skipped))
     // The skipped messages are all published ones, without those up to the cursor and those that remain.
     #expect(Int(skipped) == 202 - Self.messagesUpToSeven - Seen.all(page.pieces).count)
-    #expect(try harness.page(.after(Offset(7)), ["kept"]).gap?.skipped == nil)
+    #expect(try harness.page(.after(Offset(7)), ["busy"]).gap?.skipped == nil)
     #expect(Seen.all(page.pieces).first?.offset == first.value)
     let earliest = try harness.page(.earliest, ["#"])
     #expect(earliest.gap == nil)

@@ -73,7 +73,7 @@ struct RuleTests {
     #expect(try harness.read(["kept", "brief/value"], after: Offset(20)).gaps.isEmpty)
   }
 
-  @Test("A subscription is told of a loss that the cursor of its connection has passed with the topics of another rule")
+  @Test("A reader that has passed the last lost message of its topic gets no gap, wherever its cursor is")
   func gapBehindCursor() throws {
     let harness = try makeHarness(["brief/#": age(5)])
     harness.publish([Draft("brief/value", flags: .retain), Draft("kept"), Draft("brief/other")])
@@ -83,9 +83,8 @@ struct RuleTests {
     harness.publish([Draft("brief/value")])
     harness.run(seconds: 1)
     #expect(try harness.read(["brief/value"], after: offsets[0]).gaps.isEmpty)
-    #expect(try harness.read(["brief/value"], after: offsets[1]).gaps.count == 1)
-    // A page of the connection has ended exactly on the lost message.
-    #expect(try harness.read(["brief/value"], after: offsets[0], due: offsets[0]).gaps.count == 1)
+    #expect(try harness.read(["brief/value"], after: offsets[1]).gaps.isEmpty)
+    #expect(try harness.read(["brief/value"], after: Offset(offsets[0].value - 1)).gaps.count == 1)
   }
 
   @Test("What has expired does not return, however often the rules change")
@@ -140,9 +139,7 @@ struct RuleTests {
     // The count of the first rules ends while the disk is still writing the second.
     for _ in 0..<100 {
       harness.endTurn()
-      if harness.replica.hasQueuedReads {
-        harness.replica.continueRead(at: harness.now, wall: harness.wall, into: &harness.output)
-      }
+      harness.continueQueuedRead()
       if !harness.reads.isEmpty { harness.read() }
     }
     harness.run(seconds: 5)
@@ -170,14 +167,14 @@ struct RuleTests {
 }
 
 extension Harness {
-  fileprivate func settings(_ rules: KeyValuePairs<String, ClusterSettings.Limits>) throws -> ClusterSettings {
+  func settings(_ rules: KeyValuePairs<String, ClusterSettings.Limits>) throws -> ClusterSettings {
     var new = settings.cluster
     new.version += 1
     new.rules = try rules.map { ClusterSettings.Rule(try Filter($0.key), $0.value) }
     return new
   }
 
-  fileprivate func use(
+  func use(
     _ rules: KeyValuePairs<String, ClusterSettings.Limits>, others: ClusterSettings.Limits? = nil,
     after milliseconds: Int = 250
   ) throws {
@@ -190,7 +187,7 @@ extension Harness {
     }
   }
 
-  fileprivate func run(seconds: Int) {
+  func run(seconds: Int) {
     for _ in 0..<4 * seconds {
       finishWork()
       tick(after: 250)
@@ -199,16 +196,17 @@ extension Harness {
   }
 
   /// Reads to the end in small pages.
-  fileprivate func read(_ filters: [String], after start: Offset, known: Offset = .zero, due: Offset = .zero) throws
+  func read(_ filters: [String], after start: Offset, known: Offset = .zero) throws
     -> (
       messages: [Seen], gaps: [ReadGap]
     )
   {
     var found: (messages: [Seen], gaps: [ReadGap]) = ([], [])
     var position = start
+    var known = known
     while position < replica.committed {
       let request = ReadRequest(
-        filters: try filters.map { try Filter($0) }, start: .after(position), maximumBytes: 1000, known: known, due: due
+        filters: try filters.map { try Filter($0) }, start: .after(position), maximumBytes: 1000, known: known
       )
       let ticket = ticket()
       receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .read(request)))
@@ -216,6 +214,7 @@ extension Harness {
       let page = try #require(takeRead(ticket)).result.get()
       try #require(page.upTo > position)
       position = page.upTo
+      known = page.known ?? known
       found.messages += Seen.all(page.pieces)
       if let gap = page.gap { found.gaps.append(gap) }
     }

@@ -109,6 +109,22 @@ struct LogReaderTests {
     #expect(offsets(world) == Array(6...9))
   }
 
+  @Test("A poll that has messages ends before a gap, and its cursor stays before that")
+  func pollBeforeGap() throws {
+    let world = ReadingWorld(shards: 1, cacheBytes: 0)
+    world.isPoll = true
+    for _ in 0..<9 { world.publish("a", in: 0) }
+    let reader = try reader(world, ["a"], from: .cursor(Cursor(cluster: world.cluster)))
+    _ = reader.advance(for: world)
+    #expect(world.answerRead(of: reader))
+    world.expire(5, in: 0)
+    _ = reader.advance(for: world)
+    #expect(world.answerRead(of: reader))
+    #expect(reader.advance(for: world) == .responseFull)
+    #expect(world.gaps.isEmpty && offsets(world) == [1, 2, 3])
+    #expect(reader.offsets(of: [ShardID(0)]) == [Offset(3)])
+  }
+
   @Test(
     "Every stored message after the cursor is delivered once and in order, or reported as deleted",
     arguments: seedsToRun(1...200 as ClosedRange<UInt64>))

@@ -17,6 +17,7 @@ final class ReadingWorld: ReaderClient {
 
   /// How many more messages the client accepts.
   var space = Int.max
+  var isPoll = false
   /// Shard and offset of each message, in the order of delivery.
   private(set) var delivered: [Position] = []
   private(set) var gaps: [ReadGapInShard] = []
@@ -119,6 +120,7 @@ final class ReadingWorld: ReaderClient {
   // MARK: ReaderClient
 
   var isFull: Bool { space == 0 }
+  var acceptsGap: Bool { !isPoll || delivered.isEmpty }
   func time(of record: RecordView, _ shard: ShardID) -> WallTime { time }
 
   func send(_ read: LogReader.Read) -> UInt32 {

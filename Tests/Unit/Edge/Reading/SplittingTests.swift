@@ -91,7 +91,7 @@ struct SplittingTests {
     expect(all.filter { message in all.last { $0.topic == message.topic }?.position == message.position }, in: world)
   }
 
-  @Test("Two shards that have lost different messages at the same offset each report a gap (seed 800355)")
+  @Test("Each shard that has lost messages from before a split reports a gap (seed 800355)")
   func gapsAtTheSameOffset() throws {
     let filters = [try Filter("#")]
     let world = SplittingWorld(seed: 1, filters: filters)
@@ -102,7 +102,7 @@ struct SplittingTests {
     for shard in 0..<4 { world.expired[ShardID(shard)] = Offset(2) }
     world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
     #expect(world.finish())
-    #expect(world.gaps.count == 2)
+    #expect(world.gaps.count == 4)
     #expect(Set(world.delivered.map(\.description)) == ["0.3", "1.3"])
   }
 
@@ -117,11 +117,13 @@ struct SplittingTests {
     world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
     #expect(world.finish())
     #expect(world.gaps.count == 1)
-    #expect(world.delivered.map(\.description) == ["0.1", "1.5"])
+    #expect(world.delivered.map(\.description) == ["0.1", "1.4", "1.5"])
     #expect(try world.gaps.map { try Cursor(parsing: $0.from)[ShardID(1)] } == [.zero])
   }
 
-  @Test("A gap leaves out no filter whose loss the reader has passed while the gap waited", arguments: [false, true])
+  @Test(
+    "A gap comes before the messages of the other half, names its filters, and moves no cursor past those",
+    arguments: [false, true])
   func gapOfTwoFilters(reconnects: Bool) throws {
     let filters = try ["a", "b/1", "b/2", "b/3"].map { try Filter($0) }
     let world = SplittingWorld(seed: 1, filters: filters)
@@ -132,25 +134,11 @@ struct SplittingTests {
     world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))])
     world.space = 1
     for _ in 0..<10 { world.step() }
-    #expect(world.delivered.count == 1 && world.gaps.isEmpty)
+    #expect(world.delivered.count == 1 && world.gaps.map(\.from) == world.gaps.map(\.to))
     world.dropPages()
     if reconnects { world.connect([ReadQuery(filters: filters, start: .cursor(world.builtCursor))]) }
     #expect(world.finish())
-    #expect(world.gaps.map(\.filters) == [reconnects ? [] : [filters[1], filters[2]]])
-  }
-
-  @Test(
-    "A read says whether other topics can have moved its cursor onto a lost message",
-    arguments: [([["a"]], false), ([["a", "b"]], true), ([["a"], ["c"]], true)])
-  func cursorMovedByOthers(subscriptions: [[String]], isMoved: Bool) throws {
-    let world = SplittingWorld(seed: 1, filters: [])
-    for topic in ["a", "b"] { world.publish(topic) }
-    try world.split(ShardID(0), by: .filter(Filter("b")))
-    let cursor = Cursor(cluster: world.cluster, positions: [Position(ShardID(0), Offset(1))])
-    let queries = try subscriptions.map { ReadQuery(filters: try $0.map { try Filter($0) }, start: .cursor(cursor)) }
-    world.connect(queries, followsFeeds: false)
-    world.step()
-    #expect(world.reads.first?.read.due == Offset(isMoved ? 1 : 0))
+    #expect(world.gaps.map(\.filters) == [[filters[1], filters[2]]] + (reconnects ? [[filters[2]]] : []))
   }
 
   @Test("A gap in one half skips nothing in the other", arguments: [0, 1])

@@ -117,8 +117,9 @@ final class SplittingWorld: ReaderClient {
     var gap: ReadGap?
     switch read.start {
     case .after(let offset):
-      if offset < start { gap = ReadGap(reason: .expired, from: offset, to: start) } else { start = offset }
-      gap?.filters = read.filters.filter { losses[$0, default: .zero] > offset }
+      let named = read.filters.filter { losses[$0, default: .zero] > offset }
+      if offset < start, read.known < end { gap = ReadGap(reason: .expired, from: offset, to: start, filters: named) }
+      start = max(start, offset)
     case .last(1):
       let last = own.filter { message in own.last { $0.topic == message.topic }?.position == message.position }
       return ReadReply.Page(pieces: last.map(\.record), upTo: end, committed: end)
@@ -129,12 +130,15 @@ final class SplittingWorld: ReaderClient {
     for message in own where message.position.offset > start && message.position.offset <= upTo {
       records.append(message.record)
     }
-    return ReadReply.Page(pieces: [records.freeze()], upTo: upTo, committed: end, gap: gap)
+    var page = ReadReply.Page(pieces: [records.freeze()], upTo: upTo, committed: end, gap: gap)
+    page.known = end
+    return page
   }
 
   // MARK: ReaderClient
 
   var isFull: Bool { space == 0 }
+  let acceptsGap = true
   func time(of record: RecordView, _ shard: ShardID) -> WallTime { record.time }
 
   func send(_ read: LogReader.Read) -> UInt32 {

@@ -25,37 +25,48 @@ extension Connection {
     edge.reading.start(reader, on: self, format: format)
   }
 
-  func findStart(of query: ReadQuery, then: @escaping (Result<Cursor, Problem>) -> Void) {
+  func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void) {
     do { try edge.check(query.start) } catch { return then(.failure(error)) }
     let shardCount = edge.shardMap.count
-    findStart(in: edge.makeCursor(for: query).shardCursors[...], after: Cursor(cluster: cluster)) {
-      [unowned self] result in
-      if edge.shardMap.count == shardCount { then(result) } else { findStart(of: query, then: then) }
+    let parts = edge.makeCursor(for: query).shardCursors
+    readFirstPages(of: parts[...], after: []) { [unowned self] result in
+      guard edge.shardMap.count == shardCount else { return findStart(of: query, then: then) }
+      then(result.map { start(of: parts, firstPages: $0) })
     }
   }
 
   /// Asks one shard after the other, so that only one page is on its way.
-  private func findStart(
-    in rest: ArraySlice<LogReader.ShardCursor>, after found: Cursor,
-    then: @escaping (Result<Cursor, Problem>) -> Void
+  private func readFirstPages(
+    of rest: ArraySlice<LogReader.ShardCursor>, after pages: [ReadReply.Page],
+    then: @escaping (Result<[ReadReply.Page], Problem>) -> Void
   ) {
-    guard let next = rest.first else {
-      let start = Cursor(cluster: cluster, positions: edge.shardMap.cursorPositions(found.positions))
-      return then(.success(start.knowing(found.known)))
-    }
-    let request = ReadRequest(filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.pageBytes)
+    guard let next = rest.first else { return then(.success(pages)) }
+    let request = ReadRequest(
+      filters: next.filters, start: next.firstRead, maximumBytes: readingLimits.smallestPageBytes, known: next.known)
     // The client learns only offsets, so it needs no permission.
     send(.read(request), to: next.shard) { [unowned self] reply in
       switch reply.page {
-      case .success(let page):
-        var found = found
-        found[next.shard] = next.startOffset(with: page)
-        let known = next.known(with: page)
-        if known > found[next.shard] { found.known.append(Position(next.shard, known)) }
-        findStart(in: rest.dropFirst(), after: found, then: then)
+      case .success(let page): readFirstPages(of: rest.dropFirst(), after: pages + [page], then: then)
       case .failure(let error): then(.failure(error))
       }
     }
+  }
+
+  private func start(of parts: [LogReader.ShardCursor], firstPages pages: [ReadReply.Page]) -> SubscriptionStart {
+    func cursor(_ starts: [(offset: Offset, known: Offset)]) -> Cursor {
+      let positions = zip(parts, starts).map { Position($0.shard, $1.offset) }
+      var cursor = Cursor(cluster: cluster, positions: edge.shardMap.cursorPositions(positions))
+      if starts.contains(where: { $0.known > $0.offset }) {
+        cursor.known = zip(parts, starts).map { Position($0.shard, $1.known) }
+      }
+      return cursor
+    }
+    let starts = zip(parts, pages).map { $0.started(by: $1) }
+    var start = SubscriptionStart(cursor: cursor(starts))
+    if pages.contains(where: { $0.gap != nil }) {
+      start.afterGap = cursor(zip(starts, pages).map { ($1.gap?.to ?? $0.offset, $1.known ?? $1.committed) })
+    }
+    return start
   }
 
   func checkBudget(for filters: [Filter]) throws(Problem) {
@@ -101,7 +112,7 @@ extension Connection {
     return least.keys.sorted().compactMap { shard in least[shard].map { Position(shard, $0) } }
   }
 
-  var dueGaps: [Position] { reader?.notes.due ?? [] }
+  var knownLosses: [Position] { reader?.known ?? [] }
 
   /// Lets the protocol decide about the next message. The client joins again when it has caught up.
   func leaveStream() {
@@ -129,6 +140,7 @@ extension Connection: ReaderClient {
   var readingLimits: ReadingLimits { edge.settings.reading }
   var feeds: FeedClients { edge.fanout.feedClients }
   var isFull: Bool { isClosed || output.pendingBytes >= edge.settings.reading.window || reader?.hasYielded == true }
+  var acceptsGap: Bool { reader?.poll.map { !$0.hasMessages && reader?.newest == nil } ?? true }
 
   func time(of record: RecordView, _ shard: ShardID) -> WallTime { edge.time(of: record, shard) }
 

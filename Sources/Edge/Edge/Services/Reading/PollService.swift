@@ -37,13 +37,15 @@ final class Poll {
   /// Call this when the result has no message and no gap.
   fileprivate func dropEmptyResult() { if collected?.isBehind == false { collected = nil } }
 
+  var hasMessages: Bool { excerpt != nil || collected?.count ?? 0 > 0 }
+
+  /// The gaps of several shards or pages become one.
   func add(_ gap: SubscriptionGap) {
     var gap = gap
     if let earlier = result.gap {
       gap.from = earlier.from
       gap.reason = earlier.reason
-      let added = gap.filters.filter { !earlier.filters.contains($0) }
-      gap.filters = gap.filters.isEmpty || earlier.filters.isEmpty ? [] : earlier.filters + added
+      gap.filters = (earlier.filters + gap.filters).distinct
       gap.skipped = earlier.skipped.flatMap { first in gap.skipped.map { first &+ $0 } }
     }
     result.gap = gap
@@ -142,7 +144,8 @@ final class PollService: EdgeService, PollCommands {
     connection.sendNewest(reader)
     connection.stopReading()
     poll.result.positions = reader.positions
-    poll.result.notes = reader.notes
+    poll.result.known = reader.known
+    if !poll.result.known.isEmpty { poll.result.filters = reader.filters }
     poll.result.valuesPosition = reader.valuesPosition
     poll.then(error.map { .failure($0) } ?? .success(poll.result))
   }

@@ -98,7 +98,7 @@ final class PushService: EdgeService {
     }
     switch waiting[0].arrival {
     case .stored(var push):
-      // A reader that a page has taken past expired messages must come to the shard again, which then tells it.
+      // No cache may serve what has expired. The shard tells a reader which messages those are.
       if push.expiredUpTo > fanout.feeds[push.shard.index].cache.floor {
         fanout.feeds[push.shard.index].forgetPushes(upTo: push.expiredUpTo)
         fanout.hasDeletions = true
@@ -220,7 +220,7 @@ final class PushService: EdgeService {
       if fanout.feeds[index].hasChange { host.requestImmediateTurn() }
       // The next page begins where this one ends.
       if case .missed(let push) = waiting.first?.arrival, push.shard.index == index { continue }
-      if let read = fanout.feeds[index].nextCatchUpRead(for: id, maximumBytes: settings.reading.pageBytes) {
+      if let read = fanout.feeds[index].nextCatchUpRead(for: id, settings.reading) {
         ask(ShardID(index), read)
       }
     }
@@ -241,6 +241,7 @@ final class PushService: EdgeService {
     case .failed: break
     case .page(let push):
       counters.reads += 1
+      fanout.hasDeletions = true
       waiting.insert((.missed(push), 0), at: 0)
     case .expired:
       // Each subscriber reads on from its own offset, because that is where its gap starts.
@@ -248,6 +249,7 @@ final class PushService: EdgeService {
         edge.reading.detachSubscribers(of: audience)
       }
       fanout.feeds[index].abandonCatchUp()
+      fanout.hasDeletions = true
       finishCatchUp(reply.shard)
     }
   }

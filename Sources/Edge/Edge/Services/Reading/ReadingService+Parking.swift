@@ -59,6 +59,7 @@ extension SubscriptionCursor {
         if let known = shardCursors.firstIndex(where: { $0.shard == shardCursor.shard }) {
           shardCursors[known].filters = (shardCursors[known].filters + shardCursor.filters).distinct
           shardCursors[known].offset = max(shardCursors[known].offset, shardCursor.offset)
+          shardCursors[known].known = min(shardCursors[known].known, shardCursor.known)
         } else {
           shardCursors.append(shardCursor)
           startOffsets.append(cursor.startOffsets[index])

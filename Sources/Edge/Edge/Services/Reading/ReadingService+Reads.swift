@@ -16,7 +16,7 @@ extension ReadingService {
       read.filters.count <= RequestLimits.filters
     {
       switch sharedReads.lookUp(
-        to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known, due: read.due),
+        to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known),
         ticket, at: now
       )
       {
@@ -32,7 +32,7 @@ extension ReadingService {
     }
     counters.reads += 1
     let request = ReadRequest(
-      filters: read.filters, start: read.start, maximumBytes: read.maximumBytes, known: read.known, due: read.due)
+      filters: read.filters, start: read.start, maximumBytes: read.maximumBytes, known: read.known)
     ask(read.shard, ShardRequest(edge: id, ticket: ticket, payer: connection.payer, .read(request)))
     return number
   }

@@ -17,7 +17,6 @@ struct SharedReads {
     var after: Offset
     var filters: [Filter]
     var known = Offset.zero
-    var due = Offset.zero
   }
 
   private struct CachedPage {

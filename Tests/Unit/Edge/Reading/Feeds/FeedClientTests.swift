@@ -118,13 +118,14 @@ struct FeedClientTests {
     for push in held { client.append(push) }
     #expect(held.map { $0.upTo } == [Offset(11)] && held.flatMap(\.pieces).count == 1)
     #expect(
-      client.upTo == Offset(11) && client.coverage(of: [a, b]) == Offset(1), "subscribers notice no interruption")
+      client.upTo == Offset(11) && client.liveFrom(a) == Offset(1), "subscribers notice no interruption")
+    #expect(client.coverage(of: [a, b]) == Offset(9), "earlier messages can have been removed meanwhile")
     var seen: [UInt64] = []
-    client.cache.forEach(after: Offset(1)) {
+    client.cache.forEach(after: Offset(9)) {
       seen.append($0.offset.value)
       return true
     }
-    #expect(seen == [2, 5, 9, 11])
+    #expect(seen == [11] && missed.pieces.count == 2)
   }
 
   @Test("A feed with many filters requests them again in several changes, and continues only when all are answered")
@@ -171,7 +172,7 @@ struct FeedClientTests {
     #expect(client.liveFrom(a) == Offset(1) && client.liveFrom(b) == Offset(6))
   }
 
-  @Test("A feed does not catch up with a page that has passed expired messages, even if their gap comes later")
+  @Test("A feed does not catch up with a page of 0.3.0 that has passed expired messages, whose gap comes later")
   func lossBeyondCatchUp() throws {
     var client = FeedClient(shard: shard)
     client.hold(try filter("#"))
@@ -185,6 +186,36 @@ struct FeedClientTests {
     let step = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
     if case .expired = step { return }
     Issue.record("the subscribers would not be told")
+  }
+
+  @Test("A feed catches up with the system topics too, however many filters it has", arguments: [1, 300])
+  func systemTopics(rooms: Int) throws {
+    var client = FeedClient(shard: shard)
+    let topics = (0..<rooms).map { "chat/\($0)" } + ["$tidings/failures"]
+    for topic in topics { client.hold(try filter(topic)) }
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
+    client.reopen()
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(4)))
+    let asked = client.nextRead()
+    let read = try #require(asked)
+    #expect(topics.allSatisfy { read.filters.match(Bytes($0)) })
+  }
+
+  @Test("After a feed has caught up, its cache serves nothing that may have been removed meanwhile")
+  func removedDuringInterruption() throws {
+    var client = FeedClient(shard: shard)
+    let a = try filter("a")
+    client.hold(a)
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
+    client.append(FeedPush(shard: shard, pieces: [Pushes.record(2, "a")], upTo: Offset(2)))
+    client.reopen()
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(3)))
+    let asked = client.nextRead()
+    let page = ReadReply.Page(pieces: [], upTo: Offset(3), committed: Offset(3))
+    let reply = ReadReply(shard: shard, ticket: try #require(asked).ticket, result: .success(page))
+    if case .page(let push) = client.handleCatchUpReply(reply) { client.append(push) }
+    _ = client.finishCatchUp()
+    #expect(client.coverage(of: [a]) == Offset(3))
   }
 
   @Test("A topic counts as closed when everything before its end was read, until its name is used again")

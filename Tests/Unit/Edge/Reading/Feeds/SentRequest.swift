@@ -22,7 +22,7 @@ extension FeedClient {
 
   /// The next read of messages that the feed has missed.
   mutating func nextRead() -> SentRequest<ReadRequest>? {
-    guard let request = nextCatchUpRead(for: EdgeReactorID(1), maximumBytes: 1000),
+    guard let request = nextCatchUpRead(for: EdgeReactorID(1), ReadingLimits()),
       case .read(let read) = request.operation
     else { return nil }
     return SentRequest(ticket: request.ticket, operation: read)

@@ -149,7 +149,7 @@ import Testing
     #expect(leader.removeDone(cursor: Offset(50)).isEmpty)
   }
 
-  @Test("A message that expires before it is assigned again is done, and the loss of unassigned messages is reported")
+  @Test("A message that expires before it is assigned again is done")
   func expired() {
     let leader = Leader()
     leader.join(EdgeIdentity(1), join())
@@ -158,9 +158,7 @@ import Testing
     leader.join(EdgeIdentity(2), join())
     #expect(leader.offer(Offset(3), bytes: 1, isDone: false) == .assign(EdgeIdentity(2)))
     #expect(leader.removeDone(cursor: .zero) == [OffsetRange(first: Offset(1), last: Offset(2))])
-    #expect(leader.skipExpired(upTo: Offset(4)))
-    #expect(!leader.skipExpired(upTo: Offset(4)))
-    #expect(leader.skipExpired(upTo: Offset(9)))
+    leader.assignments.finishScan(at: Offset(9))
     #expect(leader.assignments.position == Offset(9) && leader.assignments.pending.map(\.offset) == [Offset(3)])
   }
 
@@ -231,7 +229,6 @@ private final class Leader {
   func offer(_ offset: Offset, bytes: Int, isDone: Bool) -> GroupAssignments.Decision {
     assignments.offer(offset, bytes: bytes, isDone: isDone)
   }
-  func skipExpired(upTo offset: Offset) -> Bool { assignments.skipExpired(upTo: offset) }
   func claim(_ offset: UInt64, by session: UInt64, at edge: UInt64 = 3) -> GroupAssignments.ClaimResult {
     assignments.claim(Offset(offset), by: session, at: EdgeIdentity(edge))
   }

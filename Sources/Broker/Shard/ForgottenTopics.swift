@@ -1,0 +1,77 @@
+internal import Core
+
+/// Where the topics ended that the shard has forgotten, because all their messages are gone.
+///
+/// Without it, the loss of any topic would be a gap for every reader of the same rule: nothing would show that a quiet
+/// inbox was not among them. A name can be personal data, so the table has only hashes: one for the topic, and one for
+/// each of its first prefixes, which answers for wildcards.
+///
+/// Every answer is an upper bound. A collision or a full table causes a needless gap, and never hides one. No command
+/// depends on the table, so a replica of 0.3.0, which lacks it, stays equal to the others.
+struct ForgottenTopics {
+  struct Entry {
+    let hash: UInt64
+    var last: Offset
+  }
+
+  static let bucketCount = 512
+  /// The table then takes 2 MiB.
+  static let largestBucket = 256
+  /// A longer prefix counts as its first levels.
+  private static let longestPrefix = 4
+
+  /// Empty until the first topic is forgotten.
+  private(set) var buckets: [[Entry]] = []
+  /// Topics that are not in the table can have had messages up to here.
+  var unknownUpTo = Offset.zero
+
+  mutating func add(_ topic: UnsafeRawBufferPointer, endingAt last: Offset) {
+    add(Entry(hash: Self.hash(ofTopic: topic), last: last))
+    for prefix in Self.prefixes(of: topic) { add(Entry(hash: Self.hash(ofPrefix: prefix), last: last)) }
+  }
+
+  mutating func add(_ entry: Entry) {
+    if buckets.isEmpty { buckets = Array(repeating: [], count: Self.bucketCount) }
+    let number = Self.bucket(of: entry.hash)
+    var oldest = 0
+    for index in buckets[number].indices {
+      let other = buckets[number][index]
+      if other.hash == entry.hash { return buckets[number][index].last = max(other.last, entry.last) }
+      if other.last < buckets[number][oldest].last { oldest = index }
+    }
+    guard buckets[number].count == Self.largestBucket else { return buckets[number].append(entry) }
+    unknownUpTo = max(unknownUpTo, buckets[number][oldest].last)
+    buckets[number][oldest] = entry
+  }
+
+  /// No forgotten topic that matches the filter has had a message after the result.
+  func lastMessage(matching filter: Filter) -> Offset {
+    filter.bytes.withUnsafeBytes { text in
+      guard let wildcard = text.firstIndex(where: { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }) else {
+        return last(for: Self.hash(ofTopic: text))
+      }
+      let literal = UnsafeRawBufferPointer(rebasing: text[..<wildcard])
+      let below = last(for: Self.hash(ofPrefix: Self.prefixes(of: literal).last ?? literal))
+      guard wildcard > 0, text[wildcard] == UInt8(ascii: "#") else { return below }
+      // `a/#` also matches `a`.
+      return max(below, last(for: Self.hash(ofTopic: UnsafeRawBufferPointer(rebasing: literal.dropLast()))))
+    }
+  }
+
+  private func last(for hash: UInt64) -> Offset {
+    let entry = buckets.isEmpty ? nil : buckets[Self.bucket(of: hash)].first { $0.hash == hash }
+    // An entry can have been displaced, and added again for a topic that had ended earlier.
+    return max(unknownUpTo, entry?.last ?? .zero)
+  }
+
+  /// For `a/b/c`, these are the empty prefix, `a/` and `a/b/`.
+  private static func prefixes(of name: UnsafeRawBufferPointer) -> [UnsafeRawBufferPointer] {
+    let ends = name.indices.lazy.filter { name[$0] == UInt8(ascii: "/") }.prefix(longestPrefix)
+    return [UnsafeRawBufferPointer(rebasing: name[..<0])] + ends.map { UnsafeRawBufferPointer(rebasing: name[...$0]) }
+  }
+
+  // Snapshots contain these hashes, so they must never change.
+  private static func hash(ofTopic name: UnsafeRawBufferPointer) -> UInt64 { StableHash.of(name, seed: 1) }
+  private static func hash(ofPrefix prefix: UnsafeRawBufferPointer) -> UInt64 { StableHash.of(prefix, seed: 2) }
+  private static func bucket(of hash: UInt64) -> Int { Int(hash % UInt64(bucketCount)) }
+}

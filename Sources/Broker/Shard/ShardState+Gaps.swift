@@ -1,0 +1,153 @@
+public import Core
+internal import FeatureKit
+public import ShardAPI
+
+/// A page that was read from the log, and the question that it answers.
+public struct ScannedPage {
+  let filters: [Filter]
+  let cursor: Offset
+  /// See `ReadRequest.known`.
+  let known: Offset
+  /// All messages that match and can be read, after `cursor` and up to `upTo`.
+  let pieces: [Bytes]
+  let upTo: Offset
+
+  public init(filters: [Filter], after cursor: Offset, known: Offset, pieces: [Bytes], upTo: Offset) {
+    self.filters = filters
+    self.cursor = cursor
+    self.known = known
+    self.pieces = pieces
+    self.upTo = upTo
+  }
+}
+
+/// The gap comes first: a page begins with one if its reader may have lost anything that lies ahead of it, also far
+/// beyond that page. So the reader is told before its cursor passes a lost message, and no later page, connection or
+/// node owes it anything.
+///
+/// The reader then sends the end of the log as `known`, and is not told of the same losses again. If it forgets that,
+/// it only gets the gap twice.
+extension ShardState {
+  /// No message after this offset has expired, or was deleted with its topic.
+  public var newestLoss: Offset { max(expiry.expiredUpTo, forgottenUpTo, visibility.deletedTopics.newest) }
+
+  /// The gap with which the page must begin. `trimmed` is set by a replica that lacks the beginning of the page,
+  /// because it has freed a full disk without an entry in the log.
+  public func gap(before page: ScannedPage, trimmedUpTo trimmed: Offset = .zero) -> ReadGap? {
+    guard page.cursor < max(newestLoss, trimmed) else { return nil }
+    var search = LossSearch(page, in: self)
+    let deleted = search.lastDeleted()
+    var reason = ReadGap.Reason.deleted
+    var named: [Filter] = []
+    var lastLost = page.cursor
+    for (filter, lastDeleted) in zip(page.filters, deleted) {
+      let last = max(trimmed, lastDeleted, search.lastExpired(matching: filter))
+      guard last > page.cursor else { continue }
+      named.append(filter)
+      lastLost = max(lastLost, last)
+      if lastDeleted <= page.cursor { reason = .expired }
+    }
+    guard !named.isEmpty else { return nil }
+    // Clients move their cursors to the end of a gap. Lost messages lie between kept ones, so it ends before those.
+    let end = min(lastLost, page.pieces.offsetBeforeFirstRecord ?? page.upTo)
+    let isCountable = reason == .expired && end == lastLost && trimmed == .zero && expiry.hasOnlyOneStart
+    return ReadGap(
+      reason: reason, from: page.cursor, to: end, skipped: isCountable ? search.count(upTo: end) : nil,
+      filters: named.count == page.filters.count ? [] : named)
+  }
+}
+
+/// Finds out which filters of a page have lost messages after its cursor, since `known`. When in doubt, they have.
+private struct LossSearch {
+  /// Clients choose the filters and create the topics. After this much work, the remaining filters count as hit by
+  /// every loss of their shard, so that the turn stays short.
+  private static let mostSteps = 1 << 18
+  private static let signaturesPerStep = 16
+
+  private let page: ScannedPage
+  private let state: ShardState
+  private let known: Offset
+  private let losses: [Expiry.Loss]
+  private var steps = 0
+  /// For each topic of the page, the message before its first one there.
+  private var previous = ByteKeyTable<Offset>()
+
+  init(_ page: ScannedPage, in state: ShardState) {
+    self.page = page
+    self.state = state
+    // This log has not come so far. It may have lost its end, and other losses may get those offsets.
+    let known = page.known <= state.applied || page.known == Offset(.max) ? page.known : .zero
+    self.known = known
+    losses = state.expiry.losses.filter { $0.last > page.cursor && $0.cause > known }
+    guard !losses.isEmpty else { return }
+    for piece in page.pieces {
+      piece.withUnsafeBytes { bytes in
+        for record in RecordSequence(trusting: bytes) {
+          // A message that has expired since it was read says nothing about those after it.
+          previous.insert(record.topic, default: state.isHidden(record) ? Offset(.max) : record.previous)
+        }
+      }
+    }
+  }
+
+  /// For each filter, the last message of the deleted topics that it matches.
+  func lastDeleted() -> [Offset] {
+    var found = [Offset](repeating: .zero, count: page.filters.count)
+    let deleted = state.visibility.deletedTopics
+    guard deleted.newestCause > known, deleted.newest > page.cursor else { return found }
+    var trie = FilterTrie()
+    for (index, filter) in page.filters.enumerated() { trie.insert(DeletedTopics.disguise(filter), UInt32(index)) }
+    var matched: [UInt32] = []
+    for topic in deleted.entries(after: page.cursor, upTo: deleted.newest) where topic.cause > known {
+      matched.clear()
+      topic.disguisedName.withUnsafeBytes { trie.match($0, into: &matched) }
+      for index in matched { found[Int(index)] = topic.last }
+    }
+    return found
+  }
+
+  /// The newest expired message of the filter's rules, if one of its own may be among them.
+  mutating func lastExpired(matching filter: Filter) -> Offset {
+    steps += losses.count
+    guard steps < Self.mostSteps else { return losses.reduce(.zero) { max($0, $1.last) } }
+    let last = losses.reduce(Offset.zero) { $1.last > $0 && $1.topics.overlaps(filter) ? $1.last : $0 }
+    guard last > .zero else { return .zero }
+    let hasLost = filter.hasWildcard ? hasLost(wildcard: filter) : hasLost(topic: filter)
+    return hasLost ? last : .zero
+  }
+
+  private func hasLost(topic: Filter) -> Bool {
+    let answer = topic.bytes.withUnsafeBytes { name in state.topics.head(name).flatMap { hasLost(name, $0) } }
+    return answer ?? (state.forgottenTopics.lastMessage(matching: topic) > page.cursor)
+  }
+
+  private mutating func hasLost(wildcard filter: Filter) -> Bool {
+    let topics = state.topics
+    steps += topics.count / Self.signaturesPerStep
+    guard state.forgottenTopics.lastMessage(matching: filter) <= page.cursor else { return true }
+    let pattern = filter.bytes.withUnsafeBytes(TopicSignature.Pattern.init)
+    for index in 0..<topics.count where pattern.mayMatch(topics.signatures[index]) {
+      steps += 1
+      guard steps < Self.mostSteps else { return true }
+      let head = topics.head(at: index)
+      guard head.newest > page.cursor else { continue }
+      if topics.withTopic(at: index, { filter.matches($0) && hasLost($0, head) == true }) { return true }
+    }
+    return false
+  }
+
+  /// Nil if the topic has begun after the losses. Then only an earlier topic with its name can have lost anything.
+  private func hasLost(_ topic: UnsafeRawBufferPointer, _ head: TopicHeads.Head) -> Bool? {
+    // The newest message that the reader can lack.
+    let candidate = previous[topic] ?? head.newest
+    guard candidate > .zero else { return nil }
+    guard candidate > page.cursor else { return false }
+    return losses.contains { $0.last > head.floor && $0.topics.contains(topic) } ? true : nil
+  }
+
+  /// The number of lost messages up to `end`, if it is known.
+  func count(upTo end: Offset) -> UInt64? {
+    if page.filters.count == 1, page.filters[0].bytes.withUnsafeBytes({ previous[$0] }) == page.cursor.next { return 1 }
+    return state.messages(matching: page.filters, after: page.cursor, upTo: end)
+  }
+}
