@@ -136,7 +136,7 @@ def test_a_change_names_what_it_deletes_and_what_looks_wrong():
         assert {event["topic"] for event in read(node, "#")} == {"other"}
 
 
-def test_a_gap_is_true_and_comes_once():
+def test_a_gap_is_true_and_a_poll_that_keeps_its_cursor_gets_it_once():
     with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
         before = node.json("/v1/events?topic=%23")["cursor"]
         for _ in range(5):
@@ -228,7 +228,7 @@ def test_a_webhook_is_not_told_of_losses_before_its_start():
 
 
 def test_a_stream_that_resumes_while_it_catches_up_is_told_of_older_losses():
-    """A limit that guarantees.md names. No message is lost or repeated."""
+    """Its cursor does not say that they were gone before it began. No message is lost or repeated."""
     with Node("--shards", "1", "--retention", "1s", "--topic-retention", "audit/#=365d") as node:
         expire_between_kept_messages(node)
         with SSEStream(node.port, "topic=%23&since=earliest") as stream:
@@ -236,7 +236,7 @@ def test_a_stream_that_resumes_while_it_catches_up_is_told_of_older_losses():
         assert [kind for _, kind, _ in unbroken] == [None] * 4
         with SSEStream(node.port, "topic=%23", {"Last-Event-ID": unbroken[0][0]}) as stream:
             resumed = [stream.message() for _ in range(4)]
-        assert resumed.pop(2)[1] == "tidings.gap"
+        assert resumed.pop(0)[1] == "tidings.gap"
         assert resumed == unbroken[1:]
 
 
@@ -293,7 +293,8 @@ def test_a_slow_group_gets_its_gap_at_the_first_loss():
         until(lambda: poll() >= 10, 30, "half of the first backlog")
         expire_after_backlog(node, 20)
         until(lambda: poll() >= 30, 30, "half of the second backlog")
-        assert got.count("gap") == 1
+        # Each of the two losses is told before the group has passed it.
+        assert got.count("gap") == 2 and got.index("gap") <= 20, got
 
 
 def test_a_slow_webhook_gets_its_gap_at_the_first_loss():
@@ -321,8 +322,10 @@ def test_a_slow_webhook_gets_its_gap_at_the_first_loss():
         expire_after_backlog(node, 1)
         released.set()
         # A post that has timed out comes again with the same identifier.
-        until(lambda: len(dict(accepted)) >= 102, 60, "the posts")
-        assert [event.get("topic") for event in dict(accepted).values()][:102] == ["audit/1"] * 100 + [None, "audit/1"]
+        until(lambda: len(dict(accepted)) >= 103, 60, "the posts")
+        topics = [event.get("topic") for event in dict(accepted).values()]
+        # There is one gap for each of the two losses.
+        assert (topics[0], topics.count(None), topics.count("audit/1")) == (None, 2, 101)
 
 
 def test_a_chat_outlives_a_flood():
