@@ -37,9 +37,11 @@ export function useLoaded<State, Data = unknown>(
   client: Client | null,
   filters: Filters | null,
   options: {
-    load(context: LoadContext & { signal: AbortSignal }): Promise<{ data: State; cursor: string }>;
+    load(context: LoadContext): Promise<{ data: State; cursor: string }>;
     apply(data: State, event: TidingsEvent<Data>): State;
     key?: unknown;
+    /** Milliseconds after which a call of `load` is given up and repeated; 30,000 by default. */
+    loadTimeout?: number;
   },
 ): Live & { data?: State };
 

@@ -2,11 +2,11 @@
 
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
 
-const KEEP = 1_000; // events that useSubscription returns by default
-const NO_EVENTS = { events: [], ended: false };
-const NO_MEMBERS = { members: [], count: 0 };
-const NO_HISTORY = { events: [], hasOlder: false, isLoading: false, loadOlder: async () => {} };
-const NO_RUN = { text: "", pieces: [], state: "running" };
+const defaultKeep = 1_000; // events that useSubscription returns by default
+const noEvents = { events: [], ended: false };
+const noMembers = { members: [], count: 0 };
+const noHistory = { events: [], hasOlder: false, isLoading: false, loadOlder: async () => {} };
+const noRun = { text: "", pieces: [], state: "running" };
 
 /** If `token` or `grants` fails, the client tries again and tells its own `onError`, so that is no error of a hook. */
 const ifRefused = (handler) => (error) => error.name !== "UnavailableError" && handler(error);
@@ -35,16 +35,23 @@ function useLive(client, target, initial, start) {
   return { ...(live?.key === key ? live.state : initial), retry };
 }
 
+/** Returns a reference to the latest options, because a new callback must not start a new subscription. */
+function useLatest(options) {
+  const latest = useRef(options);
+  useEffect(() => {
+    latest.current = options;
+  });
+  return latest;
+}
+
 export function useSubscription(client, filters, options = {}) {
   const { cursor, since, last, retained } = options;
-  // A new callback must not start a new subscription.
-  const latest = useRef(options);
-  useEffect(() => void (latest.current = options));
-  return useLive(client, filters && [filters, cursor, since, last, retained], NO_EVENTS, (update, signal) => {
+  const latest = useLatest(options);
+  return useLive(client, filters && [filters, cursor, since, last, retained], noEvents, (update, signal) => {
     client.subscribe(
       filters,
       (event) => {
-        const { keep = KEEP, onEvent } = latest.current;
+        const { keep = defaultKeep, onEvent } = latest.current;
         if (keep > 0) update(({ events }) => ({ events: [...events, event].slice(-keep) }));
         onEvent?.(event);
       },
@@ -63,14 +70,15 @@ export function useSubscription(client, filters, options = {}) {
 }
 
 export function useLoaded(client, filters, options) {
-  const latest = useRef(options);
-  useEffect(() => void (latest.current = options));
+  const latest = useLatest(options);
   return useLive(client, filters && [filters, options.key], {}, (update, signal) => {
     client.subscribe(filters, (event) => update(({ data }) => ({ data: latest.current.apply(data, event) })), {
       signal,
-      load: async ({ now }) => {
-        const { data, cursor } = await latest.current.load({ now, signal });
-        update({ data, error: undefined });
+      loadTimeout: options.loadTimeout,
+      load: async (context) => {
+        const { data, cursor } = await latest.current.load(context);
+        // A call that has taken too long must not overwrite the data of the next one.
+        if (!context.signal.aborted) update({ data, error: undefined });
         return cursor;
       },
       onError: (error) => update({ error }),
@@ -78,75 +86,139 @@ export function useLoaded(client, filters, options) {
   });
 }
 
-/** The notices stay in the list, because a page that is on its way can still have their messages. */
-function withoutRemoved(events) {
-  const removed = new Set(
-    events.flatMap(({ type, properties }) => (type === "tidings.removed" && properties?.removed) || []),
-  );
-  return events.filter(({ position }) => !removed.has(position));
+export function useHistory(client, topic, { pageSize = 50 } = {}) {
+  return useLive(client, topic && [topic, pageSize], noHistory, (update, signal) => {
+    const history = new History((options) => client.history(topic, { ...options, signal }), pageSize, update);
+    update({ loadOlder: () => history.loadOlder() });
+    client.subscribe(topic, (event) => history.add(event), {
+      last: pageSize,
+      signal,
+      onGap: () => history.reload(),
+      onError: ifRefused((error) => update({ error })),
+    });
+  });
 }
 
-export function useHistory(client, topic, { pageSize = 50 } = {}) {
-  return useLive(client, topic && [topic, pageSize], NO_HISTORY, (update, signal) => {
-    let oldest = null; // the position of the first event
-    let loading = null;
-    // Each page ends exactly before the oldest event, so it fits whatever arrives meanwhile.
-    const load = async (count) => {
-      const before = oldest;
-      update({ isLoading: true });
+/** The offsets of one topic grow, also when its shard splits. */
+const offsetOf = ({ position }) => BigInt(position.split(".")[1]);
+
+/** The events that `useHistory` shows: the newest part of one topic, without a hole. */
+class History {
+  #read;
+  #pageSize;
+  #update;
+  #events = [];
+  #oldest = null; // the first stored event, even if it has been removed since
+  #loadingOlder = null;
+  #arrivals = null; // during a reload, the events that have come since its gap
+  #reloadedUpTo = -1n; // The subscription can still be behind a reload, and bring its events again.
+
+  constructor(read, pageSize, update) {
+    this.#read = read;
+    this.#pageSize = pageSize;
+    this.#update = update;
+  }
+
+  add(event) {
+    if (this.#wasReloaded(event)) return;
+    this.#arrivals?.push(event);
+    this.#show([...this.#events, event]);
+    if (this.#oldest || !event.position) return;
+    this.#oldest = event;
+    this.loadOlder(0);
+  }
+
+  /** Each page ends exactly before the oldest event, so it fits whatever arrives meanwhile. */
+  async loadOlder(count = this.#pageSize) {
+    if (!this.#oldest) return;
+    this.#loadingOlder ??= this.#loadBefore(this.#oldest, count).finally(() => {
+      this.#loadingOlder = null;
+    });
+    await this.#loadingOlder;
+  }
+
+  /** After a gap, replaces the list by what is stored. It stays until then, because a gap need not mean a loss. */
+  async reload() {
+    const arrivals = [];
+    const isLatest = () => this.#arrivals === arrivals;
+    this.#arrivals = arrivals;
+    // The log may be another one now, with lower offsets.
+    this.#reloadedUpTo = -1n;
+    while (isLatest()) {
       try {
-        // One more event says whether there are older ones.
-        const found = await client.history(topic, { before, limit: count + 1, signal });
-        if (oldest !== before) return;
-        const page = found.length > count ? found.slice(1) : found;
-        oldest = page[0]?.position ?? before;
-        update(({ events }) => ({
-          events: withoutRemoved([...page, ...events]),
-          hasOlder: found.length > count,
-          loadError: undefined,
-        }));
+        const { events, hasOlder } = await this.#readBackTo(this.#oldest);
+        if (!isLatest()) return;
+        if (events.length > 0) this.#reloadedUpTo = offsetOf(events.at(-1));
+        const all = [...events, ...arrivals.filter((event) => !this.#wasReloaded(event))];
+        this.#oldest = all.find(({ position }) => position) ?? null;
+        this.#arrivals = null;
+        this.#show(all, { hasOlder, loadError: undefined });
       } catch (loadError) {
-        update({ hasOlder: loadError.name !== "PositionGoneError", loadError });
-      } finally {
-        update({ isLoading: false });
+        this.#update({ loadError });
+        // The client has already waited between its attempts. It tries again until the topic is read.
+        if (loadError.name !== "UnavailableError" && isLatest()) this.#arrivals = null;
       }
-    };
-    const loadOnce = (count) => (loading ??= load(count).finally(() => (loading = null)));
-    update({ loadOlder: async () => void (oldest && (await loadOnce(pageSize))) });
-    client.subscribe(
-      topic,
-      (event) => {
-        update(({ events }) => ({ events: withoutRemoved([...events, event]) }));
-        if (oldest || !event.position) return;
-        oldest = event.position;
-        loadOnce(0);
-      },
-      {
-        last: pageSize,
-        signal,
-        // The list must have no hole, and what was before a gap is gone.
-        onGap: () => {
-          oldest = null;
-          update({ events: [], hasOlder: false });
-        },
-        onError: ifRefused((error) => update({ error })),
-      },
+    }
+  }
+
+  /** Returns the stored events from the place of `oldest` on, and at least a page if there are that many. */
+  async #readBackTo(oldest) {
+    const isShown = (event) => oldest !== null && offsetOf(event) >= offsetOf(oldest);
+    // One more event says whether there are older ones.
+    const limit = Math.max(this.#pageSize, this.#events.length) + 1;
+    let page = await this.#read({ limit });
+    let found = page;
+    while (page.length === limit && isShown(found[0])) {
+      page = await this.#read({ before: found[0].position, limit }).catch((error) =>
+        error.name === "PositionGoneError" ? [] : Promise.reject(error),
+      );
+      found = [...page, ...found];
+    }
+    const count = Math.max(this.#pageSize, found.filter(isShown).length);
+    return { events: found.slice(-count), hasOlder: found.length > count };
+  }
+
+  async #loadBefore(oldest, count) {
+    this.#update({ isLoading: true });
+    try {
+      const found = await this.#read({ before: oldest.position, limit: count + 1 });
+      if (this.#oldest !== oldest) return;
+      const page = found.length > count ? found.slice(1) : found;
+      this.#oldest = page[0] ?? oldest;
+      this.#show([...page, ...this.#events], { hasOlder: found.length > count, loadError: undefined });
+    } catch (loadError) {
+      if (this.#oldest === oldest) this.#update({ hasOlder: loadError.name !== "PositionGoneError", loadError });
+    } finally {
+      this.#update({ isLoading: false });
+    }
+  }
+
+  #wasReloaded(event) {
+    return event.position !== undefined && offsetOf(event) <= this.#reloadedUpTo;
+  }
+
+  /** The notices of removals stay in the list, because a page that is on its way can still have their messages. */
+  #show(events, more = {}) {
+    const removed = new Set(
+      events.flatMap(({ type, properties }) => (type === "tidings.removed" && properties?.removed) || []),
     );
-  });
+    this.#events = events.filter(({ position }) => !removed.has(position));
+    this.#update({ events: this.#events, ...more });
+  }
 }
 
 // A client watches a topic only once, so components share the room. Its users are `{update, enter}`.
 const usersOfRoom = new WeakMap();
 
 export function usePresence(client, topic, { enter = false } = {}) {
-  return useLive(client, topic && [topic, enter], NO_MEMBERS, (update, signal) => {
+  return useLive(client, topic && [topic, enter], noMembers, (update, signal) => {
     const list = (room) => ({ members: [...room.members.values()], count: room.count });
     let room = client.rooms.get(topic);
     if (!usersOfRoom.has(room)) {
       const tellAll = (change) => usersOfRoom.get(room).forEach((user) => user.update(change));
       room = client.presence(topic, () => tellAll(list(room)), {
         enter,
-        onError: ifRefused((error) => tellAll({ ...NO_MEMBERS, error })),
+        onError: ifRefused((error) => tellAll({ ...noMembers, error })),
       });
       usersOfRoom.set(room, new Set());
     } else {
@@ -168,18 +240,13 @@ export function usePresence(client, topic, { enter = false } = {}) {
 }
 
 export function useRun(client, topic, { timeout, startWithin } = {}) {
-  const run = useLive(
-    client,
-    topic && [topic, String(timeout), String(startWithin)],
-    NO_RUN,
-    async (update, signal) => {
-      try {
-        for await (const each of client.readRun(topic, { timeout, startWithin, signal })) update(each);
-      } catch (error) {
-        update({ state: "failed", reason: error.message, error });
-      }
-    },
-  );
+  const run = useLive(client, topic && [topic, String(timeout), String(startWithin)], noRun, async (update, signal) => {
+    try {
+      for await (const each of client.readRun(topic, { timeout, startWithin, signal })) update(each);
+    } catch (error) {
+      update({ state: "failed", reason: error.message, error });
+    }
+  });
   const stop = useCallback(async () => void (topic && (await client?.stop(topic))), [client, topic]);
   return { ...run, stop };
 }

@@ -25,7 +25,7 @@ export interface ClientOptions {
   /** While the client is behind, all its subscriptions get only the newest message of each topic. */
   newest?: boolean;
   /** Replaces the global class, for example with that of the package `ws`. */
-  WebSocket?: new (url: any, protocol: string) => unknown;
+  WebSocket?: new (url: string, protocol: string) => unknown;
   onStatus?(status: Status): void;
   /** Reports refused subscriptions and rooms that have no `onError` of their own, and each failure of `token` or `grants`. */
   onError?(error: RefusedError | UnavailableError, refused?: Subscription | Room): void;
@@ -71,6 +71,11 @@ export class Client {
   ): Room<Data>;
   /** Changes the data of this client's member. */
   describe(data: unknown): void;
+  /**
+   * Says that the network may have changed, or that the application has returned to the foreground. The client replaces
+   * its connection if that is dead. In a browser, it notices these events by itself.
+   */
+  checkConnection(): void;
   /** Ends all subscriptions and leaves all rooms. */
   close(): void;
 }
@@ -93,6 +98,8 @@ export interface Start {
 export interface LoadContext {
   /** The cursor after all messages that exist now. */
   now(): Promise<string>;
+  /** It is aborted after `loadTimeout`, or if the subscription ends before. The result of this call is then ignored. */
+  signal: AbortSignal;
 }
 
 export interface SubscribeOptions extends Start, Abortable {
@@ -103,6 +110,8 @@ export interface SubscribeOptions extends Start, Abortable {
    * loads, with which messages can repeat. It is called at the start, after each gap, and until it succeeds.
    */
   load?(context: LoadContext): Promise<string>;
+  /** Milliseconds after which a call of `load` is reported to `onError` and repeated; 30,000 by default. */
+  loadTimeout?: number;
   /** The node has confirmed the start. With `retained`, the handler has received all current values. */
   onStart?(subscription: Subscription): void;
   onGap?(gap: Gap, subscription: Subscription): void;
@@ -156,13 +165,13 @@ export interface RemovedEvent extends TidingsEvent {
   properties: { removed: string };
 }
 
-/** Messages that are no longer available. */
+/** Some messages after the cursor may be gone. The same gap can be reported again. */
 export interface Gap {
   reason: "expired" | "deleted" | "foreign" | "future";
   from: string;
   to: string;
   skipped?: number;
-  /** The filters that match a deleted topic, unless there are many. */
+  /** The filters that may have lost something. A node of 0.3.0 does not always name them. */
   topics?: string[];
 }
 
@@ -181,6 +190,8 @@ export interface Run {
   pieces: readonly { type: string; data: unknown }[];
   /** Why it has failed or expired. */
   reason?: string;
+  /** True if the run has `failed` because the producer has disappeared. Its work may still have succeeded. */
+  lost?: boolean;
 }
 
 export interface RunOptions extends Abortable {
@@ -262,6 +273,8 @@ export class TidingsError extends Error {
 /** The node or the token is not available now. A later attempt can succeed. */
 export class UnavailableError extends TidingsError {
   name: "UnavailableError";
+  /** The node's answer, if it has given one. */
+  problem?: RefusedError["problem"];
 }
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError {
@@ -270,7 +283,7 @@ export class TimeoutError extends TidingsError {
 /** The base of the errors that a retry would cause again. */
 export class RefusedError extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
-  problem: { status?: number; code?: string; title?: string; detail?: string };
+  problem: { status?: number; code?: string; title?: string; detail?: string; topics?: string[] };
 }
 /** The address is not that of a node. */
 export class AddressError extends RefusedError {

@@ -252,6 +252,43 @@ class ReactTests(BrowserTestCase):
                 page.until('client.status.state === "closed"')
                 self.assertEqual(page.console, [])
 
+    def test_history_after_gap(self):
+        """JavaScript: after a gap, useHistory keeps its list until it has loaded what is stored, and shows nothing twice"""
+        for number in range(8):
+            self.publish("gap", str(number))
+        page = self.browser.open(f"{self.site}/hooks/ann")
+        # The test passes on the events and the gaps of the subscription itself, to choose their order.
+        page.run(f"""
+          const client = connect("{self.node.url}", {{ token: "{self.everything}" }});
+          const subscribe = client.subscribe.bind(client);
+          window.held = [];
+          client.subscribe = (topic, handler, options) => {{
+            Object.assign(window, {{ gap: options.onGap, pass: () => held.splice(0).forEach(handler) }});
+            return subscribe(topic, (event) => held.push(event), options);
+          }};
+          window.lines = () => seen.history.events.map(({{ data }}) => data).join("");
+          show({{ history: () => useHistory(client, "gap", {{ pageSize: 2 }}) }});
+        """)
+        page.until("held.length === 2")
+        page.run("pass()")
+        page.until("lines() === '67' && seen.history.hasOlder")
+        for text in "abcde":
+            self.publish("gap", text)
+        page.until("held.length === 5")
+        page.run("renders.length = 0; gap({ reason: 'expired' })")
+        page.until("lines() === '67abcde' && seen.history.hasOlder")
+        self.publish("gap", "f")
+        page.until("held.length === 6")
+        page.run("pass(); await seen.history.loadOlder()")
+        page.until("lines() === '4567abcdef'")
+        self.assertTrue(page.evaluate("renders.every(({ events }) => events.length >= 2)"))
+
+        headers = {"Authorization": f"Bearer {self.everything}"}
+        self.assertEqual(self.node.request("DELETE", "/v1/streams/gap", None, headers)[0], 204)
+        self.publish("gap", "z")
+        page.run("gap({ reason: 'deleted' })")
+        page.until("lines() === 'z' && !seen.history.hasOlder")
+
     def test_history(self):
         """JavaScript: on a cluster, a page scrolls back through 500 messages while new ones arrive, and keeps its connection"""
         (self.project / "cluster-rules").write_text("anyone status\n")

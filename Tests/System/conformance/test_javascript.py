@@ -17,7 +17,7 @@ from harness.access import create_token
 from harness.javascript import NodeJS
 from harness.node import BINARY, Node, free_port, until
 
-TRANSPORTS = ["websocket", "sse", "longpoll"]
+TRANSPORTS = javascript.transports()
 
 # `open` creates one client per transport, which records what happens to it. `each` runs a function for all of them.
 PRELUDE = """
@@ -237,6 +237,10 @@ class ClientTests(JavaScriptTestCase):
             finally:
                 producer.process.kill()
         self.expect("got", ["started", "half", "failed"])
+        self.each("await client.publish(`reported/${transport}`, 'No.', { type: 'failed', close: true })")
+        for topic, lost in (("lost", True), ("reported/${transport}", False)):
+            ending = f"let run; for await (run of client.readRun(`{topic}`)); return [run.state, run.lost ?? false]"
+            self.assertEqual(self.each(ending), [["failed", lost]] * 3)
         self.assertEqual(self.each("return record.relay"), [{"messages": 1, "stopped": False}] * 3)
         self.assertEqual(
             self.each("return failure(collect(client.events('silent', { timeout: 50 })))"), ["TimeoutError"] * 3

@@ -20,7 +20,7 @@ PRELUDE = """
   const send = fetch;
   globalThis.fetch = async (url, init) => {
     const response = await send(url, init);
-    if (gate && url.pathname === "/v1/events") { held += 1; await new Promise((resolve, reject) => gate.push({ resolve, reject })); }
+    if (gate && new URL(url).pathname === "/v1/events") { held += 1; await new Promise((resolve, reject) => gate.push({ resolve, reject })); }
     return response;
   };
   globalThis.client = connect("%s", { WebSocket: Watched, transports: ["websocket"], member: { id: "ann" }, onError: (error) => errors.push(error.message) });
@@ -138,9 +138,9 @@ class JoiningTests(unittest.TestCase):
         self.assertEqual(
             self.js.run("""
           let left;
-          room.take({ count: 3, members: [{ id: "a" }, { id: "b" }, { id: "c" }] });
+          room.apply({ count: 3, members: [{ id: "a" }, { id: "b" }, { id: "c" }] });
           room.handler = (_, change) => (left = change.left);
-          room.take({ count: 2, members: [{ id: "b" }], truncated: true });
+          room.apply({ count: 2, members: [{ id: "b" }], truncated: true });
           return [left, [...room.members.keys()]];"""),
             [[{"id": "a"}], ["b"]],
         )
@@ -149,15 +149,15 @@ class JoiningTests(unittest.TestCase):
         """JavaScript: an answer that arrives while the client closes does not make its status `connected`"""
         self.assertEqual(
             self.js.run("""
-          const polling = connect(client.base.href, { transports: ["longpoll"] });
+          const polling = connect(client.base, { transports: ["longpoll"] });
           const turn = () => new Promise((resolve) => setImmediate(resolve));
           const answer = await new Promise((asked) => {
-            polling.ask = () => new Promise(asked);
+            globalThis.fetch = () => new Promise(asked);
             polling.presence("late");
           });
           polling.close();
           await turn();
-          answer({ events: [] });
+          answer(new Response('{"events": [], "cursor": "v1~0123456789ab"}'));
           await turn();
           return polling.status.state;"""),
             "closed",

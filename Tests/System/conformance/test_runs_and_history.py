@@ -39,6 +39,8 @@ class RunTests(LibraryTest):
         expected = {"state": run.state, "text": run.text, "pieces": pieces} | (
             {"reason": run.reason} if run.reason else {}
         )
+        if run.reason == "The producer has disappeared.":
+            expected["lost"] = True
         self.assertEqual(
             self.js.evaluate(f"ending(client.readRun('{topic}', {{ startWithin: {start_within * 1000} }}))"), expected
         )

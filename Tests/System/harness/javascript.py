@@ -10,6 +10,7 @@ import tempfile
 from .node import ROOT, until
 
 DEBIAN_MODULES = pathlib.Path("/usr/share/nodejs")
+PACKAGE = ROOT / "Sources/Clients/JavaScript"
 TIMEOUT = 30  # seconds for one script
 
 # Runs each line of its input as the body of an async function. The exports of the package are global, and `connect` is that for servers.
@@ -35,13 +36,19 @@ def run(*command, cwd=None):
     return done.stdout
 
 
+def transports():
+    """Returns the names of all transports of the library, so that no test leaves out a new one."""
+    script = 'import { transports } from "./src/transports.js"; console.log(...Object.keys(transports))'
+    return run("node", "--input-type=module", "--eval", script, cwd=PACKAGE).split()
+
+
 def install(test_class):
     """Returns the folder of a new project that has the package, React and ws. It exists until the tests of the class have ended."""
     folder = pathlib.Path(test_class.enterClassContext(tempfile.TemporaryDirectory()))
     modules = folder / "node_modules"
     (modules / "tidings").mkdir(parents=True)
     (modules / "@types").mkdir()
-    tarball = run(ROOT / "Sources/Clients/JavaScript/pack", folder).strip()
+    tarball = run(PACKAGE / "pack", folder).strip()
     run("tar", "-xzf", tarball, "--strip-components=1", "-C", modules / "tidings")
     for name in ("react", "react-dom", "scheduler", "ws", "@types/react", "@types/react-dom"):
         (modules / name).symlink_to(DEBIAN_MODULES / name)

@@ -1,0 +1,123 @@
+// The client: it builds the parts, and passes each call to the one that does it. tidings.d.ts describes the calls.
+
+import { Connection } from "./connection/connection.js";
+import { filtersOf } from "./core/filters.js";
+import { Grants, Token } from "./credentials.js";
+import { HTTP } from "./http.js";
+import { checkPlatform, originOf } from "./platform.js";
+import { publishMessage } from "./publishing.js";
+import { iterateEvents, readHistory } from "./reading.js";
+import { Registry } from "./registry.js";
+import { Room } from "./room.js";
+import { iterateRun } from "./runs.js";
+import { Subscription } from "./subscription.js";
+
+/** @type {typeof Public.connect} */
+export function connect(url, options) {
+  return new Client(url, options);
+}
+
+/** @implements {Public.Client} */
+export class Client {
+  #context;
+  #registry;
+  #connection;
+
+  /**
+   * @param {string | URL} url
+   * @param {Public.ClientOptions} options
+   */
+  constructor(url = globalThis.location?.href, options = {}) {
+    checkPlatform();
+    this.base = originOf(url);
+    this.options = options;
+    const onFailure = (error) => this.#registry.reportCredentialsFailure(error);
+    const token = new Token(options.token, { onFailure, onChange: () => this.#connection.socket?.sendToken() });
+    const grants = new Grants(options.grants, token, {
+      onFailure,
+      onWait: (error) => this.#connection.setStatus({ error }),
+      topicsInUse: () => filtersOf(this.#registry.all),
+    });
+    const http = new HTTP(this.base, options, token, grants);
+    this.#registry = new Registry(
+      { options, http, grants },
+      { onChange: () => this.#connection.update(), areStartsCheap: () => this.#connection.socket !== null },
+    );
+    this.#context = { options, http, token, grants, registry: this.#registry };
+    this.#connection = new Connection(this.#context);
+  }
+
+  get status() {
+    return this.#connection.status;
+  }
+
+  /** @param {Public.SubscribeOptions} options */
+  subscribe(filters, handler, options = {}) {
+    const subscription = new Subscription(this.#registry, [filters].flat(), handler, options);
+    if (!options.signal?.aborted) this.#registry.addSubscription(subscription);
+    return subscription;
+  }
+
+  events(filters, options = {}) {
+    return iterateEvents(this, filters, options);
+  }
+
+  history(topic, options = {}) {
+    return readHistory(this, topic, options);
+  }
+
+  readRun(topic, options = {}) {
+    return iterateRun(this, this.#context.http, topic, options);
+  }
+
+  publish(topic, data, options = {}) {
+    return publishMessage(this.#context, this.#connection, topic, data, options);
+  }
+
+  /** @param {Public.Abortable} options */
+  stop(topic, options = {}) {
+    return this.publish(`${topic}/stop`, "", { signal: options.signal });
+  }
+
+  /** @param {Public.PresenceOptions} options */
+  presence(topic, handler, options = {}) {
+    const room = new Room(this.#registry, topic, handler, options);
+    if (!options.signal?.aborted) this.#registry.addRoom(room);
+    return room;
+  }
+
+  describe(data) {
+    this.options.member = { ...this.options.member, data };
+    for (const room of this.rooms.values()) if (room.isEntered) this.#registry.reviseRoom(room);
+  }
+
+  checkConnection() {
+    this.#connection.check();
+  }
+
+  close() {
+    this.#registry.clear();
+    this.#connection.reconnect();
+  }
+
+  // -- For the other files of this package, and for its tests. These are not public.
+
+  get subscriptions() {
+    return this.#registry.subscriptions;
+  }
+
+  get rooms() {
+    return this.#registry.rooms;
+  }
+
+  /** Sends a request that is safe to repeat, until a node answers or `retryFor` has passed. */
+  call(method, path, parameters, field, signal) {
+    const { http } = this.#context;
+    return http.retry((attempt) => http.call(method, path, parameters, field, attempt), signal);
+  }
+
+  /** Reports a failure that ends nothing. */
+  warn(error) {
+    this.#registry.report(error);
+  }
+}

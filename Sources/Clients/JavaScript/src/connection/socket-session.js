@@ -1,0 +1,163 @@
+// A session over a WebSocket, which stays open while subscriptions and rooms come and go.
+
+import { filtersOf } from "../core/filters.js";
+import { errorOf, ForbiddenError, RefusedError } from "../errors.js";
+import { abortable, backoff, onAbort, pause } from "../time.js";
+import { Session } from "./session.js";
+import { SocketRooms } from "./socket-rooms.js";
+import { SocketSubscriptions } from "./socket-subscriptions.js";
+
+export class SocketSession extends Session {
+  #socket = null;
+  #subscriptions = new SocketSubscriptions(this);
+  #rooms = new SocketRooms(this);
+  #sentToken = "";
+  #sentGrants = new Map(); // by topic, `{token, id, error}`
+  #publishes = new Map(); // those without a result by reference, as `{resolve, reject}`
+  #lastID = 0;
+
+  async run(token) {
+    const { http, options, registry } = this.context;
+    const { signal } = this.scope;
+    // Readers that start with new messages get their cursor over the WebSocket. All others need it first.
+    const past = registry.readers.filter((reader) => !reader.cursor && !reader.beginsNow);
+    await this.startAll(past, (reader) => this.startReader(reader, signal));
+    // A poll may have replaced the token.
+    this.#sentToken = past.length > 0 ? this.context.token.current : token;
+    this.#socket = new this.transport.Socket({
+      origin: http.origin,
+      options,
+      token: this.#sentToken,
+      scope: this.scope,
+      listener: {
+        onOpen: (welcome) => this.#open(welcome),
+        onItem: (item) => this.#receive(item),
+        onClosing: () => this.#rooms.leaveRemoved(),
+        isPresent: () => registry.isPresent,
+      },
+    });
+    onAbort(signal, () => {
+      for (const reader of registry.readers) reader.cancelJoining();
+      // They are repeated in another way.
+      for (const { reject } of this.#publishes.values()) reject(new Error("the connection closed"));
+    });
+    await abortable(new Promise(() => {}), signal);
+  }
+
+  /** A WebSocket that is still opening takes the changes when it is open. */
+  update() {
+    if (!this.isOpen) return;
+    this.#subscriptions.update();
+    this.#rooms.update();
+  }
+
+  check() {
+    this.#socket.probe();
+  }
+
+  applyGrants() {
+    this.sendGrants(filtersOf(this.context.registry.interests));
+  }
+
+  publish(message) {
+    return new Promise((resolve, reject) => {
+      const ref = this.newID("p");
+      this.#publishes.set(ref, { resolve, reject });
+      this.sendGrants([message.topic], "publish");
+      this.send({ op: "publish", ref, ...message });
+    });
+  }
+
+  send(message) {
+    this.#socket.send(message);
+  }
+
+  newID(prefix) {
+    this.#lastID += 1;
+    return `${prefix}${this.#lastID}`;
+  }
+
+  // -- Credentials. The node applies them before the operations that follow.
+
+  /** Keeps the WebSocket signed in with the newest token. */
+  sendToken() {
+    const token = this.context.token.current;
+    if (token === this.#sentToken) return;
+    this.#sentToken = token;
+    // Only a new connection can be without a user again.
+    if (token) this.send({ op: "auth", token });
+    else this.connection.reconnect();
+  }
+
+  /** Sends the grants that the WebSocket does not have. */
+  sendGrants(topics, action) {
+    for (const topic of topics) {
+      const [token] = this.context.grants.tokens([topic], action);
+      if (!token || this.#sentGrants.get(topic)?.token === token) continue;
+      const id = this.newID("g");
+      this.#sentGrants.set(topic, { token, id });
+      this.send({ op: "grant", id, token });
+    }
+    this.planGrantRenewal(topics);
+  }
+
+  /**
+   * Handles the refusal of a new reader or of a room. If it is forbidden, `repeat` tries once more with a new token and
+   * new grants. The connection stays, so the client does not leave other rooms.
+   */
+  async refuse(interest, error, repeat) {
+    const listed = error.problem?.topics;
+    if (error instanceof ForbiddenError && repeat) {
+      await this.#replaceCredentials(listed ?? interest.filters);
+      if (!this.scope.hasEnded) repeat();
+      return;
+    }
+    // If a grant was refused, only that error says why.
+    const errors = (listed ?? interest.filters).map((topic) => this.#sentGrants.get(topic)?.error);
+    this.context.registry.refuse(interest, errors.find((each) => each instanceof RefusedError) ?? error, listed);
+  }
+
+  async #replaceCredentials(topics) {
+    const { token, grants } = this.context;
+    for (let attempt = 0; !this.scope.hasEnded; attempt += 1) {
+      try {
+        // A token that is already on its way may be older than the permission.
+        await token.get();
+        await token.renew();
+        await grants.replace(topics);
+        break;
+      } catch {
+        // The application has been told.
+        await pause(backoff(attempt), this.scope.signal);
+      }
+    }
+    for (const topic of topics) this.#sentGrants.delete(topic);
+  }
+
+  // -- What the node sends
+
+  #open({ node, cluster }) {
+    this.sendToken();
+    this.#subscriptions.resume();
+    this.markOpen({ node, cluster });
+    this.update();
+  }
+
+  #receive(item) {
+    if (item.op === "published" || (item.op === "error" && item.ref)) return this.#finishPublish(item);
+    if (item.op === "revoked") for (const topic of item.topics) this.#sentGrants.delete(topic);
+    if (item.op === "error" && item.id?.startsWith("g")) {
+      for (const sent of this.#sentGrants.values()) if (sent.id === item.id) sent.error = errorOf(item);
+    }
+    this.#subscriptions.receive(item);
+    this.#rooms.receive(item);
+    this.receiveNotice(item, this.scope);
+  }
+
+  #finishPublish(result) {
+    const publish = this.#publishes.get(result.ref);
+    this.#publishes.delete(result.ref);
+    if (result.op === "error") publish?.reject(errorOf(result));
+    else publish?.resolve(result);
+  }
+}

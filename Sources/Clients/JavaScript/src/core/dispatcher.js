@@ -1,0 +1,140 @@
+// Gives the items of the log to the readers. It knows no network and no clock.
+//
+// Every transport produces the same items, which are spelt like the messages of the WebSocket protocol:
+//
+//   {op: "event", event}     a message
+//   {op: "gap", gap}         some messages after the cursor may be gone
+//   {op: "cursor", cursor}   everything up to here has been sent
+//   {op: "closed"}           nothing follows, because all topics are closed
+
+import { Cursor, isAmongCurrentValues, notesOf, parsePosition } from "./cursor.js";
+import { filtersOf, withAnyFilter } from "./filters.js";
+
+/** Returns the items of a poll's answer, in the order of a stream. */
+export function itemsOfPage({ gap, events, cursor, closed }) {
+  return [
+    ...(gap ? [{ op: "gap", gap }] : []),
+    ...events.map((event) => ({ op: "event", event })),
+    { op: "cursor", cursor },
+    ...(closed ? [{ op: "closed" }] : []),
+  ];
+}
+
+export class Dispatcher {
+  readers = new Set();
+  #startShards = new Set(); // those in the cursors with which readers have started
+  #children = new Set(); // the shards that splits have created
+
+  add(reader) {
+    this.readers.add(reader);
+  }
+
+  remove(reader) {
+    reader.isStopped = true;
+    this.readers.delete(reader);
+  }
+
+  /** Returns the filters and the cursor of one request for these readers. Without readers, there is no cursor. */
+  requestFor(readers) {
+    const filters = filtersOf(readers);
+    if (readers.length === 0) return { filters };
+    // Notes that were made for other filters, or before one of the readers came, could hide a gap.
+    const { notes } = readers[0];
+    const noted = new Set(notes.filters);
+    const areValid = readers.every((reader) => reader.notes === notes) && filters.every((each) => noted.has(each));
+    const cursor = Cursor.smallest(readers.map((reader) => reader.cursor));
+    return { filters, cursor: `${cursor}${areValid ? notes.text : ""}` };
+  }
+
+  /** Takes an item of a stream that has these readers, and was requested with these filters. */
+  receive(item, readers, filters = []) {
+    switch (item.op) {
+      case "event": {
+        const position = this.#positionOf(item.event);
+        for (const reader of readers) reader.receive(item.event, position);
+        break;
+      }
+      case "gap":
+        this.#receiveGap(item.gap, [...readers]);
+        break;
+      case "cursor": {
+        const following = [...readers].filter((reader) => reader.isFollowing);
+        this.#advance(following, item.cursor, filters);
+        break;
+      }
+      case "closed":
+        for (const reader of [...readers]) reader.receiveEnd();
+        break;
+    }
+  }
+
+  /** Takes the answer to a poll for one reader, which starts or joins a stream. */
+  receivePage(page, reader) {
+    if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
+    if (page.gap) reader.reportGap(page.gap);
+    for (const event of page.events) reader.accept(event, reader.cursor && this.#positionOf(event));
+    if (isAmongCurrentValues(page.cursor)) {
+      reader.start = { cursor: page.cursor };
+      return;
+    }
+    this.confirm(page, reader.cursor ? [] : [reader]);
+    this.#advance([reader], page.cursor, reader.filters);
+    if (page.closed) reader.end();
+  }
+
+  /** Takes a cursor that names all shards of its filters, and starts these readers there. */
+  confirm({ cursor, origins = {} }, readers) {
+    for (const shard of Object.keys(origins)) this.#addChild(Number(shard));
+    for (const shard of new Cursor(cursor).places.keys()) this.#startShards.add(shard);
+    for (const reader of readers) reader.begin(cursor, origins, this.#children);
+  }
+
+  #advance(readers, cursor, filters) {
+    const { places } = new Cursor(cursor);
+    for (const shard of places.keys()) this.#noteShard(shard);
+    const notes = { text: notesOf(cursor), filters };
+    for (const reader of readers) reader.advance(places, notes);
+  }
+
+  /** A gap moves no cursor forward. In a poll's answer, its `to` can lie after events that are yet to be handed over. */
+  #receiveGap(gap, readers) {
+    const started = readers.filter((reader) => reader.cursor && !reader.isStopped);
+    const following = started.filter((reader) => reader.isFollowing);
+    this.#returnToLog(gap, following);
+    for (const reader of following) reader.isAtGap = true;
+    // A node of 0.3.0 does not always name the filters.
+    for (const reader of gap.topics ? withAnyFilter(started, gap.topics) : started) reader.reportGap(gap);
+  }
+
+  /** Moves back the cursors that are beyond the end of the log, or from another cluster. */
+  #returnToLog(gap, readers) {
+    const from = new Cursor(gap.from);
+    const to = new Cursor(gap.to);
+    if (from.cluster === to.cluster) {
+      const shortened = [...to.places].filter(([shard, offset]) => from.places.get(shard) > offset);
+      for (const reader of readers) reader.rewind(shortened);
+      return;
+    }
+    for (const shard of to.places.keys()) to.places.set(shard, 0n);
+    const foreign = readers.filter((reader) => reader.cursor.cluster !== to.cluster);
+    this.confirm({ cursor: to.toString() }, foreign);
+  }
+
+  #positionOf(event) {
+    if (event.stored === false) return null;
+    const position = parsePosition(event.position);
+    this.#noteShard(position[0]);
+    return position;
+  }
+
+  /** A stream names a shard. If no reader has started with it, it is new. */
+  #noteShard(shard) {
+    if (!this.#startShards.has(shard)) this.#addChild(shard);
+  }
+
+  #addChild(shard) {
+    if (this.#children.has(shard)) return;
+    this.#children.add(shard);
+    for (const reader of this.readers) reader.addShard(shard);
+  }
+}

@@ -1,0 +1,227 @@
+// The token and the grants, which the application provides.
+
+import { hasWildcard, matches } from "./core/filters.js";
+import { claimsOf } from "./encoding.js";
+import { copyOf } from "./errors.js";
+import { backoff, callApplication, pause } from "./time.js";
+
+const credentialsTimeout = 10_000; // for a call of `token` or `grants`
+export const tokenRenewalMargin = 30_000; // before its expiry
+const maximumTopicsPerCall = 500; // web frameworks accept bodies of about 100 kB
+const longestGrantSeconds = 86_400; // that a node accepts
+const maximumUnusedGrants = 1_000; // for topics that the client has only read or published to
+
+/** The client's token, which is empty if it has none. Requests that need a new token at the same time share one. */
+export class Token {
+  current = "";
+  #source;
+  #listener;
+  #renewAt = 0;
+  #pending = null;
+  #allowed = {}; // its claim `tidings`
+
+  /** `source` is a token or a function. `listener` has `onChange()` and `onFailure(error)`. */
+  constructor(source, listener) {
+    this.#source = source;
+    this.#listener = listener;
+  }
+
+  get isRenewable() {
+    return typeof this.#source === "function";
+  }
+
+  async get() {
+    if (!this.#pending && Date.now() < this.#renewAt) return this.current;
+    // While the application does not answer, the old token may still be valid.
+    return this.renew().catch((error) => this.current || Promise.reject(error));
+  }
+
+  async renew() {
+    this.#pending ??= this.#load().finally(() => {
+      this.#pending = null;
+    });
+    return this.#pending.catch((error) => Promise.reject(copyOf(error, { outcome: "refused" })));
+  }
+
+  /** Returns a newer token than the refused one. Another request may have fetched it already. */
+  replace(refused) {
+    return this.current === refused ? this.renew() : this.current;
+  }
+
+  /** Whether the token itself lets its user "subscribe" or "publish". Only the node knows what its rules allow. */
+  allows(action, topic) {
+    const lists = [this.#allowed[action], action === "publish" && this.#allowed.manage].filter(Array.isArray);
+    return lists.flat().some((filter) => matches(String(filter), topic));
+  }
+
+  async #load() {
+    const source = this.#source;
+    try {
+      const token = this.isRenewable ? await callApplication("token", () => source(), credentialsTimeout) : source;
+      this.current = String(token ?? "").trim();
+    } catch (error) {
+      this.#listener.onFailure(error);
+      throw error;
+    }
+    const { exp, tidings } = claimsOf(this.current);
+    this.#allowed = tidings ?? {};
+    const left = exp * 1000 - Date.now();
+    // If the expiry is unknown or this clock is wrong, the node's refusal causes the renewal.
+    this.#renewAt = left > 0 ? Date.now() + Math.max(left / 2, left - tokenRenewalMargin) : Infinity;
+    this.#listener.onChange();
+    return this.current;
+  }
+}
+
+/** The grants for single topics. An `action` is "subscribe" or "publish". */
+export class Grants {
+  /** How often a grant has been replaced by a different one. */
+  changes = 0;
+  #source;
+  #token;
+  #listener;
+  #known = new Map(); // by topic, `{token, staleAt, dueAt}`; the token is empty if there is no grant
+  #loading = new Map(); // promises by topic
+  #nextCall = null; // the call of `source` that still collects topics, as `{topics, done}`
+  #retryPause = null; // after which all that wait for grants ask again, together
+  #capacity = maximumUnusedGrants;
+
+  /** `listener` has `topicsInUse()`, `onFailure(error)` for each call, and `onWait(error)` for those that it delays. */
+  constructor(source, token, listener) {
+    this.#source = source;
+    this.#token = token;
+    this.#listener = listener;
+  }
+
+  get areUsed() {
+    return Boolean(this.#source);
+  }
+
+  tokens(topics, action) {
+    return this.#needing([...new Set(topics)], action)
+      .map((topic) => this.#known.get(topic)?.token)
+      .filter(Boolean);
+  }
+
+  /** Returns when the first of these grants must be renewed. */
+  dueAt(topics) {
+    const times = this.#needing(topics).map((topic) => this.#known.get(topic)?.dueAt ?? Infinity);
+    return times.reduce((first, time) => Math.min(first, time), Infinity);
+  }
+
+  /** Returns the topics about which the application must be asked. */
+  missing(filters, action) {
+    return this.#needing(filters, action).filter((topic) => !(Date.now() < this.#known.get(topic)?.dueAt));
+  }
+
+  /** Like `missing`, with the grants that are due a little later. */
+  stale(filters) {
+    return this.#needing(filters).filter((topic) => !(Date.now() < this.#known.get(topic)?.staleAt));
+  }
+
+  /**
+   * Asks about these topics. Those that are requested together, such as the rooms of a sidebar, share one call.
+   * An error lists the topics that got no answer in `withoutGrant`.
+   */
+  async load(topics, action) {
+    if (topics.length === 0) return;
+    await this.#token.get();
+    const withoutGrant = [];
+    let failure;
+    const calls = this.#needing(topics, action).map((topic) =>
+      (this.#loading.get(topic) ?? this.#enqueue(topic)).catch((error) => {
+        failure = error;
+        withoutGrant.push(topic);
+      }),
+    );
+    await Promise.all(calls);
+    if (failure) throw copyOf(failure, { outcome: "refused", withoutGrant });
+  }
+
+  /** Asks until the application has answered, or `signal` is aborted. */
+  async obtain(filters, signal) {
+    for (let attempt = 0; !signal.aborted; attempt += 1) {
+      try {
+        return await this.load(this.missing(filters));
+      } catch (error) {
+        this.#listener.onWait(error);
+        this.#retryPause ??= pause(backoff(attempt)).then(() => {
+          this.#retryPause = null;
+        });
+        await this.#retryPause;
+      }
+    }
+  }
+
+  /** Asks again after a refusal, and returns whether a grant has changed. */
+  async replace(filters, action) {
+    const before = this.tokens(filters, action).join();
+    await this.load(this.#needing(filters, action), action);
+    return this.tokens(filters, action).join() !== before;
+  }
+
+  forget(topics) {
+    for (const topic of topics) this.#known.delete(topic);
+  }
+
+  /** A filter with wildcards has no grant, and a topic that the user's token allows needs none. */
+  #needing(filters, action = "subscribe") {
+    return this.areUsed ? filters.filter((filter) => !hasWildcard(filter) && !this.#token.allows(action, filter)) : [];
+  }
+
+  #enqueue(topic) {
+    if (!this.#nextCall || this.#nextCall.topics.length >= maximumTopicsPerCall) {
+      const call = { topics: [], done: null };
+      // A call that follows a full one waits for it and fails with it. Otherwise an application that is down would get
+      // them all.
+      call.done = Promise.resolve(this.#nextCall?.done)
+        .finally(() => {
+          if (this.#nextCall === call) this.#nextCall = null;
+        })
+        .then(() => this.#ask(call.topics))
+        .finally(() => call.topics.forEach((each) => this.#loading.delete(each)));
+      this.#nextCall = call;
+    }
+    this.#nextCall.topics.push(topic);
+    this.#loading.set(topic, this.#nextCall.done);
+    return this.#nextCall.done;
+  }
+
+  async #ask(topics) {
+    const source = this.#source;
+    try {
+      const call = async () => grantsIn((await source([...topics])) ?? {}, topics);
+      const tokens = await callApplication("grants", call, credentialsTimeout);
+      if (this.#known.size >= this.#capacity) this.#forgetUnused();
+      topics.forEach((topic, index) => this.#keep(topic, tokens[index]));
+    } catch (error) {
+      this.#listener.onFailure(copyOf(error, { topics }));
+      throw error;
+    }
+  }
+
+  #keep(topic, token) {
+    // The clock of this device may be wrong, so only the length of the grant's life counts.
+    const { iat, exp } = claimsOf(token);
+    const life = token ? 1000 * Math.max(1, Math.min(longestGrantSeconds, exp - iat || longestGrantSeconds)) : Infinity;
+    if (token !== (this.#known.get(topic)?.token ?? "")) this.changes += 1;
+    this.#known.set(topic, { token, staleAt: Date.now() + life * 0.5, dueAt: Date.now() + life * 0.75 });
+  }
+
+  #forgetUnused() {
+    const used = new Set(this.#listener.topicsInUse());
+    const unused = [...this.#known.keys()].filter((topic) => !used.has(topic));
+    // The newest ones may be for requests that are about to be sent.
+    this.forget(unused.slice(0, -maximumUnusedGrants / 2));
+    this.#capacity = this.#known.size + maximumUnusedGrants / 2;
+  }
+}
+
+/** Returns the grant of each topic in an answer of the application, or an empty text. */
+function grantsIn(answer, topics) {
+  const byTopic = new Map(Object.entries(answer));
+  const tokens = topics.map((topic) => String(byTopic.get(topic) || "").trim());
+  const isObject = Object.prototype.toString.call(answer) === "[object Object]";
+  if (isObject && tokens.every((token) => /^[\w.-]*$/.test(token))) return tokens;
+  throw new TypeError('it must return an object such as {"rooms/7": GRANT}, or null');
+}

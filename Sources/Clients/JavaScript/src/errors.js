@@ -1,0 +1,111 @@
+// The errors of the library, and how they reach the application.
+
+/** The base of all errors. Each has a `name` of its own, because minifiers rename classes. */
+export class TidingsError extends Error {
+  name = "TidingsError";
+}
+
+/** The node or the application is not available now. A later attempt can succeed. */
+export class UnavailableError extends TidingsError {
+  name = "UnavailableError";
+}
+
+/** `events` has waited too long for the next event. */
+export class TimeoutError extends TidingsError {
+  name = "TimeoutError";
+}
+
+/** The node has rejected a request, and would reject it again. `problem` contains the reason. */
+export class RefusedError extends TidingsError {
+  name = "RefusedError";
+
+  constructor(problem) {
+    super(problem.detail ?? problem.title ?? `rejected with status ${problem.status}`);
+    this.problem = problem;
+  }
+}
+
+export class AddressError extends RefusedError {
+  name = "AddressError";
+}
+
+export class AuthenticationError extends RefusedError {
+  name = "AuthenticationError";
+}
+
+export class ForbiddenError extends RefusedError {
+  name = "ForbiddenError";
+}
+
+export class InvalidRequestError extends RefusedError {
+  name = "InvalidRequestError";
+}
+
+export class PositionGoneError extends RefusedError {
+  name = "PositionGoneError";
+}
+
+export class TopicClosedError extends RefusedError {
+  name = "TopicClosedError";
+}
+
+/** The HTTP status for the error codes of a WebSocket. All others count as 400. */
+const statusOfCode = {
+  unauthorized: 401,
+  forbidden: 403,
+  "grant-refused": 403,
+  "topic-closed": 409,
+  overloaded: 429,
+  "too-many-connections": 429,
+  unavailable: 503,
+  "disk-full": 507,
+  "memory-full": 507,
+  "user-full": 507,
+};
+
+const errorOfStatus = { 401: AuthenticationError, 403: ForbiddenError, 409: TopicClosedError, 410: PositionGoneError };
+
+/** Converts a problem document, or an error message of a WebSocket. */
+export function errorOf(problem) {
+  const status = problem.status ?? statusOfCode[problem.code] ?? 400;
+  const isFinal = status >= 400 && status < 500 && ![408, 425, 429].includes(status);
+  const error = isFinal
+    ? new (errorOfStatus[status] ?? InvalidRequestError)(problem)
+    : new UnavailableError(problem.detail || problem.title || `status ${status}`);
+  return Object.assign(error, { problem, outcome: problem.outcome });
+}
+
+/** Returns a copy with more fields, because several calls or subscriptions can fail with one error. */
+export function copyOf(error, fields = {}) {
+  const first = error instanceof RefusedError ? error.problem : error.message;
+  const copy = new error.constructor(first, { cause: error.cause });
+  return Object.assign(copy, error, fields);
+}
+
+export function isAboutAccess(error) {
+  return error instanceof AuthenticationError || error instanceof ForbiddenError;
+}
+
+/** Returns what `decode` returns. If that fails, the error blames the data, and not the network. */
+export function decoded(decode) {
+  try {
+    return decode();
+  } catch (cause) {
+    throw new UnavailableError(`The node, or a proxy before it, has sent malformed data: ${cause.message}`, { cause });
+  }
+}
+
+/** Calls a handler of the application. If it throws, the stream must still go on for the others. */
+export function callHandler(handler, ...values) {
+  try {
+    handler?.(...values);
+  } catch (error) {
+    if (globalThis.reportError) globalThis.reportError(error);
+    else console.error(error);
+  }
+}
+
+/** The default of `onError`. */
+export function logError({ topics, message }) {
+  console.error(`tidings: ${topics ? `${topics}: ` : ""}${message}`);
+}

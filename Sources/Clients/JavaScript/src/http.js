@@ -1,0 +1,265 @@
+// Requests to the node: credentials, retries, and errors that name their cause.
+
+import { decodePage } from "./encoding.js";
+import {
+  AddressError,
+  AuthenticationError,
+  decoded,
+  errorOf,
+  isAboutAccess,
+  RefusedError,
+  TidingsError,
+  UnavailableError,
+} from "./errors.js";
+import { withoutCache } from "./platform.js";
+import { abortable, backoff, onAbort, pause, Scope, throwIfAborted, withTimeout } from "./time.js";
+
+export const defaultRetryFor = 60_000;
+/** For an answer that takes the node no time, after evidence that the path may be dead. */
+export const probeTimeout = 1_500;
+const requestTimeout = 28_000; // for one attempt
+const longestURL = 1_800; // characters; longer requests use POST
+const maximumGrantsInHeader = 8;
+const connectionsPerHost = 6; // that a browser keeps
+const secondProbeDelay = 300;
+const eventStreamType = "text/event-stream";
+
+export class HTTP {
+  /** Once a node has answered, a wrong answer is more likely from a proxy or a captive portal than a wrong address. */
+  hasReachedNode = false;
+  #options;
+  #token;
+  #grants;
+  #isPathDoubtful = false;
+  #probe = null;
+
+  constructor(origin, options, token, grants) {
+    this.origin = origin;
+    this.#options = options;
+    this.#token = token;
+    this.#grants = grants;
+  }
+
+  /** The parameters that every subscription of this client has. */
+  get commonParameters() {
+    return this.#options.newest ? { newest: true } : {};
+  }
+
+  /** Returns one page of events. With `keepsGrants`, a refusal does not make it ask for new grants. */
+  async poll(filters, parameters, options) {
+    const response = await this.#requestEvents(filters, parameters, "application/json", options);
+    const isEmpty = response.status === 204;
+    const cursor = response.headers.get("Tidings-Cursor") ?? parameters.cursor;
+    const page = isEmpty ? { events: [], cursor } : this.#read(response, "cursor");
+    return decoded(() => decodePage(page));
+  }
+
+  /** Returns the body of an event stream, or null if all its topics are closed. */
+  async openEventStream(filters, parameters, options) {
+    const { status, headers, body } = await this.#requestEvents(filters, parameters, eventStreamType, options);
+    if (status === 204) return null;
+    if (!headers.get("Content-Type")?.startsWith(eventStreamType)) throw this.#notANode();
+    return body;
+  }
+
+  members(topic, signal) {
+    return this.call("GET", "v1/presence", { limit: 1000, topic }, "count", signal);
+  }
+
+  /** Returns the result for one message. */
+  async publish(message, signal) {
+    const request = { method: "POST", path: "v1/publish", body: JSON.stringify([message]), signal };
+    const response = await this.send(request, { topics: [message.topic], action: "publish" });
+    return this.#read(response, "results").results[0];
+  }
+
+  /**
+   * Returns the JSON of a response that has this field. With `isBehind`, its shard has no leader, and may lack the
+   * newest messages. Without a field, the request deletes something: it expects 204, and the node can answer 404.
+   */
+  async call(method, path, parameters, field, signal) {
+    const request = method === "POST" ? { path, json: parameters } : { path: `${path}?${queryOf(parameters)}` };
+    const topics = method === "GET" ? [parameters.topic] : [];
+    const response = await this.send({ method, ...request, signal }, { topics, mayBeMissing: !field });
+    if (!field && response.status === 204) return {};
+    return { ...this.#read(response, field), isBehind: response.headers.has("Tidings-Behind") };
+  }
+
+  /** Repeats `request(signal)` while it can succeed later, for `retryFor`. */
+  async retry(request, signal, retryFor = this.#options.retryFor ?? defaultRetryFor) {
+    const deadline = Date.now() + retryFor;
+    const late = () => new Error("no response in time");
+    for (let attempt = 0; ; attempt += 1) {
+      throwIfAborted(signal);
+      try {
+        return await withTimeout(request, { timeout: requestTimeout, late, signal });
+      } catch (cause) {
+        throwIfAborted(signal);
+        const error = this.explain(cause);
+        if (error instanceof RefusedError || Date.now() >= deadline) throw error;
+        await pause(error.delay ?? backoff(attempt), signal);
+      }
+    }
+  }
+
+  /**
+   * Explains a failure of the network. Browsers do not say if the reason is the page's origin.
+   * @returns {any}
+   */
+  explain(cause) {
+    if (cause instanceof TidingsError) return cause;
+    const reason = cause.cause?.message || cause.message;
+    const advice = `Check the address${globalThis.document ? ", and that --origins allows this page" : ""}.`;
+    return new UnavailableError(`Cannot reach a node at ${this.origin}: ${reason}. ${advice}`, { cause });
+  }
+
+  /** Returns a successful response. After a refusal it tries once more with a new token and new grants. */
+  async send(request, { topics = [], action = "subscribe", keepsGrants = false, mayBeMissing = false } = {}) {
+    const { signal } = request;
+    const attempt = (token) => this.#sendOnce(request, token, this.#grants.tokens(topics, action), mayBeMissing);
+    await this.#loadGrants(topics, action, signal);
+    const token = await abortable(this.#token.get(), signal);
+    try {
+      return await attempt(token);
+    } catch (error) {
+      if (!isAboutAccess(error)) throw error;
+      const renewed = await abortable(this.#token.replace(token), signal);
+      const refused = error.problem.topics ?? topics;
+      const hasNewGrants = !keepsGrants && (await abortable(this.#grants.replace(refused, action), signal));
+      if (renewed === token && !hasNewGrants) throw error;
+      return attempt(renewed);
+    }
+  }
+
+  /** The connections that the platform keeps for further requests may be dead. The next request finds out first. */
+  doubtPath() {
+    this.#isPathDoubtful = true;
+  }
+
+  #requestEvents(filters, ownParameters, accept, { signal, keepsGrants = false }) {
+    const parameters = { ...ownParameters, ...this.commonParameters };
+    const topics = [...filters, ...(parameters.presence ?? []), ...(parameters.enter ?? [])];
+    const path = `v1/events?${queryOf({ topic: filters, ...parameters, memberData: JSON.stringify(parameters.memberData) })}`;
+    const hasManyGrants = this.#grants.areUsed && topics.length > maximumGrantsInHeader;
+    const request =
+      hasManyGrants || this.origin.length + path.length >= longestURL
+        ? { method: "POST", path: "v1/events", json: { topics: filters, ...parameters } }
+        : { method: "GET", path };
+    return this.send({ ...request, accept, signal }, { topics, keepsGrants });
+  }
+
+  async #loadGrants(topics, action, signal) {
+    const missing = this.#grants.missing(topics, action);
+    if (missing.length === 0) return;
+    try {
+      await abortable(this.#grants.load(missing, action), signal);
+    } catch (error) {
+      // As with the token, the old grants may still be valid while the application does not answer.
+      if (!missing.every((topic) => this.#grants.tokens([topic], action).length > 0)) throw error;
+    }
+  }
+
+  async #sendOnce({ path, json, accept, signal, ...init }, token, grants, mayBeMissing) {
+    // The error of `fetch` would show the token.
+    if (/[^ -~]/.test(token)) {
+      const detail = "The token contains a line break or another character that a header cannot have.";
+      throw new AuthenticationError({ detail });
+    }
+    const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
+    const headers = {
+      ...(accept && { Accept: accept }),
+      ...(body && { "Content-Type": "application/json" }),
+      ...(token && { Authorization: `Bearer ${token}` }),
+      ...(!json && grants.length > 0 && { "Tidings-Grant": grants.join(",") }),
+    };
+    if (this.#isPathDoubtful || this.#probe) await abortable(this.#probePath(), signal);
+    const response = await exchange(`${this.origin}/${path}`, { ...init, headers, body, signal }).catch((error) => {
+      // Only Node.js says why TLS has failed.
+      if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
+      throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
+    });
+    if (response.ok) return response;
+    const problem = { status: response.status, ...(response.json ?? { title: response.statusText }) };
+    // All routes that this library uses exist on every node.
+    if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
+      throw this.#notANode(response.status);
+    const seconds = Number(response.headers.get("Retry-After"));
+    throw Object.assign(errorOf(problem), seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) });
+  }
+
+  /**
+   * Waits until a cheap request gets through. If the first one hangs on a dead connection, the others use up all that
+   * the platform may have kept, so one of them gets a new connection. Aborting the rest closes the dead ones.
+   */
+  #probePath() {
+    this.#isPathDoubtful = false;
+    this.#probe ??= new Promise((resolve, reject) => {
+      const scope = new Scope();
+      const finish = (error) => {
+        if (scope.hasEnded) return;
+        scope.end();
+        this.#probe = null;
+        if (error) reject(Object.assign(this.explain(error), { outcome: "refused" }));
+        else resolve(undefined);
+      };
+      // A failure is an answer too. The request that follows reports its own.
+      const answered = () => finish();
+      const probe = () =>
+        exchange(`${this.origin}/healthz`, { method: "HEAD", signal: scope.signal }).then(answered, answered);
+      probe();
+      scope.after(secondProbeDelay, () => Array.from({ length: connectionsPerHost - 1 }, probe));
+      scope.afterTimeout(probeTimeout, () => finish(new Error("the node did not respond")));
+    });
+    return this.#probe;
+  }
+
+  /** Without this field, a response is not from a node: many web servers answer all paths with a page. */
+  #read({ json }, field) {
+    if (json?.[field] === undefined) throw this.#notANode();
+    this.hasReachedNode = true;
+    return json;
+  }
+
+  #notANode(status) {
+    return this.#wrongAddress("answers, but it is not a Tidings node", status);
+  }
+
+  #wrongAddress(reason, status) {
+    const detail = `${this.origin} ${reason}. Check the address, and whether this network asks for a login.`;
+    return this.hasReachedNode ? new UnavailableError(detail) : new AddressError({ status, detail });
+  }
+}
+
+/** `URLSearchParams` would encode a space as '+', which is a wildcard in filters. */
+function queryOf(parameters) {
+  return Object.entries(parameters)
+    .flatMap(([name, values]) => [values ?? []].flat().map((value) => `${name}=${encodeURIComponent(value)}`))
+    .join("&");
+}
+
+/**
+ * Returns a response with the `body` of an event stream, or else with its `json`, which is null if it has none.
+ * Its own signal works around two faults of `fetch` in Node.js 18: that never removes its listener from a signal, and
+ * can miss the abort after a garbage collection.
+ */
+function exchange(url, { signal, ...init }) {
+  const controller = new AbortController();
+  const detach = onAbort(signal, () => controller.abort());
+  const read = async () => {
+    const response = await fetch(url, { ...withoutCache(), ...init, signal: controller.signal });
+    if (signal.aborted) return response.body?.cancel();
+    const { ok, status, statusText, headers } = response;
+    if (ok && headers.get("Content-Type")?.startsWith(eventStreamType))
+      return { ok, status, headers, body: response.body };
+    return { ok, status, statusText, headers, json: jsonOrNull(await response.text()) };
+  };
+  return abortable(read(), signal).finally(detach);
+}
+
+function jsonOrNull(text) {
+  try {
+    return JSON.parse(text);
+  } catch {
+    return null;
+  }
+}

@@ -1,0 +1,17 @@
+// The public names of tidings.js. tidings.d.ts describes them, and README.md says which module does what.
+
+export { Client, connect } from "./client.js";
+export { Cursor } from "./core/cursor.js";
+export { matches } from "./core/filters.js";
+export {
+  AddressError,
+  AuthenticationError,
+  ForbiddenError,
+  InvalidRequestError,
+  PositionGoneError,
+  RefusedError,
+  TidingsError,
+  TimeoutError,
+  TopicClosedError,
+  UnavailableError,
+} from "./errors.js";

@@ -1,0 +1,82 @@
+// Other ways to read than a handler: a loop over events, and pages of history.
+
+import { closedType, maximumWaitingEvents } from "./core/reader.js";
+import { decodeEvent } from "./encoding.js";
+import { decoded, PositionGoneError, TimeoutError } from "./errors.js";
+import { longestTimer, onAbort, throwIfAborted } from "./time.js";
+
+/** @param {Public.EventsOptions} options */
+export async function* iterateEvents(client, filters, options) {
+  const { timeout = Infinity } = options;
+  const waiting = [];
+  let wake = () => {};
+  let failure;
+  let isPaused = false;
+  const fail = (error) => {
+    failure = error;
+    wake();
+  };
+  const keep = (event, subscription) => {
+    waiting.push(event);
+    wake();
+    // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
+    if (waiting.length < maximumWaitingEvents || !subscription.reader.cursor) return;
+    isPaused = true;
+    subscription.unsubscribe();
+  };
+  const onClose = (topic, subscription) => {
+    wake();
+    options.onClose?.(topic, subscription);
+  };
+  const subscribe = (start) => client.subscribe(filters, keep, { ...options, ...start, onClose, onRefusal: fail });
+  const late = () => fail(new TimeoutError(`No message has arrived on '${filters}' for ${timeout} ms.`));
+
+  let subscription = subscribe({});
+  const detach = onAbort(options.signal, () => wake());
+  try {
+    for (;;) {
+      throwIfAborted(options.signal);
+      if (waiting.length > 0) {
+        yield waiting.shift();
+      } else if (failure) {
+        throw failure;
+      } else if (subscription.ended) {
+        return;
+      } else if (isPaused) {
+        isPaused = false;
+        subscription = subscribe({ cursor: subscription.cursor });
+      } else {
+        const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
+        await new Promise((resolve) => {
+          wake = () => resolve(undefined);
+        });
+        clearTimeout(timer);
+      }
+    }
+  } finally {
+    detach();
+    subscription.unsubscribe();
+  }
+}
+
+/** @param {Public.HistoryOptions} options */
+export async function readHistory(client, topic, options) {
+  const { limit = 50, signal } = options;
+  let { before } = options;
+  const found = [];
+  // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
+  while (found.length < limit) {
+    let page;
+    try {
+      page = await client.call("GET", "v1/history", { topic, limit: limit - found.length, before }, "events", signal);
+    } catch (error) {
+      // Retention has passed between two responses.
+      if (error instanceof PositionGoneError && found.length > 0) break;
+      throw error;
+    }
+    found.push(...decoded(() => page.events.filter(({ type }) => type !== closedType).map(decodeEvent)));
+    if (!page.before) break;
+    before = page.before;
+  }
+  return found.reverse();
+}

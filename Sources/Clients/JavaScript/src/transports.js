@@ -1,0 +1,27 @@
+// The transports, in the order in which a client tries them. A transport opens, sends and closes, and passes on the
+// items that core/dispatcher.js lists. It knows no subscription.
+//
+// `follow` reads one request, whose filters cannot change. `Socket` stays open, and takes operations.
+// `lack(options)` says what the platform lacks for the transport, if anything.
+// With `holdsGrants`, a request lasts so long that renewed grants need a new one.
+
+import { canStream } from "./platform.js";
+import { followLongPolls } from "./transports/longpoll.js";
+import { followEventStream } from "./transports/sse.js";
+import { Socket, webSocketClass } from "./transports/websocket.js";
+
+export const transports = {
+  websocket: {
+    Socket,
+    lack: (options) => !webSocketClass(options) && "WebSocket. Pass a class in the option 'WebSocket'",
+  },
+  sse: {
+    follow: followEventStream,
+    holdsGrants: true,
+    lack: () => !canStream() && "fetch that streams. Use another transport than 'sse'",
+  },
+  longpoll: {
+    follow: followLongPolls,
+    lack: () => false,
+  },
+};

@@ -1,0 +1,84 @@
+// The transport with Server-Sent Events. It uses `fetch`, because `EventSource` receives only the types of events that
+// are known in advance, and does not return the body of an error.
+
+import { decodeCursor, decodeEvent, decodeGap } from "../encoding.js";
+import { decoded } from "../errors.js";
+import { onAbort, throwIfAborted } from "../time.js";
+import { firstAnswerTimeout } from "./watchdog.js";
+
+/** Reads an event stream until it ends. `request()` returns its `{filters, ...parameters}` as they are now. */
+export async function followEventStream({ http, request, signal, watchdog, onAnswer, onItem }) {
+  // The node ends the response of a member regularly. The next request shows that the client is still there.
+  for (let continues = true; continues; ) {
+    continues = false;
+    const { filters, ...parameters } = request();
+    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, { signal, keepsGrants: true });
+    if (!body) return onItem({ op: "closed" });
+    const parser = new EventStreamParser();
+    await readText(body, signal, (text) => {
+      onAnswer();
+      for (const fields of parser.parse(text)) {
+        continues ||= fields.event === "tidings.reconnect";
+        for (const item of decoded(() => itemsOfEvent(fields))) onItem(item);
+      }
+    });
+    // A longer absence would end the presence.
+    watchdog.expectAnswer(firstAnswerTimeout / 2);
+  }
+}
+
+function itemsOfEvent(fields) {
+  const { event, data, id, retry } = fields;
+  const items = [];
+  if (retry) items.push({ op: "drain", reconnectAfter: Number(retry) });
+  const notice = /^tidings\.(gap|presence|revoked|auth-expires|reconnect)$/.exec(event)?.[1];
+  if (notice === "gap") items.push({ op: "gap", gap: decodeGap(JSON.parse(data)) });
+  else if (notice === "reconnect") items.push({ op: "drain", reconnectAfter: null });
+  else if (notice) items.push({ ...JSON.parse(data), op: notice });
+  else if (data) items.push({ op: "event", event: decodeEvent(JSON.parse(data)) });
+  if (id) items.push({ op: "cursor", cursor: decodeCursor(id) });
+  return items;
+}
+
+async function readText(body, signal, onText) {
+  const reader = body.getReader();
+  const decoder = new TextDecoder();
+  // If the body has already failed, `read` reports that.
+  const cancel = () => reader.cancel().catch(() => {});
+  const detach = onAbort(signal, cancel);
+  try {
+    for (;;) {
+      const { value, done } = await reader.read();
+      throwIfAborted(signal);
+      if (done) return;
+      onText(decoder.decode(value, { stream: true }));
+    }
+  } finally {
+    detach();
+    cancel();
+  }
+}
+
+class EventStreamParser {
+  #rest = ""; // of a line
+  #fields = {};
+
+  /** Returns the fields of each event that this text completes. */
+  parse(text) {
+    const events = [];
+    const lines = (this.#rest + text).split("\n");
+    this.#rest = lines.pop();
+    for (const line of lines) {
+      const [, name, value] = /^([^:\r]*):? ?(.*?)\r?$/s.exec(line);
+      if (line === "" || line === "\r") {
+        events.push(this.#fields);
+        this.#fields = {};
+      } else if (name === "data" && "data" in this.#fields) {
+        this.#fields.data += `\n${value}`;
+      } else if (name) {
+        this.#fields[name] = value;
+      }
+    }
+    return events;
+  }
+}
