@@ -21,7 +21,7 @@ class Proxy:
         self.buffers_streams = buffers_streams
         self.cuts_after = cuts_after
         self.is_silent = False
-        self.refused = self.cut = self.connections = 0
+        self.refused = self.cut = self.connections = self.forgotten = 0
         self.listener = socket.create_server(("127.0.0.1", 0))
         self.port = self.listener.getsockname()[1]
         self.url = f"http://127.0.0.1:{self.port}"
@@ -33,6 +33,10 @@ class Proxy:
     def __exit__(self, *_):
         self.listener.close()
 
+    def forget_connections(self):
+        """Like a NAT after a long silence: the bytes of the present connections are lost, and new ones work."""
+        self.forgotten = self.connections
+
     def _accept(self):
         while True:
             try:
@@ -40,16 +44,16 @@ class Proxy:
             except OSError:
                 return
             self.connections += 1
-            threading.Thread(target=self._serve, args=(client,), daemon=True).start()
+            threading.Thread(target=self._serve, args=(client, self.connections), daemon=True).start()
 
-    def _serve(self, client):
+    def _serve(self, client, number):
         try:
             with client, socket.create_connection(("127.0.0.1", self.node.port), timeout=5) as server:
-                self._forward(client, server)
+                self._forward(client, server, number)
         except OSError:
             pass
 
-    def _forward(self, client, server):
+    def _forward(self, client, server, number):
         started = time.monotonic()
         watched = selectors.DefaultSelector()
         watched.register(client, selectors.EVENT_READ, server)
@@ -64,7 +68,7 @@ class Proxy:
                 data = key.fileobj.recv(65536)
                 if not data:
                     return
-                if self.is_silent:
+                if self.is_silent or number <= self.forgotten:
                     continue
                 if key.fileobj is client:
                     head = data.lower()
