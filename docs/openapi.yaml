@@ -2598,7 +2598,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
-          example: {type: about:blank, title: Content Too Large, status: 413, detail: "The body is too large."}
+          example: {type: about:blank, title: Content Too Large, status: 413, detail: "The body is too large.", limit: 1048576}
     TargetTooLong:
       description: "The request target is larger than 8 KiB."
       content:
@@ -2796,6 +2796,8 @@ components:
         detail: {type: string, description: "What is wrong, and often how to fix it.", minLength: 10}
         head: {type: integer, minimum: 0, description: "Only with 412 for a publish: the topic's newest offset."}
         outcome: {enum: [refused, unknown], description: "Only for a publish. `refused`: the message is not stored. `unknown`: it may be stored."}
+        topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}, description: "Only with 401 or 403 for a subscription: the filters of the request that are refused."}
+        limit: {type: integer, minimum: 1, description: "Only with 413 for a body that is too large: the most bytes that it may have."}
     Topic: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^+#\x00-\x1f\x7f-\x9f]+$', description: At most 1024 bytes.}
     Filter: {type: string, minLength: 1, maxLength: 1024, pattern: '^(\+|[^+#/\x00-\x1f\x7f-\x9f]*)(/(\+|[^+#/\x00-\x1f\x7f-\x9f]*))*(/#)?$|^#$', description: "A topic with optional wildcards: `+` matches one level, `#` at the end matches all remaining levels."}
     Cursor: {type: string, pattern: '^v1~[0-9a-f]{12}(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*(~db(-[0-9]+)+)?(~(known|due)(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*)*$', description: Send it back unchanged.}

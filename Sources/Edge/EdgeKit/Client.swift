@@ -256,6 +256,16 @@ extension ClientCommands {
     }
   }
 
+  /// Like `requireAccess(to:)`, but the problem lists all refused filters. Pass only filters that the client has just
+  /// sent. The list would otherwise reveal stored ones, such as those of a consumer.
+  public func requireAccess(toRequested filters: [Filter]) throws(Problem) {
+    do { try requireAccess(to: filters) } catch {
+      var problem = error
+      problem.refusedFilters = filters.filter { !allows(.subscribe, $0.bytes) }
+      throw problem
+    }
+  }
+
   /// Publishes a plain message. The result comes to `publishFinished` with the returned number.
   public func publish(_ payload: Bytes, to topic: Bytes) throws(Problem) -> UInt32 {
     let number = context.requestNumbers.next()

@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 public import ShardAPI
 
 /// Why a request was refused. The detail says what went wrong and what to do.
@@ -21,6 +21,10 @@ public struct Problem: Error {
   public var isBehind = false
   /// Only for publishes.
   public var outcome: PublishOutcome?
+  /// Only for subscriptions: the filters of the request that the client may not read.
+  public var refusedFilters: [Filter] = []
+  /// Only for a body that is too large: the most bytes that it may have.
+  public var sizeLimit: UInt32?
   /// Whether it is in the `RefusalLog`.
   public private(set) var isRecorded = false
 

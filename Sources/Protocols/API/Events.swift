@@ -49,7 +49,7 @@ final class Events {
     let worker = try parameters.workerOptions()
     try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.
-    try client.requireAccess(to: parameters.filters)
+    try client.requireAccess(toRequested: parameters.filters)
     try client.checkBudget(for: parameters.filters)
     let stream = try stream(for: request, parameters)
     if parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty,

@@ -230,9 +230,19 @@ extension JSONBuilder {
     member("status", Int(status.rawValue))
     member("detail", problem.detail)
     if let outcome = problem.outcome { member("outcome", outcome.rawValue) }
+    if let limit = problem.sizeLimit { member("limit", Int(limit)) }
+    member(refused: problem.refusedFilters)
     switch problem.cause {
     case .headMoved(let head), .topicClosed(let head): value("head") { $0.append(decimal: head.value) }
     default: break
+    }
+  }
+
+  /// Lists the filters for which a subscription is refused, so that its client can continue with the others.
+  public mutating func member(refused filters: [Filter]) {
+    guard !filters.isEmpty else { return }
+    array("topics") { json in
+      for filter in filters { json.member(nil, text: filter.bytes) }
     }
   }
 }

@@ -65,6 +65,10 @@ extension HTTPSession {
         guard !client.isClosed, client.session === self else { return offset }
         if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
         if offset < input.byteCount, !isPaused, client.yieldTurn() { return offset }
+      case .failure(.bodyTooLarge) where !hasFinalRequest:
+        // A head whose Content-Length is too large has been decoded, but is still in the input.
+        if bodyStarted == nil { rejectLargeBody(head: rest, client) } else { rejectLargeBody(head: headSpan, client) }
+        return input.byteCount
       case .failure(let failure):
         rejectMalformedRequest(failure, client)
         return input.byteCount
@@ -128,18 +132,38 @@ extension HTTPSession {
 
   /// Rejects a request that violates the protocol. The connection closes after the response, which follows all earlier
   /// ones.
-  func rejectMalformedRequest(_ failure: HTTPDecodeError, _ client: Client) {
+  func rejectMalformedRequest(
+    _ failure: HTTPDecodeError, sizeLimit: UInt32? = nil, origin: Bytes? = nil, _ client: Client
+  ) {
     edge.counters.protocolErrors += 1
     // Without a valid head, the address is still that of the proxy's previous request.
     if let proxy, bodyStarted == nil { client.address = proxy }
-    let problem = client.recorded(
+    var problem = client.recorded(
       Problem(Problem.Kind(rawValue: failure.status.rawValue) ?? .badRequest, "\(failure.explanation)"),
       topic: bodyStarted == nil ? Bytes() : requestedTopic)
+    problem.sizeLimit = sizeLimit
     if let publisher = bodyPublisher, !publisher.hasEnded {
       publisher.fail(problem)
       return finishPublishingBody(client)
     }
-    respondWithProblem(client, reserveResponse(ResponseOptions(connection: .close)), problem, as: failure.status)
+    var options = ResponseOptions(connection: .close)
+    options.origin = origin
+    respondWithProblem(client, reserveResponse(options), problem, as: failure.status)
+  }
+
+  /// Says how large a body may be, so that the client can divide it. A web page of another origin must be able to read
+  /// that too: it would otherwise see a failed network, and send the same body again.
+  private func rejectLargeBody(head span: RawSpan, _ client: Client) {
+    let allowance = bodyStarted == nil ? http.router.route(of: &head, span).bodyAllowance : route.bodyAllowance
+    let limit = UInt32(clamping: max(edge.clusterSettings.maximumMessage, allowance))
+    var origin: Bytes?
+    if case .allowed(let value) = decideOrigin(head: span) { origin = Bytes(value) }
+    rejectMalformedRequest(.bodyTooLarge, sizeLimit: limit, origin: origin, client)
+  }
+
+  private func decideOrigin(head span: RawSpan) -> OriginPolicy.Decision {
+    guard let origin = head.first(.origin) else { return .noOrigin }
+    return http.settings.origins.decide(origin: span.text(origin), host: head.authority.map { span.text($0) })
   }
 
   /// How the response to the current request must be sent. `examineRequest` adds the origin.
@@ -158,12 +182,10 @@ extension HTTPSession {
     let traits = route.traits
     try checkHost(client)
     var isRefusedOrigin = false
-    if let origin = head.first(.origin) {
-      switch http.settings.origins.decide(origin: span.text(origin), host: head.authority.map { span.text($0) }) {
-      case .noOrigin: break
-      case .allowed(let value): options.origin = Bytes(value)
-      case .refused: isRefusedOrigin = !traits.contains(.acceptsAnyOrigin)
-      }
+    switch decideOrigin(head: span) {
+    case .noOrigin: break
+    case .allowed(let value): options.origin = Bytes(value)
+    case .refused: isRefusedOrigin = !traits.contains(.acceptsAnyOrigin)
     }
     if edge.isDraining, traits.contains(.isLongLived) {
       throw Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")

@@ -150,6 +150,7 @@ extension WebSocketSession: ClientProtocol {
       json.member("code", error.code.description)
       json.member("detail", error.detail)
       if let outcome = error.outcome { json.member("outcome", outcome.rawValue) }
+      json.member(refused: error.refusedFilters)
     }
   }
 

@@ -113,7 +113,7 @@ extension WebSocketSession: Subscriber {
     guard refusal.cause == nil else { return sendError(client, OperationError(refusal), id: id) }
     let error =
       refusal.isAboutAccess
-      ? OperationError(code: "forbidden", detail: refusal.detail, refusal: nil)
+      ? OperationError(code: "forbidden", detail: refusal.detail, refusal: nil, refusedFilters: refusal.refusedFilters)
       : OperationError(code: "too-many", detail: refusal.detail, refusal: nil)
     sendError(client, error, id: id)
   }

@@ -114,6 +114,8 @@ struct OperationError {
   var outcome: PublishOutcome?
   /// What it is recorded as; nil if the edge has done that, or if nothing was refused.
   var refusal: RefusalReason? = .invalid
+  /// Only for subscriptions.
+  var refusedFilters: [Filter] = []
 }
 
 extension OperationError {

@@ -1,6 +1,8 @@
 """Every way to publish over HTTP, and what is stored."""
 
 import base64
+import contextlib
+import http.client
 import json
 import re
 import time
@@ -148,6 +150,20 @@ class Publishing(NodeTest):
         """A message larger than --max-message is refused with 413 and not published"""
         self.assert_problem(self.fetch("POST", "/v1/topics/large", body=b"x" * ((1 << 20) + 1)), 413)
         self.assertEqual(self.history("large")["events"], [])
+
+    def test_limit_is_told(self):
+        """The refusal of a large body has the limit, and a page of an allowed origin can read it"""
+        length, chunks = (("Content-Length", str(2 << 20)), b""), (("Transfer-Encoding", "chunked"), b"200000\r\n")
+        for (name, value), body in (length, chunks):
+            for origin, allowed in [("http://localhost:3000",) * 2, ("https://other.example", None)]:
+                with contextlib.closing(http.client.HTTPConnection("127.0.0.1", self.port, timeout=30)) as connection:
+                    connection.putrequest("POST", "/v1/publish")
+                    connection.putheader("Origin", origin)
+                    connection.putheader(name, value)
+                    connection.endheaders(body)
+                    response = connection.getresponse()
+                    self.assertEqual((response.status, json.load(response)["limit"]), (413, 1 << 20))
+                    self.assertEqual(response.getheader("Access-Control-Allow-Origin"), allowed)
 
     def test_headers(self):
         """Headers set event type, content type and acknowledgement. Invalid ones are refused by name"""

@@ -185,6 +185,27 @@ def test_consumer(edge):
     ]
 
 
+def test_refused_filters(edge):
+    """A refusal lists the filters of the request that are refused, and never those of a consumer that it does not name"""
+    filters, proof = ["no/1", "yes", "no/#", 'no/"2"'], grant("di", "yes")
+    refused = [each for each in filters if each != "yes"]
+    for accept in ("application/json", "text/event-stream"):
+        body = json.dumps({"topics": filters})
+        status, _, answer = edge.request("POST", "/v1/events", body, headers("di", proof) | {"Accept": accept})
+        assert (status, json.loads(answer)["topics"]) == (403, refused)
+    socket = connect(edge, "di")
+    for more in ({}, {"consumer": "new"}):
+        socket.send({"op": "subscribe", "id": "many", "topics": filters, "grant": proof, **more})
+        assert socket.message("error")["topics"] == refused
+
+    assert edge.get("/v1/events?topic=yes&consumer=stored", headers("di", proof))[0] == 200
+    status, _, answer = edge.get("/v1/events?consumer=stored", headers("di"))
+    assert status == 403 and "topics" not in json.loads(answer)
+    socket = connect(edge, "di")
+    socket.send({"op": "subscribe", "id": "stored", "consumer": "stored"})
+    assert socket.message("error").keys() == {"op", "id", "code", "detail"}
+
+
 def test_bad_grants(cluster, edge):
     """Each bad grant gets a typed error with its reason, and the other subscription of the connection continues"""
     socket = connect(edge, "cy")

@@ -94,7 +94,7 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   func check(_ filters: [Filter], as name: String, hasStoredCursor: Bool) throws(Problem) {
-    try connection.requireAccess(to: filters)
+    try connection.requireAccess(toRequested: filters)
     if cursors.contains(subscription: name) { throw Problem(.conflict, "A subscription with this name exists.") }
     if hasStoredCursor, cursors.count(where: { $0.storedCursor != nil }) >= Self.maximumStoredCursors {
       throw connection.recordLimit(
