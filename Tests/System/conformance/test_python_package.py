@@ -1,5 +1,7 @@
 """The Python library has correct types, and its wheel works."""
 
+import ast
+import graphlib
 import inspect
 import os
 import pathlib
@@ -47,6 +49,15 @@ class PackageTests(unittest.TestCase):
     def test_types(self):
         """Python: the library passes mypy --strict"""
         self.run_module("mypy", "--strict", "--cache-dir", ROOT / ".build" / "mypy", "tidings")
+
+    def test_no_import_cycle(self):
+        """Python: no two modules import each other, not even for their types"""
+        imports = {
+            file.stem: {each.module for each in ast.walk(ast.parse(file.read_text())) if getattr(each, "level", 0)}
+            for file in (PYTHON_CLIENT / "tidings").glob("*.py")
+        }
+        self.assertIn("_transport", imports["_client"])
+        graphlib.TopologicalSorter(imports).prepare()
 
     def test_same_interface(self):
         """Python: the plain client has the methods, parameters and defaults of the one for asyncio"""

@@ -194,6 +194,12 @@ class Balancer(socketserver.ThreadingTCPServer):
         self.loses = None  # The connection is closed in place of a response that contains these bytes.
         self.reading = set()  # the connections that have a stream, or a request without a response
         self.connections = set()
+        self.edit = lambda data: data  # sees each piece of a response, and returns what the client gets
+        self.silent = set()
+
+    def silence(self):
+        """Loses everything on the present connections without closing them, like a network that has changed."""
+        self.silent = set(self.connections)
 
     def cut(self):
         for connection in list(self.connections):
@@ -223,9 +229,11 @@ class Balancer(socketserver.ThreadingTCPServer):
             data = source.recv(262_144)
             if not data or (source is server and self.loses and self.loses in data):
                 return
+            if client in self.silent:
+                continue
             if source is client:
                 is_stream |= b"text/event-stream" in data or b"/v1/ws" in data
                 self.reading.add(client)
             elif not is_stream:
                 self.reading.discard(client)
-            target.sendall(data)
+            target.sendall(data if source is client else self.edit(data))

@@ -14,8 +14,8 @@ T = TypeVar("T")
 _loops: dict[int, asyncio.AbstractEventLoop] = {}
 
 
-class _Executor(concurrent.futures.ThreadPoolExecutor):
-    """Resolves names and calls token functions. The default executor refuses that once the main thread has ended."""
+class ThreadForEachCall(concurrent.futures.ThreadPoolExecutor):
+    """Resolves names and calls the application. The default executor refuses that once the main thread has ended."""
 
     def submit(self, function: Callable[..., T], /, *arguments: Any, **options: Any) -> concurrent.futures.Future[T]:
         def run() -> None:
@@ -33,7 +33,7 @@ class _Executor(concurrent.futures.ThreadPoolExecutor):
 def background_loop() -> asyncio.AbstractEventLoop:
     if os.getpid() not in _loops:
         loop = asyncio.new_event_loop()
-        loop.set_default_executor(_Executor())
+        loop.set_default_executor(ThreadForEachCall())
         if _loops.setdefault(os.getpid(), loop) is loop:
             threading.Thread(target=loop.run_forever, name="tidings", daemon=True).start()
         else:

@@ -10,10 +10,11 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ._background import block_on
 from ._client import AsyncClient
-from ._messages import REVERTED, Gap, Message
+from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, PlainLoad, as_change, checked_cursor
+from ._messages import Gap, Message
 from ._publishing import Published
 from ._runs import START_WITHIN, Run
-from ._subscription import RELOAD_PAUSE, AsyncSubscription, OnRefused
+from ._subscription import AsyncSubscription, OnRefused
 from ._transport import OnRetry
 from ._users import Disconnected, Presence
 from ._writing import LEASE, WAIT, Relayed, RunWriter
@@ -157,13 +158,26 @@ class Client:
             )
         )
 
-    def follow(self, filters: str | Sequence[str], load: Callable[[], str]) -> Iterator[Message]:
-        """Yields the messages after the state that `load` has fetched. See `AsyncClient.follow`."""
+    def follow(
+        self, filters: str | Sequence[str], load: Callable[[], str], *, load_timeout: float | None = LOAD_TIMEOUT
+    ) -> Iterator[Message]:
+        """Yields the messages after the state that `load` has fetched. See `AsyncClient.follow`.
+
+        `load` runs on a thread of its own, so that it can be called again if it hangs. With `load_timeout=None`, it runs on the
+        calling thread, and you get all its exceptions.
+        """
+        plain_load = PlainLoad(load)
         while True:
-            for item in self.subscribe(filters, cursor=load()):
-                if isinstance(item, Gap) or item.type == REVERTED:
+            if load_timeout is None:
+                subscription = self.subscribe(filters, cursor=checked_cursor(load()))
+            else:
+                subscription = Subscription(
+                    block_on(self._client._subscribe_after_load(filters, plain_load, load_timeout))
+                )
+            for item in subscription:
+                if not (change := as_change(item)) or plain_load.is_overtaken:
                     break
-                yield item
+                yield change
             else:
                 return
             time.sleep(RELOAD_PAUSE)

@@ -4,20 +4,18 @@ import asyncio
 import contextlib
 import datetime
 import inspect
-import math
-import secrets
 import ssl
 from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
 
 from ._background import bound_to, in_background
-from ._errors import TidingsError
+from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
 from ._history import delete_topic, read_history, remove_message
-from ._messages import REVERTED, Gap, Message
+from ._messages import Message
 from ._polling import Poller
-from ._publishing import Properties, Published, Publisher, encode
+from ._publishing import Draft, Properties, Published, Publisher, new_key
 from ._runs import START_WITHIN, Run, read_run
-from ._subscription import RELOAD_PAUSE, AsyncSubscription, OnRefused
+from ._subscription import AsyncSubscription, OnRefused
 from ._tokens import Token, as_list, name_of
 from ._transport import OnRetry, Transport
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
@@ -50,15 +48,8 @@ class AsyncClient:
         self._publisher = Publisher(self._transport)
         self._poller = Poller(self._transport)
         self._writers: Writers | None = None
-        self._connect_writers: Callable[[asyncio.AbstractEventLoop], AsyncClient] = lambda loop: AsyncClient(
-            urls,
-            token=bound_to(loop, token),
-            auth=auth,
-            tls=tls,
-            timeout=timeout,
-            retry_for=RETRY_ROUND,
-            grants=bound_to(loop, grants),
-            on_retry=on_retry,
+        self._connect_writers: Callable[[asyncio.AbstractEventLoop], Transport] = lambda loop: Transport(
+            urls, bound_to(loop, token), auth, tls, timeout, RETRY_ROUND, bound_to(loop, grants), on_retry
         )
 
     async def __aenter__(self) -> "AsyncClient":
@@ -102,30 +93,23 @@ class AsyncClient:
         With `stored=False`, the message only reaches subscribers that are waiting now, and a repeated attempt can deliver it twice.
         `close` and `lease` need the permission `manage`.
         Subscribers on every transport get `properties` (such as `traceparent`), `response_topic` and `correlation_data`.
+        With OpenTelemetry, the message has the `traceparent` of the current span, unless you pass one.
         """
-        payload, default_type = encode(data)
-        key = secrets.token_hex(16) if key is None else key
-        fields: dict[str, str | bool | None] = {
-            "datacontenttype": content_type or default_type,
-            "key": key,
-            "type": type or None,
-            "ifMatch": if_match,
-            "ttl": _duration(ttl),
-            "lease": _duration(lease),
-            "retain": retain or None,
-            "close": close or None,
-            "stored": None if stored else False,
-        }
-        try:
-            return await self._publisher.publish(
-                topic,
-                payload,
-                {name: value for name, value in fields.items() if value is not None},
-                Properties(properties or {}, response_topic, correlation_data),
-            )
-        except TidingsError as error:
-            error.key = key
-            raise
+        draft = Draft(
+            topic,
+            data,
+            type=type,
+            content_type=content_type,
+            key=new_key() if key is None else key,
+            ttl=ttl,
+            retain=retain,
+            if_match=if_match,
+            close=close,
+            lease=lease,
+            stored=stored,
+            properties=Properties(properties or {}, response_topic, correlation_data),
+        )
+        return await self._publisher.publish(draft)
 
     async def subscribe(
         self,
@@ -159,20 +143,34 @@ class AsyncClient:
         await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
         return subscription
 
-    async def follow(self, filters: str | Sequence[str], load: Callable[[], Awaitable[str]]) -> AsyncIterator[Message]:
+    async def follow(
+        self,
+        filters: str | Sequence[str],
+        load: Callable[[], Awaitable[str]],
+        *,
+        load_timeout: float | None = LOAD_TIMEOUT,
+    ) -> AsyncIterator[Message]:
         """Yields the messages after the state that `load` has fetched, and calls it again after a gap.
 
         `load` returns a cursor: that of `tidings.cursor()` in PostgreSQL, or else that of a subscription which it has begun before
-        it loads. With the latter, messages can repeat what the state already has.
+        it loads. With the latter, messages can repeat what the state already has. If it raises a network error, or is cancelled
+        after `load_timeout` seconds, `on_retry` is told and it is called again.
         """
         while True:
-            async for item in await self.subscribe(filters, cursor=await load()):
-                if isinstance(item, Gap) or item.type == REVERTED:
+            async for item in await self._subscribe_after_load(filters, load, load_timeout):
+                if not (change := as_change(item)):
                     break
-                yield item
+                yield change
             else:
                 return
             await asyncio.sleep(RELOAD_PAUSE)
+
+    async def _subscribe_after_load(
+        self, filters: str | Sequence[str], load: Callable[[], Awaitable[str]], timeout: float | None
+    ) -> AsyncSubscription:
+        return await subscribe_after_load(
+            self._transport, load, timeout, lambda cursor: self.subscribe(filters, cursor=cursor)
+        )
 
     async def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
         """Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first.
@@ -271,10 +269,6 @@ class AsyncClient:
         It needs `server`, and closes only connections that use topics which this client may manage.
         """
         return await disconnect(self._transport, name_of(user))
-
-
-def _duration(seconds: float | None) -> str | None:
-    return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
 
 
 @contextlib.asynccontextmanager

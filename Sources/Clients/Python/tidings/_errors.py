@@ -29,6 +29,9 @@ class AuthenticationError(TidingsError):
 class ForbiddenError(TidingsError):
     """Neither the token, a grant nor a rule allows the request."""
 
+    topics: tuple[str, ...] = ()
+    """For a subscription: its filters that are refused. It is empty if the node has not listed them."""
+
 
 class InvalidRequestError(TidingsError):
     """A topic, filter, cursor or option is not valid, or the message is too large."""

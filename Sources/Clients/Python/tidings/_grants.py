@@ -5,8 +5,9 @@ import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 from typing import Literal
 
+from ._callbacks import call, within_deadline
 from ._messages import matches
-from ._tokens import Spawn, call, claims_of, renewal_time
+from ._tokens import Spawn, claims_of, renewal_time
 
 MAX_GRANTS = 100_000  # that a client keeps; it then forgets the oldest
 MAX_TOPICS = 500  # in one call of the function; web frameworks accept bodies of about 100 kB
@@ -67,7 +68,7 @@ class GrantCache:
         if self._collecting and self._collecting[0] is topics:
             self._collecting = None
         try:
-            answer = await asyncio.wait_for(call(self._function, list(topics)), self._timeout) or {}
+            answer = await within_deadline("grants", call(self._function, list(topics)), self._timeout) or {}
         finally:
             for topic in topics:
                 del self._calls[topic]

@@ -6,7 +6,7 @@ from typing import Any
 import httpx
 
 from ._errors import PositionGoneError
-from ._messages import CLOSED, Message, decode_message, parse_cursor
+from ._messages import CLOSED, Message, decode_json, decode_message, parse_cursor
 from ._transport import Transport
 
 
@@ -42,7 +42,7 @@ def _was_present(response: httpx.Response) -> bool:
 
 
 def _decode(response: httpx.Response) -> tuple[list[Message], str | None]:
-    page: dict[str, Any] = response.json()
+    page: dict[str, Any] = decode_json(response)
     cluster = parse_cursor(page["cursor"])[0] if page["events"] else ""
     return [
         decode_message(event, f"v1~{cluster}~{event['position']}")

@@ -3,6 +3,7 @@
 import base64
 import dataclasses
 import datetime
+import json
 import re
 import string
 from typing import Any
@@ -11,7 +12,7 @@ import httpx
 
 CLOSED = "tidings.closed"
 REVERTED = "tidings.reverted"
-KNOWN = "~known"  # What follows it in a cursor is only for the node.
+NOTES = re.compile(r"~(?!db-)[a-z]")  # The rest of a cursor, from its first word on, is only for the node.
 DIGITS = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"  # of a packed cursor
 
 
@@ -42,7 +43,7 @@ class Message:
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Gap:
-    """Messages are missing. The subscription continues with the next available one."""
+    """Messages may be missing. The subscription continues with the next available one. A gap can be repeated."""
 
     reason: str
     """`expired`, `deleted`, `foreign` or `future`."""
@@ -50,18 +51,21 @@ class Gap:
     """The number of missing messages, if the node knows it."""
     cursor: str
     """Subscribe with this cursor to continue after this gap."""
+    topics: tuple[str, ...] = ()
+    """The filters of the subscription that may have lost messages."""
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class Page:
     """The response to a poll."""
 
-    events: list[Any]
+    messages: list[Message]
+    """Like the gap, they have no cursor yet."""
     cursor: str
-    gap: Any
+    gap: Gap | None
     is_closed: bool
     size: int
-    origins: dict[str, str]
+    origins: dict[int, tuple[int, int]]
     """The position at which a shard has split from another one, by its number."""
 
 
@@ -84,53 +88,73 @@ class Snapshot:
         return source == own and row <= last_row and 0 < transaction < end and end - transaction not in unfinished
 
 
+def decode_json(response: httpx.Response) -> Any:
+    """Python refuses an integer of thousands of digits. One such payload must not stop everybody who reads its topic."""
+    try:
+        return response.json()
+    except ValueError:
+        return json.loads(response.content, parse_int=_int_or_infinity)
+
+
+def _int_or_infinity(digits: str) -> float:
+    try:
+        return int(digits)
+    except ValueError:
+        return float(digits)
+
+
 def decode_page(response: httpx.Response) -> Page:
-    page: Any = (
-        {"events": [], "cursor": response.headers["Tidings-Cursor"]} if response.status_code == 204 else response.json()
-    )
+    """Checks the whole response, so that a malformed one moves no cursor."""
+    is_empty = response.status_code == 204
+    page: Any = {"events": [], "cursor": response.headers["Tidings-Cursor"]} if is_empty else decode_json(response)
+    parse_cursor(page["cursor"])
+    gap = page.get("gap")
     return Page(
-        page["events"],
+        [decode_message(event, "") for event in page["events"]],
         page["cursor"],
-        page.get("gap"),
+        Gap(gap["reason"], gap.get("skipped"), "", tuple(gap.get("topics", ()))) if gap else None,
         page.get("closed", False),
         len(response.content),
-        page.get("origins", {}),
+        {int(shard): parse_position(origin) for shard, origin in page.get("origins", {}).items()},
     )
 
 
-def items_of(events: list[Any], cursor: str, origins: dict[str, str]) -> tuple[str, list[Message]]:
-    """Returns the cursor before these events, and their messages. Only the cursor after them is known, so the others are calculated backwards."""
-    reached, mark, known = cursor.partition(KNOWN)
+def with_cursors(
+    messages: list[Message], cursor: str, origins: dict[int, tuple[int, int]]
+) -> tuple[str, list[Message]]:
+    """Returns the cursor before these messages, and each of them with its own. They are calculated backwards from the last."""
+    reached, notes = split_notes(cursor)
     version, cluster, *positions = reached.split("~")
     # A packed part stays the first one. The positions that are added after it replace its own.
     by_shard = {position.split(".")[0]: position for position in positions}
-    messages = []
-    for index in reversed(range(len(events))):
-        event = events[index]
-        messages.append(decode_message(event, cursor))
-        if event.get("retained"):
+    result = []
+    for index in reversed(range(len(messages))):
+        message = messages[index]
+        result.append(dataclasses.replace(message, cursor=cursor))
+        if message.retained:
             # Current values have no order. A subscription that ends among them must read all of them again.
             cursor = ""
-        elif "position" in event and (index == 0 or events[index - 1].get("position") != event["position"]):
+        elif message.position and (index == 0 or messages[index - 1].position != message.position):
             # An unstored message has no position, and `tidings.closed` shares that of the last message.
-            shard, offset = event["position"].split(".")
-            for heir in heirs_of(shard, int(offset), origins):
-                by_shard[heir] = f"{heir}.{int(offset) - 1}"
-            cursor = cursor and "~".join([version, cluster, *by_shard.values()]) + mark + known
-    return cursor, messages[::-1]
+            shard, offset = parse_position(message.position)
+            for heir in heirs_of(shard, offset, origins):
+                by_shard[str(heir)] = f"{heir}.{offset - 1}"
+            cursor = cursor and "~".join([version, cluster, *by_shard.values()]) + notes
+    return cursor, result[::-1]
 
 
-def heirs_of(shard: str, offset: int, origins: dict[str, str]) -> list[str]:
+def heirs_of(shard: int, offset: int, origins: dict[int, tuple[int, int]]) -> list[int]:
     """Returns the shards that can have the message at this position: its own, and those that have split from it since."""
     heirs = [shard]
-    for child, origin in origins.items():
-        parent, inherited = origin.split(".")
-        if parent in heirs and offset <= int(inherited):
+    for child, (parent, inherited) in origins.items():
+        if parent in heirs and offset <= inherited:
             heirs.append(child)
     return heirs
 
 
 def decode_message(event: dict[str, Any], cursor: str) -> Message:
+    if "position" in event:
+        parse_position(event["position"])
     correlation_data = event["correlationData"].encode() if "correlationData" in event else None
     if "correlationData_base64" in event:
         correlation_data = base64.b64decode(event["correlationData_base64"])
@@ -150,14 +174,25 @@ def decode_message(event: dict[str, Any], cursor: str) -> Message:
     )
 
 
+def parse_position(position: str) -> tuple[int, int]:
+    shard, offset = position.split(".")
+    return int(shard), int(offset)
+
+
+def split_notes(cursor: str) -> tuple[str, str]:
+    """Returns the positions, and the node's notes. These keep it from repeating a gap, so they go back to it unchanged."""
+    start = found.start() if (found := NOTES.search(cursor, cursor.index("~") + 1)) else len(cursor)
+    return cursor[:start], cursor[start:]
+
+
 def parse_cursor(cursor: str) -> tuple[str, dict[int, int]]:
     """Returns the cluster, and the offset in each shard."""
-    _, cluster, *parts = cursor.partition(KNOWN)[0].split("~")
+    _, cluster, *parts = split_notes(cursor)[0].split("~")
     offsets = {}
     for part in (part for part in parts if not part.startswith("db-")):
         if "." in part:
-            shard, offset = part.split(".")
-            offsets[int(shard)] = int(offset)
+            shard, offset = parse_position(part)
+            offsets[shard] = offset
             continue
         # Many offsets are one part: `FIRST-WIDTH`, then WIDTH digits for each shard. They are its offset plus one, or 0 if it is missing.
         first, packed = part.split("-", 1)

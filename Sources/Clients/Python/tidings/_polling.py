@@ -10,7 +10,19 @@ import math
 from typing import Any
 
 from ._errors import AuthenticationError, ForbiddenError, InvalidRequestError
-from ._messages import CLOSED, Gap, Message, Page, decode_page, format_cursor, items_of, matches, parse_cursor
+from ._messages import (
+    CLOSED,
+    Gap,
+    Message,
+    Page,
+    decode_page,
+    format_cursor,
+    matches,
+    parse_cursor,
+    parse_position,
+    split_notes,
+    with_cursors,
+)
 from ._transport import SharedGrantError, Transport
 
 WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
@@ -30,6 +42,8 @@ class Inbox:
         self.items: collections.deque[Message | Gap] = collections.deque()
         self.end = ""
         """The cursor after the items. In a shared poll, `SharedPoll.settle` brings it up to date."""
+        self.notes = ""
+        """What the node has noted in the last cursor that it made for these filters."""
         self.last_split = 0
         """Cursors from before and after a split name different shards, so they cannot share a poll."""
         self.is_closed = False
@@ -52,21 +66,18 @@ class Poller:
             "POST", "/v1/events", decode_page, body={"topics": filters, **parameters}, topics=filters, forever=forever
         )
 
-    async def refusal_of(self, filters: list[str], forever: bool) -> ForbiddenError | None:
-        """Asks whether the client may read these filters, with the token and the grants that it has."""
-        try:
-            await self.transport.request(
-                "POST",
-                "/v1/events",
-                decode_page,
-                body={"topics": filters, "limit": 1},
-                topics=filters,
-                renews="nothing",
-                forever=forever,
-            )
-        except ForbiddenError as error:
-            return error
-        return None
+    async def try_each(self, filters: list[str], forever: bool) -> dict[str, ForbiddenError]:
+        """Returns the filters that are refused. A node does not list them if one of the grants is bad, or if it is 0.3.0."""
+        refusals = {}
+        for filter in filters:
+            body = {"topics": [filter], "limit": 1}
+            try:
+                await self.transport.request(
+                    "POST", "/v1/events", decode_page, body=body, topics=[filter], renews="nothing", forever=forever
+                )
+            except ForbiddenError as error:
+                refusals[filter] = error
+        return refusals
 
     def join(self, inbox: Inbox) -> None:
         cluster, offsets = parse_cursor(inbox.end)
@@ -132,7 +143,12 @@ class SharedPoll:
         if (offsets := self._members.get(inbox)) is not None:
             for shard, offset in offsets.items():
                 offsets[shard] = max(offset, self._offsets[shard])
-            inbox.end = format_cursor(self.cluster, offsets)
+            inbox.end = format_cursor(self.cluster, offsets) + inbox.notes
+
+    @property
+    def _only_member(self) -> Inbox | None:
+        """The notes of one subscription could hide the gap of another. Without them, a gap only dissolves the poll."""
+        return next(iter(self._members)) if len(self._members) == 1 else None
 
     def _remove(self, inbox: Inbox) -> None:
         self.settle(inbox)
@@ -172,8 +188,8 @@ class SharedPoll:
             except SharedGrantError:
                 return self._dissolve()
             except (AuthenticationError, ForbiddenError, InvalidRequestError) as error:
-                if len(self._members) == 1 and not self._joining:
-                    self._wake(next(iter(self._members)), error)
+                if (only := self._only_member) and not self._joining:
+                    self._wake(only, error)
                 elif isinstance(
                     error, InvalidRequestError
                 ):  # Each member was accepted alone, so they are too many together.
@@ -209,9 +225,10 @@ class SharedPoll:
     async def _request(self, wait: int) -> Page | None:
         """Returns `None` if new members have interrupted the request."""
         transport = self._poller.transport
+        notes = only.notes if (only := self._only_member) else ""
         query = {
             "topics": list(self._by_filter),
-            "cursor": format_cursor(self.cluster, self._offsets),
+            "cursor": format_cursor(self.cluster, self._offsets) + notes,
             "newest": self._newest,
             "wait": wait,
         }
@@ -223,7 +240,7 @@ class SharedPoll:
                 decode_page,
                 body=query,
                 topics=list(self._by_filter),
-                renews="all" if len(self._members) == 1 else "token",
+                renews="all" if only else "token",
                 wait=wait,
                 forever=True,
                 takes_turns=False,
@@ -240,14 +257,16 @@ class SharedPoll:
             request.cancel()
 
     def _dispatch(self, page: Page) -> None:
-        received: dict[Inbox, list[Any]] = {}
-        for event in page.events:
-            filters = [event["topic"], *(filter for filter in self._wildcards if matches(filter, event["topic"]))]
+        received: dict[Inbox, list[Message]] = {}
+        for message in page.messages:
+            filters = [message.topic, *(filter for filter in self._wildcards if matches(filter, message.topic))]
             # An unstored message has no position.
-            shard, offset = map(int, event["position"].split(".")) if "position" in event else (-1, 1)
+            shard, offset = parse_position(message.position) if message.position else (-1, 1)
             for inbox in {inbox for filter in filters for inbox in self._by_filter.get(filter, ())}:
                 if offset > self._members[inbox].get(shard, 0):
-                    received.setdefault(inbox, []).append(event)
+                    received.setdefault(inbox, []).append(message)
+        if only := self._only_member:
+            only.notes = split_notes(page.cursor)[1]
         reached = parse_cursor(page.cursor)[1]
         new_shards = reached.keys() - self._offsets.keys()
         for shard in new_shards:
@@ -255,13 +274,13 @@ class SharedPoll:
                 offsets[shard] = 0
         for shard, offset in reached.items():
             self._offsets[shard] = max(offset, self._offsets.get(shard, 0))
-        for inbox, events in received.items():
+        for inbox, messages in received.items():
             self.settle(inbox)
-            inbox.backlog = (inbox.backlog if inbox.items else 0) + page.size * len(events) // len(page.events)
-            inbox.items.extend(items_of(events, inbox.end, page.origins)[1])
+            inbox.backlog = (inbox.backlog if inbox.items else 0) + page.size * len(messages) // len(page.messages)
+            inbox.items.extend(with_cursors(messages, inbox.end, page.origins)[1])
             self._wake(inbox)
             if inbox.backlog >= MAX_BACKLOG or any(
-                event.get("type") == CLOSED and event["topic"] in inbox.filters for event in events
+                message.type == CLOSED and message.topic in inbox.filters for message in messages
             ):
                 self._remove(inbox)
         # After a split, each member finds out alone which shards it needs.

@@ -8,6 +8,8 @@ import contextvars
 import copy
 import dataclasses
 import json
+import math
+import secrets
 import urllib.parse
 from collections.abc import Mapping, Sequence
 from typing import Any
@@ -15,6 +17,7 @@ from typing import Any
 import httpx
 
 from ._errors import ForbiddenError, InvalidRequestError, TidingsError
+from ._tracing import untraced, with_trace
 from ._transport import Credentials, Transport, refusal
 
 MAX_BATCH = 262_144  # bytes in one request, until a node or a proxy refuses that as too large
@@ -35,6 +38,10 @@ HEADERS = {
     "close": "Tidings-Close",
     "stored": "Tidings-Stored",
 }
+
+
+def new_key() -> str:
+    return secrets.token_hex(16)
 
 
 def encode(data: object) -> tuple[bytes, str]:
@@ -60,9 +67,9 @@ class Published:
 class Properties:
     """What travels beside the data of a message."""
 
-    named: Mapping[str, str | Sequence[str]]
-    response_topic: str | None
-    correlation_data: bytes | None
+    named: Mapping[str, str | Sequence[str]] = dataclasses.field(default_factory=dict, hash=False)
+    response_topic: str | None = None
+    correlation_data: bytes | None = None
 
     def fields(self) -> dict[str, object]:
         fields: dict[str, object] = {"properties": dict(self.named)} if self.named else {}
@@ -79,6 +86,39 @@ class Properties:
         if self.correlation_data is not None:
             headers["Tidings-Correlation-Data"] = urllib.parse.quote(self.correlation_data)
         return headers
+
+
+@dataclasses.dataclass(frozen=True, slots=True)
+class Draft:
+    """The arguments of `AsyncClient.publish`. Publishing the same draft again stores no second message."""
+
+    topic: str
+    data: object
+    type: str | None = None
+    content_type: str | None = None
+    key: str = dataclasses.field(default_factory=new_key)
+    ttl: float | None = None
+    retain: bool = False
+    if_match: str | None = None
+    close: bool = False
+    lease: float | None = None
+    stored: bool = True
+    properties: Properties = Properties()
+
+    def fields(self, default_type: str) -> dict[str, str | bool]:
+        """Returns those of an event in a batch."""
+        fields: dict[str, str | bool | None] = {
+            "datacontenttype": self.content_type or default_type,
+            "key": self.key,
+            "type": self.type or None,
+            "ifMatch": self.if_match,
+            "ttl": _duration(self.ttl),
+            "lease": _duration(self.lease),
+            "retain": self.retain or None,
+            "close": self.close or None,
+            "stored": None if self.stored else False,
+        }
+        return {name: value for name, value in fields.items() if value is not None}
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
@@ -111,10 +151,19 @@ class Publisher:
         self._max_batch = MAX_BATCH
         self._queues: dict[_Route, tuple[collections.deque[_Waiting], asyncio.Task[None]]] = {}
 
-    async def publish(
+    async def publish(self, draft: Draft) -> Published:
+        payload, default_type = encode(draft.data)
+        # The request is shared with other callers, so the trace must travel in the message.
+        properties = dataclasses.replace(draft.properties, named=with_trace(draft.properties.named))
+        try:
+            return await self._publish(draft.topic, payload, draft.fields(default_type), properties)
+        except TidingsError as error:
+            error.key = draft.key
+            raise
+
+    async def _publish(
         self, topic: str, payload: bytes, fields: dict[str, str | bool], properties: Properties
     ) -> Published:
-        """`fields` are those of an event in a batch."""
         for name, value in fields.items():
             # A batch would accept more than headers do, and the size of a message must not decide what is valid.
             if isinstance(value, str) and (not value or value != value.strip() or "\n" in value or "\r" in value):
@@ -215,15 +264,16 @@ class Publisher:
             route.token, tuple(dict.fromkeys(grant for waiting in batch for grant in waiting.grants))
         )
         try:
-            outcomes = await self._transport.send(
-                route.url,
-                credentials,
-                "POST",
-                BATCH_PATH,
-                decode,
-                body=body,
-                headers={"Content-Type": "application/x-ndjson"},
-            )
+            with untraced():
+                outcomes = await self._transport.send(
+                    route.url,
+                    credentials,
+                    "POST",
+                    BATCH_PATH,
+                    decode,
+                    body=body,
+                    headers={"Content-Type": "application/x-ndjson"},
+                )
         except Exception as error:
             if isinstance(error, TidingsError) and error.status == 413:
                 self._max_batch = min(self._max_batch, len(body) // 2)
@@ -239,6 +289,10 @@ class Publisher:
                 waiting.result.set_exception(outcome)
             else:
                 waiting.result.set_result(outcome)
+
+
+def _duration(seconds: float | None) -> str | None:
+    return None if seconds is None else f"{math.ceil(seconds * 1000)}ms"
 
 
 def _copy(error: Exception) -> Exception:

@@ -9,7 +9,7 @@ from typing import Any, Literal
 import httpx
 
 from ._errors import UnavailableError
-from ._messages import CLOSED, Gap, Message
+from ._messages import CLOSED, Gap, Message, decode_json
 from ._subscription import AsyncSubscription
 from ._transport import Transport
 
@@ -51,6 +51,8 @@ class Run:
     pieces: tuple[Piece, ...] = ()
     reason: str | None = None
     """Why it has failed or expired."""
+    lost: bool = False
+    """Whether it has failed because the node heard no more from the producer. The work itself may have succeeded."""
 
     @property
     def text(self) -> str:
@@ -70,7 +72,9 @@ def _with_message(run: Run, message: Message) -> Run:
         return Run("stopped", run.pieces)
     if message.type == "failed":
         # The node writes no reason when a lease runs out.
-        return Run("failed", run.pieces, str(message.data or DISAPPEARED))
+        if message.data in (None, ""):
+            return Run("failed", run.pieces, DISAPPEARED, lost=True)
+        return Run("failed", run.pieces, str(message.data))
     piece = Piece(message.type or ("text" if is_text else "data"), message.data)
     is_joined = is_text and piece.type in JOINED
     if piece.type.startswith("tidings.") or (is_joined and not piece.data):
@@ -117,7 +121,7 @@ async def read_run(
 async def _may_be_stored(transport: Transport, topic: str) -> bool:
     def decode(response: httpx.Response) -> bool:
         # A shard without a leader may lack the newest messages.
-        return bool(response.json()["events"]) or "Tidings-Behind" in response.headers
+        return bool(decode_json(response)["events"]) or "Tidings-Behind" in response.headers
 
     return await transport.request("GET", _newest_path(topic), decode, topics=[topic], forever=True)
 
@@ -128,7 +132,9 @@ async def queued_at(transport: Transport, topic: str) -> str | None:
     def decode(response: httpx.Response) -> str | None:
         if "Tidings-Behind" in response.headers:
             raise UnavailableError(f"The shard of {topic} has no leader.")
-        return next((event["position"] for event in response.json()["events"] if event.get("type") == QUEUED), None)
+        return next(
+            (event["position"] for event in decode_json(response)["events"] if event.get("type") == QUEUED), None
+        )
 
     return await transport.request("GET", _newest_path(topic), decode, topics=[topic])
 

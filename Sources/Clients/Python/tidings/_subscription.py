@@ -12,13 +12,12 @@ import weakref
 from collections.abc import Callable
 
 from ._errors import ForbiddenError, InvalidRequestError
-from ._messages import CLOSED, Gap, Message, Snapshot, items_of
+from ._messages import CLOSED, Gap, Message, Snapshot, split_notes, with_cursors
 from ._polling import Inbox, Poller
 
 RECENT = (
     1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
 )
-RELOAD_PAUSE = 1  # seconds before `follow` loads again, because the next cursor can have a gap too
 FULL_EVENTS = 1_000  # a node ends a response after this many events
 LARGE_PAGE = 262_144  # bytes. A node also ends a response before the event that would exceed 1 MiB, so this one or the next is large
 
@@ -35,11 +34,11 @@ class AsyncSubscription:
         self,
         poller: Poller,
         filters: list[str],
-        consumer: str | None,
-        include_closed: bool,
-        timeout: float | None,
-        newest: bool,
-        on_refused: OnRefused | None,
+        consumer: str | None = None,
+        include_closed: bool = False,
+        timeout: float | None = None,
+        newest: bool = False,
+        on_refused: OnRefused | None = None,
     ) -> None:
         if on_refused and consumer is not None:
             raise InvalidRequestError(
@@ -85,13 +84,13 @@ class AsyncSubscription:
     async def _start(self, start: dict[str, object]) -> None:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.
         consumer = {} if self._consumer is None else {"consumer": self._consumer, "ack": "explicit"}
-        self.cursor = str(start["cursor"] or "")
+        self.cursor = str(start.get("cursor") or "")
         self._seen = Snapshot(self.cursor)
         while True:
             try:
                 return await self._poll({**start, **consumer}, forever=False)
-            except ForbiddenError:
-                if not await self._drop_refused(self._inbox.filters, forever=False):
+            except ForbiddenError as error:
+                if not await self._drop_refused(error, forever=False):
                     raise
 
     def _must_wait(self) -> bool:
@@ -108,8 +107,8 @@ class AsyncSubscription:
                 while not self._has_item() and not inbox.is_closed and not self._refusals:
                     try:
                         await self._advance()
-                    except ForbiddenError:
-                        if not await self._drop_refused(inbox.filters, forever=True):
+                    except ForbiddenError as error:
+                        if not await self._drop_refused(error, forever=True):
                             raise
         except TimeoutError:
             # The cursor of a quiet subscription moves as well, so that retention does not pass it.
@@ -129,22 +128,18 @@ class AsyncSubscription:
         else:
             await self._poll({"cursor": self._seen.add_to(inbox.end)}, forever=True)
 
-    async def _drop_refused(self, suspects: list[str], forever: bool) -> bool:
-        """Removes the filters that are refused, except for the last one, and returns whether there were any.
-
-        The node's answer does not list them, so halving finds them.
-        """
-        if (
-            not self._on_refused
-            or len(self._inbox.filters) == 1
-            or not (error := await self._poller.refusal_of(suspects, forever))
-        ):
+    async def _drop_refused(self, error: ForbiddenError, forever: bool) -> bool:
+        """Removes the filters that are refused, except for the last one, and returns whether there were any."""
+        filters = self._inbox.filters
+        if not self._on_refused or len(filters) == 1:
             return False
-        if middle := len(suspects) // 2:
-            return any([await self._drop_refused(half, forever) for half in (suspects[:middle], suspects[middle:])])
-        self._inbox.filters.remove(suspects[0])
-        self._refusals.append((suspects[0], error))
-        return True
+        listed = {filter: _refusal_of(filter) for filter in filters if filter in error.topics}
+        refusals = listed or await self._poller.try_each(filters, forever)
+        dropped = list(refusals)[: len(filters) - 1]
+        for filter in dropped:
+            filters.remove(filter)
+            self._refusals.append((filter, refusals[filter]))
+        return bool(dropped)
 
     def _has_item(self) -> bool:
         items = self._inbox.items
@@ -164,17 +159,29 @@ class AsyncSubscription:
     async def _poll(self, parameters: dict[str, object], forever: bool) -> None:
         inbox = self._inbox
         page = await self._poller.request(inbox.filters, {"newest": inbox.newest, **parameters}, forever=forever)
-        start, messages = items_of(page.events, page.cursor, page.origins)
+        start, messages = with_cursors(page.messages, page.cursor, page.origins)
         if page.gap:
-            inbox.items.append(Gap(page.gap["reason"], page.gap.get("skipped"), start))
+            # The gap comes before all messages, although a node of 0.3.0 can mean a later place, and name no filters.
+            topics = page.gap.topics or tuple(inbox.filters)
+            inbox.items.append(dataclasses.replace(page.gap, cursor=start, topics=topics))
         else:  # The cursor must not pass a gap that the application has not seen.
             self.cursor = start
         inbox.items.extend(messages)
         inbox.end = page.cursor
-        inbox.last_split = max(map(int, page.origins), default=0)
+        inbox.notes = split_notes(page.cursor)[1]
+        inbox.last_split = max(page.origins, default=0)
         inbox.is_closed = page.is_closed
         # A busy topic never has an empty response. Two short ones in a row show as well that the end of the log is near.
-        is_short = len(page.events) < FULL_EVENTS and page.size < LARGE_PAGE and "~values~" not in page.cursor
-        if is_short and (self._was_short or not page.events):
+        is_short = len(page.messages) < FULL_EVENTS and page.size < LARGE_PAGE and "~values~" not in page.cursor
+        if is_short and (self._was_short or not page.messages):
             inbox.caught_up_at = time.monotonic()
         self._was_short = is_short
+
+
+def _refusal_of(filter: str) -> ForbiddenError:
+    """The text of the node's refusal names only the first of its filters."""
+    error = ForbiddenError(
+        f"You may not subscribe to '{filter}'. Check the topic, the token and the node's access rules."
+    )
+    error.status, error.topics = 403, (filter,)
+    return error

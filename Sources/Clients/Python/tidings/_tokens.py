@@ -11,6 +11,8 @@ import time
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from typing import Any
 
+from ._callbacks import call, within_deadline
+
 RENEW_BEFORE = 60  # seconds before a token expires; more than a long-poll takes
 
 Token = str | Callable[[], str | Awaitable[str]]
@@ -103,12 +105,6 @@ def renewal_time(token: str) -> float:
     return expiry - min(RENEW_BEFORE, (expiry - time.time()) / 2)
 
 
-async def call(function: Callable[..., Any], *arguments: object) -> Any:
-    """Calls a function of the application. A plain one may block, for example to ask a login server."""
-    result = await asyncio.to_thread(function, *arguments)
-    return await result if isinstance(result, Awaitable) else result
-
-
 class TokenCache:
     """Keeps the result of the application's token function until it is about to expire or a node refuses it."""
 
@@ -131,7 +127,7 @@ class TokenCache:
         return self._token
 
     async def _renew(self) -> None:
-        self._token = await asyncio.wait_for(call(self._function), self._timeout) or ""
+        self._token = await within_deadline("token", call(self._function), self._timeout) or ""
         self._renew_at = renewal_time(self._token)
 
     def discard(self, token: str | None) -> None:

@@ -3,6 +3,7 @@
 import asyncio
 import contextlib
 import dataclasses
+import functools
 import json
 import logging
 import math
@@ -14,6 +15,7 @@ from typing import Any, Literal, TypeVar
 
 import httpx
 
+from ._callbacks import NETWORK_ERRORS, failure_of
 from ._errors import (
     AddressError,
     AuthenticationError,
@@ -26,6 +28,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._grants import Action, GrantCache, Grants, needing_grants
+from ._sleep import SleepWatch, SleptError
 from ._tokens import Token, TokenCache, as_list
 
 FIRST_BACKOFF = 0.25  # seconds; the limit of the random delay doubles each time that all nodes have failed
@@ -34,6 +37,7 @@ LONGEST_RETRY = 540  # seconds; a node forgets an idempotency key after ten minu
 WARN_EVERY = 60  # seconds between two warnings about retries. The retries in between are logged at the level DEBUG
 MAX_REQUESTS = 4  # reads in flight, without shared polls. The time that httpx needs for a request grows with the square of its connections
 LONGEST_TURN = 1  # seconds after which a read no longer holds up the next one, because its node or its shard may hang
+OLD_POOL_LIFETIME = 5  # seconds after a sleep, in which the requests from before it have been answered or interrupted
 JSON_HEADERS = {"Content-Type": "application/json", "Accept": "application/json"}
 
 T = TypeVar("T")
@@ -85,7 +89,9 @@ class Transport:
         # With a limit here, requests that hang would block all others.
         limits = httpx.Limits(max_connections=None, max_keepalive_connections=4 * MAX_REQUESTS)
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
-        self._http = httpx.AsyncClient(auth=auth, verify=tls or True, limits=limits)
+        self._create_pool = functools.partial(httpx.AsyncClient, auth=auth, verify=tls or True, limits=limits)
+        self._http = self._create_pool()
+        self._sleep_watch = SleepWatch(self._replace_connections)
         self._current = 0
         self._warned_at = -math.inf
         self._has_reached_node = False
@@ -100,6 +106,19 @@ class Transport:
                 task.cancel()
             await asyncio.wait(self._tasks, timeout=0.1)
         await self._http.aclose()
+
+    def _replace_connections(self) -> None:
+        """After a sleep, each idle connection could cost a request its whole timeout."""
+
+        async def close_later(pool: httpx.AsyncClient) -> None:
+            try:
+                await asyncio.sleep(OLD_POOL_LIFETIME)
+            finally:
+                await pool.aclose()
+
+        if not self._is_closed:
+            self.spawn(close_later(self._http))
+            self._http = self._create_pool()
 
     def check_open(self) -> None:
         if self._is_closed:
@@ -167,6 +186,8 @@ class Transport:
     ) -> T:
         """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
         deadline = time.monotonic() + self._retry_for
+        # The monotonic clock does not count the time for which the machine sleeps, but the node's clock does.
+        key_expiry = time.time() + LONGEST_RETRY if action == "publish" else math.inf
         failures = 0
         wrong_addresses: set[int] = set()
         is_uncertain = has_renewed = False
@@ -180,7 +201,7 @@ class Transport:
                     async with self._turn() if takes_turns else contextlib.nullcontext():
                         index = self._current  # Only now, because an earlier turn may have found that a node hangs.
                         token = await self._get_token()
-                        return await self._run(
+                        return await self.run(
                             attempt(self._urls[index], Credentials(token, tuple(filter(None, grants.values()))))
                         )
                 except (AuthenticationError, ForbiddenError):
@@ -217,12 +238,33 @@ class Transport:
                         last.status = failure.status
                         raise last from failure.__cause__
                     delay = max(0, min(delay, deadline - time.monotonic()))
-                self._report_retry(failure, delay)
-                await self._run(asyncio.sleep(delay))
+                if await self._pause(failure, delay):
+                    failures = 0  # The network is often back a moment after the machine.
+                if is_uncertain and time.time() > key_expiry:
+                    raise UnavailableError(
+                        f"{failure} Gave up, because a retry this late could store the message twice."
+                    )
         except TidingsError as error:
             if is_uncertain:
                 error.outcome = "unknown"
             raise
+
+    async def back_off(self, failure: TidingsError, failures: int) -> None:
+        """Reports a failure that is not that of a request, and waits until the next attempt is due."""
+        await self._pause(failure, self._delay(failures, failure))
+
+    async def _pause(self, failure: TidingsError, delay: float) -> bool:
+        """Returns whether the machine has slept meanwhile."""
+
+        async def sleep() -> None:
+            with contextlib.suppress(SleptError):
+                async with self._sleep_watch.interrupting():
+                    await asyncio.sleep(delay)
+
+        self._report_retry(failure, delay)
+        wakes = self._sleep_watch.wakes
+        await self.run(sleep())
+        return self._sleep_watch.wakes > wakes
 
     def _report_retry(self, failure: TidingsError, delay: float) -> None:
         """In an outage, every request fails again and again for the same reason."""
@@ -230,7 +272,10 @@ class Transport:
             self._warned_at = time.monotonic()
         log.log(logging.WARNING if is_due else logging.DEBUG, "%s Retrying in %.2f s.", failure, delay)
         if self._on_retry:
-            self._on_retry(failure, delay)
+            try:
+                self._on_retry(failure, delay)
+            except Exception:  # The request may be that of many subscriptions, which must continue.
+                log.exception("The on_retry function has failed.")
 
     def _delay(self, failures: int, failure: TidingsError) -> float:
         """Returns a random delay, so that clients that fail together do not retry together."""
@@ -240,7 +285,7 @@ class Transport:
         rounds = min((failures - 1) // len(self._urls), 16)
         return random.uniform(0, min(LONGEST_BACKOFF, FIRST_BACKOFF * 2**rounds))
 
-    async def _run(self, step: Coroutine[Any, Any, T]) -> T:
+    async def run(self, step: Coroutine[Any, Any, T]) -> T:
         """Runs a step in its own task, so that `close` can interrupt it without cancelling the caller."""
         task = self.spawn(step)
         try:
@@ -261,14 +306,14 @@ class Transport:
         if not self._grants or not (topics := needing_grants(filters, await self._get_token(), action)):
             return {}
         try:
-            return await self._run(self._grants.get(topics))
+            return await self.run(self._grants.get(topics))
         except Exception as error:
             self.check_open()
-            failure = UnavailableError(f"The grants function has failed: {error!r}.")
+            failure = failure_of("grants", error)
             if is_shared:
                 self._report_retry(failure, 0)
                 raise SharedGrantError from error
-            if isinstance(error, (OSError, httpx.HTTPError)):
+            if isinstance(error, NETWORK_ERRORS):
                 raise failure from error
             raise
 
@@ -276,9 +321,9 @@ class Transport:
         if not isinstance(self._token, TokenCache):
             return self._token
         try:
-            return await self._run(self._token.get())
-        except (OSError, httpx.HTTPError) as error:
-            raise UnavailableError(f"The token function has failed: {error!r}.") from error
+            return await self.run(self._token.get())
+        except NETWORK_ERRORS as error:
+            raise failure_of("token", error) from error
 
     async def send(
         self,
@@ -304,7 +349,12 @@ class Transport:
             fields[b"Authorization"] = b"Bearer " + token.strip().encode()
         timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
         try:
-            response = await self._http.request(method, url + path, content=body, headers=fields, timeout=timeout)
+            async with self._sleep_watch.interrupting():
+                response = await self._http.request(method, url + path, content=body, headers=fields, timeout=timeout)
+        except SleptError:
+            error = UnavailableError(f"No answer from {url} since this process has slept or stood still.")
+            error.outcome = "unknown"
+            raise error from None
         except httpx.InvalidURL:
             raise InvalidRequestError("The topic is too long. Use a shorter one.") from None
         except httpx.LocalProtocolError:
@@ -326,7 +376,7 @@ class Transport:
             if not (response.is_success or is_already_gone):
                 raise _error(url, path, response)
             result = decode(response)
-        except (ValueError, LookupError, TypeError) as cause:
+        except (ValueError, LookupError, TypeError, AttributeError) as cause:
             wrong = _not_a_node(url, response.status_code)
             wrong.outcome = "unknown"
             raise wrong from cause
@@ -386,6 +436,7 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_
         error = AuthenticationError(f"{detail} Check the client's token or auth.")
     elif status == 403:
         error = ForbiddenError(f"{detail} Check the topic, the token and the node's access rules.")
+        error.topics = tuple(problem.get("topics", ()))
     elif status == 409 and path.startswith(("/v1/topics/", "/v1/publish")):
         error = TopicClosedError(detail)
     elif status == 410 and problem:

@@ -4,26 +4,22 @@ import asyncio
 import collections
 import contextlib
 import dataclasses
-import functools
 import itertools
 import math
 import random
-import secrets
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from typing import TYPE_CHECKING, Any, Literal, TypeVar
+from typing import Any, Literal, TypeVar
 
 from ._background import background_loop
 from ._errors import ConflictError, InvalidRequestError, RunTakenError, TidingsError, TopicClosedError, UnavailableError
 from ._messages import Message
-from ._publishing import TEXT, encode
+from ._polling import Poller
+from ._publishing import TEXT, Draft, Properties, Publisher, encode
 from ._runs import FIRST_EVENT, JOINED, OMITTED, PROGRESS, STARTED, Piece, RunError, queued_at
 from ._subscription import AsyncSubscription
-from ._transport import LONGEST_RETRY, log
-
-if TYPE_CHECKING:
-    from ._client import AsyncClient
+from ._transport import LONGEST_RETRY, Transport, log
 
 LEASE = 20  # seconds after which the node ends the topic of a writer that has disappeared
 WAIT = 10  # seconds for which a producer waits for a node that stores nothing
@@ -162,7 +158,7 @@ class RunWriter:
 
     async def _begin(self) -> None:
         """Raises if a node refuses the run. If none answers, the work begins without knowing."""
-        self._client = self._writers.client()
+        self._link = self._writers.link()
         self._task = task = asyncio.create_task(self._run())
         self._writers.active.add(self)
         task.add_done_callback(lambda _: self._writers.active.discard(self))
@@ -270,7 +266,7 @@ class RunWriter:
         helpers = [asyncio.create_task(self._keep_lease())]
         try:
             try:
-                requests = await self._persist(lambda: self._client.subscribe(f"{self._topic}/stop", since="earliest"))
+                requests = await self._persist(lambda: self._link.read_from_start(f"{self._topic}/stop"))
                 if any(isinstance(item, Message) for item in requests._inbox.items):
                     self._request_stop()
                 else:
@@ -296,7 +292,7 @@ class RunWriter:
             try:
                 await start("0")
             except ConflictError:
-                if not (position := await self._persist(lambda: queued_at(self._client._transport, self._topic))):
+                if not (position := await self._persist(lambda: queued_at(self._link.transport, self._topic))):
                     raise
                 await start(position)
         except ConflictError:
@@ -382,14 +378,13 @@ class RunWriter:
                     close=True,
                 )
             else:
-                await self._publish("", properties={FIRST_EVENT: STARTED}, close=True)
+                await self._publish("", properties=Properties({FIRST_EVENT: STARTED}), close=True)
         except Exception as error:
             self._give_up(error)
 
     async def _publish(self, data: object, deadline: float = math.inf, **options: Any) -> None:
-        await self._persist(
-            functools.partial(self._client.publish, self._topic, data, key=secrets.token_hex(16), **options), deadline
-        )
+        draft = Draft(self._topic, data, **options)
+        await self._persist(lambda: self._link.publisher.publish(draft), deadline)
 
     async def _persist(self, request: Callable[[], Awaitable[T]], deadline: float = math.inf) -> T:
         """Repeats a request while no node answers: as long as the work lasts, and then for `LONGEST_RETRY`."""
@@ -427,7 +422,7 @@ class RunWriter:
 
     async def _renew(self) -> None:
         try:
-            await self._client.publish(self._topic, "", lease=self._lease)
+            await self._link.publisher.publish(Draft(self._topic, "", lease=self._lease))
         except UnavailableError:
             pass  # The transport has logged it, and later renewals are already trying.
         except Exception as error:
@@ -435,17 +430,31 @@ class RunWriter:
                 self._give_up(error)
 
 
+class _Link:
+    """The requests that all writers of a client share."""
+
+    def __init__(self, transport: Transport) -> None:
+        self.transport = transport
+        self.publisher = Publisher(transport)
+        self._poller = Poller(transport)
+
+    async def read_from_start(self, topic: str) -> AsyncSubscription:
+        subscription = AsyncSubscription(self._poller, [topic])
+        await subscription._start({"since": "earliest"})
+        return subscription
+
+
 class Writers:
     """The writers of one client. They have their own connections, on the background loop."""
 
-    def __init__(self, connect: Callable[[], "AsyncClient"]) -> None:
+    def __init__(self, connect: Callable[[], Transport]) -> None:
         self.active: set[RunWriter] = set()
         self._connect = connect
-        self._client: AsyncClient | None = None
+        self._link: _Link | None = None
 
-    def client(self) -> "AsyncClient":
-        self._client = self._client or self._connect()
-        return self._client
+    def link(self) -> _Link:
+        self._link = self._link or _Link(self._connect())
+        return self._link
 
     async def close(self) -> None:
         """Gives the writers a moment to tell their readers."""
@@ -458,8 +467,8 @@ class Writers:
         if tasks := [writer._task for writer in writers if writer._task]:
             for task in (await asyncio.wait(tasks, timeout=GRACE))[1]:
                 task.cancel()
-        if self._client:
-            await self._client.aclose()
+        if self._link:
+            await self._link.transport.close()
 
 
 def _reason(error: BaseException | None) -> str:

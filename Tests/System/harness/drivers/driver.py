@@ -57,7 +57,7 @@ async def subscribe(name, client, filters, continues=False, **start):
 
 def describe(item):
     if isinstance(item, tidings.Gap):
-        return {"gap": item.reason}
+        return {"gap": item.reason, "topics": item.topics}
     kind = {str: "text", bytes: "hex"}.get(type(item.data), "json")
     fields = {
         "topic": item.topic,
@@ -81,6 +81,15 @@ async def take(name, count):
     while len(items) < count and (item := await anext(subscriptions[name], None)):
         items.append(describe(item))
     return items
+
+
+async def follow(client, filters, loadUrl, loadTimeout, count):
+    def load():
+        with urllib.request.urlopen(loadUrl) as response:
+            return response.read().decode()
+
+    changes = clients[client].follow(filters, lambda: asyncio.to_thread(load), load_timeout=loadTimeout)
+    return [(await anext(changes)).data for _ in range(count)]
 
 
 async def history(client, topic, count, before=None):

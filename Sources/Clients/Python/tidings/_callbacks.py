@@ -1,0 +1,45 @@
+"""Calls the application's functions `token`, `grants` and `load`, so that one that hangs stops nothing for good."""
+
+import asyncio
+import contextvars
+from collections.abc import Awaitable, Callable
+from typing import Any, TypeVar
+
+import httpx
+
+from ._background import ThreadForEachCall
+from ._errors import UnavailableError
+
+NETWORK_ERRORS = (OSError, httpx.HTTPError)  # A function that raises one of these is called again.
+
+T = TypeVar("T")
+
+
+class _DeadlineError(TimeoutError):
+    pass
+
+
+async def call(function: Callable[..., Any], *arguments: object) -> Any:
+    """A plain function may block, for example to ask a login server. If it hangs, it must not use up the loop's pool."""
+    run = contextvars.copy_context().run
+    result = await asyncio.wrap_future(ThreadForEachCall().submit(run, function, *arguments))
+    return await result if isinstance(result, Awaitable) else result
+
+
+async def within_deadline(name: str, result: Awaitable[T], seconds: float | None) -> T:
+    """Unlike `asyncio.wait_for`, this does not wait for a function that ignores its cancellation."""
+    task = asyncio.ensure_future(result)
+    try:
+        await asyncio.wait([task], timeout=seconds)
+    finally:
+        task.cancel()
+    if not task.done():
+        raise _DeadlineError(f"The {name} function has not returned within {seconds:g} s.")
+    return task.result()
+
+
+def failure_of(name: str, error: Exception) -> UnavailableError:
+    """Returns what is reported before the function is called again."""
+    if isinstance(error, _DeadlineError):
+        return UnavailableError(str(error))
+    return UnavailableError(f"The {name} function has failed: {error!r}.")
