@@ -668,6 +668,109 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         admin = {"Authorization": f"Bearer {token(user='root')}"}
         self.each(check, only=["python", "swift"])
 
+    def test_python_and_swift_listed_refusal(self):
+        """Python and Swift learn all refused filters from one answer, and find the room of a bad grant too"""
+
+        def check(library):
+            def count_refusals(data):
+                refusals.extend(re.findall(rb"^HTTP/1.1 403", data))
+                return data
+
+            refusals = []
+            library.balancer.edit = count_refusals
+            client = self.sidebar(library)
+            rooms = [f"{library.user}/{number}" for number in range(40)]
+            library.taken.update(rooms[::4])
+            subscription = client.subscribe(*rooms, since="earliest", continues=True)
+            client.publish(rooms[1], "kept")
+            self.assertEqual((subscription.texts(1), subscription.call("reported")), (["kept"], rooms[::4]))
+            self.assertEqual(len(refusals), 2)  # The second one follows the renewal of the grants.
+
+            owners = {rooms[0]: "somebody", rooms[1]: library.user}
+            proofs = {room: create_grant(clients_cluster.SECRET.encode(), owners[room], room, 600) for room in owners}
+            tokens = self.enterContext(website(lambda _: (200, {}, token(user=library.user))))
+            grants = self.enterContext(website(lambda _: (200, {}, json.dumps(proofs))))
+            client = library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
+            subscription = client.subscribe(*owners, since="earliest", continues=True)
+            self.assertEqual((subscription.texts(1), subscription.call("reported")), (["kept"], rooms[:1]))
+
+        self.each(check, only=["python", "swift"])
+
+    def test_python_and_swift_load(self):
+        """Python and Swift report and repeat a load that hangs, load again after a gap, and continue at its cursor"""
+
+        def check(library):
+            def load(_):
+                call = next(calls)
+                if call == 0:
+                    is_done.wait(PATIENCE)
+                return 200, {}, "v1~000000000000~3.7" if call == 1 else cursor
+
+            calls = itertools.count()
+            cursor = self.second.publish(library.topic, "loaded")["cursor"]
+            self.publish(library.topic, numbers(2))
+            client, url = library.connect(library.url), self.enterContext(website(load)).url
+            texts = library.call(
+                "follow", client=client.name, filters=[library.topic], loadUrl=url, loadTimeout=2, count=2
+            )
+            self.assertEqual(texts, numbers(2))
+            self.assertIn("The load function has not returned within 2 s.", library.call("reported", name=client.name))
+
+        is_done = threading.Event()
+        self.addCleanup(is_done.set)
+        self.each(check, only=["python", "swift"])
+
+    def test_python_and_swift_gap_topics(self):
+        """Python and Swift: a gap names the filters that may have lost messages, or else all"""
+
+        def check(library):
+            deleted, kept = f"{library.topic}/deleted", f"{library.topic}/kept"
+            client = library.connect(library.url)
+            client.publish(deleted, "seen")
+            cursor = client.subscribe(deleted, kept).take(1)[0]["cursor"]
+            client.publish(deleted, "gone")
+            self.assertEqual(self.second.request("DELETE", f"/v1/streams/{deleted}")[0], 204)
+            self.assertEqual(client.subscribe(deleted, kept, cursor=cursor).take(1)[0]["topics"], [deleted])
+            foreign = client.subscribe(deleted, kept, cursor="v1~000000000000~3.7")
+            self.assertCountEqual(foreign.take(1)[0]["topics"], [deleted, kept])
+
+        self.each(check, only=["python", "swift"])
+
+    def test_python_and_swift_malformed_event(self):
+        """Python and Swift report a malformed event, and no cursor passes it"""
+
+        def check(library):
+            self.subscribe(library)
+            waiting = library.send("take", name=library.subscription.name, count=2)
+            library.balancer.edit = lambda data: data.replace(b'"time":"2', b'"time":"?', b'"broken"' in data)
+            self.publish(library.topic, ["broken", "intact"])
+            until(lambda: library.call("reported", name=library.client.name), PATIENCE, "the report")
+            library.balancer.edit = lambda data: data
+            self.assertEqual([item["text"] for item in waiting.result(PATIENCE)], ["broken", "intact"])
+
+        self.each(check, only=["python", "swift"])
+
+    def test_swift_changed_network(self):
+        """Swift: after `checkConnection`, no request waits for the timeout of a connection that has died silently"""
+        swift = self.libraries["swift"]
+        self.subscribe(swift)
+        swift.balancer.silence()
+        waiting = swift.send("take", name=swift.subscription.name, count=1)
+        published = swift.send("publish", client=swift.client.name, topic=f"{swift.topic}-other", text="")
+        self.publish(swift.topic, ["while away"])
+        swift.call("checkConnection", client=swift.client.name)
+        began = time.monotonic()
+        self.assertEqual(waiting.result(PATIENCE)[0]["text"], "while away")
+        self.assertLess(time.monotonic() - began, 3)
+        published.result(PATIENCE)
+        self.assertLess(time.monotonic() - began, 8)  # A request's own timeout is 10 s.
+
+    def test_swift_large_history(self):
+        """Swift: a page of history can be as large as a node makes it"""
+        swift = self.libraries["swift"]
+        self.publish(swift.topic, ["x" * 200_000])
+        self.assertEqual(len(swift.connect(swift.url).history(swift.topic, 5)[0]["text"]), 200_000)
+
     def test_swift_consumer(self):
         """Swift: a consumer continues after a disconnect, and a new subscription delivers again exactly what was not acknowledged"""
         swift = self.libraries["swift"]

@@ -9,6 +9,8 @@ struct UncheckedConcurrencyTests {
     "Sources/Base/Core/Bytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Clients/Swift/Sources/Tidings/Sessions.swift":
       "a lock protects all variables; Mutex would need newer systems of Apple",
+    "Sources/Clients/Swift/Sources/Tidings/PathWatch.swift":
+      "a lock protects all variables; Mutex would need newer systems of Apple",
     "Sources/Base/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Base/ShardAPI/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/Broker/Broker/BrokerMessage.swift": "a new replica is passed on, never shared",

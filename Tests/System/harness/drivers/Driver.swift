@@ -12,11 +12,11 @@ enum Driver {
     let id: Int
     let op: String
     let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic,
-      correlation, user, position: String?
+      correlation, user, position, loadUrl: String?
     let properties: [String: [String]]?
     let urls, filters: [String]?
     let json: [String: [Int?]]?
-    let retryFor: Double?
+    let retryFor, loadTimeout: Double?
     let count, last: Int?
     let retain, close, retained, newest, continues: Bool?
   }
@@ -110,6 +110,15 @@ enum Driver {
         newestItems[name] = item
       }
       return items
+    case "follow":
+      let url = URL(string: command.loadUrl!)!
+      let changes = clients[command.client!]!.follow(command.filters!, loadTimeout: .seconds(command.loadTimeout!)) {
+        String(decoding: try await URLSession.shared.data(from: url).0, as: UTF8.self)
+      }
+      var texts: [String] = []
+      for try await message in changes.prefix(command.count!) { texts.append(message.text) }
+      return texts
+    case "checkConnection": clients[command.client!]!.checkConnection()
     case "history":
       let messages = try await clients[command.client!]!.history(
         command.topic!, before: command.before, limit: command.count!)
@@ -149,7 +158,7 @@ enum Driver {
 
   static func describe(_ item: Item) throws -> [String: Any?] {
     switch item {
-    case .gap(let gap): return ["gap": gap.reason]
+    case .gap(let gap): return ["gap": gap.reason, "topics": gap.topics]
     case .message(let message):
       var fields: [String: Any?] = [
         "topic": message.topic, "type": message.type, "sender": message.sender, "cursor": message.cursor,

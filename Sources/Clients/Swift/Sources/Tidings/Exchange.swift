@@ -27,26 +27,32 @@ final class Exchange: Sendable {
   /// The log keeps the rest for a slow application. Current values do not count, because there is no cursor among them
   /// to resume at.
   static let maximumWaitingEvents = 1_000
-  /// The rest of a response that is not a stream is ignored. The results and errors of a node are much shorter.
-  static let maximumBodyBytes = 65_536
+  /// A page of history can be one message of the largest size that a node allows, in base64. The rest of a longer
+  /// response is ignored.
+  static let maximumBodyBytes = 128 << 20
 
   private let parts: AsyncThrowingStream<Part, any Error>
   private let task: URLSessionDataTask
-  private let lease: Sessions.Lease?
+  private let lease: Sessions.Lease
+  private let wait: PathWatch.Wait
 
   /// Sends a request on the shared session, or on a leased one.
-  init(_ request: URLRequest, lease: Sessions.Lease? = nil) {
-    let task = (lease?.session ?? Sessions.shared).dataTask(with: request)
+  init(_ request: URLRequest, watch: PathWatch, lease: Sessions.Lease = Sessions.delegate.shared) {
+    let task = lease.session.dataTask(with: request)
     let (parts, continuation) = AsyncThrowingStream.makeStream(of: Part.self)
     continuation.onTermination = { if case .cancelled = $0 { task.cancel() } }
     self.parts = parts
     self.task = task
     self.lease = lease
+    wait = watch.add {
+      continuation.finish(throwing: PathWatch.ChangedError())
+      task.cancel()
+    }
     Sessions.delegate.start(task, Receiver(parts: continuation))
   }
 
   /// Sends a request whose response can be endless.
-  static func stream(_ request: URLRequest) async throws -> Exchange {
+  static func stream(_ request: URLRequest, watch: PathWatch) async throws -> Exchange {
     #if canImport(FoundationNetworking)
     // On Linux, URLSession keeps a core busy for as long as the first request of a connection runs, because it
     // continues to watch whether the socket is writable. So a short request opens the connection, in a session where no
@@ -56,10 +62,10 @@ final class Exchange: Sendable {
     opener.httpMethod = "OPTIONS"
     opener.httpBody = nil
     opener.timeoutInterval = Transport.requestTimeout
-    _ = try await Exchange(opener, lease: lease).next()
-    return Exchange(request, lease: lease)
+    _ = try await Exchange(opener, watch: watch, lease: lease).next()
+    return Exchange(request, watch: watch, lease: lease)
     #else
-    return Exchange(request)
+    return Exchange(request, watch: watch)
     #endif
   }
 

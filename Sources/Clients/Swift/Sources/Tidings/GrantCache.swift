@@ -1,9 +1,5 @@
 import Foundation
 
-#if canImport(FoundationNetworking)
-import FoundationNetworking
-#endif
-
 /// Keeps the grants of single topics until they are about to expire or a node refuses them. Topics that are needed
 /// together share one call of the application's function. A grant is empty if the application has none for the topic.
 actor GrantCache {
@@ -76,18 +72,11 @@ actor GrantCache {
   }
 
   private func run(_ number: Int) async {
-    let timer = Task {
-      try await Task.sleep(for: TokenCache.timeout)
-      finish(number, .failure(URLError(.timedOut)))
-    }
-    defer { timer.cancel() }
     do {
       try await Task.sleep(for: GrantCache.collectingTime)
       calls[number]?.hasStarted = true
       guard let topics = calls[number]?.topics else { return }
-      let answer = try await function(topics.sorted())
-      // After the timeout, a later call may have brought newer grants.
-      guard calls[number] != nil else { return }
+      let answer = try await Callbacks.call("grants") { [function] in try await function(topics.sorted()) }
       if known.count >= GrantCache.maximumGrants { known = [:] }
       var grants: [Key: String] = [:]
       for topic in topics {

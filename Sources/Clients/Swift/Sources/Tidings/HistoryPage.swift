@@ -34,7 +34,7 @@ struct HistoryPage: Sendable {
     before = fields.before
     let cluster = fields.cursor?.split(separator: "~").prefix(2).joined(separator: "~") ?? ""
     for event in events {
-      var message = try Message(event: event, cursor: nil)
+      guard var message = try? Message(event: event, cursor: nil) else { throw TidingsError.notANode(reply.node) }
       message.cursor = "\(cluster)~\(message.position)"
       if message.type != "tidings.closed" { messages.append(message) }
     }

@@ -16,7 +16,7 @@ public enum Item: Sendable {
   }
 }
 
-/// Messages are missing. The subscription continues with the next available one.
+/// Messages may be missing. The subscription continues with the next available one. A gap can be repeated.
 public struct Gap: Sendable, Decodable {
   /// Why the messages are missing.
   ///
@@ -29,8 +29,18 @@ public struct Gap: Sendable, Decodable {
   public let skipped: UInt64?
   /// Subscribe with this cursor to continue after this gap.
   public internal(set) var cursor: String?
+  /// The filters of the subscription that may have lost messages.
+  public internal(set) var topics: [String]
 
-  private enum CodingKeys: CodingKey { case reason, skipped }
+  private enum CodingKeys: CodingKey { case reason, skipped, topics }
+
+  /// Decodes the notice of a node.
+  public init(from decoder: any Decoder) throws {
+    let fields = try decoder.container(keyedBy: CodingKeys.self)
+    reason = try fields.decode(String.self, forKey: .reason)
+    skipped = try fields.decodeIfPresent(UInt64.self, forKey: .skipped)
+    topics = try fields.decodeIfPresent([String].self, forKey: .topics) ?? []
+  }
 }
 
 /// A message that a subscription has received.

@@ -7,21 +7,67 @@ import FoundationNetworking
 /// The URL sessions of all clients, and their delegate. Unlike `bytes(for:)` and the delegate of a task, that of a
 /// session streams on Linux too.
 final class Sessions: NSObject, URLSessionDataDelegate, @unchecked Sendable {
-  /// A session with a single user. It is kept for the next one, because invalidating a session can crash on Linux.
+  /// A session in use. It is kept for the next user, because invalidating a session can crash on Linux.
   final class Lease: Sendable {
-    let session = delegate.lock.withLock { delegate.idle.popLast() } ?? makeSession()
+    let session: URLSession
+    private let path: Int
 
-    deinit { delegate.lock.withLock { delegate.idle.append(session) } }
+    init() { (session, path) = delegate.takeSession() }
+
+    deinit { delegate.keep(session, usedOn: path) }
   }
 
   static let delegate = Sessions()
-  static let shared = makeSession()
+  /// After this time, libcurl and Apple's systems no longer reuse an idle connection.
+  static let idleConnectionLifetime = Duration.seconds(120)
   /// Each subscription occupies a connection. With the default limit of six, subscriptions would block publishes.
   static let maximumConnectionsPerNode = 10_000
 
   private let lock = NSLock()
   private var receivers: [ObjectIdentifier: Receiver] = [:]
-  private var idle: [URLSession] = []
+  private var idle: [(session: URLSession, usableAt: SuspendingClock.Instant)] = []
+  private var sharedLease: Lease?
+  /// Counts the changes of the network.
+  private var path = 0
+
+  /// The session for short requests.
+  var shared: Lease {
+    if let lease = lock.withLock({ sharedLease }) { return lease }
+    let new = Lease()
+    defer { withExtendedLifetime(new) {} }
+    return lock.withLock {
+      let lease = sharedLease ?? new
+      sharedLease = lease
+      return lease
+    }
+  }
+
+  /// Makes later requests use new connections. Each one from before a change of the network could cost a request its
+  /// whole timeout.
+  func avoidPresentConnections() {
+    let replaced = lock.withLock {
+      path += 1
+      for index in idle.indices where idle[index].usableAt <= .now {
+        idle[index].usableAt = .now + Sessions.idleConnectionLifetime
+      }
+      let replaced = sharedLease
+      sharedLease = nil
+      return replaced
+    }
+    // The end of a lease takes the lock too.
+    withExtendedLifetime(replaced) {}
+  }
+
+  private func takeSession() -> (URLSession, path: Int) {
+    lock.withLock {
+      let usable = idle.lastIndex { $0.usableAt <= .now }
+      return (usable.map { idle.remove(at: $0).session } ?? Sessions.makeSession(), path)
+    }
+  }
+
+  private func keep(_ session: URLSession, usedOn path: Int) {
+    lock.withLock { idle.append((session, path == self.path ? .now : .now + Sessions.idleConnectionLifetime)) }
+  }
 
   private static func makeSession() -> URLSession {
     let configuration = URLSessionConfiguration.ephemeral

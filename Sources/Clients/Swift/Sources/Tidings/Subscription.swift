@@ -62,6 +62,8 @@ public actor Subscription: AsyncSequence {
   private var reconnectDelay = Duration.zero
   private var hasEnded = false
   private var isReading = false
+  /// Malformed events since the last item.
+  private var failures = 0
 
   init(
     _ filters: [String], start: Start, consumer: String?, newest: Bool,
@@ -98,7 +100,13 @@ public actor Subscription: AsyncSequence {
     isReading = true
     defer { isReading = false }
     while let event = try await nextEvent() {
-      if let item = try handle(event) { return item }
+      do {
+        guard let item = try handle(event) else { continue }
+        failures = 0
+        return item
+      } catch {
+        try await resume(before: event)
+      }
     }
     return nil
   }
@@ -116,6 +124,17 @@ public actor Subscription: AsyncSequence {
     _ = try await transport.send(request) { try $0.decode(Consumer.self) }
   }
 
+  /// Ends the stream at a malformed event, because the cursor of the next one would pass it.
+  private func resume(before malformed: ServerSentEvent) async throws {
+    exchange = nil
+    initialEvents = []
+    reconnectDelay = .zero
+    failures += 1
+    let description =
+      "The stream has a malformed event of the type '\(malformed.type ?? "message")'. Check the proxies before the node."
+    try await transport.backOff(after: TidingsError(.unavailable, description), failures: failures)
+  }
+
   private func nextEvent() async throws -> ServerSentEvent? {
     while true {
       if Task.isCancelled {
@@ -126,13 +145,13 @@ public actor Subscription: AsyncSequence {
       if let event = initialEvents.popLast() { return event }
       if hasEnded { return nil }
       guard let exchange else {
-        try await Task.sleep(for: reconnectDelay)
+        try await transport.pathWatch.pause(for: reconnectDelay)
         try await connect(retriesForever: true)
         continue
       }
       do {
         if case .event(let event) = try await exchange.next() { return event }
-      } catch is Exchange.OverflowError {
+      } catch is Exchange.OverflowError, is PathWatch.ChangedError {
         reconnectDelay = .zero
       } catch {
         // A broken stream is resumed like one that has ended. If the reason remains, the next request reports it.
@@ -161,29 +180,38 @@ public actor Subscription: AsyncSequence {
       do {
         return try await openStream(retriesForever: retriesForever)
       } catch let error as TidingsError where error.kind == .forbidden {
-        let count = query.topics.count
-        try await dropRefused(among: query.topics, retriesForever: retriesForever)
-        guard query.topics.count < count else { throw error }
+        guard try await dropRefused(after: error, retriesForever: retriesForever) else { throw error }
       }
     }
   }
 
-  /// Removes the filters that are refused, except for the last one. The node's answer does not list them, so halving
-  /// finds them.
-  private func dropRefused(among suspects: [String], retriesForever: Bool) async throws {
-    guard let onRefused, query.topics.count > 1 else { return }
-    do {
-      try await poll(Query(topics: suspects), renews: false, retriesForever: retriesForever)
-    } catch let error as TidingsError where error.kind == .forbidden {
-      let middle = suspects.count / 2
-      if middle > 0 {
-        for half in [suspects[..<middle], suspects[middle...]] {
-          try await dropRefused(among: Array(half), retriesForever: retriesForever)
-        }
-      } else if let index = query.topics.firstIndex(where: { $0.utf8.elementsEqual(suspects[0].utf8) }) {
-        onRefused(query.topics.remove(at: index), error)
+  /// Removes the filters that are refused, except for the last one, and returns whether there were any.
+  private func dropRefused(after error: TidingsError, retriesForever: Bool) async throws -> Bool {
+    guard let onRefused, query.topics.count > 1 else { return false }
+    let refusals =
+      error.topics.isEmpty
+      ? try await tryEachFilter(retriesForever: retriesForever)
+      : error.topics.map { ($0, TidingsError.refusal(of: $0)) }
+    let count = query.topics.count
+    for (filter, refusal) in refusals where query.topics.count > 1 {
+      // Different topics can be equal as strings.
+      guard let index = query.topics.firstIndex(where: { $0.utf8.elementsEqual(filter.utf8) }) else { continue }
+      onRefused(query.topics.remove(at: index), refusal)
+    }
+    return query.topics.count < count
+  }
+
+  /// Returns the filters that are refused. A node does not list them if one of the grants is bad, or if it is 0.3.0.
+  private func tryEachFilter(retriesForever: Bool) async throws -> [(String, TidingsError)] {
+    var refusals: [(String, TidingsError)] = []
+    for filter in query.topics {
+      do {
+        try await poll(Query(topics: [filter]), renews: false, retriesForever: retriesForever)
+      } catch let error as TidingsError where error.kind == .forbidden {
+        refusals.append((filter, error))
       }
     }
+    return refusals
   }
 
   private func openStream(retriesForever: Bool) async throws {
@@ -226,6 +254,8 @@ public actor Subscription: AsyncSequence {
     case "tidings.gap":
       var gap = try JSONDecoder().decode(Gap.self, from: data)
       gap.cursor = event.id ?? cursor
+      // A node of 0.3.0 names no filters if there are many.
+      if gap.topics.isEmpty { gap.topics = query.topics }
       return .gap(gap)
     case "tidings.revoked":
       // The stream would continue without these topics, and its cursor would pass their messages. A new request is

@@ -80,6 +80,38 @@ public struct TidingsClient: Sendable {
       filters, start: start, consumer: consumer, newest: newest, onRefused: onRefused, transport: transport)
   }
 
+  /// Returns the messages of one filter after the state that `load` has fetched, like
+  /// ``follow(_:loadTimeout:load:)-([String],_,_)``.
+  public func follow(
+    _ filter: String, loadTimeout: Duration = .seconds(30), load: @escaping @Sendable () async throws -> String
+  ) -> Changes {
+    follow([filter], loadTimeout: loadTimeout, load: load)
+  }
+
+  /// Returns the messages after the state that `load` has fetched, and calls it again after a gap.
+  ///
+  /// - Parameters:
+  ///   - filters: The topics or filters whose messages change the state.
+  ///   - loadTimeout: After this time, `load` is cancelled. Then, and after a `URLError`, the client's `onRetry` is
+  ///     told, and `load` is called again.
+  ///   - load: Fetches the state, and returns the cursor after it: that of `tidings.cursor()` in PostgreSQL, or else
+  ///     that of a subscription which it has begun before it loads. With the latter, messages can repeat what the state
+  ///     already has.
+  public func follow(
+    _ filters: [String], loadTimeout: Duration = .seconds(30), load: @escaping @Sendable () async throws -> String
+  ) -> Changes {
+    Changes(client: self, filters: filters, timeout: loadTimeout, load: load)
+  }
+
+  /// Reports that the network has changed, or that the app is in the foreground again.
+  ///
+  /// A connection can be dead without any sign of it. Within 1.5 s, the client replaces all its connections and repeats
+  /// the requests that still wait. Subscriptions continue at their cursors.
+  public func checkConnection() {
+    Sessions.delegate.avoidPresentConnections()
+    transport.pathWatch.reportChange()
+  }
+
   /// Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest
   /// first.
   ///

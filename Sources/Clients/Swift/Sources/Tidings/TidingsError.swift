@@ -41,6 +41,8 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   public internal(set) var outcome = Outcome.refused
   /// For a publish: its idempotency key. Publish again with this key to avoid a duplicate.
   public internal(set) var key: String?
+  /// For a subscription: its filters that are refused. It is empty if the node has not listed them.
+  public internal(set) var topics: [String] = []
   var retryAfter: Duration?
 
   /// The same text as ``description``.
@@ -69,6 +71,16 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     default: self = .notANode(node)
     }
     self.status = status
+    topics = problem?.topics ?? []
+  }
+
+  /// The refusal of one filter. The text of the node's refusal names only the first of several.
+  static func refusal(of filter: String) -> TidingsError {
+    var error = TidingsError(
+      .forbidden, "You may not subscribe to '\(filter)'. Check the topic, the token and the node's access rules.")
+    error.status = 403
+    error.topics = [filter]
+    return error
   }
 
   static func notANode(_ node: URL, outcome: Outcome = .refused) -> TidingsError {
@@ -81,4 +93,5 @@ struct Problem: Decodable {
   let status: Int
   let detail: String
   let outcome: String?
+  let topics: [String]?
 }

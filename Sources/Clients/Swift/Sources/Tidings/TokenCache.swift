@@ -1,14 +1,7 @@
 import Foundation
 
-#if canImport(FoundationNetworking)
-import FoundationNetworking
-#endif
-
 /// Keeps the result of the application's token function until it is about to expire or a node refuses it.
 actor TokenCache {
-  /// After this time, a function that has not returned counts as failed, and is called again.
-  static let timeout = Duration.seconds(10)
-
   private let function: @Sendable () async throws -> String?
   private var token: String?
   private var renewAt = Date.distantPast
@@ -35,13 +28,8 @@ actor TokenCache {
   }
 
   private func renew() async {
-    let timer = Task {
-      try await Task.sleep(for: TokenCache.timeout)
-      finish(.failure(URLError(.timedOut)))
-    }
-    defer { timer.cancel() }
     do {
-      token = try await function()?.trimmingCharacters(in: .whitespacesAndNewlines)
+      token = try await Callbacks.call("token", function)?.trimmingCharacters(in: .whitespacesAndNewlines)
       renewAt = Claims(of: token).renewalTime
       finish(.success(token))
     } catch {

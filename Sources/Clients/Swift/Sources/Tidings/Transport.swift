@@ -53,6 +53,7 @@ actor Transport {
     }
   }
 
+  let pathWatch = PathWatch()
   private let nodes: [URL]
   private let tokens: TokenCache?
   private let grants: GrantCache?
@@ -74,7 +75,8 @@ actor Transport {
 
   /// Returns what `read` makes of the reply. Its errors are handled like those of the request.
   func send<Value: Sendable>(_ request: Request, read: @Sendable (Reply) async throws -> Value) async throws -> Value {
-    let deadline = ContinuousClock.now + retryFor
+    let began = ContinuousClock.now
+    let deadline = began + retryFor
     var failures = 0
     var wrongAddresses: Set<Int> = []
     var outcome = TidingsError.Outcome.refused
@@ -86,10 +88,10 @@ actor Transport {
       var proofs: [String] = []
       var failure: TidingsError
       do {
-        token = try await calling("token") { try await tokens?.get() }
+        token = try await tokens?.get()
         if let grants {
           topics = Claims(of: token).topicsNeedingGrants(among: request.topics, toPublish: request.isPublish)
-          proofs = try await calling("grants") { [topics] in try await grants.get(topics) }
+          proofs = try await grants.get(topics)
         }
         let result = try await read(
           try await attempt(request, at: nodes[index], token: token, grants: proofs.filter { !$0.isEmpty }))
@@ -100,6 +102,10 @@ actor Transport {
       } catch let error as URLError {
         try Task.checkCancellation()
         failure = Transport.explain(error, node: nodes[index])
+      } catch is PathWatch.ChangedError {
+        failure = TidingsError(
+          .unavailable, "No answer from \(nodes[index]) since the network has changed.", outcome: .unknown)
+        failures = 0
       }
       if failure.outcome == .unknown { outcome = .unknown }
       failure.outcome = outcome
@@ -137,8 +143,21 @@ actor Transport {
         delay = max(.zero, min(delay, left))
       }
       onRetry(failure, delay)
-      try await Task.sleep(for: delay)
+      if try await pathWatch.pause(for: delay) { failures = 0 }
+      // The device may have slept for longer than the node remembers the key.
+      if request.isPublish, outcome == .unknown, .now - began > Transport.longestRetry {
+        throw TidingsError(
+          .unavailable, "\(failure) Gave up, because a retry this late could store the message twice.",
+          outcome: .unknown)
+      }
     }
+  }
+
+  /// Reports a failure that is not that of a request, and waits until the next attempt is due.
+  func backOff(after failure: TidingsError, failures: Int) async throws {
+    let delay = backoff(failures: failures, retryAfter: nil)
+    onRetry(failure, delay)
+    try await pathWatch.pause(for: delay)
   }
 
   /// Returns a random delay, so that clients that fail together do not retry together.
@@ -147,16 +166,6 @@ actor Transport {
     if let retryAfter, failures % nodes.count == 0 { return retryAfter * Double.random(in: 1...2) }
     let rounds = min((failures - 1) / nodes.count, 16)
     return min(Transport.longestBackoff, Transport.firstBackoff * (1 << rounds)) * Double.random(in: 0...1)
-  }
-
-  /// Makes a network error of the application's function one that is retried.
-  private func calling<Value: Sendable>(_ name: String, _ get: @Sendable () async throws -> Value) async throws -> Value
-  {
-    do {
-      return try await get()
-    } catch let error as URLError {
-      throw TidingsError(.unavailable, "The \(name) function has failed: \(error.localizedDescription).")
-    }
   }
 
   private func attempt(_ request: Request, at node: URL, token: String?, grants: [String]) async throws -> Reply {
@@ -186,7 +195,8 @@ actor Transport {
       http.setValue(grants.joined(separator: ","), forHTTPHeaderField: "Tidings-Grant")
     }
     try Task.checkCancellation()
-    let exchange = request.isStream ? try await Exchange.stream(http) : Exchange(http)
+    let exchange =
+      request.isStream ? try await Exchange.stream(http, watch: pathWatch) : Exchange(http, watch: pathWatch)
     guard let first = try await exchange.next() else { throw URLError(.networkConnectionLost) }
     if case .response(let response, let body) = first, response.statusCode >= 300 {
       // All paths that this library uses exist on every node. Only a consumer, or what is to be deleted, can be gone.

@@ -1,0 +1,41 @@
+import Foundation
+
+#if canImport(FoundationNetworking)
+import FoundationNetworking
+#endif
+
+/// Calls the application's functions `token`, `grants` and `load`, so that one that hangs stops nothing for good.
+enum Callbacks {
+  /// After this time, `token` or `grants` counts as failed, and is called again.
+  static let credentialsTimeout = Duration.seconds(10)
+
+  /// Throws ``TidingsError/Kind/unavailable`` if the call should be repeated: after a network error, or at the
+  /// deadline. A task group would not do, because it waits for a function that ignores its cancellation.
+  static func call<Value: Sendable>(
+    _ name: String, within timeout: Duration = credentialsTimeout,
+    _ function: @escaping @Sendable () async throws -> Value
+  ) async throws -> Value {
+    let (results, result) = AsyncThrowingStream.makeStream(of: Value.self)
+    let call = Task {
+      do {
+        result.yield(try await function())
+      } catch let error as URLError {
+        let description = "The \(name) function has failed: \(error.localizedDescription)."
+        result.finish(throwing: TidingsError(.unavailable, description))
+      } catch {
+        result.finish(throwing: error)
+      }
+    }
+    let timer = Task {
+      try await Task.sleep(for: timeout)
+      let description = String(format: "The \(name) function has not returned within %g s.", timeout / .seconds(1))
+      result.finish(throwing: TidingsError(.unavailable, description))
+    }
+    defer {
+      call.cancel()
+      timer.cancel()
+    }
+    for try await value in results { return value }
+    throw CancellationError()
+  }
+}
