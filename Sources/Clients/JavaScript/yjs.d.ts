@@ -10,7 +10,7 @@ export interface ProviderStatus {
 }
 
 export interface ProviderOptions {
-  /** The most bytes in one message; 262,144 by default. Keep it below two thirds of the node's `--max-message`. */
+  /** The most bytes in one message; 262,144 by default. The provider lowers it to what the node accepts. */
   pieceSize?: number;
   onStatus?(status: ProviderStatus): void;
   /** Reports refusals, a node that has been away for the client's `retryFor`, and values that are not valid. The default logs them. */

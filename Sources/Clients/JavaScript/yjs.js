@@ -4,6 +4,7 @@
 //
 //   TOPIC/updates/ID      a Yjs update, or a manifest `{pieces}` if the update is too large for one message
 //   TOPIC/updates/ID/N    the pieces of such an update
+//   TOPIC/updates/claim   says that an editor has begun a snapshot, so that the others do not
 //   TOPIC/awareness/ID    the awareness state of one editor, which expires
 //
 // The document is the sum of all updates, in any order. A value is only replaced by one that contains it, and only cleared after another
@@ -14,10 +15,15 @@ import { Awareness, applyAwarenessUpdate, encodeAwarenessUpdate, outdatedTimeout
 
 const TAIL_SIZE = 1_024; // bytes up to which an editor adds edits to its latest value; each edit sends that value again
 const PIECE_SIZE = 256 * 1_024; // bytes of one message; in base64, they fit well into the default of --max-message
+const SMALLEST_PIECE = 64; // bytes; a node that refuses even these has another reason
+const ENVELOPE_SIZE = 384; // bytes of a publish besides its data and the topic of the document, at most
+const FULL_RETRY_DELAY = 60_000; // ms after which a node that was full is tried again
+const PARALLEL_CLEARS = 32; // one after the other, a distant editor would clear values more slowly than others add them
 const SNAPSHOT_VALUES = 100; // values that make a snapshot worthwhile
 const QUEUED_UPDATES = 100; // unsaved updates that are kept apart before they are merged into one
 const MANIFEST = "manifest";
 const UNFINISHED = { pieces: 0 }; // the manifest while its pieces are written or cleared
+const CLAIM = "claim"; // the ID of the claim
 const CLEARED = "tidings.cleared";
 const NO_MESSAGE = "0"; // for `ifMatch`
 
@@ -29,11 +35,16 @@ export class TidingsProvider {
   #options;
   #subscription;
   #values; // what the node has, by ID
+  #claim; // the latest claim, as `{position, time}`. Only values that are newer count towards the next snapshot
+  #pieceSize;
   #queue = []; // updates that wait for those in `#saving`
   #saving = null;
+  #savedWhileLoading = []; // updates that may be missing from the loaded values, although the node has them
   #tail = null; // the latest value that this editor has written, as `{id, update, position}`
   #waiters = []; // of `whenSynced`
   #ending = null; // why the provider receives nothing more
+  #wasRefused = false; // the queue begins with an update that the node has refused
+  #fullTimer = null;
   #isSnapshotting = false;
   #isDamaged = false; // Yjs has failed in the middle of an update
   #hasAnnounced = false;
@@ -46,7 +57,8 @@ export class TidingsProvider {
       throw new TypeError(`'pieceSize' must be a number of bytes, at least ${TAIL_SIZE}.`);
     this.#client = client;
     this.#topic = topic;
-    this.#options = { pieceSize, ...options };
+    this.#options = options;
+    this.#pieceSize = pieceSize;
     this.doc = doc;
     doc.on("update", this.#onUpdate);
     doc.on("destroy", this.#onDestroy);
@@ -72,6 +84,7 @@ export class TidingsProvider {
     this.doc.off("destroy", this.#onDestroy);
     globalThis.removeEventListener?.("pagehide", this.#onPageHide);
     this.awareness.destroy();
+    clearTimeout(this.#fullTimer);
     this.#ending ??= new Error("The provider was destroyed.");
     this.#reject(this.#ending);
   }
@@ -84,11 +97,13 @@ export class TidingsProvider {
   #load() {
     this.#subscription?.unsubscribe();
     this.#values = new Map();
+    this.#savedWhileLoading = [];
+    this.#claim = { position: NO_MESSAGE, time: 0 };
     // A subscription that has ended still delivers the rest of a response.
     const whileCurrent = (action) => (argument) =>
       this.#subscription === subscription && !this.#ending && action(argument);
     const filters = [`${this.#topic}/updates/#`, `${this.#topic}/awareness/+`];
-    const subscription = (this.#subscription = this.#client.subscribe(
+    const subscription = this.#client.subscribe(
       filters,
       whileCurrent((event) => this.#receive(event)),
       {
@@ -101,10 +116,12 @@ export class TidingsProvider {
           if (error.name === "UnavailableError") return;
           // The client would continue with the filter that is not refused.
           subscription.unsubscribe();
-          this.#fail((this.#ending = error));
+          this.#ending = error;
+          this.#fail(error);
         }),
       },
-    ));
+    );
+    this.#subscription = subscription;
     this.#setStatus({ isLoaded: false });
   }
 
@@ -115,8 +132,9 @@ export class TidingsProvider {
     for (const value of values) this.#apply(value);
     // The document may have edits from an earlier visit, or from before a backup was restored.
     if (own) {
+      const underWay = [...this.#savedWhileLoading.splice(0), this.#saving, ...this.#queue];
       const stored = values.filter(({ isApplied }) => isApplied).map(({ update }) => update);
-      this.#queue.push(...missingFrom([...stored, this.#saving, ...this.#queue].filter(Boolean), own));
+      this.#queue.push(...missingFrom([...stored, ...underWay].filter(Boolean), own));
     }
     this.#save();
     this.#setStatus({ isLoaded: true });
@@ -126,6 +144,10 @@ export class TidingsProvider {
     const [kind, id, piece] = event.topic.slice(this.#topic.length + 1).split("/");
     if (kind === "awareness") return this.#receiveAwareness(event, id);
     if (id === undefined) return;
+    if (id === CLAIM && piece === undefined) {
+      this.#claim = { position: event.position, time: Date.parse(event.time) };
+      return;
+    }
     const value = this.#values.get(id) ?? new Value(id);
     value.receive(event, piece);
     if (value.isGone) this.#values.delete(id);
@@ -137,8 +159,9 @@ export class TidingsProvider {
     if (value.isApplied || !value.isComplete) return;
     let update;
     try {
+      update = value.update;
       // Yjs would apply the beginning of a broken update before it notices the rest.
-      Y.decodeUpdate((update = value.update));
+      Y.decodeUpdate(update);
     } catch (cause) {
       return this.#report(
         new Error(`The value of '${this.#topicOf(value.id)}' is not a Yjs update, and is ignored. Clear it.`, {
@@ -149,7 +172,7 @@ export class TidingsProvider {
     try {
       Y.applyUpdate(this.doc, update, this);
       value.isApplied = true;
-      value.size = update.length;
+      value.weight = Math.max(update.length, TAIL_SIZE);
     } catch (cause) {
       // The document may now lack parts of other updates, so it must not replace them.
       this.#isDamaged = true;
@@ -164,24 +187,35 @@ export class TidingsProvider {
 
   // -- Saving edits
 
-  #onUpdate = (update, origin, _, { local }) => {
+  #onUpdate = (update, origin, _, { local, deleteSet }) => {
     // Another provider, such as y-indexeddb, begins with the whole document. `#finishLoading` sends only what the node lacks of it.
     if (origin === this || (!local && !this.status.isLoaded)) return;
     if (this.#queue.push(update) > QUEUED_UPDATES) this.#queue = [Y.mergeUpdates(this.#queue)];
-    this.#save();
+    // A node that is full would only get the same pieces again, unless the edit has deleted something.
+    if (!this.#fullTimer || deleteSet.clients.size > 0) this.#save();
   };
 
   /** Stores one update at a time. The edits that are made meanwhile become the next one. */
   async #save() {
     if (this.#saving) return;
+    clearTimeout(this.#fullTimer);
+    this.#fullTimer = null;
     while (this.#queue.length > 0) {
-      this.#saving = Y.mergeUpdates(this.#queue.splice(0));
+      const update = this.#takeQueue();
+      this.#saving = update;
       this.#setStatus({ isSaved: false });
       try {
-        await this.#append(this.#saving);
+        await this.#append(update);
+        this.#wasRefused = false;
+        if (!this.status.isLoaded) this.#savedWhileLoading.push(update);
       } catch (error) {
-        this.#queue.unshift(this.#saving);
+        this.#wasRefused = true;
+        this.#queue.unshift(update);
+        this.#queue = [this.#takeQueue()];
+        // The user has deleted most of it while the client was still trying.
+        if (this.#queue[0].length < update.length / 2) continue;
         this.#saving = null;
+        if (isFull(error) && !this.#ending) this.#fullTimer = setTimeout(() => this.#save(), FULL_RETRY_DELAY);
         return this.#fail(error);
       }
     }
@@ -189,16 +223,23 @@ export class TidingsProvider {
     this.#setStatus({ isSaved: true });
   }
 
+  /** Later edits build on a refused one, so it cannot be left out. But its content can, once the user has deleted it. */
+  #takeQueue() {
+    const update = Y.mergeUpdates(this.#queue.splice(0));
+    return this.#wasRefused && !this.#isDamaged && update.length > TAIL_SIZE
+      ? withoutDeleted(update, this.doc)
+      : update;
+  }
+
   /** Adds the update to the tail, because a topic for each key press would fill the memory of the node. */
   async #append(update) {
     const tail = this.#tail;
-    if (tail && tail.update.length + update.length <= TAIL_SIZE) {
+    if (tail && tail.update.length + update.length <= Math.min(TAIL_SIZE, this.#pieceSize)) {
       const longer = Y.mergeUpdates([tail.update, update]);
       const position = await this.#put(tail.id, longer, { ifMatch: tail.position });
       if (position) return void Object.assign(tail, { update: longer, position });
     }
     this.#tail = await this.#create(update);
-    // Only an editor that adds a value checks this, so that not all of them write a snapshot at once.
     if (this.#needsSnapshot) this.#snapshot();
   }
 
@@ -213,22 +254,47 @@ export class TidingsProvider {
 
   /** Stores an update as a new value. */
   async #create(update) {
-    const { pieceSize } = this.#options;
     for (;;) {
       const id = randomId();
-      const position = update.length <= pieceSize ? await this.#put(id, update) : await this.#putPieces(id, update);
+      const position = await (update.length <= this.#pieceSize ? this.#put(id, update) : this.#putPieces(id, update));
       if (position) return { id, update, position };
     }
   }
 
-  /** Returns null if another editor has taken the update for abandoned. That editor changes the manifest before it clears a piece. */
+  /**
+   * Returns null if the pieces are too large, or if another editor has taken the update for abandoned. That editor
+   * changes the manifest before it clears a piece.
+   */
   async #putPieces(id, update) {
-    const { pieceSize } = this.#options;
-    const pieces = Math.ceil(update.length / pieceSize);
-    const begun = await this.#put(id, UNFINISHED, { type: MANIFEST });
-    for (let index = 0; index < pieces; index++)
-      await this.#put(`${id}/${index}`, update.subarray(index * pieceSize, (index + 1) * pieceSize));
-    return this.#put(id, { pieces }, { type: MANIFEST, ifMatch: begun });
+    const size = this.#pieceSize;
+    const pieces = Math.ceil(update.length / size);
+    const written = { id, position: await this.#put(id, UNFINISHED, { type: MANIFEST }), pieces: [] };
+    const giveUp = () => this.#clear(written).catch((error) => this.#report(error));
+    try {
+      for (let index = 0; index < pieces; index++) {
+        if (!(await this.#put(`${id}/${index}`, update.subarray(index * size, (index + 1) * size)))) {
+          await giveUp();
+          return null;
+        }
+        written.pieces.push(index);
+      }
+      return await this.#put(id, { pieces }, { type: MANIFEST, ifMatch: written.position });
+    } catch (error) {
+      // The pieces would use up the room that later edits need.
+      if (!isAway(error)) await giveUp();
+      throw error;
+    }
+  }
+
+  /** Makes pieces smaller than one that was too large. Returns false if that is not possible. */
+  #shrinkPieces(refusedSize, { limit }) {
+    const envelope = ENVELOPE_SIZE + bytesOf(JSON.stringify(this.#topic)).length;
+    const fitting = Math.floor(((limit - envelope) * 3) / 4); // The data travels in base64.
+    // Neither a proxy nor a node of 0.3.0 tells its limit.
+    const size = fitting < refusedSize ? fitting : Math.floor(refusedSize / 2);
+    if (size < SMALLEST_PIECE) return false;
+    this.#pieceSize = Math.min(this.#pieceSize, size);
+    return true;
   }
 
   // -- Snapshots
@@ -236,46 +302,67 @@ export class TidingsProvider {
   /** A large document waits for more edits, so that snapshots do not write much more than the edits do. */
   get #needsSnapshot() {
     if (this.#isSnapshotting || this.#isDamaged || this.#ending) return false;
-    const sizes = [...this.#values.values()]
-      .filter(({ size }) => size > 0)
-      .map(({ size }) => Math.max(size, TAIL_SIZE));
-    return (
-      sizes.length >= SNAPSHOT_VALUES && sizes.reduce((a, b) => a + b) >= 2 * sizes.reduce((a, b) => Math.max(a, b))
-    );
+    const applied = [...this.#values.values()].filter(({ isApplied }) => isApplied);
+    const added = applied.filter(({ time }) => time > this.#claim.time);
+    if (added.length < SNAPSHOT_VALUES) return false;
+    const largest = applied.reduce((a, b) => (b.weight > a.weight ? b : a));
+    return added.reduce((sum, value) => (value === largest ? sum : sum + value.weight), 0) >= largest.weight;
   }
 
   /** Stores the whole document as one value, and then clears the values that it contains. */
   async #snapshot() {
     this.#isSnapshotting = true;
-    // The values can change while the snapshot is written. It contains them as they are now.
-    const replaced = [];
-    for (const value of this.#values.values()) {
-      if (value.isApplied || value.seemsAbandoned)
-        replaced.push({ id: value.id, position: value.position, pieces: [...value.pieces.keys()] });
-      value.size = 0;
-    }
     try {
-      const snapshot = Y.encodeStateAsUpdate(this.doc);
-      // It will be the only copy, so make sure that others can read it.
-      Y.applyUpdate(new Y.Doc(), snapshot);
-      await this.#create(snapshot);
-      for (const value of replaced) await this.#remove(value);
+      if (await this.#claimSnapshot()) await this.#writeSnapshot();
     } catch (error) {
       this.#report(error);
     }
     this.#isSnapshotting = false;
   }
 
-  /** Clears a value, unless it has changed. If this is interrupted, what remains seems abandoned to the next editor. */
-  async #remove({ id, position, pieces }) {
-    const ifMatch =
-      pieces.length > 0 ? await this.#put(id, UNFINISHED, { type: MANIFEST, ifMatch: position }) : position;
-    if (!ifMatch) return;
-    for (const piece of pieces) await this.#put(`${id}/${piece}`, "", { type: CLEARED, retain: false });
-    await this.#put(id, "", { type: CLEARED, retain: false, ifMatch });
+  /**
+   * All editors see at about the same time that a snapshot is due, and the node lets one of them replace the claim.
+   * Nobody releases it: if that editor disappears, further edits make the next snapshot due.
+   */
+  #claimSnapshot() {
+    const ifMatch = this.#claim.position;
+    // The winner's claim replaces this. None arrives if somebody had cleared it, and the next has no condition.
+    this.#claim = { time: [...this.#values.values()].reduce((newest, { time }) => Math.max(newest, time), 0) };
+    // To a provider of 0.3.0, it looks like an update that was never finished.
+    return this.#put(CLAIM, UNFINISHED, { type: MANIFEST, ifMatch });
   }
 
-  /** Sets or clears a value, however long the node is away. Returns its position, or null if `ifMatch` has failed. */
+  async #writeSnapshot() {
+    if (this.#isDamaged) return;
+    // The values can change while the snapshot is written. It contains them as they are now.
+    const replaced = [...this.#values.values()]
+      .filter(({ isApplied, seemsAbandoned }) => isApplied || seemsAbandoned)
+      .map(({ id, position, pieces }) => ({ id, position, pieces: [...pieces.keys()] }));
+    const snapshot = Y.encodeStateAsUpdate(this.doc);
+    // It will be the only copy, so make sure that others can read it.
+    Y.applyUpdate(new Y.Doc(), snapshot);
+    await this.#create(snapshot);
+    while (replaced.length > 0)
+      await Promise.all(replaced.splice(0, PARALLEL_CLEARS).map((value) => this.#remove(value)));
+  }
+
+  /** Clears a value, unless it has changed. If this is interrupted, what remains seems abandoned to the next editor. */
+  async #remove({ id, position, pieces }) {
+    const latest =
+      pieces.length > 0 ? await this.#put(id, UNFINISHED, { type: MANIFEST, ifMatch: position }) : position;
+    if (latest) await this.#clear({ id, position: latest, pieces });
+  }
+
+  /** A node allows this even when it is full. */
+  async #clear({ id, position, pieces }) {
+    for (const piece of pieces) await this.#put(`${id}/${piece}`, "", { type: CLEARED, retain: false });
+    await this.#put(id, "", { type: CLEARED, retain: false, ifMatch: position });
+  }
+
+  /**
+   * Sets or clears a value, however long the node is away. Returns its position, or null if `ifMatch` has failed or the
+   * update has to be divided into smaller pieces.
+   */
   async #put(id, data, options = {}) {
     for (let key; ; ) {
       try {
@@ -287,7 +374,9 @@ export class TidingsProvider {
           (problem?.status === 412 || problem?.code === "precondition-failed" || error.name === "TopicClosedError")
         )
           return null;
-        if (error.name !== "UnavailableError" || this.#ending) throw error;
+        if (problem?.status === 413 && data instanceof Uint8Array && this.#shrinkPieces(data.length, problem))
+          return null;
+        if (!isAway(error) || this.#ending) throw error;
         this.#report(error);
         key = error.key;
       }
@@ -302,7 +391,10 @@ export class TidingsProvider {
 
   /** Sends one state at a time, and then the newest. After a failure, Yjs renews the state by itself. */
   async #announce() {
-    if (this.#announcing) return void (this.#announcing.isOutdated = true);
+    if (this.#announcing) {
+      this.#announcing.isOutdated = true;
+      return;
+    }
     // A reader that has never shown itself needs no permission to publish.
     this.#hasAnnounced ||= this.awareness.getLocalState() !== null;
     if (!this.#hasAnnounced) return;
@@ -325,7 +417,13 @@ export class TidingsProvider {
   #receiveAwareness({ topic, type, data }, id) {
     if (type === CLEARED || id === String(this.awareness.clientID)) return;
     try {
-      applyAwarenessUpdate(this.awareness, bytesOf(data), this);
+      const update = bytesOf(data);
+      // Yjs would take a state with this editor's ID for its own, and publish it from then on.
+      if (!isStateOf(id, update)) throw new TypeError("It is not the state of the one editor that its topic names.");
+      // The topic gives the order. After a forged clock, Yjs would ignore all true states of that editor.
+      const known = this.awareness.meta.get(Number(id));
+      if (known) known.clock = -1;
+      applyAwarenessUpdate(this.awareness, update, this);
     } catch (cause) {
       this.#report(new Error(`The awareness state in '${topic}' could not be applied, and is ignored.`, { cause }));
     }
@@ -335,7 +433,8 @@ export class TidingsProvider {
 
   #setStatus(news) {
     const isNew = Object.entries(news).some(([name, value]) => this.status[name] !== value);
-    const status = (this.status = { ...this.status, ...news });
+    const status = { ...this.status, ...news };
+    this.status = status;
     if (status.isLoaded && status.isSaved) for (const { resolve } of this.#waiters.splice(0)) resolve();
     // The application runs later, so that neither its edits nor its errors interrupt the provider.
     if (isNew) queueMicrotask(() => this.#options.onStatus?.(status));
@@ -362,7 +461,7 @@ class Value {
   time = 0;
   pieces = new Map();
   isApplied = false;
-  size = 0; // bytes that are applied, and not yet part of a snapshot of this editor
+  weight = 0; // about the memory that it takes in a node, once it is applied
   #event = null;
   #isQuiet = true; // nothing has arrived since the document was loaded
 
@@ -375,7 +474,7 @@ class Value {
     this.#isQuiet &&= event.retained === true;
     if (piece !== undefined) return void (isCleared ? this.pieces.delete(piece) : this.pieces.set(piece, event.data));
     this.#event = isCleared ? null : event;
-    Object.assign(this, { position: event.position, time: Date.parse(event.time), isApplied: false, size: 0 });
+    Object.assign(this, { position: event.position, time: Date.parse(event.time), isApplied: false });
   }
 
   get isGone() {
@@ -399,7 +498,11 @@ class Value {
     if (this.#event.type !== MANIFEST) return bytesOf(this.#event.data);
     const pieces = Array.from({ length: this.pieces.size }, (_, index) => bytesOf(this.pieces.get(String(index))));
     const update = new Uint8Array(pieces.reduce((sum, { length }) => sum + length, 0));
-    pieces.reduce((offset, piece) => (update.set(piece, offset), offset + piece.length), 0);
+    let offset = 0;
+    for (const piece of pieces) {
+      update.set(piece, offset);
+      offset += piece.length;
+    }
     return update;
   }
 }
@@ -417,6 +520,34 @@ function missingFrom(stored, update) {
     return [update];
   }
   return missing;
+}
+
+/** Returns an update with the same effect, but without the content that has since been deleted from the document. */
+function withoutDeleted(update, doc) {
+  // An `UndoManager` keeps deleted content in the document, but not in a copy.
+  const copy = new Y.Doc({ gc: doc.gc });
+  Y.applyUpdate(copy, Y.encodeStateAsUpdate(doc));
+  const before = new Map([...Y.decodeStateVector(Y.encodeStateVector(copy)), ...Y.parseUpdateMeta(update).from]);
+  const shorter = Y.encodeStateAsUpdate(copy, Y.encodeStateVector(before));
+  return shorter.length < update.length ? shorter : update;
+}
+
+/** Returns whether an awareness update has one state, with this client ID. Both numbers begin it, seven bits to a byte. */
+function isStateOf(id, update) {
+  let rest = Number(id) >>> 0;
+  if (String(rest) !== id) return false;
+  const beginning = [1];
+  for (; rest >= 0x80; rest >>>= 7) beginning.push(0x80 | (rest & 0x7f));
+  return [...beginning, rest].every((byte, index) => update[index] === byte);
+}
+
+/** Returns whether the node has no room, on its disk or in a quota. The last answer can be that of a WebSocket. */
+function isFull({ problem }) {
+  return problem?.status === 507 || ["disk-full", "user-full", "memory-full"].includes(problem?.code);
+}
+
+function isAway(error) {
+  return error.name === "UnavailableError" && !isFull(error);
 }
 
 /** The node sends a payload as text if it happens to be UTF-8. */

@@ -33,12 +33,15 @@ PRELUDE = """
     return editor;
   };
 
-  // Makes the next publish that matches wait for `editor.release()`.
+  // Makes the publishes that match wait for `editor.release()`, which exists once the first one does.
   globalThis.holdAt = (editor, matches) => {
+    let release;
+    const released = new Promise((resolve) => (release = () => ((editor.hold = null), resolve())));
     editor.release = null;
-    editor.hold = (...message) => matches(...message) && new Promise((resolve) => Object.assign(editor, { hold: null, release: resolve }));
+    editor.hold = (...message) => matches(...message) && ((editor.release = release), released);
   };
   globalThis.isClear = (topic, data, { type }) => type === "tidings.cleared";
+  globalThis.isManifest = (topic, data, { type }) => type === "manifest" && !topic.endsWith("/claim");
 
   // Each line is one value, because it is too long to share it with another.
   globalThis.typeLines = async (editor, count) => {
@@ -46,14 +49,18 @@ PRELUDE = """
     for (let line = 0; line < count; line++) await editor.type(`${"x".repeat(600)}\\n`);
   };
 
-  // A network that can be cut.
-  globalThis.cable = async (port) => {
+  // A network that can be cut, and takes `delay` ms in each direction.
+  globalThis.cable = async (port, delay = 0) => {
     const sockets = [];
     const cable = { isCut: false, cut: () => ((cable.isCut = true), sockets.splice(0).forEach((socket) => socket.destroy())) };
     const server = net.createServer((near) => {
       if (cable.isCut) return near.destroy();
       const far = net.connect(port, "127.0.0.1");
-      for (const [from, to] of [[near, far], [far, near]]) sockets.push(from.unref().on("error", () => to.destroy())), from.pipe(to);
+      for (const [from, to] of [[near, far], [far, near]]) {
+        sockets.push(from.unref().setNoDelay().on("error", () => to.destroy()));
+        const later = (action) => (data) => setTimeout(action, delay, data);
+        from.on("data", later((data) => to.write(data))).on("end", later(() => to.end()));
+      }
     }).unref();
     await new Promise((resolve) => server.listen(0, "127.0.0.1", resolve));
     return Object.assign(cable, { url: `http://127.0.0.1:${server.address().port}` });
@@ -170,24 +177,103 @@ class YjsTests(unittest.TestCase):
         self.assert_no_errors()
 
     def test_two_snapshots(self):
-        """Yjs: two editors write snapshots in pieces at the same time, and both clear the same values"""
+        """Yjs: a snapshot that stalls is followed by that of another editor, and both clear the same values"""
         self.start()
         self.js.run("""
           globalThis.ann = open(url, { pieceSize: 16384 });
           globalThis.bob = open(url, { pieceSize: 16384 });
           await bob.provider.whenSynced();
-          for (const editor of editors) holdAt(editor, (topic, data, { type }) => type === "manifest");
+          for (const editor of editors) holdAt(editor, isManifest);
           while (!ann.release) await typeLines(ann, 1);
         """)
         self.until("bob.text.length === ann.text.length")
-        self.js.run("await bob.type('Bob'); await ann.type('Ann')")
-        self.until("Boolean(bob.release)")
+        self.js.run("await typeLines(bob, 90); await ann.type('Ann')")
+        self.assertIsNone(self.js.evaluate("bob.release"))
+        self.js.run("while (!bob.release) await typeLines(bob, 1)")
         self.js.run("for (const editor of editors) editor.release()")
         until(lambda: len(self.values()) < 20, PATIENCE, "the values to be cleared")
         self.js.run("await bob.type('!')")
         self.until("ann.text.toString() === bob.text.toString()")
         self.assertEqual(self.stored_text(), self.js.evaluate("ann.text.toString()"))
         self.assert_no_errors()
+
+    def test_eight_editors(self):
+        """Yjs: with eight editors at 80 ms, one writes each snapshot, and the document stays within three times its size"""
+        self.start()
+        self.js.run(f"""
+          const line = await cable({self.node.port}, 40);
+          const sizes = new Map();
+          let [peak, snapshots, claims] = [0, 0, 0];
+          const watcher = connect(url, {{ WebSocket: Socket }});
+          await new Promise((onStart) => watcher.subscribe("doc/updates/#", ({{ topic, type, data }}) => {{
+            sizes.set(topic, type ? 0 : Buffer.from(data).length);
+            snapshots += sizes.get(topic) > 50_000;
+            claims += topic.endsWith("/claim");
+            peak = Math.max(peak, [...sizes.values()].reduce((a, b) => a + b));
+          }}, {{ onStart }}));
+          for (let count = 0; count < 8; count++) open(line.url);
+          await editors[0].type("x".repeat(105_000));
+          Promise.all(editors.map(async ({{ doc, provider }}, index) => {{
+            const own = doc.getText(`paragraph ${{index}}`);
+            for (let count = 0; count < 40; count++) {{
+              doc.transact(() => (own.delete(0, own.length), own.insert(0, "y".repeat(600))));
+              await provider.whenSynced();
+            }}
+          }})).then(() => {{
+            watcher.close();
+            globalThis.result = [Y.encodeStateAsUpdate(editors[0].doc).length, peak, snapshots - 1, claims];
+          }});
+        """)
+        size, peak, snapshots, claims = self.js.until("globalThis.result", 3 * PATIENCE)
+        self.assertTrue(2 <= claims <= 3 and snapshots <= claims, (claims, snapshots))
+        self.assertLess(peak, 3 * size)
+        self.assert_no_errors()
+
+    def test_cleared_claim(self):
+        """Yjs: snapshots continue after somebody has cleared the claim"""
+        self.start()
+        self.js.run("""
+          await connect(url).publish("doc/updates/claim", "", { type: "tidings.cleared" });
+          await typeLines(open(url), 205);
+        """)
+        until(lambda: len(self.values()) < 20, PATIENCE, "the values to be cleared")
+        self.assert_no_errors()
+
+    def test_small_messages(self):
+        """Yjs: a paste is divided into the pieces that the node accepts, and those that it has refused leave nothing behind"""
+        self.start("--max-message", "16KiB")
+        for transport in ("websocket", "sse"):
+            before = self.values()
+            refused = self.js.run(f"""
+              const editor = open(url, {{ transports: ["{transport}"] }});
+              await editor.provider.whenSynced();
+              let refused = 0;
+              editor.hold = (topic, data) => void (refused += data.length > 12_288);
+              await editor.type("p".repeat(300_000));
+              await editor.type("{transport}");
+              return refused;
+            """)
+            self.assertEqual(refused, 1)
+            self.assertTrue(self.stored_text().endswith("p" * 300_000 + transport))
+            # The manifest with its pieces, and the later edit.
+            self.assertEqual(len({topic.split("/")[2] for topic in self.values() - before}), 2)
+        self.assert_no_errors()
+
+    def test_refused_paste(self):
+        """Yjs: a paste for which the node has no room leaves no piece behind, and later edits are saved once it is undone"""
+        self.start()
+        self.js.run("""
+          globalThis.ann = open(url, { pieceSize: 1024 });
+          await ann.type("Before. ");
+          globalThis.undo = new Y.UndoManager(ann.text);
+          const full = Object.assign(new Error("No room."), { name: "UnavailableError", problem: { status: 507 } });
+          ann.hold = (topic, data, options) => topic.endsWith("/3") && !isClear(topic, data, options) && Promise.reject(full);
+        """)
+        before = self.values()
+        self.assertEqual(self.js.evaluate("ann.type('p'.repeat(10_000)).catch(({ message }) => message)"), "No room.")
+        self.assertEqual(self.values(), before)
+        self.js.run("undo.undo(); await ann.type('After.')")
+        self.assertEqual(self.stored_text(), "Before. After.")
 
     def test_missing_predecessor(self):
         """Yjs: a snapshot keeps an update that Yjs cannot apply yet, because the one before it is missing"""
@@ -250,7 +336,7 @@ class YjsTests(unittest.TestCase):
           await Promise.all(editors.map(({ provider }) => provider.whenSynced()));
           for (const letter of "Bob") bob.text.insert(bob.text.length, letter);
           bob.provider.destroy();
-          holdAt(ann, () => true);
+          ann.hold = () => ((ann.hold = null), new Promise(() => {}));
           for (const letter of "Ann") ann.text.insert(ann.text.length, letter);
           page.dispatchEvent(new Event("pagehide"));
           globalThis.late = open(url);
@@ -335,6 +421,33 @@ class YjsTests(unittest.TestCase):
         self.js.run("ann.provider.destroy()")
         self.until(f"{names} === ''")
         self.assert_no_errors()
+
+    def test_forged_awareness(self):
+        """Yjs: a forged state never becomes that of its victim, and does not hide her later ones"""
+        self.start()
+        self.js.run("""
+          const { Awareness, encodeAwarenessUpdate } = await import("y-protocols/awareness");
+          [globalThis.ann, globalThis.bob] = [open(url), open(url)];
+          await Promise.all(editors.map(({ provider }) => provider.whenSynced()));
+          ann.provider.awareness.setLocalState({ name: "Ann" });
+          const victim = ann.doc.clientID;
+          globalThis.nameSeenBy = ({ provider }) => provider.awareness.getStates().get(victim)?.name;
+          globalThis.forge = async (id, clients) => {
+            const forger = new Awareness(new Y.Doc());
+            for (const client of clients) forger.states.set(client, { name: "Eve" }), forger.meta.set(client, { clock: 1000 });
+            await connect(url).publish(`doc/awareness/${id}`, encodeAwarenessUpdate(forger, clients), { retain: true });
+            forger.doc.destroy();
+          };
+          await forge(7, [victim]);
+          await forge(7, [7, victim]);
+          await forge(`0${victim}`, [victim]);
+        """)
+        self.until("editors.every(({ errors }) => errors.length === 3) && nameSeenBy(bob)")
+        self.assertEqual(self.js.evaluate("editors.map(nameSeenBy)"), ["Ann", "Ann"])
+        self.js.run("await forge(ann.doc.clientID, [ann.doc.clientID])")
+        self.until("nameSeenBy(bob) === 'Eve'")
+        self.js.run("ann.provider.awareness.setLocalStateField('cursor', 1)")
+        self.until("nameSeenBy(bob) === 'Ann'")
 
     def test_access(self):
         """Yjs: a reader needs no permission to publish, and refusals reach the application"""
