@@ -122,8 +122,9 @@ extension MQTTSession {
     scheduleMQTTTimer(client)
   }
 
-  /// Reports a gap in one shard, of which it is not known which subscriptions it concerns.
-  func sendMQTTGap(_ gap: ReadGap, of shard: ShardID, _ client: Client) {
+  /// Reports a gap in one shard. Without `filter`, it can concern any subscription.
+  func sendMQTTGap(_ gap: ReadGap, of shard: ShardID, for filter: Filter? = nil, _ client: Client) {
+    let filters = filter.map { [$0] } ?? subscriptions.all.map(\.filter) + sharedSubscriptions.groups.map(\.name.filter)
     edge.counters.gaps += 1
     rememberGap(gap, of: shard, client)
     func cursor(_ offset: Offset) -> String {
@@ -132,7 +133,7 @@ extension MQTTSession {
     sendMQTTGap(
       SubscriptionGap(
         reason: SubscriptionGap.Reason(gap.reason), from: cursor(gap.from), to: cursor(gap.to), skipped: gap.skipped,
-        filters: subscriptions.all.map(\.filter)),
+        filters: filters),
       client)
   }
 

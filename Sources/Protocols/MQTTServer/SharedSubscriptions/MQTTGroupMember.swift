@@ -59,7 +59,7 @@ final class MQTTGroupMember: GroupMember {
   func handle(_ event: GroupEvent, of group: SharedGroup, _ client: Client) {
     guard client.isMQTT else { return }
     switch event {
-    case .gap(let gap, let shard): session.sendMQTTGap(gap, of: shard, client)
+    case .gap(let gap, let shard): session.sendMQTTGap(gap, of: shard, for: group.name.filter, client)
     case .live: Self.stopWaiting(session, for: group, client)
     case .full:
       guard let filter = session.sharedSubscriptions[group]?.filter else { return }

@@ -389,6 +389,7 @@ private struct Device {
     let requests = one.messages() + two.messages()
     let from = harness.cursor([Position(shard.id, Offset(3))])
     let to = harness.cursor([Position(shard.id, Offset(9))])
-    #expect(requests.map(\.payload) == ["{\"reason\":\"expired\",\"from\":\"\(from)\",\"to\":\"\(to)\",\"skipped\":6}"])
+    let notice = #"{"reason":"expired","from":"\#(from)","to":"\#(to)","skipped":6,"topics":["\#(group.filter)"]}"#
+    #expect(requests.map(\.payload) == [notice])
   }
 }
