@@ -39,7 +39,8 @@ class RunTests(LibraryTest):
         expected = {"state": run.state, "text": run.text, "pieces": pieces} | (
             {"reason": run.reason} if run.reason else {}
         )
-        if run.reason == "The producer has disappeared.":
+        self.assertEqual(run.lost, run.reason == "The producer has disappeared.")
+        if run.lost:
             expected["lost"] = True
         self.assertEqual(
             self.js.evaluate(f"ending(client.readRun('{topic}', {{ startWithin: {start_within * 1000} }}))"), expected

@@ -275,6 +275,22 @@ class YjsTests(unittest.TestCase):
         self.js.run("undo.undo(); await ann.type('After.')")
         self.assertEqual(self.stored_text(), "Before. After.")
 
+    def test_full_user(self):
+        """Yjs: an editor that reaches its limit in the middle of a paste is told, and leaves no piece behind"""
+        secret = self.project / "limited.secret"
+        secret.write_text(secrets.token_hex(32))
+        rules = self.project / "limited.rules"
+        rules.write_text("anyone status, subscribe doc/#\nusers publish doc/#\n")
+        limit = ("--shards", "1", "--topic-retention", "doc/#=1h:1MiB/user")
+        self.start(*limit, "--jwt-secret-file", str(secret), "--access", str(rules))
+        refusal = self.js.run(f"""
+          const ann = open(url, {{ retryFor: 5000, token: "{create_token(secret.read_bytes(), "ann", 3600)}" }});
+          ann.provider.awareness.setLocalState(null);
+          return ann.type("p".repeat(3_000_000)).catch(({{ message }}) => message);
+        """)
+        self.assertIn("reached their limit", refusal)
+        self.assertEqual(self.values(), set())
+
     def test_missing_predecessor(self):
         """Yjs: a snapshot keeps an update that Yjs cannot apply yet, because the one before it is missing"""
         self.start()
