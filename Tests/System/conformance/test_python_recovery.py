@@ -107,10 +107,10 @@ class RecoveryTests(NodeTest):
         self.assertGreater(len(threads), calls)
 
     def test_load_without_deadline(self):
-        """Python: without a deadline, load runs on the calling thread. A load without a cursor is an error"""
+        """Python: unless it has a deadline, load runs on the calling thread. A load without a cursor is an error"""
         cursors = {threading.current_thread(): self.client.publish("here", "loaded").cursor}
         self.client.publish("here", "first")
-        changes = self.client.follow("here", lambda: cursors[threading.current_thread()], load_timeout=None)
+        changes = self.client.follow("here", lambda: cursors[threading.current_thread()])
         self.assertEqual(next(changes).data, "first")
         self.assertRaisesRegex(TypeError, "must return a cursor", next, self.client.follow("here", lambda: None))
 

@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ._background import block_on
 from ._client import AsyncClient
-from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, PlainLoad, as_change, checked_cursor
+from ._following import RELOAD_PAUSE, PlainLoad, as_change, checked_cursor
 from ._messages import Gap, Message
 from ._publishing import Published
 from ._runs import START_WITHIN, Run
@@ -159,12 +159,12 @@ class Client:
         )
 
     def follow(
-        self, filters: str | Sequence[str], load: Callable[[], str], *, load_timeout: float | None = LOAD_TIMEOUT
+        self, filters: str | Sequence[str], load: Callable[[], str], *, load_timeout: float | None = None
     ) -> Iterator[Message]:
         """Yields the messages after the state that `load` has fetched. See `AsyncClient.follow`.
 
-        `load` runs on a thread of its own, so that it can be called again if it hangs. With `load_timeout=None`, it runs on the
-        calling thread, and you get all its exceptions.
+        `load` runs on the calling thread, where a transaction or a connection of `sqlite3` needs it, and you get all its exceptions.
+        With `load_timeout`, it runs on a thread of its own, so that it can be called again if it hangs.
         """
         plain_load = PlainLoad(load)
         while True:
