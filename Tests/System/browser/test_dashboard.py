@@ -59,6 +59,23 @@ class DashboardTests(BrowserTestCase):
             self.assertTrue(page.evaluate("window.isSamePage"), "the page was reloaded")
             self.assertEqual(page.console, [])
 
+    def test_dead_leader(self):
+        """A dead leader does not seem to lack the whole log and brings up no empty lists, and no leader looks idle"""
+        with Cluster(edges=1) as cluster:
+            cluster.edges[0].publish("orders/1", "x")
+            killed = cluster.leader_of(0)
+            killed.kill()
+            page = self.open(cluster.edges[0])
+            page.until(f"{state_of(killed)} === 'dead'", 30)
+            page.until(f"({LEADERS})[0] && ({LEADERS})[0] !== '{killed.name}'", 20)
+            dashboard = Dashboard(self.open(cluster.edges[0]))
+            dashboard.wait_for("orders/1", "#highlights")
+            dashboard.page.until("!document.querySelector('#highlights [aria-busy=true]')")
+            self.assertEqual(dashboard.texts("#highlights h2"), ["Busiest topics"])
+            self.assertEqual(dashboard.texts("#summary-shards"), ["1 shard with 3 replicas · 1 topic"])
+            self.assertNotIn(f"{killed.name}, lag", page.evaluate("document.querySelector('#shards li').title"))
+            self.assertEqual(dashboard.texts("#nodes [data-name^=broker] [data-label^=From]"), ["–"] * 3)
+
     def test_lost_node(self):
         """When its node dies or hangs, the page says so and shows the time of the last update. It reconnects automatically"""
         with Cluster(shards=16, brokers=1, edges=1, options=("--replicas", "1")) as cluster:
@@ -79,7 +96,7 @@ class DashboardTests(BrowserTestCase):
             self.assertTrue(page.evaluate("window.isSamePage"))
 
     def test_one_node(self):
-        """For a standalone node, the page shows one healthy node and the current numbers of published and delivered messages"""
+        """For a standalone node, the page shows one healthy node and the current rates of published and delivered messages"""
         with Node("--node", "<b>solo</b>", shards=16) as node:
             page = self.open(node)
             page.until("document.querySelector('#verdict').dataset.state === 'healthy'")
@@ -92,12 +109,11 @@ class DashboardTests(BrowserTestCase):
             self.assertEqual(set(page.evaluate(LEADERS)), {"<b>solo</b>"})
             page.run('document.querySelector("#follow button").click()')
             page.until('document.querySelector("#state").dataset.state === "connected"')
-            self.assertTrue(page.evaluate(FIGURES)["publish-note"].startswith("0 "))
+            self.assertTrue(page.evaluate(FIGURES)["publish-rate"].startswith("0"))
             for number in range(40):
                 node.publish("orders/1", str(number))
-            page.until("document.querySelector('#publish-note').textContent === '40 on running nodes'")
             page.until("Number(document.querySelector('#publish-rate').textContent) > 0")
-            page.until("document.querySelector('#deliver-note').textContent === '40 on running nodes'")
+            page.until("Number(document.querySelector('#deliver-rate').textContent) > 0")
             page.until("document.querySelector('#latency').textContent.startsWith('≤')")
             page.until(
                 "[...document.querySelectorAll('#transports tr')].some((row) => row.textContent.startsWith('WebSocket1≤'))"

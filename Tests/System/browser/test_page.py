@@ -5,7 +5,7 @@ import unittest
 
 from harness.browser import BrowserTestCase
 from harness.dashboard import Dashboard
-from harness.node import Node
+from harness.node import Node, until
 
 EMPTY_PAGE = "/healthz"
 
@@ -50,7 +50,8 @@ class PageTests(BrowserTestCase):
             dashboard.wait_for("a topic, with spaces", "#highlights")
             for number in range(200):
                 node.publish(f"busy/{number % 4}", "x" * 1000)
-            dashboard.wait_for("203 on running nodes", "#publish-note")
+            dashboard.wait_for("5 topics", "#summary-shards")
+            until(lambda: node.json("/v1/cluster")["totals"]["published"] == 203, what="the count of all messages")
             self.assertEqual(page.evaluate('document.querySelectorAll("#list li").length'), 0)
             totals = node.json("/v1/cluster")["totals"]
             self.assertEqual((totals["published"], totals["delivered"]), (203, 0))

@@ -166,7 +166,7 @@ function show(status) {
   showNodes(sorted, here, hues);
   showShards(shards, new Map(nodes.map((node) => [node.id, node])), hues);
   showTransports(nodes, totals);
-  showTotals(totals);
+  showTotals(totals, nodes);
 }
 
 // -- Overview
@@ -184,8 +184,8 @@ function showHealth(cluster, nodes, totals) {
   const alive = nodes.filter((node) => node.state === "alive").length;
   say(byId("summary-nodes"), `${alive === nodes.length ? "" : `${alive} of `}${many(nodes.length, "node")} alive`);
   const parts = [];
-  if (cluster.shards)
-    parts.push(`${many(cluster.shards, "shard")}${cluster.replicas > 1 ? ` × ${cluster.replicas}` : ""}`);
+  const replicas = cluster.replicas > 1 ? ` with ${cluster.replicas} replicas${cluster.shards > 1 ? " each" : ""}` : "";
+  if (cluster.shards) parts.push(many(cluster.shards, "shard") + replicas);
   parts.push(many(totals.topics, "topic"));
   say(byId("summary-shards"), parts.join(" · "));
   const why = [...(cluster.why ?? []), ...(cluster.differences ?? []), ...(cluster.notices ?? [])];
@@ -216,7 +216,7 @@ const CHARTS = { publish: rate, deliver: rate, client: count, latency: duration 
 /** The time that the charts cover: an hour, or less if the node has started since. */
 const span = () => Math.min(HOUR, Math.max(60_000, now() - samples[0].at));
 
-function showTotals(totals) {
+function showTotals(totals, nodes) {
   const slowest = slowestOf(totals);
   // The newest sample is replaced until it is far enough from the one before, so that a chart has a few hundred points.
   if (samples.length > 1 && samples.at(-1).at - samples.at(-2).at < span() / 360) samples.pop();
@@ -225,11 +225,13 @@ function showTotals(totals) {
   const minutes = Math.round(span() / 60_000);
   say(byId("span"), `The charts show the last ${{ 1: "minute", 60: "hour" }[minutes] ?? `${minutes} minutes`}.`);
 
+  // The sums since the start are not shown. A node that stops takes its part with it, which looks like lost messages.
   say(byId("publish-rate"), rate(totals.publishRate));
-  say(byId("publish-note"), `${count(totals.published)} on running nodes`);
   say(byId("deliver-rate"), rate(totals.deliverRate));
-  say(byId("deliver-note"), `${count(totals.delivered)} on running nodes`);
   say(byId("connections"), count(totals.connections));
+  // Browsers and proxies keep connections open between requests, also this page. They are not further clients.
+  const forRequests = nodes.reduce((sum, node) => sum + (node.connections?.http ?? 0), 0);
+  say(byId("for-requests"), ` · ${count(forRequests)} plain HTTP`);
   say(byId("behind"), totals.behind > 0 ? `${count(totals.behind)} behind` : "none behind");
   byId("behind").classList.toggle("alarm", totals.behind > 0);
   say(byId("latency"), duration(slowest?.[1].p99));
@@ -296,6 +298,9 @@ function huesOf(nodes, shards) {
 
 const DISK_WARNING = 86_400; // seconds until a disk is full, below which the page says so
 
+/** Clients use a broker through the edges. A zero would make the busiest broker look idle. */
+const clientRate = (node, name) => (node.role === "broker" && !node.rates?.[name] ? NONE : rate(node.rates?.[name]));
+
 /** The label, the text, and whether it is a warning. */
 const FIGURES = [
   ["Up", (node) => age(node.uptime)],
@@ -306,10 +311,10 @@ const FIGURES = [
     (node) => bytes(node.disk?.free) + (node.disk?.fullIn < DISK_WARNING ? `, full in ${age(node.disk.fullIn)}` : ""),
     (node) => node.disk?.fullIn < DISK_WARNING,
   ],
-  ["Published /s", (node) => rate(node.rates?.published)],
-  ["Delivered /s", (node) => rate(node.rates?.delivered)],
+  ["From clients /s", (node) => clientRate(node, "published")],
+  ["To clients /s", (node) => clientRate(node, "delivered")],
   ["Behind", (node) => count(node.behind), (node) => node.behind > 0],
-  ["Clients", (node) => count(node.connections?.total)],
+  ["Connections", (node) => count(node.connections?.total)],
 ];
 
 function makeNode() {
@@ -386,7 +391,14 @@ function conditionOf(replica, nodes) {
   return replica.lag > 0 || replica.role === "learner" ? "behind" : "level";
 }
 
-function showShards(shards, nodes, hues) {
+/** Leaves out the lag of replicas that are down. To a new leader, they seem to lack the whole log. */
+function withKnownLags(shard, nodes) {
+  const known = (replica) => (isDown(nodes.get(replica.node)) ? { ...replica, lag: undefined } : replica);
+  return { ...shard, replicas: shard.replicas?.map(known) };
+}
+
+function showShards(reported, nodes, hues) {
+  const shards = reported.map((shard) => withKnownLags(shard, nodes));
   const nameOf = (id) => nodes.get(id)?.name ?? id;
   const isLed = (shard) => shard.leader && !isDown(nodes.get(shard.leader));
   const stateOf = (shard) => (isLed(shard) || shard.state === "stalled" ? shard.state : "electing");

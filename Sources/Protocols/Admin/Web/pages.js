@@ -1329,34 +1329,37 @@ const STRUGGLING = {
 };
 
 /** Trouble comes first. The style sheet hides a list that is empty. */
+/** An empty list is left out, even if a node has not answered. The overview names such a node already. */
+const highlight = (kind, parameters, options) => list(kind, parameters, { ...options, isOptional: true });
+
 const highlights = () => [
-  list(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
-  list(
+  highlight(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
+  highlight(
     only(FAILURES, "Message", "Given up", "Reason"),
     {},
     { heading: "Messages given up", more: link("All failures", "failures") },
   ),
-  list(
+  highlight(
     only(CLIENTS, "Client", "Behind"),
     { behind: true },
     { heading: "Clients that are behind", more: link("All", "clients", { behind: true }) },
   ),
-  list(
+  highlight(
     only(REFUSALS, "Client", "When", "Reason"),
     {},
     { heading: "Latest refusals", more: link("All refusals", "refusals") },
   ),
-  list(
+  highlight(
     only(DEVICES, "Device", "State", "Last seen"),
     { state: "offline", sort: "newest" },
     { heading: "Offline devices", every: 30_000, more: link("All devices", "devices") },
   ),
-  list(
+  highlight(
     only(CONSUMERS, "Name", "Waiting", "Lag"),
     { sort: "lag" },
     { heading: "Slowest consumers", more: link("All consumers", "consumers") },
   ),
-  list(
+  highlight(
     only(TOPICS, "Topic", "Messages /s"),
     { sort: "rate" },
     { heading: "Busiest topics", more: link("All topics", "topics") },

@@ -108,8 +108,13 @@ export function facts(load) {
  * returns the content, and a class; and optionally the text for an `empty` list, and `summary`, for a line above it.
  * With a `hint`, the list has a search field. `choices` has the labels of each parameter's values. The page's address keeps both.
  * With `more`, it shows only its first rows, and that link. `every` is the time between two loads, for a list that is much work.
+ * If it `isOptional` and empty, it does not say which nodes have not answered.
  */
-export function list(kind, parameters, { heading, hint, choices = {}, more, every, rows = more ? 5 : ROWS } = {}) {
+export function list(
+  kind,
+  parameters,
+  { heading, hint, choices = {}, more, every, isOptional, rows = more ? 5 : ROWS } = {},
+) {
   const {
     path,
     key,
@@ -235,6 +240,7 @@ export function list(kind, parameters, { heading, hint, choices = {}, more, ever
       say(nothing, items.length > 0 ? "" : parameters.search || missing.length > 0 ? "Nothing found." : empty);
       pager.hidden = Boolean(more) || (!next && starts.length === 0);
       [pager.firstChild.disabled, pager.lastChild.disabled] = [starts.length === 0, !next];
+      if (isOptional && items.length === 0) return;
       if (missing.length > 0) return `This list is incomplete. ${incomplete(missing)}`;
     },
     every,
