@@ -33,7 +33,8 @@ class JoiningTests(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
         cls.project = javascript.install(cls)
-        cls.node = cls.enterClassContext(Node())
+        # With several shards, the cursors that are joined have several parts.
+        cls.node = cls.enterClassContext(Node(shards=16))
 
     def setUp(self):
         self.js = self.enterContext(NodeJS(self.project))
