@@ -2,11 +2,11 @@ internal import Core
 internal import EdgeKit
 internal import JSON
 
-/// One call of `tidings.relay` in schema.sql: it stores the result of the last round, and returns the next rows.
+/// One call of `tidings.relay` in schema.sql: it stores the result of the last round, or returns the next rows.
 enum Exchange {
   static let statement = "SELECT tidings.relay($1)"
   /// Of the schema.
-  static let version = 1
+  static let version = 2
 
   /// The row of `tidings.position`. Only a relay that knows it can replace it.
   struct Position {
@@ -38,6 +38,15 @@ enum Exchange {
     let properties: [(name: Bytes, value: Bytes)]
   }
 
+  enum Response {
+    case rows(Reply)
+    case stored
+    /// Another node has stored its round first.
+    case overtaken
+    /// The call has waited for a lock in vain. The lag is nil if the rows cannot be read either, and 0 if none waits.
+    case blocked(reason: String, lagMilliseconds: Int?)
+  }
+
   struct Reply {
     let source: UInt64
     let position: Position
@@ -51,9 +60,11 @@ enum Exchange {
     let counts: (waiting: Int, refused: Int)?
   }
 
-  static func request(after outcome: Outcome?, maximumMessage: Int, wantsCounts: Bool) -> Bytes {
+  /// Without an outcome, it asks for rows.
+  static func request(storing outcome: Outcome?, cluster: ClusterID, maximumMessage: Int, wantsCounts: Bool) -> Bytes {
     Bytes.object { json in
       json.member("version", version)
+      json.member("cluster", cluster.description)
       json.member("maxMessage", maximumMessage)
       json.member("count", wantsCounts)
       guard let outcome else { return }
@@ -79,13 +90,21 @@ enum Exchange {
     }
   }
 
-  /// Nil if another node has stored its round first.
-  static func reply(_ text: Bytes) throws(Problem) -> Reply? {
-    let invalid = Problem(.notFound, "tidings.relay has returned something unexpected")
+  private static var invalid: Problem { Problem(.notFound, "tidings.relay has returned something unexpected") }
+
+  static func response(_ text: Bytes) throws(Problem) -> Response {
     guard let json = try? JSONValue(parsing: text.bytes) else { throw invalid }
-    if json.isNull { return nil }
+    if json.isNull { return .overtaken }
+    if json.boolean == true { return .stored }
+    if let reason = json["blocked"]?.string { return .blocked(reason: reason, lagMilliseconds: lag(in: json)) }
+    return .rows(try reply(json))
+  }
+
+  private static func lag(in json: JSONValue) -> Int? { json["lag"]?.integer.map { max($0, 0) } }
+
+  private static func reply(_ json: JSONValue) throws(Problem) -> Reply {
     guard let source = json["source"]?.integer.flatMap({ UInt64(exactly: $0) }), let round = json["round"]?.integer,
-      let list = json["rows"]?.array, let hasMore = json["more"]?.boolean, let lag = json["lag"]?.integer
+      let list = json["rows"]?.array, let hasMore = json["more"]?.boolean, let lag = lag(in: json)
     else { throw invalid }
     var rows: [Row] = []
     for row in list {

@@ -43,6 +43,9 @@ public struct PostgresPlugin: Plugin {
     guard let relay else { return }
     let advice = refused > 0 ? " (see the table tidings.failures)" : ""
     let state = relay.problem.map { "is not read: \($0)" } ?? "is read"
+    if relay.needsOperator {
+      report.problems.append("what PostgreSQL commits does not reach the log through this node")
+    }
     report.notices.append(
       "PostgreSQL \(state); lag: \(lag) ms, waiting rows: \(waiting), refused rows: \(refused)\(advice)")
   }

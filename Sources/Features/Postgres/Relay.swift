@@ -12,6 +12,8 @@ final class Relay: ClientProtocol {
   private static let pauseOfLoser = TimeSpan.milliseconds(250)
   /// How often the rows are counted. The cursor is then also brought up to date, so that retention does not pass it.
   private static let upkeepInterval = TimeSpan.seconds(5)
+  /// A restart or a failover of the database does not make the cluster unhealthy.
+  private static let longestUsualOutage = TimeSpan.seconds(10)
 
   let profile: ClientProfile
   private unowned let edge: EdgeContext
@@ -24,15 +26,19 @@ final class Relay: ClientProtocol {
   /// The result of the last round, for the next call.
   private var outcome: Exchange.Outcome?
   private var lastRowAt: Instant
+  /// When the database last said which rows wait, and when the oldest of them was published.
+  private var lastLookAt: Instant
+  private var oldestRowAt: Instant?
   private var upkeepAt = Instant.zero
   private var failures = 0
+  /// The first and the last call that has failed since the database last did all its work.
+  private var outage: (first: Instant, last: Instant)?
   /// False after a call that could not store its outcome. Calls that only read say nothing about that.
   private var canStore = true
 
   /// Why rows do not reach the log; nil if they do.
   private(set) var problem: String? = "the node has not connected yet"
   private(set) var counts = (waiting: 0, refused: 0)
-  private(set) var lagMilliseconds = 0
   private(set) var publishedCount = 0
 
   init(_ registry: Registry, _ transport: Transport, urlFile: String, _ filters: [Filter]) {
@@ -41,10 +47,15 @@ final class Relay: ClientProtocol {
     database = registry.edge.node.database(urlFile: urlFile)
     profile = ClientProfile(transport)
     lastRowAt = registry.edge.now
+    lastLookAt = registry.edge.now
     self.filters = filters
   }
 
   var isUp: Bool { problem == nil }
+  /// Whether somebody must act. If it is the cluster that refuses the rows, the status says so already.
+  var needsOperator: Bool { filters.isEmpty || outage.map { $0.last - $0.first >= Self.longestUsualOutage } == true }
+  /// It grows while the database or the cluster does not answer.
+  var lagMilliseconds: Int { oldestRowAt.map { Int((edge.now - $0).milliseconds) } ?? 0 }
 
   func startIfNeeded() {
     guard !filters.isEmpty else { return problem = "name the topics to which it may publish, with --postgres-topics" }
@@ -57,11 +68,11 @@ final class Relay: ClientProtocol {
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
-    case .timer: call(client)
+    case .timer: call(began: edge.now, client)
     case .drain: client.close()
     case .ended:
       (self.client, round, outcome) = (nil, nil, nil)
-      problem = "the node is drained"
+      (problem, outage, oldestRowAt) = ("the node is drained", nil, nil)
     default: client.handleByDefault(event)
     }
   }
@@ -70,37 +81,57 @@ final class Relay: ClientProtocol {
     round?.publishFinished(number, shard, outcome)
   }
 
-  private func call(_ client: Client) {
-    let began = edge.now
-    let isUpkeep = began >= upkeepAt
-    if isUpkeep { upkeepAt = began + Self.upkeepInterval }
+  /// Stores the last outcome, if there is one, and then fetches rows. `began` is the time of the first of these calls.
+  private func call(began: Instant, _ client: Client) {
+    let requestedAt = edge.now
     let isStoring = outcome != nil
+    let isUpkeep = !isStoring && requestedAt >= upkeepAt
+    if isUpkeep { upkeepAt = requestedAt + Self.upkeepInterval }
     // If the call fails, the next round finds the same messages in the log.
     let request = Exchange.request(
-      after: outcome.take(), maximumMessage: edge.clusterSettings.maximumMessage, wantsCounts: isUpkeep)
+      storing: outcome.take(), cluster: edge.settings.cluster, maximumMessage: edge.clusterSettings.maximumMessage,
+      wantsCounts: isUpkeep)
     database.run(Exchange.statement, with: request) { [self] result in
       guard self.client === client else { return }
-      if isStoring { canStore = (try? result.get()) != nil }
-      do throws(Problem) {
-        guard let reply = try Exchange.reply(result.get()) else {
-          problem = nil
-          return client.setTimer(after: Self.pauseOfLoser)
-        }
-        handle(reply, requestedAt: began, isUpkeep: isUpkeep, client)
-      } catch {
+      func fail(because reason: String) {
+        if isStoring { canStore = false }
+        outage = (outage?.first ?? edge.now, edge.now)
         upkeepAt = .zero
+        retry(because: reason, client)
+      }
+      do throws(Problem) {
+        switch try Exchange.response(result.get()) {
+        case .rows(let reply): handle(reply, began: began, requestedAt: requestedAt, isUpkeep: isUpkeep, client)
+        case .stored:
+          canStore = true
+          call(began: began, client)
+        case .overtaken:
+          (canStore, problem, outage, oldestRowAt) = (true, nil, nil, nil)
+          client.setTimer(after: Self.pauseOfLoser)
+        case .blocked(let reason, let lag):
+          // If the rows cannot be read, one may have waited since the last look at them.
+          if let lag { noteOldestRow(age: lag > 0 ? lag : nil) } else { oldestRowAt = oldestRowAt ?? lastLookAt }
+          fail(because: reason)
+        }
+      } catch {
         let advice = error.kind == .notFound ? ". Install the schema: tidings postgres schema | psql" : ""
-        retry(because: error.detail + advice, client)
+        fail(because: error.detail + advice)
       }
     }
   }
 
-  private func handle(_ reply: Exchange.Reply, requestedAt: Instant, isUpkeep: Bool, _ client: Client) {
-    lagMilliseconds = reply.lagMilliseconds
+  private func noteOldestRow(age milliseconds: Int?) {
+    lastLookAt = edge.now
+    oldestRowAt = milliseconds.map { edge.now + .milliseconds(-$0) }
+  }
+
+  private func handle(_ reply: Exchange.Reply, began: Instant, requestedAt: Instant, isUpkeep: Bool, _ client: Client) {
+    noteOldestRow(age: reply.rows.isEmpty ? nil : reply.lagMilliseconds)
+    if canStore { outage = nil }
     counts = reply.counts ?? counts
     if !reply.hasMore { counts.waiting = reply.rows.count }
     if !reply.rows.isEmpty { lastRowAt = edge.now }
-    guard isUpkeep || !reply.rows.isEmpty else { return proceed(since: requestedAt, atOnce: false, client) }
+    guard isUpkeep || !reply.rows.isEmpty else { return proceed(since: began, atOnce: reply.hasMore, client) }
     func fail(_ problem: Problem) { retry(because: "the cluster does not store its rows: \(problem.detail)", client) }
     do { round = try Round(reply, requestedAt: requestedAt, filters, client, authority) } catch { return fail(error) }
     round?.start { [self] result in
@@ -115,13 +146,13 @@ final class Relay: ClientProtocol {
         }
         if !found.refused.isEmpty { upkeepAt = .zero }
         if let problem = ended.hindrance { return fail(problem) }
-        proceed(since: requestedAt, atOnce: reply.hasMore, client)
+        proceed(since: began, atOnce: reply.hasMore, client)
       }
     }
   }
 
   private func proceed(since began: Instant, atOnce: Bool, _ client: Client) {
-    if canStore || outcome == nil { (problem, failures) = (nil, 0) }
+    if canStore || outcome == nil { (problem, outage, failures) = (nil, nil, 0) }
     let quiet = TimeSpan.milliseconds((edge.now - lastRowAt).milliseconds / Self.quietDivisor)
     let interval = min(max(quiet, Self.shortestInterval), Self.longestInterval)
     client.setTimer(after: atOnce ? .zero : max(.zero, began + interval - edge.now))

@@ -1,47 +1,63 @@
 -- The schema with which PostgreSQL 13 or newer publishes to Tidings. Its owner needs no special rights.
--- Run it again after an upgrade of Tidings: it keeps the rows that wait, and the grants.
+-- Run it again before an upgrade of Tidings: it keeps the rows that wait, and the grants. It also adds what is missing.
+--
+-- It takes no lock that the application waits for. `CREATE INDEX IF NOT EXISTS` and `ALTER TABLE` would.
 
 DO $$ BEGIN
   IF to_regnamespace('tidings') IS NULL THEN CREATE SCHEMA tidings; END IF;
-  IF to_regclass('tidings.source') IS NOT NULL THEN
-    IF (SELECT version FROM tidings.source) > 1 THEN
-      RAISE 'The installed schema is from a newer release of Tidings. Nothing was changed.';
-    END IF;
-    RETURN;
-  END IF;
 
   -- One row. The ID tells the messages of this database from those of others.
-  CREATE TABLE tidings.source (id bigint PRIMARY KEY, version integer NOT NULL, max_message integer NOT NULL);
-  INSERT INTO tidings.source VALUES (1 + floor(random() * 1e12), 1, 1048576);
-
-  -- The messages that are not in the log yet. A vacuum that shortened the table would make the application wait.
-  CREATE TABLE tidings.outbox (
-    id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
-    xid xid8 NOT NULL DEFAULT pg_current_xact_id(),
-    -- After a failover, the database can use both numbers again.
-    nonce integer NOT NULL DEFAULT floor(random() * 2e9),
-    created timestamptz NOT NULL DEFAULT clock_timestamp(),
-    topic text NOT NULL,
-    data text,
-    type text,
-    retain boolean NOT NULL DEFAULT false,
-    properties jsonb,
-    bytes integer NOT NULL DEFAULT 0
-  ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
-  CREATE INDEX ON tidings.outbox (xid);
+  IF to_regclass('tidings.source') IS NULL THEN
+    CREATE TABLE tidings.source (id bigint PRIMARY KEY, version integer NOT NULL, max_message integer NOT NULL);
+  END IF;
+  IF (SELECT version FROM tidings.source) > 2 THEN
+    RAISE 'The installed schema is from a newer release of Tidings. Nothing was changed.';
+  END IF;
+  INSERT INTO tidings.source SELECT 1 + floor(random() * 1e12), 2, 1048576 WHERE NOT EXISTS (SELECT FROM tidings.source);
 
   -- The messages that the cluster has refused.
-  CREATE TABLE tidings.failures (
-    id bigint PRIMARY KEY, failed timestamptz NOT NULL DEFAULT now(), reason text NOT NULL,
-    topic text NOT NULL, data jsonb, type text, retain boolean NOT NULL, properties jsonb
-  );
+  IF to_regclass('tidings.failures') IS NULL THEN
+    CREATE TABLE tidings.failures (
+      id bigint PRIMARY KEY, failed timestamptz NOT NULL DEFAULT now(), reason text NOT NULL,
+      topic text NOT NULL, data jsonb, type text, retain boolean NOT NULL, properties jsonb
+    );
+  END IF;
 
-  -- One row. The log has the messages of all deleted rows up to the cursor, and no others.
+  -- One row. The log has the messages of all deleted rows up to the cursor, and no others. The database belongs to the cluster
+  -- of that cursor. After `take_over`, the column has only the ID of the new owner.
   --
   -- While an old snapshot is open, deleted rows stay in a table and its indexes, and there can be millions. So this row is
   -- replaced and not updated, and it says where to look: a row that waits has an ID from `first` on, or `since` did not see it.
-  CREATE TABLE tidings.position (round bigint PRIMARY KEY, cursor text, first bigint NOT NULL, since pg_snapshot NOT NULL);
-  INSERT INTO tidings.position VALUES (0, NULL, 0, pg_current_snapshot());
+  -- If `since` saw any row that waits, there is one with the ID `first`.
+  IF to_regclass('tidings.position') IS NULL THEN
+    CREATE TABLE tidings.position (round bigint PRIMARY KEY, cursor text, first bigint NOT NULL, since pg_snapshot NOT NULL);
+  END IF;
+  INSERT INTO tidings.position SELECT 0, NULL, 0, pg_current_snapshot() WHERE NOT EXISTS (SELECT FROM tidings.position);
+
+  -- The messages that are not in the log yet. A vacuum that shortened the table would make the application wait.
+  IF to_regclass('tidings.outbox') IS NULL THEN
+    CREATE TABLE tidings.outbox (
+      id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
+      xid xid8 NOT NULL DEFAULT pg_current_xact_id(),
+      -- After a failover, the database can use both numbers again.
+      nonce integer NOT NULL DEFAULT floor(random() * 2e9),
+      created timestamptz NOT NULL DEFAULT clock_timestamp(),
+      topic text NOT NULL,
+      data text,
+      type text,
+      retain boolean NOT NULL DEFAULT false,
+      properties jsonb,
+      bytes integer NOT NULL DEFAULT 0
+    ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 10000, vacuum_truncate = false);
+    -- A refused row keeps its ID, so no new row may get the same.
+    PERFORM setval('tidings.outbox_id_seq', max(id)) FROM tidings.failures;
+  END IF;
+  IF to_regclass('tidings.outbox_xid_idx') IS NULL THEN CREATE INDEX outbox_xid_idx ON tidings.outbox (xid); END IF;
+
+  -- A new position, and one of version 1, can have a lower `first`.
+  WITH seen AS (
+    SELECT min(id) AS id FROM tidings.outbox, tidings.position WHERE id >= first AND pg_visible_in_snapshot(xid, since))
+  UPDATE tidings.position SET first = seen.id FROM seen WHERE first < seen.id;
 END $$;
 
 CREATE OR REPLACE FUNCTION tidings.publish(topic text, data jsonb, type text DEFAULT NULL, retain boolean DEFAULT false, properties jsonb DEFAULT NULL)
@@ -72,18 +88,32 @@ BEGIN
   VALUES (topic, content, type, coalesce(retain, false), properties, size + octet_length(topic) + coalesce(octet_length(properties::text), 0));
 END $$;
 
+-- The ranges of the transactions that have ended since that snapshot, without `high`. An index also has the rows of open
+-- transactions, and one of those can have millions. A search within these ranges does not meet them.
+CREATE OR REPLACE FUNCTION tidings.ended(since pg_snapshot) RETURNS TABLE (low xid8, high xid8) LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  present pg_snapshot := pg_current_snapshot();
+BEGIN
+  RETURN QUERY SELECT each, (each::text::bigint + 1)::text::xid8 FROM pg_snapshot_xip(since) AS each WHERE pg_visible_in_snapshot(each, present);
+  low := pg_snapshot_xmax(since);
+  FOR high IN SELECT each FROM pg_snapshot_xip(present) AS each WHERE each >= pg_snapshot_xmax(since) LOOP
+    IF low < high THEN RETURN NEXT; END IF;
+    low := (high::text::bigint + 1)::text;
+  END LOOP;
+  high := pg_snapshot_xmax(present);
+  IF low < high THEN RETURN NEXT; END IF;
+END $$;
+
 -- The rows with an ID below `first` whose transactions have ended since that snapshot. After a dump was loaded into another
 -- server, the snapshot can be in the future.
 CREATE OR REPLACE FUNCTION tidings.late(place tidings.position) RETURNS SETOF bigint LANGUAGE plpgsql STABLE AS $$
-DECLARE
-  upto xid8 := pg_snapshot_xmax(pg_current_snapshot());
-  since xid8 := pg_snapshot_xmax(place.since);
-  ended xid8[] := ARRAY(SELECT each FROM pg_snapshot_xip(place.since) AS each WHERE pg_visible_in_snapshot(each, pg_current_snapshot()));
 BEGIN
-  IF since > upto THEN RETURN QUERY SELECT id FROM tidings.outbox WHERE id < place.first; RETURN; END IF;
-  RETURN QUERY SELECT id FROM (
-    SELECT id FROM tidings.outbox WHERE xid >= since AND xid < upto UNION ALL SELECT id FROM tidings.outbox WHERE xid = ANY (ended) OFFSET 0
-  ) AS recent WHERE id < place.first;
+  IF pg_snapshot_xmax(place.since) > pg_snapshot_xmax(pg_current_snapshot()) THEN
+    RETURN QUERY SELECT id FROM tidings.outbox WHERE id < place.first;
+  ELSE
+    RETURN QUERY SELECT id FROM tidings.ended(place.since), LATERAL (SELECT id FROM tidings.outbox WHERE xid >= low AND xid < high OFFSET 0) AS recent
+    WHERE id < place.first;
+  END IF;
 END $$;
 
 -- The first rows that wait. It never asks only for IDs after the last one: a transaction with a lower ID can commit later.
@@ -100,69 +130,131 @@ CREATE OR REPLACE FUNCTION tidings.stamp(source bigint, message tidings.outbox) 
   SELECT source::text || '-' || CASE WHEN message.data IS NULL THEN '0' ELSE message.xid::text END || '-' || message.id::text || '-' || message.nonce::text
 $$;
 
+-- The newest transaction of which a row waits.
+CREATE OR REPLACE FUNCTION tidings.newest_waiting(place tidings.position) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  since pg_snapshot := place.since;
+  span record;
+  newest xid8;
+BEGIN
+  IF EXISTS (SELECT FROM tidings.outbox WHERE id = place.first) OR pg_snapshot_xmax(since) > pg_snapshot_xmax(pg_current_snapshot()) THEN
+    since := '1:1:';  -- It can be any.
+  END IF;
+  FOR span IN SELECT * FROM tidings.ended(since) ORDER BY low DESC LOOP
+    SELECT xid INTO newest FROM tidings.outbox WHERE xid >= span.low AND xid < span.high ORDER BY xid DESC LIMIT 1;
+    EXIT WHEN FOUND;
+  END LOOP;
+  RETURN newest::text;
+END $$;
+
+-- Those of the transactions that may have published by now. It is one that has ended, or one that has locked the outbox.
+CREATE OR REPLACE FUNCTION tidings.publishers(transactions bigint[]) RETURNS bigint[] LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  -- The locks are read first, because a transaction releases them after its end. They have only 32 bits of its number.
+  locking bigint[] := ARRAY(
+    WITH locks AS MATERIALIZED (SELECT * FROM pg_locks)
+    SELECT transactionid::text::bigint FROM locks WHERE locktype = 'transactionid'
+      AND (virtualtransaction IN (SELECT virtualtransaction FROM locks WHERE relation = 'tidings.outbox'::regclass AND mode = 'RowExclusiveLock')) IS TRUE);
+BEGIN
+  RETURN ARRAY(SELECT each FROM unnest(transactions) AS each WHERE each % 4294967296 = ANY (locking) OR pg_xact_status(each::text::xid8) <> 'in progress');
+END $$;
+
 -- Where a subscription continues exactly after the snapshot of the statement that selects it.
 --
 -- The table is usually empty and sometimes huge, so the planner's statistics are of no use, here and in `relay`.
 CREATE OR REPLACE FUNCTION tidings.cursor() RETURNS text LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
+  -- No cluster has this ID, so the subscriber gets a gap, and loads again.
+  foreign_cursor constant text := 'v1~000000000000';
+  -- A node accepts no more in a cursor. The locks are too dear to read for only a few.
+  most_open constant integer := 2048;
+  few_open constant integer := 32;
   place tidings.position := (SELECT each FROM tidings.position AS each ORDER BY round DESC LIMIT 1);
-  last bigint := coalesce((SELECT max(id) FROM tidings.outbox WHERE id >= place.first), (SELECT max(id) FROM tidings.late(place) AS id));
-  upto bigint := pg_snapshot_xmax(pg_current_snapshot())::text;
+  upto bigint;
+  last bigint;
+  unfinished bigint[];
 BEGIN
   -- A standby's snapshot does not list the transactions that are open, so their messages would be skipped.
   IF pg_is_in_recovery() THEN RAISE feature_not_supported USING MESSAGE = 'tidings.cursor: Select it, and the data, on the primary.'; END IF;
-  -- Before a node has connected, the subscriber gets a gap, and loads again. Without waiting rows, there is nothing to skip.
-  RETURN coalesce(place.cursor, 'v1~000000000000') || coalesce(
-    '~db-' || (SELECT id FROM tidings.source) || '-' || last || '-' || upto
-      || coalesce((SELECT string_agg('-' || (upto - each::text::bigint), '') FROM pg_snapshot_xip(pg_current_snapshot()) AS each), ''),
-    '');
+  IF (place.cursor LIKE 'v1~%') IS NOT TRUE THEN RETURN foreign_cursor; END IF;
+  -- After a crash, the database can use numbers again, but none up to that of a committed transaction.
+  upto := tidings.newest_waiting(place) + 1;
+  IF upto IS NULL THEN RETURN place.cursor; END IF;
+  -- A transaction that first publishes after this gets a higher ID, so the cursor need not list it.
+  last := (SELECT last_value FROM tidings.outbox_id_seq);
+  unfinished := ARRAY(SELECT each::text::bigint FROM pg_snapshot_xip(pg_current_snapshot()) AS each WHERE each::text::bigint < upto);
+  -- While a transaction is being prepared, its locks do not say whose they are.
+  IF cardinality(unfinished) > few_open AND current_setting('max_prepared_transactions') = '0' THEN unfinished := tidings.publishers(unfinished); END IF;
+  IF cardinality(unfinished) > most_open THEN RETURN foreign_cursor; END IF;
+  RETURN place.cursor || '~db-' || (SELECT id FROM tidings.source) || '-' || last || '-' || upto
+    || coalesce((SELECT string_agg('-' || (upto - each), '') FROM unnest(unfinished) AS each), '');
 END $$;
 
--- For the nodes. It stores the result of a round, and returns the next rows, or null if another node was first.
-CREATE OR REPLACE FUNCTION tidings.relay(request jsonb) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
-SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
-DECLARE
-  source tidings.source := (SELECT each FROM tidings.source AS each);
-  place tidings.position;
-  done bigint[];
+-- Gives the database to another cluster. `tidings status` there shows the call.
+CREATE OR REPLACE FUNCTION tidings.take_over(cluster text) RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
 BEGIN
-  IF (request->'version')::integer <> source.version THEN
-    RAISE USING MESSAGE = 'the schema has version ' || source.version || ', and this node needs ' || (request->'version')
-      || '. Use one release for all nodes, and run ''tidings postgres schema | psql'' with it';
+  IF (cluster ~ '^[0-9a-f]{12}$') IS NOT TRUE THEN
+    RAISE invalid_parameter_value USING MESSAGE = 'tidings.take_over: The ID of a cluster has twelve hexadecimal digits. tidings status shows it.';
   END IF;
-  IF source.max_message <> (request->'maxMessage')::integer THEN
-    UPDATE tidings.source SET max_message = (request->'maxMessage')::integer;
-  END IF;
+  -- Otherwise a node could replace the row meanwhile, and the update would find none.
+  LOCK tidings.position IN EXCLUSIVE MODE;
+  UPDATE tidings.position SET cursor = cluster WHERE (cursor LIKE 'v1~' || cluster || '%') IS NOT TRUE;
+END $$;
 
-  IF request ? 'round' THEN
-    DELETE FROM tidings.position WHERE round = (request->'round')::bigint AND cursor IS NOT DISTINCT FROM request->>'from' RETURNING * INTO place;
-    IF NOT FOUND THEN RETURN 'null'; END IF;
-    -- If a crash undoes this, the next round finds the messages in the log.
-    IF request->'stored' <> '[]' THEN PERFORM set_config('synchronous_commit', 'off', true); END IF;
-    done := ARRAY(SELECT split_part(each->>'stamp', '-', 3)::bigint FROM jsonb_array_elements((request->'stored') || (request->'refused')) AS each);
-    WITH stored AS (SELECT * FROM jsonb_to_recordset(request->'stored') AS each(stamp text, topic text)),
-      refused AS (SELECT * FROM jsonb_to_recordset(request->'refused') AS each(stamp text, reason text)),
-      deleted AS (
-        DELETE FROM tidings.outbox AS message
-        WHERE id = ANY (done) AND (tidings.stamp(source.id, message) IN (SELECT stamp FROM stored UNION ALL SELECT stamp FROM refused)) IS TRUE
-        RETURNING *, tidings.stamp(source.id, message) AS stamp),
-      failed AS (
-        INSERT INTO tidings.failures (id, reason, topic, data, type, retain, properties)
-        SELECT id, reason, topic, data::jsonb, type, retain, properties FROM deleted JOIN refused USING (stamp) WHERE data IS NOT NULL)
-    -- A message without a row is from a transaction that the database has lost, in a failover or a restore. The event that
-    -- says so has no data and no transaction, and never causes another.
-    INSERT INTO tidings.outbox (topic, type)
-    SELECT DISTINCT topic, 'tidings.reverted' FROM stored WHERE stamp NOT IN (SELECT stamp FROM deleted) AND split_part(stamp, '-', 2) <> '0';
-    INSERT INTO tidings.position VALUES (
-      place.round + 1, request->>'cursor',
-      least((tidings.waiting(place, 1))[1], greatest(place.first, (SELECT max(id) + 1 FROM unnest(done) AS id))), pg_current_snapshot());
+-- Raises an error unless that cluster may take the rows.
+CREATE OR REPLACE FUNCTION tidings.check_owner(cluster text) RETURNS void LANGUAGE plpgsql STABLE AS $$
+DECLARE
+  owner text;
+BEGIN
+  SELECT substring(cursor FROM '[0-9a-f]{12}') INTO owner FROM tidings.position ORDER BY round DESC LIMIT 1;
+  IF NOT FOUND THEN RAISE undefined_table USING MESSAGE = 'the table tidings.position is empty'; END IF;
+  IF owner <> cluster THEN
+    RAISE USING MESSAGE = 'the database belongs to the cluster ' || owner || '. To take it away from that one, run: psql -c "SELECT tidings.take_over('
+      || quote_literal(cluster) || ')"';
   END IF;
+END $$;
 
-  -- One statement, so that the rows belong to the position. A round has 500 rows or 256 KiB.
+-- Deletes the rows of a round, and stores its cursor. Returns false if another node was first.
+CREATE OR REPLACE FUNCTION tidings.store_round(source bigint, request jsonb) RETURNS boolean LANGUAGE plpgsql AS $$
+DECLARE
+  place tidings.position;
+  done bigint[] := ARRAY(
+    SELECT split_part(each->>'stamp', '-', 3)::bigint FROM jsonb_array_elements((request->'stored') || (request->'refused')) AS each);
+BEGIN
+  DELETE FROM tidings.position WHERE round = (request->'round')::bigint AND cursor IS NOT DISTINCT FROM request->>'from' RETURNING * INTO place;
+  IF NOT FOUND THEN RETURN false; END IF;
+  -- If a crash undoes this, the next round finds the messages in the log.
+  IF request->'stored' <> '[]' THEN PERFORM set_config('synchronous_commit', 'off', true); END IF;
+  WITH stored AS (SELECT * FROM jsonb_to_recordset(request->'stored') AS each(stamp text, topic text)),
+    refused AS (SELECT * FROM jsonb_to_recordset(request->'refused') AS each(stamp text, reason text)),
+    deleted AS (
+      DELETE FROM tidings.outbox AS message
+      WHERE id = ANY (done) AND (tidings.stamp(source, message) IN (SELECT stamp FROM stored UNION ALL SELECT stamp FROM refused)) IS TRUE
+      RETURNING *, tidings.stamp(source, message) AS stamp),
+    failed AS (
+      INSERT INTO tidings.failures (id, reason, topic, data, type, retain, properties)
+      SELECT id, reason, topic, data::jsonb, type, retain, properties FROM deleted JOIN refused USING (stamp) WHERE data IS NOT NULL)
+  -- A message without a row is from a transaction that the database has lost, in a failover or a restore. The event that
+  -- says so has no data and no transaction, and never causes another.
+  INSERT INTO tidings.outbox (topic, type)
+  SELECT DISTINCT topic, 'tidings.reverted' FROM stored WHERE stamp NOT IN (SELECT stamp FROM deleted) AND split_part(stamp, '-', 2) <> '0';
+  INSERT INTO tidings.position VALUES (
+    place.round + 1, request->>'cursor',
+    coalesce((tidings.waiting(place, 1))[1], greatest(place.first, (SELECT max(id) + 1 FROM unnest(done) AS id))), pg_current_snapshot());
+  RETURN true;
+END $$;
+
+CREATE OR REPLACE FUNCTION tidings.milliseconds_since(moment timestamptz) RETURNS bigint LANGUAGE sql AS $$
+  SELECT greatest(0, extract(epoch FROM clock_timestamp() - moment) * 1000)::bigint
+$$;
+
+-- The position, and up to `most` rows or 256 KiB. It is one statement, so that the rows belong to the position.
+CREATE OR REPLACE FUNCTION tidings.next_round(source bigint, most integer, counts boolean) RETURNS text LANGUAGE plpgsql AS $$
+BEGIN
   RETURN (
     WITH newest AS MATERIALIZED (
-        SELECT latest, (latest).*, tidings.waiting(latest, 500) AS ids
+        SELECT latest, (latest).*, tidings.waiting(latest, most) AS ids
         FROM (SELECT latest FROM tidings.position AS latest ORDER BY round DESC LIMIT 1) AS one),
       taken AS (
         SELECT * FROM (
@@ -170,17 +262,67 @@ BEGIN
           FROM tidings.outbox AS message WHERE id = ANY ((SELECT ids FROM newest)::bigint[])) AS sized
         WHERE before < 262144)
     SELECT json_build_object(
-      'source', source.id, 'round', round, 'cursor', cursor,
+      'source', source, 'round', round, 'cursor', cursor,
       'rows', (SELECT coalesce(json_agg(json_build_array(
-        tidings.stamp(source.id, message), (message).topic, (message).type, (message).data, (message).retain,
+        tidings.stamp(source, message), (message).topic, (message).type, (message).data, (message).retain,
         (SELECT json_agg(json_build_array(key, value)) FROM jsonb_each_text((message).properties))) ORDER BY id), '[]') FROM taken),
-      'more', cardinality(ids) = 500 OR cardinality(ids) > (SELECT count(*) FROM taken),
-      'lag', (SELECT coalesce(greatest(0, extract(epoch FROM clock_timestamp() - min(created)) * 1000), 0)::bigint FROM taken),
-      'waiting', CASE WHEN (request->'count')::boolean
-        THEN (SELECT count(*) FROM tidings.outbox WHERE id >= first) + (SELECT count(*) FROM tidings.late(latest)) END,
-      'refused', CASE WHEN (request->'count')::boolean THEN (SELECT count(*) FROM tidings.failures) END)
+      'more', cardinality(ids) = most OR cardinality(ids) > (SELECT count(*) FROM taken),
+      'lag', (SELECT tidings.milliseconds_since(min(created)) FROM taken),
+      'waiting', CASE WHEN counts THEN (SELECT count(*) FROM tidings.outbox WHERE id >= first) + (SELECT count(*) FROM tidings.late(latest)) END,
+      'refused', CASE WHEN counts THEN (SELECT count(*) FROM tidings.failures) END)
     FROM newest);
+END $$;
+
+-- The reply to a node that has waited for a lock in vain. It has no lag if the outbox itself is locked.
+CREATE OR REPLACE FUNCTION tidings.blockage() RETURNS text LANGUAGE plpgsql AS $$
+DECLARE
+  reason text := 'a table of Tidings is locked. End the transaction that has locked it' || coalesce((
+    SELECT ', in the process ' || min(pid) FROM pg_locks JOIN pg_class ON pg_class.oid = relation
+    WHERE granted AND relnamespace = 'tidings'::regnamespace AND database = (SELECT oid FROM pg_database WHERE datname = current_database())
+      AND mode IN ('ShareLock', 'ShareRowExclusiveLock', 'ExclusiveLock', 'AccessExclusiveLock')), '');
+BEGIN
+  RETURN json_build_object('blocked', reason, 'lag', tidings.milliseconds_since((SELECT created FROM tidings.outbox ORDER BY id LIMIT 1)));
+EXCEPTION WHEN lock_not_available THEN
+  RETURN json_build_object('blocked', reason);
+END $$;
+
+-- For the nodes. It stores the result of a round, or returns the next rows.
+--
+-- A transaction that has written returns only a few bytes. With more, its commit would wait until the node reads them, and a
+-- frozen node would stop the others. It gives up a lock before `deadlock_timeout` can end a transaction of the application.
+--
+-- Version 1 is for the nodes of 0.3.0, and 0.5.0 may drop it. They name their cluster only in a cursor, and store and fetch in one call.
+CREATE OR REPLACE FUNCTION tidings.relay(request jsonb) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
+SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan SET lock_timeout = '500ms' AS $$
+DECLARE
+  needed integer := request->'version';
+  cluster text := coalesce(request->>'cluster', split_part(request->>'cursor', '~', 2));
+  most integer := 500;
+  source record;
+BEGIN
+  SELECT * INTO source FROM tidings.source;
+  IF NOT FOUND THEN RAISE undefined_table USING MESSAGE = 'the table tidings.source is empty'; END IF;
+  IF source.version > 2 OR needed > 2 THEN
+    RAISE USING MESSAGE = 'the schema has version ' || source.version || ', and this node needs ' || needed
+      || '. Use one release for all nodes, and run ''tidings postgres schema | psql'' with it';
+  END IF;
+  PERFORM tidings.check_owner(cluster);
+  IF cluster IS NOT NULL AND source.max_message <> (request->'maxMessage')::integer THEN
+    UPDATE tidings.source SET max_message = (request->'maxMessage')::integer;
+    most := 0;
+  END IF;
+  IF request ? 'round' THEN
+    IF NOT tidings.store_round(source.id, request) THEN RETURN 'null'; END IF;
+    IF needed > 1 THEN RETURN 'true'; END IF;
+  END IF;
+  RETURN tidings.next_round(source.id, most, (request->'count')::boolean);
+EXCEPTION WHEN lock_not_available THEN
+  IF needed = 1 THEN RAISE; END IF;
+  RETURN tidings.blockage();
 END $$;
 
 -- Other roles need USAGE on the schema, and EXECUTE on `publish` and `cursor`, or on `relay`.
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA tidings FROM PUBLIC;
+
+-- This comes last, because the `relay` of version 1 refuses to work from here on.
+UPDATE tidings.source SET version = 2 WHERE version < 2;

@@ -8,13 +8,26 @@ internal import Node
 final class PostgresConnection: DatabaseConnection {
   /// How long the server may be silent during a statement.
   private static let timeoutSeconds: Int32 = 30
+  /// The server gives up before the node does. Otherwise the session would go on waiting after the node has left it.
+  private static let serverTimeoutSeconds = 20
+  /// What precedes each statement, because the database or the role can have any defaults. At a stricter level of isolation,
+  /// a node would conflict with the application's transactions. `tcp_user_timeout` ends the session of a frozen node.
+  private static let preamble = """
+    SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '\(serverTimeoutSeconds)s'; \
+    SET LOCAL tcp_user_timeout = '\(serverTimeoutSeconds)s';
+    """
   /// The URL can replace them.
   private static let defaults = [
     ("application_name", "tidings"), ("connect_timeout", "10"), ("tcp_user_timeout", "20000"),
     ("target_session_attrs", "read-write"),
   ]
-  /// The codes for a schema and a function that do not exist.
-  private static let missing = ["3F000", "42883"]
+  /// The codes for a schema, a function and a table that do not exist.
+  private static let missing = ["3F000", "42883", "42P01"]
+  /// By the code of the error.
+  private static let advice = [
+    "42501": ". Grant the role USAGE on the schema tidings, and EXECUTE on the function tidings.relay",
+    "25006": ". Name the primary in the URL",
+  ]
 
   private let handle: OpaquePointer
 
@@ -30,7 +43,9 @@ final class PostgresConnection: DatabaseConnection {
     else { throw Problem(.unavailable, "there is no memory for a connection") }
     self.handle = handle
     PQsetNoticeProcessor(handle, { _, _ in }, nil)
-    guard PQstatus(handle) == CONNECTION_OK else { throw lastProblem }
+    guard PQstatus(handle) == CONNECTION_OK else {
+      throw Problem(.unavailable, lastProblem.detail + " (the URL must name the primary, and a role that may log in)")
+    }
   }
 
   deinit { PQfinish(handle) }
@@ -63,19 +78,28 @@ final class PostgresConnection: DatabaseConnection {
     text.map { String(cString: $0).split(whereSeparator: \.isWhitespace).joined(separator: " ") } ?? ""
   }
 
+  /// The whole transaction is one message, so it never stays open while the server waits for the node. Only a message
+  /// without parameters can have several statements.
   func run(_ statement: String, with parameter: Bytes) throws(Problem) -> Bytes {
-    let isSent = parameter.text.withCString { PQsendQueryParams(handle, statement, 1, nil, [$0], nil, nil, 0) }
-    guard isSent == 1 else { throw lastProblem }
+    let text = parameter.text
+    guard let literal = PQescapeLiteral(handle, text, text.utf8.count) else { throw lastProblem }
+    defer { PQfreemem(literal) }
+    let call = statement.split(separator: "$", maxSplits: 1)
+    precondition(call.count == 2 && call[1].hasPrefix("1"), "a statement has one parameter")
+    let query = "\(Self.preamble) \(call[0])\(String(cString: literal))\(call[1].dropFirst())"
+    guard PQsendQuery(handle, query) == 1 else { throw lastProblem }
     var value: Bytes?
     // The commit follows the row, and can still fail.
     while let result = try nextResult() {
       defer { PQclear(result) }
+      if PQresultStatus(result) == PGRES_COMMAND_OK { continue }
       guard PQresultStatus(result) == PGRES_TUPLES_OK, PQntuples(result) == 1, PQnfields(result) == 1 else {
         let (code, message) = (
           PQresultErrorField(result, Int32(UInt8(ascii: "C"))), PQresultErrorField(result, Int32(UInt8(ascii: "M")))
         )
         guard message != nil else { throw lastProblem }
-        throw Problem(Self.missing.contains(Self.line(code)) ? .notFound : .unavailable, Self.line(message))
+        let detail = Self.line(message) + (Self.advice[Self.line(code)] ?? "")
+        throw Problem(Self.missing.contains(Self.line(code)) ? .notFound : .unavailable, detail)
       }
       value = Bytes(
         copying: UnsafeRawBufferPointer(start: PQgetvalue(result, 0, 0), count: Int(PQgetlength(result, 0, 0))))

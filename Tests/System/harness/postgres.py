@@ -1,6 +1,7 @@
 """PostgreSQL and PgBouncer, and an application whose transactions publish."""
 
 import contextlib
+import json
 import os
 import pathlib
 import random
@@ -94,6 +95,15 @@ class Postgres:
             result = connection.execute(text, values)
             return result.fetchall() if result.description else None
 
+    def publish(self, topic, data):
+        self.query("SELECT tidings.publish(%s, %s)", (topic, json.dumps(data)))
+
+    def pages_read(self, statement):
+        with self.connect() as connection:
+            connection.execute(statement)  # The first call also reads the catalog.
+            plan = connection.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement}").fetchone()[0][0]["Plan"]
+            return plan["Shared Hit Blocks"] + plan["Shared Read Blocks"]
+
     def install(self):
         self.query(subprocess.run([BINARY, "postgres", "schema"], check=True, capture_output=True, text=True).stdout)
 
@@ -104,8 +114,13 @@ class Postgres:
 
     def wait_for_nodes(self, seconds=60):
         """Waits until a node has stored a cursor, and no row waits."""
-        done = "SELECT cursor IS NOT NULL AND NOT EXISTS (SELECT FROM tidings.outbox) FROM tidings.position"
+        done = "SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) FROM tidings.position"
         until(lambda: self.query(done)[0][0], seconds, "the nodes to publish all rows")
+
+
+def notice(node):
+    """Returns what the status says about the node's database."""
+    return next(each for each in node.json("/v1/cluster")["cluster"]["notices"] if "PostgreSQL" in each)
 
 
 @contextlib.contextmanager

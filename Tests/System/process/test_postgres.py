@@ -12,7 +12,7 @@ from harness import mqtt_packets
 from harness.clock import Clock
 from harness.cluster import Cluster
 from harness.node import Node, free_port, until
-from harness.postgres import PASSWORD, Postgres, Writers, pooled
+from harness.postgres import PASSWORD, Postgres, Writers, notice, pooled
 from harness.python_client import tidings
 from harness.splitting import split
 from harness.sse import SSEStream
@@ -27,16 +27,8 @@ def postgres():
         yield server
 
 
-def publish(postgres, topic, data):
-    postgres.query("SELECT tidings.publish(%s, %s)", (topic, json.dumps(data)))
-
-
 def data(events):
     return [event.get("data") for event in events]
-
-
-def notice(node):
-    return next(each for each in node.json("/v1/cluster")["cluster"]["notices"] if "PostgreSQL" in each)
 
 
 def test_the_log_equals_the_committed_rows(postgres):
@@ -93,7 +85,7 @@ def test_an_outage_that_outlasts_the_keys_repeats_nothing(postgres, tmp_path):
         with postgres.connect() as holder:
             # The node can publish the row, but not delete it.
             holder.execute("LOCK tidings.position IN SHARE MODE")
-            publish(postgres, "b", 1)
+            postgres.publish("b", 1)
             until(lambda: read(node, "b"), 30, "the message")
             node.kill()
             holder.execute(
@@ -116,16 +108,16 @@ def test_an_outage_that_outlasts_the_keys_repeats_nothing(postgres, tmp_path):
 def test_a_cursor_continues_after_its_snapshot_on_every_transport(postgres, tmp_path):
     mqtt = free_port()
     with Node("--mqtt", f"127.0.0.1:{mqtt}", *postgres.options()) as node, contextlib.ExitStack() as stack:
-        publish(postgres, "sum/old", "loaded")
+        postgres.publish("sum/old", "loaded")
         postgres.wait_for_nodes()
         node.kill()
         # The row of the open transaction lies between two that the page has loaded.
         with postgres.connect() as slow:
-            publish(postgres, "sum/a", "loaded")
+            postgres.publish("sum/a", "loaded")
             slow.execute("""SELECT tidings.publish('sum/a', '"first"')""")
-            publish(postgres, "sum/a", "loaded")
+            postgres.publish("sum/a", "loaded")
             [(cursor,)] = postgres.query("SELECT tidings.cursor()")
-        publish(postgres, "sum/a", "second")
+        postgres.publish("sum/a", "second")
         node.start()
         postgres.wait_for_nodes()
         expected, target = ["first", "second"], f"/v1/events?topic=sum/a&cursor={cursor}"
@@ -166,14 +158,14 @@ def test_a_live_subscriber_skips_what_it_has_loaded(postgres):
             # It stops the node in its next call.
             holder.execute("LOCK tidings.failures")
             until(lambda: postgres.query("SELECT 1 FROM pg_locks WHERE NOT granted"), 30, "the node to wait")
-            publish(postgres, "a", "loaded")
+            postgres.publish("a", "loaded")
             [(cursor,)] = postgres.query("SELECT tidings.cursor()")
             stream, subscription = (
                 SSEStream(node.port, f"/v1/events?topic=a&cursor={cursor}"),
                 client.subscribe("a", cursor=cursor, timeout=30),
             )
         with stream:
-            publish(postgres, "a", "new")
+            postgres.publish("a", "new")
             assert (stream.message()[2], next(subscription).data) == ('"new"', "new")
 
 
@@ -228,7 +220,7 @@ def test_a_refused_row_holds_up_no_other(postgres):
     with Node("--unstored", "a/typing", *postgres.options("a/#")) as node:
         node.publish("a/closed", "last", {"Tidings-Close": "true"})
         for topic in ("b", "a/closed", "a/typing", "a/open"):
-            publish(postgres, topic, 1)
+            postgres.publish(topic, 1)
         postgres.wait_for_nodes()
         assert data(read(node, "a/open")) == [1]
         reasons = dict(postgres.query("SELECT topic, reason FROM tidings.failures"))
@@ -272,19 +264,19 @@ def test_the_status_says_what_to_do_and_never_the_password():
         postgres.install()
         says("PostgreSQL is read")
         postgres.query("ALTER TABLE tidings.position ADD CONSTRAINT unwritable CHECK (false) NOT VALID")
-        publish(postgres, "a", 1)
+        postgres.publish("a", 1)
         says("unwritable")
         postgres.query("ALTER TABLE tidings.position DROP CONSTRAINT unwritable")
         says("PostgreSQL is read")
-        postgres.query("UPDATE tidings.source SET version = 2")
-        says("the schema has version 2")
+        postgres.query("UPDATE tidings.source SET version = 3")
+        says("the schema has version 3")
         assert node.metric("tidings_postgres_up") == 0 and PASSWORD not in node.whole_log()
         with pytest.raises(psycopg.Error, match="newer release"):
             postgres.install()
 
 
 def test_the_schema_can_be_installed_again_and_gives_other_roles_nothing(postgres):
-    publish(postgres, "a", 1)
+    postgres.publish("a", 1)
     with postgres.connect(user="postgres") as root:
         root.execute(
             "CREATE ROLE web LOGIN; GRANT USAGE ON SCHEMA tidings TO web; GRANT EXECUTE ON FUNCTION tidings.publish TO web"
@@ -305,7 +297,7 @@ def test_after_a_failover_subscribers_learn_of_lost_transactions(postgres):
     with Postgres(standby_of=postgres) as standby:
         url = f"postgresql://shop:{PASSWORD}@127.0.0.1:{standby.port},127.0.0.1:{postgres.port}/shop"
         with Node(*postgres.options(url=url)) as node, tidings.Client(node.url) as client:
-            publish(postgres, "kept", 1)
+            postgres.publish("kept", 1)
             postgres.wait_for_nodes()
             [stored] = postgres.query("SELECT round FROM tidings.position")
             until(
@@ -314,13 +306,13 @@ def test_after_a_failover_subscribers_learn_of_lost_transactions(postgres):
             with pytest.raises(psycopg.errors.FeatureNotSupported, match="on the primary"):
                 standby.query("SELECT tidings.cursor()")
             standby.crash()
-            publish(postgres, "lost", 1)
+            postgres.publish("lost", 1)
             postgres.wait_for_nodes()
             [(before,)] = postgres.query("SELECT tidings.cursor()")
             postgres.crash()
             standby.start()
             standby.run("pg_ctl", "promote")
-            publish(standby, "kept", 2)
+            standby.publish("kept", 2)
             until(lambda: len(read(node, "lost")) == 2, 30, "the notice")
             standby.wait_for_nodes()
             assert (data(read(node, "kept")), [event.get("type") for event in read(node, "lost")]) == (
@@ -333,7 +325,7 @@ def test_after_a_failover_subscribers_learn_of_lost_transactions(postgres):
                     loads.append(before)
                 else:
                     loads.append(standby.query("SELECT tidings.cursor()")[0][0])
-                    publish(standby, "lost", "new")
+                    standby.publish("lost", "new")
                 return loads[-1]
 
             loads = []
@@ -355,12 +347,6 @@ def test_the_cursor_of_a_quiet_database_does_not_expire(postgres):
 
 
 def test_an_old_snapshot_does_not_slow_down_the_polls(postgres):
-    def pages_read(statement):
-        with postgres.connect() as connection:
-            connection.execute(statement)  # The first call also reads the catalog.
-            plan = connection.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement}").fetchone()[0][0]["Plan"]
-            return plan["Shared Hit Blocks"] + plan["Shared Read Blocks"]
-
     with postgres.connect() as old:
         old.execute("SET TRANSACTION ISOLATION LEVEL REPEATABLE READ; SELECT pg_current_xact_id()")
         with Node(*postgres.options()):
@@ -368,5 +354,7 @@ def test_an_old_snapshot_does_not_slow_down_the_polls(postgres):
                 "SELECT count(tidings.publish('a/' || mod(number, 100), '1')) FROM generate_series(1, 30000) AS number"
             )
             postgres.wait_for_nodes()
-        assert pages_read("SELECT tidings.cursor()") < 30
-        assert pages_read("""SELECT tidings.relay('{"version": 1, "maxMessage": 1048576, "count": true}')""") < 30
+        assert postgres.pages_read("SELECT tidings.cursor()") < 30
+        assert (
+            postgres.pages_read("""SELECT tidings.relay('{"version": 1, "maxMessage": 1048576, "count": true}')""") < 30
+        )

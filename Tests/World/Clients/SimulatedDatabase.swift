@@ -88,6 +88,7 @@ final class SimulatedDatabase {
       if stored.isEmpty { durable = progress }
     }
     if cluster.injectsFaults, random.below(50) == 0 { throw Problem(.unavailable, "the server closed the connection") }
+    if json["round"] != nil { return Bytes("true") }
     let waiting = waiting
     return Bytes.object { json in
       json.member("source", Self.source)

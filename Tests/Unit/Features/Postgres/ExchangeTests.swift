@@ -13,7 +13,10 @@ struct ExchangeTests {
     """
 
   @Test func rowsArriveInTheirOrderWithAllTheirParts() throws {
-    let reply = try #require(try Exchange.reply(Bytes(Self.reply)))
+    guard case .rows(let reply) = try Exchange.response(Bytes(Self.reply)) else {
+      Issue.record("the response has no rows")
+      return
+    }
     #expect(reply.rows.map(\.topic.text) == ["chat/1", "chat/2"])
     #expect(reply.rows.map(\.type.text) == ["joined", ""])
     #expect(reply.rows.map(\.data.text) == [#"{"a": 1}"#, ""])
@@ -22,14 +25,17 @@ struct ExchangeTests {
     #expect(reply.position.cursor == nil && reply.hasMore && reply.counts == nil)
   }
 
-  @Test func aNodeThatCameSecondGetsNoRows() throws { #expect(try Exchange.reply(Bytes("null")) == nil) }
+  @Test func aNodeThatCameSecondGetsNoRows() throws {
+    let isOvertaken = if case .overtaken = try Exchange.response(Bytes("null")) { true } else { false }
+    #expect(isOvertaken)
+  }
 
   @Test(arguments: [
     ("\"source\": 7", "\"source\": -7"), ("\"round\": 3", "\"round\": 1e99"), ("\"7-900-1-5\", ", ""),
     ("\"chat/2\"", "2"), ("]]}", "]]"),
   ])
   func anUnexpectedReplyIsAnError(old: String, new: String) {
-    #expect(throws: Problem.self) { try Exchange.reply(Bytes(Self.reply.replacing(old, with: new))) }
+    #expect(throws: Problem.self) { try Exchange.response(Bytes(Self.reply.replacing(old, with: new))) }
   }
 }
 
