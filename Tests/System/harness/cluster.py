@@ -224,6 +224,11 @@ class Cluster:
             raise AssertionError(f"{error}; {why}") from error
         return time.monotonic() - began
 
+    def is_missed(self, node):
+        """Returns whether a running broker takes the node for dead."""
+        nodes = self.running(self.brokers)[0].status()["nodes"]
+        return all(each["state"] == "dead" for each in nodes if each["name"] == node.name)
+
     def wait_for_leaders(self):
         """Waits until a running broker leads each shard. Right after a kill, the status still names the old leaders."""
 
