@@ -92,6 +92,12 @@ CHECKS = {
         gate="all-power-lost broker-cut-off",
         packages=f"{Step.packages} iproute2 nftables",
     ),
+    "oracle": Step(
+        "judges what real clients get, also the libraries of 0.3.0, while they sleep and messages are lost",
+        "Tests/Long/check_oracle.py",
+        nightly="40",
+        gate="2 --seed 4",
+    ),
     "seeds": Step(
         "simulates new clusters with failures",
         "Tests/Long/seeds",

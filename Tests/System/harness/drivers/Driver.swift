@@ -158,7 +158,7 @@ enum Driver {
 
   static func describe(_ item: Item) throws -> [String: Any?] {
     switch item {
-    case .gap(let gap): return ["gap": gap.reason, "topics": gap.topics]
+    case .gap(let gap): return ["gap": gap.reason, "topics": gap.topics, "cursor": gap.cursor]
     case .message(let message):
       var fields: [String: Any?] = [
         "topic": message.topic, "type": message.type, "sender": message.sender, "cursor": message.cursor,

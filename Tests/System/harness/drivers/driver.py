@@ -57,7 +57,7 @@ async def subscribe(name, client, filters, continues=False, **start):
 
 def describe(item):
     if isinstance(item, tidings.Gap):
-        return {"gap": item.reason, "topics": item.topics}
+        return {"gap": item.reason, "topics": item.topics, "cursor": item.cursor}
     kind = {str: "text", bytes: "hex"}.get(type(item.data), "json")
     fields = {
         "topic": item.topic,
