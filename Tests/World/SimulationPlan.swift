@@ -178,6 +178,9 @@ public struct SimulationPlan: Sendable {
     if seed % 5 == 2 { sizes.timeOfWork = .microseconds(20) }
     sizes.hasBackgroundWork = seed % 3 == 1
     sizes.limitsReads = seed % 5 < 2
+    sizes.topicHashMask = [.max, 3, .max, 1][Int(seed % 4)]
+    sizes.indexNode = [16, 100, 1 << 10][Int(seed / 4 % 3)]
+    sizes.callsPerRead = [1024, 1, 5][Int(seed / 3 % 3)]
     sizes.window = draw(500, 4 << 10, 64 << 10)
     sizes.snapshotEveryEntries = draw(50, 300, 2000)
     sizes.groupLog = draw(16 << 10, 40 << 10, 128 << 10)
@@ -425,6 +428,10 @@ struct NodeSizes {
   var checkPause = TimeSpan.seconds(20)
   var segment = 32 << 10
   var eraseAfter = TimeSpan.seconds(10)
+  /// With few bits, the names of topics collide in the index.
+  var topicHashMask = UInt32.max
+  var indexNode = 100
+  var callsPerRead = 1024
 
   /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of
   /// syncs. No real broker does that.
@@ -465,6 +472,8 @@ struct NodeSizes {
     settings.journal.indexSpacingBytes = 1 << 10
     settings.journal.indexSaveBytes = segment / 4
     settings.journal.scanBytes = 8 << 10
+    settings.journal.indexNodeBytes = indexNode
+    settings.journal.smallestIndexingBytes = 1 << 10
     settings.adjustReplica = { settings in
       if hasShortTurns { settings.rowsPerStep = 1 }
       if hasBackgroundWork { settings.largestStateInTurn = 0 }
@@ -476,6 +485,9 @@ struct NodeSizes {
       settings.checkPause = checkPause
       settings.recentTailBytes = tail
       settings.readChunkBytes = 4 << 10
+      settings.callsPerRead = callsPerRead
+      settings.topicHashMask = topicHashMask
+      settings.bytesPerIndexingStep = segment / 4
       settings.raft.entryCacheBytes = tail
       settings.raft.maximumAppendBytes = append
       settings.raft.snapshotChunkBytes = 2 << 10

@@ -48,6 +48,7 @@ public final class BrokerReactor {
   /// With more free disk space than this, the appends in progress cannot matter.
   private static let watchedFreeBytes = 4 << 30
   private var checkPace = CheckPace()
+  private var indexPace = IndexPace()
   private let jobs: Jobs
   /// The times of the turn in which the jobs run.
   private var turn = (now: Instant.zero, wall: WallTime(milliseconds: 0))
@@ -183,6 +184,7 @@ public final class BrokerReactor {
       guard let shard = shard(id) else { return }
       shard.replica.finish(work, at: now, into: &output)
       collectOutput(of: shard)
+      continueIndexing(at: now)
     case .removed(let id, let problem): finishDeleting(id, problem, at: now)
     case .edgesRemoved(let edges):
       for shard in hosted {
@@ -306,8 +308,16 @@ public final class BrokerReactor {
       }
       collectOutput(of: shard)
     }
+    indexPace.beginTick(hosted, loops: store.directory.reserve.userCount)
+    continueIndexing(at: now)
     if let shard = checkPace.advance(hosted, loops: store.directory.reserve.userCount, at: now, into: &output) {
       collectOutput(of: shard)
+    }
+  }
+
+  private func continueIndexing(at now: Instant) {
+    indexPace.advance(hosted) { shard, maximumBytes in
+      if shard.replica.continueIndexing(maximumBytes: maximumBytes, at: now, into: &output) { collectOutput(of: shard) }
     }
   }
 
@@ -403,8 +413,7 @@ public final class BrokerReactor {
     let directory = shard.directory
     for read in shard.reads {
       store.reader.perform {
-        let result = directory.read(read.plan).map { CheckedRead($0, of: read.plan) }
-        post(.readCompleted(id, directory, read.ticket, result))
+        post(.readCompleted(id, directory, read.ticket, directory.perform(read.plan)))
       }
     }
     shard.readsInProgress += shard.reads.count

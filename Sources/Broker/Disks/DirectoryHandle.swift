@@ -102,6 +102,22 @@ public final class DirectoryHandle: Sendable {
     return buffer.freeze()
   }
 
+  /// Reads and checks the entries of a plan, with the index by topic if the plan has one. Blocks the calling thread.
+  public func perform(_ plan: ReadPlan) -> Result<CheckedRead, DiskError> {
+    // A selection reads many small parts of its index, and then of its segment.
+    var last: (name: JournalFileName, file: any File)?
+    func readPart(_ name: JournalFileName, _ position: Int, _ count: Int) throws(DiskError) -> Bytes {
+      let delayed = delayedWrites.withLock { $0.part(in: position..<position + count, of: name) }
+      let file = if let last, last.name == name { last.file } else { try entries.open(name.text, .read) }
+      last = (name, file)
+      var buffer = ByteBuffer(capacity: count)
+      try file.read(at: position, count: count, into: &buffer)
+      delayed?.apply(to: &buffer, readFrom: position)
+      return buffer.freeze()
+    }
+    return plan.perform(with: readPart) { read(plan) }
+  }
+
   /// Reads the bytes of a plan. Blocks the calling thread. The error can be `missing` because retention removed the
   /// file after the plan was made.
   public func read(_ plan: ReadPlan) -> Result<Bytes, DiskError> {

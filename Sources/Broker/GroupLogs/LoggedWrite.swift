@@ -57,6 +57,7 @@ struct LoggedWrite: Equatable {
     case .segment(let offset, version: 0): (1, offset.value)
     case .index(let offset, version: 0): (2, offset.value)
     case .segment, .index: preconditionFailure("a later version of a segment is replaced as a whole, not written to")
+    case .topics: preconditionFailure("an index by topic is replaced as a whole, not written to")
     case .snapshot(let offset): (3, offset.value)
     case .mark: (4, 0)
     case .hardState: (5, 0)

@@ -3,7 +3,7 @@ public import Core
 /// The files from which a split makes a second journal. Closed segments never change, so both journals can share them.
 public struct InheritedLog: Sendable {
   public let segments: [JournalFileName]
-  /// Some of these may not exist. Opening creates them again.
+  /// Some of these may not exist. The new journal creates them again.
   public let indexes: [JournalFileName]
   fileprivate let last: Offset
   fileprivate let reservedBytes: Int
@@ -34,7 +34,8 @@ extension JournalLog {
       let count = segments.lastIndex(where: { $0.first == last.next && $0.isCreated })
     else { return nil }
     return InheritedLog(
-      segments: segments[..<count].map(\.file), indexes: segments[..<count].map(\.indexFile), last: last,
+      segments: segments[..<count].map(\.file), indexes: segments[..<count].flatMap { $0.files.dropFirst() },
+      last: last,
       reservedBytes: Self.rounded(min(settings.firstReserveBytes, growthBytes)))
   }
 

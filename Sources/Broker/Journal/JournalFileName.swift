@@ -7,6 +7,8 @@ public enum JournalFileName: Hashable, Sendable {
   case segment(Offset, version: UInt32 = 0)
   /// The index of a segment. With it, the segment can be opened without reading all of it.
   case index(Offset, version: UInt32 = 0)
+  /// The index by topic of a closed segment. It is derived from the segment, and may be missing.
+  case topics(Offset, version: UInt32 = 0)
   /// The state of the shard after the entry at this offset was applied.
   case snapshot(Offset)
   /// The offset up to which the log is durable. It is not written after every append.
@@ -29,6 +31,7 @@ public enum JournalFileName: Hashable, Sendable {
     switch self {
     case .segment(let offset, let version): Self.padded(offset) + Self.suffix(version) + ".log"
     case .index(let offset, let version): Self.padded(offset) + Self.suffix(version) + ".index"
+    case .topics(let offset, let version): Self.padded(offset) + Self.suffix(version) + ".topics"
     case .snapshot(let offset): Self.padded(offset) + ".snapshot"
     case .mark: "durable.mark"
     case .hardState: "hard.state"
@@ -57,6 +60,7 @@ public enum JournalFileName: Hashable, Sendable {
       switch text[dot...] {
       case ".log" where value > 0: self = .segment(Offset(value), version: version)
       case ".index" where value > 0: self = .index(Offset(value), version: version)
+      case ".topics" where value > 0: self = .topics(Offset(value), version: version)
       case ".snapshot" where version == 0: self = .snapshot(Offset(value))
       default: return nil
       }

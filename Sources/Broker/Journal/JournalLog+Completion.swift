@@ -12,6 +12,7 @@ extension JournalLog {
     case .trim(let first): output.facts.append(.trimmed(first: first))
     case .snapshot(let snapshot): snapshotWritten(snapshot, into: &output)
     case .replacement: finishReplacement(into: &output)
+    case .topics(let file): finishWritingTopics(of: file, isWritten: true, into: &output)
     case .hardState(let state):
       hasHardState = true
       // An older copy of this file would have a valid checksum, and let the replica vote twice in one term. The mark
@@ -38,6 +39,7 @@ extension JournalLog {
       snapshotInFlight = nil
       output.facts.append(.snapshotFailed(snapshot.offset))
     case .replacement: abandonReplacement(into: &output)
+    case .topics(let file): finishWritingTopics(of: file, isWritten: false, into: &output)
     case .hardState(let state): output.facts.append(.hardStateFailed(state))
     case .reset: abandonReset(into: &output)
     case .divergence: output.facts.append(.divergenceFailed)

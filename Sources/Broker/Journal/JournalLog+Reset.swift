@@ -79,7 +79,7 @@ extension JournalLog {
   /// All files that exist, or that will exist when the pending batches are completed.
   private var allFiles: [JournalFileName] {
     var files = leftovers
-    files += (segments + [replacement].compactMap(\.self)).flatMap { [$0.file, $0.indexFile] }
+    files += (segments + [replacement].compactMap(\.self)).flatMap(\.files)
     files += (snapshots.map(\.offset) + damagedSnapshots).map { .snapshot($0) }
     if let snapshotInFlight { files.append(.snapshot(snapshotInFlight.offset)) }
     if divergence != nil { files.append(.divergence) }

@@ -23,7 +23,7 @@ extension JournalLog {
     counters.segmentsRemoved += UInt64(count)
     // Save the new start of the log before deleting files, so that a removed file is not mistaken for a lost one.
     var operations = nextMark()
-    for segment in removed { operations += [.delete(segment.file), .delete(segment.indexFile)] }
+    for segment in removed { operations += segment.files.map { .delete($0) } }
     emit(.trim(first: first), operations, into: &output)
   }
 

@@ -30,12 +30,23 @@ extension JournalLog {
     let position = segments[number].end - droppedBytes
     precondition(segments[number].mayHold(cut, at: position), "droppedBytes does not match the cut")
     counters.cuts += 1
+    discardTopics(from: number, at: position, into: &output)
     if position < submittedEnd(of: number) {
       removeFromDisk(after: number, at: position, cut: cut, into: &output)
     } else {
       dropEntries(from: cut, at: position, in: number)
     }
     submitHeldWrites(into: &output)
+  }
+
+  /// Only committed entries are indexed by topic. But a replica that does not wait for its disk can have lost a commit
+  /// with its last start.
+  private mutating func discardTopics(from number: Int, at position: Int, into output: inout JournalOutput) {
+    let files = segments[number...].filter(\.topics.mayHaveFile).map(\.topicsFile)
+    if !files.isEmpty { emit(.cleanup, files.map { .delete($0) }, into: &output) }
+    if segments[number].topics.mayHaveFile || segments[number].topics.end > position {
+      segments[number].topics = SegmentTopics()
+    }
   }
 
   private func segmentIndex(holding offset: Offset) -> Int {

@@ -40,6 +40,8 @@ public enum JournalFact: Hashable, Sendable {
   case erased(bytes: Int)
   /// No entries were erased from the segment that starts here, because the disk is full.
   case erasingFailed(from: Offset)
+  /// This segment has no index by topic, because the disk is full.
+  case indexingFailed(JournalFileName)
   /// The reset is completed, and the new log begins after this offset.
   ///
   /// The snapshot and the term and vote that were passed to `reset` are durable. Appends can follow.

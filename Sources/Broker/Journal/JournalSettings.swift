@@ -14,6 +14,10 @@ public struct JournalSettings: Sendable {
   /// The number of new bytes after which the index of the active segment is saved. It limits how much an opening must
   /// read.
   public var indexSaveBytes = 8 << 20
+  /// The size of a node of the index by topic.
+  public var indexNodeBytes = 1 << 10
+  /// The number of new bytes in the active segment that are worth a step of indexing by topic. Reads scan fewer.
+  public var smallestIndexingBytes = 16 << 10
   /// The time without appends after which the durable offset is saved.
   public var idleMarkDelay = TimeSpan.milliseconds(100)
   /// The interval at which the durable offset is saved while entries are appended.

@@ -45,7 +45,7 @@ public struct LogSalvage {
       case .hardState:
         let found = try Self.readFile(file, &disk).withUnsafeBytes { HardStateFile.decode($0) }
         provenDurable = max(provenDurable, found?.committed ?? .zero)
-      case .index, .divergence, .doubt: break
+      case .index, .topics, .divergence, .doubt: break
       }
     }
     segmentOffsets = segmentFiles.keys.sorted()

@@ -7,6 +7,8 @@ struct PendingBatch: Sendable {
     case space(SpaceRequest)
     case close
     case index
+    /// The index by topic of this segment.
+    case topics(of: JournalFileName)
     case mark
     case trim(first: Offset)
     case snapshot(StoredSnapshot)
@@ -34,7 +36,7 @@ extension PendingBatch.Purpose {
   func tolerates(_ error: DiskError) -> Bool {
     guard error.kind == .noSpace else { return false }
     switch self {
-    case .space, .snapshot, .replacement, .hardState, .divergence, .close, .index: return true
+    case .space, .snapshot, .replacement, .hardState, .divergence, .close, .index, .topics: return true
     // Only the index was not saved. It is created again when the journal is opened.
     case .mark: return error.file != .mark
     case .reset(let restart): return error.file != .mark || restart.replacesMark

@@ -15,6 +15,8 @@ public struct ReadPlan: Hashable, Sendable {
   var maximumCount = Int.max
   /// The bytes must come from the disk itself, not from the page cache.
   public var bypassesCache = false
+  /// What to read instead of the bytes above, if the index by topic can be used. See `perform`.
+  var selection: Selection?
 
   init(file: JournalFileName, position: Int, length: Int, from: Offset, begins: Offset, endsWhole: Bool) {
     precondition(length > 0, "a plan that reads nothing")
@@ -113,7 +115,9 @@ public struct ReadPosition: Hashable, Sendable {
 
 /// The result of a read.
 public struct ReadEntries: Sendable {
-  /// Complete, checked, consecutive entries, beginning with the requested one.
+  /// Complete, checked, consecutive entries, beginning with the requested one. A plan that was narrowed to some topics
+  /// leaves out the others, and an `erased` entry stands for those at the end. One that was narrowed to some offsets can
+  /// begin earlier.
   public let bytes: Bytes
   public let first: Offset
   public let count: Int
@@ -134,10 +138,21 @@ public enum TimeSearch: Hashable, Sendable {
 public struct CheckedRead: Sendable {
   public let bytes: Bytes
   private let checked: Result<ReadEntries, JournalDamage>?
+  public internal(set) var cost = ReadCost()
+  /// The plan had a selection, but the index or a record that it names has failed a check.
+  public internal(set) var isIndexUnusable = false
+
+  init(_ selected: ReadEntries, cost: ReadCost) {
+    bytes = selected.bytes
+    checked = .success(selected)
+    self.cost = cost
+  }
 
   public init(_ bytes: Bytes, of plan: ReadPlan) {
     self.bytes = bytes
     checked = if case .segment = plan.file { Result { () throws(JournalDamage) in try plan.parse(bytes) } } else { nil }
+    cost.bytes = bytes.count
+    cost.calls = 1
   }
 
   /// See `ReadPlan.parse`.

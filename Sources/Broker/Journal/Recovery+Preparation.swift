@@ -21,17 +21,20 @@ extension Recovery {
   }
 
   /// Returns whether the file is left from an incomplete removal, is an older version, or is an index without a
-  /// segment.
+  /// segment. Only closed segments have a file with their index by topic.
   private func isLeftover(_ name: JournalFileName) -> Bool {
     switch name {
     case .segment(let first, let version), .index(let first, let version):
       !segmentOffsets.contains(first) || version != self.version(of: first)
+    case .topics(let first, let version):
+      !segmentOffsets.dropLast().contains(first) || version != self.version(of: first)
     case .snapshot, .mark, .hardState, .doubt, .divergence: false
     }
   }
 
   private mutating func prepareClosedSegment(_ number: Int, _ disk: inout some Disk & ~Copyable) throws(DiskError) {
     let segment = segments[number]
+    if files[segment.topicsFile] != nil { segments[number].useTopicsFile() }
     if segment.reserved > segment.end {
       try disk.perform(.truncate(segment.file, to: segment.end))
       segments[number].reserved = segment.end

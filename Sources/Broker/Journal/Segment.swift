@@ -57,6 +57,7 @@ struct Segment: Sendable {
   ///
   /// Without it, a torn first sector after `position` would be mistaken for damage.
   var missingFooter: AppendFooter?
+  var topics = SegmentTopics()
 
   init(first: Offset) {
     self.first = first

@@ -130,7 +130,7 @@ extension JournalLog {
     // their index, so that sum must stay the same.
     removedSegments += old.count - 1
     output.facts.append(.erased(bytes: old.reduce(0) { $0 + $1.end } - new.end))
-    emit(.cleanup, old.flatMap { [.delete($0.file), .delete($0.indexFile)] }, into: &output)
+    emit(.cleanup, old.flatMap(\.files).map { .delete($0) }, into: &output)
   }
 
   /// Handles a full disk. The current version remains.

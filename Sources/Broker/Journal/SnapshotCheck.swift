@@ -42,11 +42,9 @@ extension JournalLog {
   /// deleted.
   public func lastOffset(in file: JournalFileName) -> Offset? {
     switch file {
-    case .segment(let first, _):
-      let index = segments.lowerBound { $0.first < first }
-      return index < segments.count && segments[index].file == file ? segments[index].last : nil
+    case .segment: return number(of: file).map { segments[$0].last }
     case .snapshot(let offset): return snapshots.contains { $0.offset == offset } ? offset : nil
-    case .index, .mark, .hardState, .doubt, .divergence: return nil
+    case .index, .topics, .mark, .hardState, .doubt, .divergence: return nil
     }
   }
 }

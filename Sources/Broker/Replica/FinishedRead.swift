@@ -20,6 +20,7 @@ struct FinishedRead {
   var outcome: Outcome
   /// The read has failed, although other files could be read.
   let isUnreadable: Bool
+  let cost: ReadCost
 
   /// `cuts` is the journal's counter at the time of the plan.
   init(
@@ -29,6 +30,7 @@ struct FinishedRead {
     self.ticket = ticket
     self.plan = plan
     isUnreadable = if case .failure(let error) = result { error.kind == .unreadable } else { false }
+    cost = if case .success(let read) = result { read.cost } else { ReadCost() }
     let found = cuts == log.counters.cuts ? Self.judge(result, of: plan) : .outdated
     if case .damaged = found, log.lastOffset(in: plan.file) == nil { outcome = .outdated } else { outcome = found }
   }

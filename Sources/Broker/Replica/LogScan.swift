@@ -4,7 +4,8 @@ internal import Journal
 internal import Shard
 internal import ShardAPI
 
-/// A read of a shard's log that examines every entry after an offset and collects the messages that match the filters.
+/// A read of a shard's log that examines the entries after an offset and collects the messages that match the filters. The
+/// index by topic can keep entries of other topics from it.
 struct LogScan {
   /// If less than 1/8 of the bytes read match, the matches are copied, so that a few messages do not keep all these
   /// bytes in memory.
@@ -17,6 +18,7 @@ struct LogScan {
   var completion: ((Result<LogPage, ShardError>) -> Void)?
   let requester: Requester
   var filters: FilterSet
+  let canUseIndex: Bool
   /// Everything up to this offset was examined.
   var position: Offset
   /// Where the next entry is in the log's files. This is only a hint, which saves a search.
@@ -33,6 +35,8 @@ struct LogScan {
   private(set) var bytes = 0
   /// The size of all examined entries in bytes.
   private(set) var examined = 0
+  /// What the disk has done for this page.
+  var cost = ReadCost()
   /// Whether the next match would exceed `maximumBytes`.
   private(set) var isFull = false
 
@@ -52,6 +56,7 @@ struct LogScan {
   init(_ request: ReadRequest, for requester: Requester, position start: Offset, committed: Offset) {
     self.requester = requester
     filters = FilterSet(request.filters)
+    canUseIndex = TopicHasher.canNarrow(request.filters)
     maximumBytes = request.maximumBytes
     position = start
     cursor = if case .after(let offset) = request.start { offset } else { nil }

@@ -30,8 +30,8 @@ struct PendingReads {
   private var diskReads: [UInt64: DiskRead] = [:]
   private var byPlan: [ReadPlan: UInt64] = [:]
   private(set) var waitingCount = 0
-  /// Where recent full pages ended. A subscriber that continues there has many messages, so following its topics back
-  /// would be wasted.
+  /// Where recent full pages ended. A subscriber that continues there has many messages, and will probably ask for
+  /// the next page too.
   private var fullPageEnds: (newer: Set<Offset>, older: Set<Offset>) = ([], [])
   /// At this number of newer ones, the older ones are forgotten.
   private static let maximumFullPageEnds = 256

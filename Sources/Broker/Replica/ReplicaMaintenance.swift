@@ -33,6 +33,7 @@ final class ReplicaMaintenance {
   private let store: ReplicaStore
   private let transfers: ReplicaTransfers
   private(set) var eraser: Eraser
+  let indexer: Indexer
   var allowance = MaintenanceAllowance()
   /// The disk had no space for the term and vote. The next tick writes them again.
   var needsHardStateSave = false
@@ -48,11 +49,13 @@ final class ReplicaMaintenance {
   private var idle: (since: Instant, committed: Offset)?
   private var waitsForHeirsSince: Instant?
 
-  init(_ settings: ReplicaSettings, _ store: ReplicaStore, _ transfers: ReplicaTransfers, at now: Instant) {
+  init(_ settings: ReplicaSettings, _ store: ReplicaStore, _ transfers: ReplicaTransfers, seed: UInt64, at now: Instant)
+  {
     self.settings = settings
     self.store = store
     self.transfers = transfers
     eraser = Eraser(store, settings)
+    indexer = Indexer(settings, store, seed: seed)
     lastTrimAt = now
     lastCleaningAt = now
   }
@@ -106,6 +109,18 @@ final class ReplicaMaintenance {
       let plan = eraser.nextRead(mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output.disk)
     else { return }
     transfers.read(plan, for: .erasure, into: &output)
+  }
+
+  /// An unborn child needs the files as they are.
+  private var mayIndex: Bool { mayChangeFiles && !store.isClosing && store.births.isEmpty }
+
+  func continueIndexing(maximumBytes: Int, at now: Instant, into output: inout ReplicaOutput) -> Bool {
+    let hasSpace = diskLevel == .ample && store.log.isAccepting
+    return mayIndex && indexer.begin(maximumBytes: maximumBytes, hasSpace: hasSpace, at: now, into: &output)
+  }
+
+  func finishIndexing(isParticipating: Bool, into output: inout JournalOutput) {
+    indexer.finish(mayChangeFiles: isParticipating && mayIndex, into: &output)
   }
 
   private func waitsForOtherHeirs(at now: Instant) -> Bool {

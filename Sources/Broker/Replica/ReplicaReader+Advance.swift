@@ -15,7 +15,7 @@ extension ReplicaReader {
   /// Continues a scan to the end of its page, or to the next read from the disk.
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
-      if scan.isFull || scan.isExhausted || scan.examined >= settings.examinedBytesPerRead { return .done }
+      if scan.isFull || scan.isExhausted || hasUsedBudget(scan) { return .done }
       let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
       if end > scan.position {
         scan.position = end
@@ -26,7 +26,7 @@ extension ReplicaReader {
         scan.trimmedUpTo = store.beforeFirst
         continue
       }
-      if let batch = store.tail.batch(holding: scan.position.next) {
+      if let batch = store.tail.batch(holding: scan.position.next), !prefersIndex(scan) {
         scan.examine(batch, store.state, wall: context.wall)
         continue
       }
@@ -35,7 +35,7 @@ extension ReplicaReader {
         continue
       }
       if scan.isNearlyFull { return .done }
-      if let ahead = takeReadAhead(from: scan.position.next) {
+      if let ahead = takeReadAhead(for: scan) {
         guard let entries = ahead.entries else { return .read(ahead.plan) }
         scan.examine(entries.bytes, store.state, wall: context.wall)
         scan.readPosition = entries.next
@@ -44,85 +44,74 @@ extension ReplicaReader {
       // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts
       // follow.
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes
-      let plan: ReadPlan?
-      if let position = scan.readPosition, position.offset == scan.position.next {
-        plan = store.log.plan(continuing: position, maximumBytes: size)
-      } else {
-        plan = store.log.plan(from: scan.position.next, maximumBytes: size)
-      }
-      return step(plan, context)
+      return step(plan(for: scan, scanning: size, finding: scan.maximumBytes - scan.bytes), context)
     }
     return .done
   }
 
-  /// Reads back along the matching topics, for a subscriber that is far behind, if that costs less than examining
-  /// everything since. A client that was away from a busy log for a day then costs only as much as its few messages.
-  func sparseRead(_ scan: LogScan, _ request: ReadRequest, for requester: Requester) -> TopicChainRead? {
-    guard store.committed > scan.position else { return nil }
-    guard !scan.followsFullPage else { return nil }
-    let span = store.committed.value - scan.position.value
-    let limit = min(Int(clamping: span / settings.scannedEntriesPerRecord), settings.maximumSparseRecords)
-    guard limit > 0, scan.filters.isExact || UInt64(store.state.topics.count) * 16 <= span else { return nil }
-    guard hasLostNothing(scan) else { return nil }
-    guard let heads = store.state.topics.newest(matching: request.filters, after: scan.position, atMost: limit)
-    else { return nil }
-    var chain = TopicChainRead(
-      requester: requester, purpose: .since(scan, upTo: store.committed), maximumRecords: limit + 1,
-      maximumBytes: request.maximumBytes)
-    chain.isLast = store.state.topics.areClosed(request.filters)
-    chain.after = scan.position
-    for head in heads { chain.push(TopicChainRead.Step(offset: head, remaining: .max)) }
-    return chain
+  private func hasUsedBudget(_ scan: LogScan) -> Bool {
+    let bytes = max(scan.examined, scan.cost.bytes + scan.cost.bytesInMemory)
+    return bytes >= settings.examinedBytesPerRead || scan.cost.calls >= settings.callsPerRead
   }
 
-  /// The scan that replaces the read if the chains had more messages than expected, or if retention has deleted some of
-  /// them in the meantime.
-  func scan(insteadOf chain: TopicChainRead) -> LogScan? {
-    guard case .since(let scan, upTo: _) = chain.purpose else { return nil }
-    let isWhole = chain.steps.isEmpty && chain.bytes < chain.maximumBytes && chain.examined < chain.maximumRecords
-    return isWhole && hasLostNothing(scan) ? nil : scan
+  /// Whether the scan has found so little in memory that the way through another thread costs less than going on.
+  private func prefersIndex(_ scan: LogScan) -> Bool {
+    scan.canUseIndex && scan.examined > settings.readChunkBytes / 8 + 32 * scan.bytes
+      && store.log.isIndexed(scan.position.next)
   }
 
-  /// A chain cannot report a gap.
-  private func hasLostNothing(_ scan: LogScan) -> Bool {
-    page(of: scan).gap == nil && store.state.endOfNothing(after: scan.position, for: scan.filters) >= store.beforeFirst
+  /// Plans to read the next `finding` bytes of the scan's topics. Without an index, it reads `scanning` bytes of the log.
+  func plan(for scan: LogScan, scanning: Int, finding: Int) -> ReadPlan? {
+    let plan: ReadPlan?
+    if let position = scan.readPosition, position.offset == scan.position.next {
+      plan = store.log.plan(continuing: position, maximumBytes: scanning)
+    } else {
+      plan = store.log.plan(from: scan.position.next, maximumBytes: scanning)
+    }
+    guard let plan, scan.canUseIndex else { return plan }
+    // The records may turn out to be hidden. A tiny page would then pass them one by one.
+    let size = min(settings.readChunkBytes, max(finding, settings.readChunkBytes / 64))
+    return store.log.narrow(
+      plan, to: scan.filters.filters, committed: store.committed, maximumBytes: size,
+      maximumRecords: settings.callsPerRead)
   }
-
-  /// The number of entries that are read before the wanted one. The next record of the chain is often among them.
-  private static var lookBack: UInt64 { 255 }
 
   func advance(_ chain: inout TopicChainRead, _ context: ReadContext) -> ReadStep {
     var search = BackwardSearch()
+    expiredRuns.forget(unless: store.log.counters.cuts)
     while true {
       chain.dropTrimmed(before: store.log.first)
       guard !chain.isDone, let offset = chain.steps.first?.offset else { return .done }
-      if case .since = chain.purpose, chain.examined >= chain.maximumRecords { return .done }
-      if chain.examined >= settings.maximumChainSteps { return .refused(.overloaded) }
       if chain.probe == nil, let removal = store.state.visibility.removal(of: offset) {
-        chain.skip(removal)
+        chain.skip(to: removal.previous)
         continue
+      }
+      if chain.probe == nil, let previous = expiredRuns.previous(ofRunFrom: offset) {
+        chain.skipExpired(to: previous, &expiredRuns)
+        continue
+      }
+      func process(in entries: Bytes) -> Bool {
+        search.withEntry(offset, in: entries) { chain.process($0, in: store, wall: context.wall, &expiredRuns) }
       }
       if let batch = store.tail.batch(holding: offset) {
-        guard search.withEntry(offset, in: batch, { chain.process($0, in: store, wall: context.wall) }) else {
-          preconditionFailure("the batch does not contain the offset")
-        }
+        guard process(in: batch) else { preconditionFailure("the batch does not contain the offset") }
         continue
       }
-      if let stretch = chain.stretch, stretch.first <= offset, offset < stretch.next.offset,
-        search.withEntry(offset, in: stretch.bytes, { chain.process($0, in: store, wall: context.wall) })
-      {
-        continue
-      }
+      if let stretch = chain.stretch, offset < stretch.next.offset, process(in: stretch.bytes) { continue }
+      // Its edge no longer waits. The next attempt skips the expired messages that this one has passed.
+      guard context.now - chain.since < Self.longestWait else { return .refused(.overloaded) }
       return step(plan(for: offset, &chain), context)
     }
   }
 
   private func plan(for offset: Offset, _ chain: inout TopicChainRead) -> ReadPlan? {
-    let back = min(ReplicaReader.lookBack, offset.value - store.log.first.value)
-    let from = Offset(offset.value - back)
-    let tried = chain.stretch.map { $0.first == from && !chain.wantsSingle } ?? false
-    chain.wantsSingle = tried
-    return tried ? store.log.plan(single: offset) : store.log.plan(from: from, maximumBytes: settings.readChunkBytes)
+    guard offset <= store.log.durable else { return nil }
+    let inSegment = offset.value - store.log.extent(holding: offset).offsets.lowerBound.value
+    let back = min(chain.entriesToRead(before: offset), inSegment)
+    let size = back == 0 ? 0 : settings.readChunkBytes
+    return store.log.plan(from: Offset(offset.value - back), maximumBytes: size).map {
+      store.log.narrow($0, upTo: offset, maximumBytes: size)
+    }
   }
 
   private func step(_ plan: ReadPlan?, _ context: ReadContext) -> ReadStep {

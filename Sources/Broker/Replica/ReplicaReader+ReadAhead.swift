@@ -1,5 +1,6 @@
 internal import Core
 internal import Journal
+internal import Shard
 
 /// The part of the log that a subscriber will probably request next. A shard has at most one.
 struct ReadAhead {
@@ -19,9 +20,10 @@ extension ReplicaReader {
   /// Call this when a page is full. Only subscribers that have already continued after a full page are expected to
   /// continue again.
   func beginReadAhead(after scan: LogScan, at now: Instant, into output: inout ReplicaOutput) {
+    let size = min(settings.readChunkBytes, scan.maximumBytes)
     guard readAhead == nil, scan.followsFullPage, let position = scan.readPosition,
       position.offset == scan.position.next, store.tail.batch(holding: position.offset) == nil,
-      let plan = store.log.plan(continuing: position, maximumBytes: min(settings.readChunkBytes, scan.maximumBytes)),
+      let plan = plan(for: scan, scanning: size, finding: size),
       beginRead(plan, for: [], into: &output)
     else { return }
     readAhead = ReadAhead(plan: plan, cuts: store.log.counters.cuts, since: now)
@@ -33,7 +35,10 @@ extension ReplicaReader {
     if let entries { readAhead?.entries = entries } else { readAhead = nil }
   }
 
-  func takeReadAhead(from offset: Offset) -> ReadAhead? {
-    readAhead?.plan.from == offset && readAhead?.cuts == store.log.counters.cuts ? readAhead.take() : nil
+  func takeReadAhead(for scan: LogScan) -> ReadAhead? {
+    guard let plan = readAhead?.plan, plan.from == scan.position.next, readAhead?.cuts == store.log.counters.cuts,
+      plan.serves(scan.filters.filters)
+    else { return nil }
+    return readAhead.take()
   }
 }

@@ -20,7 +20,7 @@ extension ReplicaReader {
   private static var mostSearches: Int { 16 }
   /// A read that could not begin in this time is refused as overloaded, and so is a search that is not complete. Its
   /// edge no longer waits for it.
-  private static var longestWait: TimeSpan { .seconds(8) }
+  static var longestWait: TimeSpan { .seconds(8) }
   /// How far a search continues between two looks at the clock.
   private static var searchSteps: Int { 256 }
 

@@ -27,6 +27,7 @@ final class ReplicaReader {
   let settings: ReplicaSettings
   let store: ReplicaStore
   var readAhead: ReadAhead?
+  var expiredRuns = ExpiredRuns()
   private var pendingReads = PendingReads()
   private var exporter = StateExporter()
   /// Without limit, until the owner of the replica shares one among its shards.
@@ -69,11 +70,7 @@ final class ReplicaReader {
       }
       var scan = LogScan(request, for: requester, position: offset, committed: store.committed)
       scan.followsFullPage = pendingReads.isEndOfFullPage(scan.position)
-      if let chain = sparseRead(scan, request, for: requester) {
-        continueRead(.chain(chain), context, into: &output)
-      } else {
-        continueRead(.scan(scan), context, into: &output)
-      }
+      continueRead(.scan(scan), context, into: &output)
     case .latest:
       let page = ReadReply.Page(
         pieces: [], upTo: store.committed, committed: store.committed, isBehind: context.isBehind,
@@ -160,7 +157,7 @@ final class ReplicaReader {
     let limit = settings.maximumChainRecords
     var chain = TopicChainRead(
       requester: requester, purpose: .last(upTo: store.committed), maximumRecords: limit,
-      maximumBytes: request.maximumBytes)
+      maximumBytes: request.maximumBytes, since: context.now)
     chain.isLast = store.state.topics.areClosed(request.filters)
     // Topics can get newer messages during the search.
     chain.before = store.committed.next
@@ -181,7 +178,7 @@ final class ReplicaReader {
     let limit = min(request.limit, settings.maximumChainRecords)
     var chain = TopicChainRead(
       requester: requester, purpose: .history, maximumRecords: limit,
-      maximumBytes: HistoryRequest.pageBytes)
+      maximumBytes: HistoryRequest.pageBytes, since: context.now)
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
     chain.after = request.topic.bytes.withUnsafeBytes { store.state.floor(of: $0) }
     let gone = request.topic.bytes.withUnsafeBytes {
@@ -214,6 +211,7 @@ final class ReplicaReader {
   /// Continues the operations that have waited for a read from the disk.
   func resume(after finished: FinishedRead, _ context: ReadContext, into output: inout ReplicaOutput) {
     guard let read = pendingReads.complete(finished.ticket) else { return }
+    store.counters.readBytes += UInt64(finished.cost.bytes)
     finishReadAhead(read, finished.entries)
     // The edge repeats the read. If other replicas can read the data, one of them will soon lead.
     let refusal: ShardError = context.isServing ? .electing : .notLeader(nil)
@@ -233,9 +231,10 @@ final class ReplicaReader {
           holders -= 1
           if holders == 0 { heldReads -= 1 }
           guard read.cuts == store.log.counters.cuts else { return continueRead(waiting, context, into: &output) }
-          resumeRead(waiting, read.plan, entries, context, into: &output)
+          resumeRead(waiting, read.plan, entries, finished.cost, context, into: &output)
         }
-      case .entries(let entries): slice.measure { resumeRead(waiting, read.plan, entries, context, into: &output) }
+      case .entries(let entries):
+        slice.measure { resumeRead(waiting, read.plan, entries, finished.cost, context, into: &output) }
       // The read is planned again, and reports a gap if necessary.
       case .outdated, .snapshotPart: continueRead(waiting, context, into: &output)
       case .damaged(let reason, _) where context.isOnlyReplica: refuse(waiting, .damaged(reason), into: &output)
@@ -262,11 +261,13 @@ final class ReplicaReader {
   }
 
   private func resumeRead(
-    _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ context: ReadContext,
+    _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ cost: ReadCost,
+    _ context: ReadContext,
     into output: inout ReplicaOutput
   ) {
     switch waiting {
     case .scan(var scan):
+      scan.cost.add(cost)
       scan.examine(entries.bytes, store.state, wall: context.wall)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
@@ -292,6 +293,7 @@ final class ReplicaReader {
       switch advance(&scan, context) {
       case .read(let plan): wait(.scan(scan), for: plan, into: &output)
       case .done:
+        store.counters.returnedBytes += UInt64(scan.bytes)
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
         let page = page(of: scan)
         completion(
@@ -307,12 +309,7 @@ final class ReplicaReader {
     case .chain(var chain):
       switch advance(&chain, context) {
       case .read(let plan): wait(.chain(chain), for: plan, into: &output)
-      case .done:
-        if let scan = scan(insteadOf: chain) {
-          continueRead(.scan(scan), context, into: &output)
-        } else {
-          answer(chain, context, into: &output)
-        }
+      case .done: answer(chain, context, into: &output)
       case .refused(let refusal): refuse(.chain(chain), refusal, into: &output)
       }
     }
@@ -357,9 +354,10 @@ final class ReplicaReader {
   }
 
   private func answer(_ chain: TopicChainRead, _ context: ReadContext, into output: inout ReplicaOutput) {
+    store.counters.returnedBytes += UInt64(chain.found.reduce(0) { $0 + $1.count })
     switch chain.purpose {
     case .history: answer(chain.requester, history: .success(chain.found), isBehind: context.isBehind, into: &output)
-    case .last(let upTo), .since(_, let upTo):
+    case .last(let upTo):
       var whole = ByteBuffer(capacity: chain.bytes)
       for record in chain.found.reversed() { whole.append(record) }
       let pieces = whole.isEmpty ? [] : [whole.freeze()]

@@ -31,16 +31,12 @@ public struct ReplicaSettings: Sendable {
   /// started. The others are large, because each one takes a search through the shard's topics.
   public var firstValuesPageBytes = 16 << 10
   public var valuesPageBytes = 192 << 10
-  /// A page is returned after this many bytes were examined, regardless of the matches.
+  /// A page is returned after this many bytes were read or examined, or after this many calls to the disk, regardless of
+  /// the matches.
   public var examinedBytesPerRead = 4 << 20
+  public var callsPerRead = 1024
   /// The maximum number of records that one request for the last messages or for a history returns.
   public var maximumChainRecords = 10_000
-  /// How many entries can be scanned for the cost of one record of a topic's chain. For a subscriber that is far
-  /// behind, the replica reads along the chains of its topics if that costs less than a scan.
-  public var scannedEntriesPerRecord: UInt64 = 1024
-  public var maximumSparseRecords = 1000
-  /// The maximum number of records that are examined for such a request.
-  public var maximumChainSteps = 100_000
   /// The maximum number of reads and histories that wait for the disk. Beyond it, they are refused as overloaded.
   public var maximumWaitingReads = 8192
   /// A snapshot is taken after this many new bytes.
@@ -70,6 +66,13 @@ public struct ReplicaSettings: Sendable {
   /// How much of the log is read at a time for erasing.
   public var examinedBytesPerErasure = 1 << 20
 
+  /// The most that is read at a time for the index by topic.
+  public var bytesPerIndexingStep = Int.max
+  /// The active segment is closed when its index by topic has this size in memory.
+  public var activeIndexBytes = 2 << 20
+  /// See `TopicHasher`.
+  public var topicHashMask = UInt32.max
+
   /// The time from the end of one check of the files to the start of the next.
   public var checkPause = TimeSpan.seconds(600)
 
@@ -98,6 +101,7 @@ public struct ReplicaSettings: Sendable {
   /// Makes the caches and the queue smaller if the memory is. The queue keeps room for the largest batch.
   public mutating func fitBuffers(into memory: ShardMemory) {
     recentTailBytes = min(recentTailBytes, memory.cache)
+    activeIndexBytes = min(activeIndexBytes, max(memory.cache / 2, 128 << 10))
     raft.entryCacheBytes = min(raft.entryCacheBytes, memory.cache)
     maximumPendingBytes = min(maximumPendingBytes, max(PublishBatch.maximumBytes, memory.queue))
   }

@@ -67,6 +67,8 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var topicMemoryLimit = MemoryLimit.unlimited
   /// About how large the next snapshot will be.
   public var snapshotBytes = 0
+  /// The part of the log that reads must scan, because it has no index by topic.
+  public var unindexedBytes = 0
 
   public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
   /// Whether the replica votes and stores new messages.
@@ -89,6 +91,9 @@ public struct ReplicaCounters: Sendable, Equatable {
   public var diskReads: UInt64 = 0
   /// Reads that were combined with an equal one in progress.
   public var joinedReads: UInt64 = 0
+  /// What was read from the log and its index for pages and histories, and the size of the messages in these.
+  public var readBytes: UInt64 = 0
+  public var returnedBytes: UInt64 = 0
   public var snapshots: UInt64 = 0
   /// The disk space that deleted messages have used.
   public var erasedBytes: UInt64 = 0

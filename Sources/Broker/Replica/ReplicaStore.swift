@@ -195,7 +195,10 @@ final class ReplicaStore {
   func finishRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> FinishedRead? {
     guard let index = reads.firstIndex(where: { $0.ticket == ticket }) else { return nil }
     let read = reads.remove(at: index)
-    return FinishedRead(ticket, read.plan, cuts: read.cuts, result, in: log)
+    if case .success(let checked) = result, checked.isIndexUnusable, read.cuts == log.counters.cuts {
+      log.discardIndex(of: read.plan.file)
+    }
+    return FinishedRead(ticket, read.plan.plain, cuts: read.cuts, result, in: log)
   }
 
   /// Removes the older snapshot, which is only needed if the newest one is damaged.

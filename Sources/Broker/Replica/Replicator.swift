@@ -267,6 +267,7 @@ final class Replicator {
         output.facts.append(.erased(bytes: bytes))
         if role.isParticipating { maintenance.continueErasing(at: role.now, into: &output) }
       case .erasingFailed(let first): maintenance.eraser.retry(from: first, at: role.now)
+      case .indexingFailed(let file): maintenance.indexer.pause(file, at: role.now)
       case .failed(let error): service.fail("\(error)", into: &output)
       case .hardStateSaved(let state):
         if !repair.isActive { role.group.hardStateSaved(state, at: role.now, into: &role.consensus) }
@@ -337,6 +338,7 @@ final class Replicator {
       processConsensus(into: &output)
     }
     installDecodedSnapshot(into: &output)
+    maintenance.finishIndexing(isParticipating: role.isParticipating, into: &output.disk)
   }
 
   private func installDecodedSnapshot(into output: inout ReplicaOutput) {

@@ -19,7 +19,7 @@ extension ShardReplica {
       // A replica that has stopped reads nothing that could show the end of a failure.
       readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, displacement: displacement,
       topicMemory: store.state.topicMemory, topicMemoryLimit: service.writer.memory.topics,
-      snapshotBytes: snapshotSizes.next)
+      snapshotBytes: snapshotSizes.next, unindexedBytes: store.log.unindexedBytes)
   }
 
   /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.

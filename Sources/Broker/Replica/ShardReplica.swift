@@ -41,7 +41,7 @@ public final class ShardReplica {
     self.store = store
     role = ReplicaRole(settings, store, group: group, seed: seed, at: now)
     transfers = ReplicaTransfers(store)
-    maintenance = ReplicaMaintenance(settings, store, transfers, at: now)
+    maintenance = ReplicaMaintenance(settings, store, transfers, seed: seed, at: now)
     service = ShardService(role, maintenance)
     splits = SplitController(role, service)
     health = HealthMonitor(role, service, transfers)
@@ -194,7 +194,9 @@ public final class ShardReplica {
   ) {
     role.advance(to: now, wall: wall)
     guard var read = store.finishRead(ticket, result) else { return }
-    let wasForCheck = health.examine(&read, into: &output)
+    guard !maintenance.indexer.handle(read, at: now) else { return }
+    // What the index in memory has answered says nothing about the disk.
+    let wasForCheck = (read.entries == nil || read.cost.calls > 0) && health.examine(&read, into: &output)
     if !wasForCheck, !read.hasFailed || !failedReads.hold(read, at: now) { deliver(read, into: &output) }
     replicator.processEvents(into: &output)
   }
@@ -213,6 +215,15 @@ public final class ShardReplica {
   /// all its shards together.
   public func continueCheck(at now: Instant, into output: inout ReplicaOutput) -> Int? {
     health.mayCheck ? health.check.readNext(at: now, into: &output) : nil
+  }
+
+  /// About how many bytes of the log are being indexed by topic.
+  public var indexingBytes: Int { maintenance.indexer.bytesInProgress }
+
+  /// Begins the next step of indexing by topic, and returns whether one was due. The owner sets the pace, for all its shards
+  /// together.
+  public func continueIndexing(maximumBytes: Int, at now: Instant, into output: inout ReplicaOutput) -> Bool {
+    role.isParticipating && maintenance.continueIndexing(maximumBytes: maximumBytes, at: now, into: &output)
   }
 
   /// Returns the work for other threads. Call this at the end of each turn.

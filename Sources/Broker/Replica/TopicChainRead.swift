@@ -11,24 +11,28 @@ struct TopicChainRead {
     case last(upTo: Offset)
     /// Returns single records, newest first.
     case history
-    /// Returns a page in the order of the log, for a subscriber that is far behind and has few new messages. If there
-    /// are more, the scan is used.
-    case since(LogScan, upTo: Offset)
   }
 
   /// The next offset of one topic, and how many of its messages are still wanted.
   struct Step: Comparable {
     var offset: Offset
     var remaining: Int
+    /// The expired messages that the step has just passed: the newest one, and their number.
+    var expired: (newest: Offset, count: Int)?
 
     /// The newest comes first.
     static func < (a: Step, b: Step) -> Bool { a.offset > b.offset }
+    static func == (a: Step, b: Step) -> Bool { a.offset == b.offset }
   }
+
+  /// Records that are further apart than this number of entries are read one by one.
+  private static var largestHop: UInt64 { 16 }
 
   let requester: Requester
   let purpose: Purpose
   let maximumRecords: Int
   let maximumBytes: Int
+  let since: Instant
   /// Whether the topics were closed when the read began, so that nothing can follow what it finds.
   var isLast = false
   /// Only messages after this offset.
@@ -40,17 +44,20 @@ struct TopicChainRead {
   private(set) var steps = PriorityQueue<Step>()
   private(set) var found: [Bytes] = []
   private(set) var bytes = 0
-  private(set) var examined = 0
+  private var examined: UInt64 = 0
+  private var lastExamined: Offset?
   /// The range that was read last. The next records of a topic are often in it.
   var stretch: ReadEntries?
-  /// The range before the wanted record did not contain it, so the record must be read alone.
-  var wantsSingle = false
+  /// The record for which the disk was read last, and how many entries before it were asked for.
+  private var lastRead: (offset: Offset, entries: UInt64)?
+  private var mostEntriesToRead: UInt64 = 1024
 
-  init(requester: Requester, purpose: Purpose, maximumRecords: Int, maximumBytes: Int) {
+  init(requester: Requester, purpose: Purpose, maximumRecords: Int, maximumBytes: Int, since: Instant) {
     self.requester = requester
     self.purpose = purpose
     self.maximumRecords = maximumRecords
     self.maximumBytes = maximumBytes
+    self.since = since
   }
 
   /// The last record of a history may exceed the maximum. That shows the edge that the page is full.
@@ -59,14 +66,25 @@ struct TopicChainRead {
 
   mutating func push(_ step: Step) { steps.add(step) }
 
+  /// How many entries before this record are read with it. While the records are close together, each read is for as
+  /// many of them as all earlier ones, so at most half of it is wasted.
+  mutating func entriesToRead(before offset: Offset) -> UInt64 {
+    // The entries were so large that the read has ended before the record.
+    if let lastRead, lastRead.offset == offset { mostEntriesToRead = lastRead.entries / 2 }
+    let hop = lastExamined.map { $0 > offset ? $0.value - offset.value : .max } ?? .max
+    let entries = hop <= Self.largestHop ? min(hop * examined, mostEntriesToRead) : 0
+    lastRead = (offset, entries)
+    return entries
+  }
+
   /// Processes the record of the newest step, and continues with the topic's previous record.
-  mutating func process(_ record: RecordView, in store: ReplicaStore, wall: WallTime) {
+  mutating func process(_ record: RecordView, in store: ReplicaStore, wall: WallTime, _ runs: inout ExpiredRuns) {
     var floor = max(after, store.beforeFirst)
     var step = steps.removeFirst()
     // A search can find a topic twice.
     while steps.first?.offset == step.offset { steps.removeFirst() }
     examined += 1
-    wantsSingle = false
+    lastExamined = step.offset
     if let (topic, fallback) = probe {
       probe = nil
       let isTopics = record.kind == .record && topic.bytes.withUnsafeBytes { $0.elementsEqual(record.topic) }
@@ -76,7 +94,9 @@ struct TopicChainRead {
       guard record.kind == .record else { return }
       if record.previous <= store.state.hiddenUpTo { floor = max(floor, store.state.floor(of: record.topic)) }
       guard record.offset > floor else { return }
-      if step.offset < before, !record.isExpired(at: wall) {
+      let isExpired = record.isExpired(at: wall)
+      if isExpired { step.passExpired(1, to: record.previous, &runs) } else { step.expired = nil }
+      if step.offset < before, !isExpired {
         guard found.isEmpty || isHistory || bytes + record.length <= maximumBytes else {
           bytes = maximumBytes
           return
@@ -92,15 +112,31 @@ struct TopicChainRead {
   }
 
   /// Continues the newest step before a removed message, whose record may be erased.
-  mutating func skip(_ removal: MessageRemoval) {
+  mutating func skip(to previous: Offset) {
     var step = steps.removeFirst()
-    step.offset = removal.previous
+    step.offset = previous
+    if step.offset > after { push(step) }
+  }
+
+  /// Continues the newest step before a run of expired messages that an earlier read has passed.
+  mutating func skipExpired(to previous: Offset, _ runs: inout ExpiredRuns) {
+    var step = steps.removeFirst()
+    step.passExpired(ExpiredRuns.shortestRun, to: previous, &runs)
+    step.offset = previous
     if step.offset > after { push(step) }
   }
 
   /// Removes steps whose records retention has deleted.
   mutating func dropTrimmed(before first: Offset) {
     while let top = steps.first, top.offset < first { steps.removeFirst() }
+  }
+}
+
+extension TopicChainRead.Step {
+  fileprivate mutating func passExpired(_ count: Int, to previous: Offset, _ runs: inout ExpiredRuns) {
+    let run = (newest: expired?.newest ?? offset, count: (expired?.count ?? 0) + count)
+    expired = run
+    if run.count >= ExpiredRuns.shortestRun { runs.note(from: run.newest, previous: previous) }
   }
 }
 

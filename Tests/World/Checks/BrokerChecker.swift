@@ -23,6 +23,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   private var committed: [ShardID: Offset] = [:]
   /// Replicas that have a reason to be damaged.
   private var excused: Set<ShardID> = []
+  private var reads: [Request: PageCheck] = [:]
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
   private(set) var clockConfirmedAt: WallTime?
@@ -43,6 +44,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   }
 
   func received(_ request: ShardRequest, for shard: ShardID) {
+    if case .read(let read) = request.operation {
+      reads[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = PageCheck(read)
+    }
     guard case .feature(let feature) = request.operation, feature.feature == SessionOperation.feature else { return }
     do throws(CodingError) {
       guard case .change(let change) = try feature.message.decode(as: SessionOperation.self) else { return }
@@ -72,6 +76,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       for fact in output.facts { try check(fact, of: shard) }
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
+        if case .read(let reply) = addressed.reply { try check(reply, for: addressed.edge, of: shard) }
         guard let reply = SessionReply(addressed.reply) else { continue }
         try check(
           reply,
@@ -83,6 +88,14 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       }
     } catch { cluster.fail(error.text) }
     if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
+  }
+
+  private func check(_ reply: ReadReply, for edge: EdgeReactorID, of shard: ShardID) throws(CheckError) {
+    guard let read = reads.removeValue(forKey: Request(shard: shard, edge: edge, ticket: reply.ticket)),
+      case .success(let page) = reply.result, let state = brokers.lazy.compactMap({ $0()?.state(of: shard) }).first,
+      let first = status(of: shard.index)?.first
+    else { return }
+    try read.check(page, of: shard, state, first: first, cluster.retentionCheck)
   }
 
   private func reportSteps(in output: borrowing ReplicaOutput, of shard: ShardID, to splitter: SimulatedSplitter) {

@@ -4,11 +4,12 @@ internal import Shard
 /// Follows which messages the replicas hide, and compares that with the committed entries and settings. No message may
 /// go before rules that were in force allowed it, none may come back, and all replicas must hide the same.
 struct RetentionCheck {
-  private struct Message {
+  struct Message {
     let offset: Offset
     let time: WallTime
     let topic: Bytes
     let bytes: Int
+    let hasTimeToLive: Bool
     var isGone = false
   }
 
@@ -31,6 +32,12 @@ struct RetentionCheck {
 
   mutating func begin(with settings: ClusterSettings) { if versions.isEmpty { versions = [settings] } }
 
+  /// The committed messages of a shard's log between two offsets, whether they can still be read or not.
+  func messages(of shard: ShardID, after: Offset, upTo: Offset) -> ArraySlice<Message> {
+    let all = logs[shard.index]?.messages ?? []
+    return all[all.lowerBound { $0.offset <= after }...].prefix { $0.offset <= upTo }
+  }
+
   mutating func add(_ entries: Bytes, of shard: Int, at now: Instant) throws(CheckError) {
     do throws(ShardStateError) {
       try entries.withUnsafeBytes { memory throws(ShardStateError) in
@@ -45,7 +52,8 @@ struct RetentionCheck {
     logs[shard, default: Log()].newest = (entry.offset, entry.time)
     if entry.kind == .record, !entry.isSilent {
       let message = Message(
-        offset: entry.offset, time: entry.time, topic: Bytes(copying: entry.topic), bytes: entry.length)
+        offset: entry.offset, time: entry.time, topic: Bytes(copying: entry.topic), bytes: entry.length,
+        hasTimeToLive: entry.timeToLiveMilliseconds != 0)
       logs[shard]?.messages.append(message)
     }
     guard entry.kind == .command else { return }

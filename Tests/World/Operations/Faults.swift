@@ -43,6 +43,7 @@ extension SimulatedCluster {
     after(.milliseconds(1 + random.below(2 * plan.meanFaultMilliseconds)), injectRandomFault)
     let kind = plan.faults[random.below(plan.faults.count)]
     if inject(kind) { report.faults[kind, default: 0] += 1 }
+    damageTopicIndex()
   }
 
   /// Draws how long a fault lasts. Each access draws again.
@@ -232,6 +233,20 @@ extension SimulatedCluster {
     log("\(broker.name), \(name): \(damage.rawValue)")
     if damage == .flippedBit, name.hasPrefix("state.") { broker.flippedState = name }
     return damage.apply(to: name, in: folder, older: broker.disk.earlierFiles[name], &random)
+  }
+
+  /// Damages a file with an index by topic, or gives it the content of another one, as if it were stale. That must cost only
+  /// time, so it happens beside every other fault, and to every broker.
+  private func damageTopicIndex() {
+    let broker = machines[random.below(plan.brokers)]
+    let path = "\(SimulationPlan.dataPath)/shards/\(random.below(shards.count))"
+    guard let folder = broker.disk.folder(at: path),
+      case let indexes = folder.files.filter({ $0.name.hasSuffix(".topics") }), let name = pick(indexes)?.name,
+      let damage = pick(FileDamage.allCases + [.olderCopy])
+    else { return }
+    if damage.apply(to: name, in: folder, older: pick(indexes)?.file, &random) {
+      log("\(broker.name), \(path)/\(name): \(damage.rawValue)")
+    }
   }
 
   /// Damages a snapshot or a closed segment of a broker that keeps running.

@@ -253,6 +253,15 @@ struct MetricsPage {
     each(.counter("tidings_journal_joined_reads_total", "Reads that shared a disk read in progress.")) {
       Int($0.counters.joinedReads)
     }
+    each(.counter("tidings_journal_read_bytes_total", "Bytes read from the log and its index for readers.")) {
+      Int($0.counters.readBytes)
+    }
+    each(.counter("tidings_journal_returned_bytes_total", "Bytes of the messages that reads have returned.")) {
+      Int($0.counters.returnedBytes)
+    }
+    each(.gauge("tidings_journal_unindexed_bytes", "Bytes of the log that have no index by topic.")) {
+      $0.unindexedBytes
+    }
     each(.counter("tidings_publish_duplicates_total", "Publishes whose key had already been used.")) {
       Int($0.counters.duplicates)
     }

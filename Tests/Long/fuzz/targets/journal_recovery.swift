@@ -44,6 +44,7 @@ private func file(_ name: JournalFileName, _ bytes: [UInt8]) -> [UInt8] {
     case .hardState: (4, 0)
     case .doubt: (5, 0)
     case .divergence: (6, 0)
+    case .topics(let offset, _): (7, offset.value)
     }
   let pads = !bytes.isEmpty && bytes.count.isMultiple(of: unit)
   let kept = pads ? bytes.lastIndex { $0 != 0 }.map { bytes[...$0] } ?? [] : bytes[...]

@@ -143,6 +143,7 @@ struct RandomOperations: ~Copyable {
       case .snapshotFailed: writing = 0
       case .failed(let error): problem = "\(error)"
       case .full, .spaceAvailable, .snapshotWritten, .hardStateFailed, .divergenceFailed, .trimmed, .erased,
+        .indexingFailed,
         .erasingFailed:
         break
       }

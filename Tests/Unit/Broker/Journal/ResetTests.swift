@@ -83,7 +83,7 @@ import Testing
     if bench.foundSnapshot != Self.snapshot { problems.append("\(String(describing: bench.foundSnapshot))") }
     for name in bench.disk.files.keys {
       switch name {
-      case .segment(let first, _), .index(let first, _):
+      case .segment(let first, _), .index(let first, _), .topics(let first, _):
         if first <= Offset(60) { problems.append("\(name) still exists") }
       case .snapshot(let offset): if offset != Self.snapshot.offset { problems.append("\(name) still exists") }
       case .mark, .hardState: break

@@ -80,6 +80,8 @@ import Testing
       return found
     }
     let before = try answers()
+    harness.index()
+    #expect(try answers() == before)
     let bytes = harness.replica.status.bytes
     for _ in 0..<40 {
       harness.tick(after: 1000)
@@ -87,6 +89,12 @@ import Testing
     }
     #expect(harness.replica.status.bytes < bytes / 2)
     #expect(harness.replica.status.counters.erasedBytes > 20_000)
+    #expect(try answers() == before)
+    // The index of an erased segment has gone with it.
+    for case .topics(let first, let version) in harness.disk.files.keys {
+      #expect(harness.disk.files[.segment(first, version: version)] != nil)
+    }
+    harness.index()
     #expect(try answers() == before)
     try harness.reopen()
     harness.settle()

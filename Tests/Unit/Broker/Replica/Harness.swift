@@ -45,6 +45,8 @@ final class Harness {
     settings.indexSpacingBytes = 512
     settings.indexSaveBytes = 4 << 10
     settings.scanBytes = 2 << 10
+    settings.indexNodeBytes = 128
+    settings.smallestIndexingBytes = 200
     return settings
   }
 
@@ -124,16 +126,7 @@ final class Harness {
 
   func read(_ index: Int = 0) {
     let read = reads.remove(at: index)
-    var buffer = ByteBuffer()
-    var result: Result<Bytes, DiskError>
-    do throws(DiskError) {
-      try disk.read(read.plan.file, at: read.plan.position, count: read.plan.length, into: &buffer)
-      result = .success(buffer.freeze())
-    } catch {
-      result = .failure(error)
-    }
-    replica.readCompleted(
-      read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &output)
+    replica.readCompleted(read.ticket, read.plan.perform(on: &disk), at: now, wall: wall, into: &output)
     collect()
   }
 
@@ -143,6 +136,21 @@ final class Harness {
       replica.finish(work, at: now, into: &output)
     }
     collect()
+  }
+
+  /// Begins a step of indexing by topic. Returns false if none is due.
+  @discardableResult func beginIndexing(maximumBytes: Int = 1500) -> Bool {
+    defer { collect() }
+    return replica.continueIndexing(maximumBytes: maximumBytes, at: now, into: &output)
+  }
+
+  /// Indexes all that can be indexed.
+  func index() {
+    repeat {
+      settle()
+      runBackgroundWork()
+      settle()
+    } while beginIndexing()
   }
 
   /// Ends the turn, and performs all disk operations.

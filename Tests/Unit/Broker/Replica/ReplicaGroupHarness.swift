@@ -156,16 +156,8 @@ final class ReplicaGroupHarness {
     let reads = member.reads
     member.reads = []
     for read in reads {
-      var buffer = ByteBuffer()
-      var result: Result<Bytes, DiskError>
-      do throws(DiskError) {
-        try member.disk.read(read.plan.file, at: read.plan.position, count: read.plan.length, into: &buffer)
-        result = .success(buffer.freeze())
-      } catch {
-        result = .failure(error)
-      }
-      member.replica!.readCompleted(
-        read.ticket, result.map { CheckedRead($0, of: read.plan) }, at: now, wall: wall, into: &member.output)
+      let result = read.plan.perform(on: &member.disk)
+      member.replica!.readCompleted(read.ticket, result, at: now, wall: wall, into: &member.output)
       collect(member)
     }
   }

@@ -1,0 +1,214 @@
+public import Core
+
+/// The entries that a read wants from the rest of a segment, and the index that can find them.
+struct Selection: Hashable, Sendable {
+  enum Wanted: Hashable, Sendable {
+    /// The records that these filters may match. Hashes collide, so there can be others among them.
+    case topics([Filter])
+    /// All entries up to this one, and a few around them.
+    case entries(upTo: Offset)
+  }
+
+  let wanted: Wanted
+  /// They follow each other. The first one covers the first offset of the plan.
+  let parts: [TopicIndexPart]
+  let topicsFile: JournalFileName
+  /// The first row is read even if it is larger.
+  let maximumBytes: Int
+  let maximumRows: Int
+}
+
+extension JournalLog {
+  /// Lets a plan skip the records that none of these filters matches, as far as an index covers the log.
+  ///
+  /// After a start, a file can cover entries that are not known to be committed yet. A reader could not pass these.
+  public func narrow(_ plan: ReadPlan, to filters: [Filter], committed: Offset, maximumBytes: Int, maximumRecords: Int)
+    -> ReadPlan
+  {
+    guard TopicHasher.canNarrow(filters) else { return plan }
+    return narrow(plan, to: .topics(filters), upTo: committed, maximumBytes: maximumBytes, maximumRows: maximumRecords)
+  }
+
+  /// Lets a plan read little more than its entries up to `last`, if an index covers them.
+  public func narrow(_ plan: ReadPlan, upTo last: Offset, maximumBytes: Int) -> ReadPlan {
+    guard isIndexed(last) else { return plan }
+    return narrow(plan, to: .entries(upTo: last), upTo: durable, maximumBytes: maximumBytes, maximumRows: maximumBytes)
+  }
+
+  /// Whether the index by topic covers this entry.
+  public func isIndexed(_ offset: Offset) -> Bool {
+    let number = segments.lowerBound { $0.first <= offset } - 1
+    return number >= 0 && segments[number].topics.parts.last?.last ?? .zero >= offset
+  }
+
+  private func narrow(
+    _ plan: ReadPlan, to wanted: Selection.Wanted, upTo limit: Offset, maximumBytes: Int, maximumRows: Int
+  ) -> ReadPlan {
+    guard let number = number(of: plan.file) else { return plan }
+    let parts = segments[number].topics.parts.filter { $0.last >= plan.from && $0.last <= limit }
+    guard !parts.isEmpty else { return plan }
+    var plan = plan
+    plan.selection = Selection(
+      wanted: wanted, parts: parts, topicsFile: segments[number].topicsFile, maximumBytes: maximumBytes,
+      maximumRows: maximumRows)
+    return plan
+  }
+}
+
+/// What a read has asked of the disk.
+public struct ReadCost: Sendable {
+  public var bytes = 0
+  public var calls = 0
+  /// The filters, and the nodes of an index in memory.
+  public var bytesInMemory = 0
+
+  public init() {}
+
+  public mutating func add(_ other: ReadCost) {
+    bytes += other.bytes
+    calls += other.calls
+    bytesInMemory += other.bytesInMemory
+  }
+}
+
+extension ReadPlan {
+  /// Returns up to `count` bytes of a file.
+  public typealias ReadBytes = (JournalFileName, _ position: Int, _ count: Int) throws(DiskError) -> Bytes
+
+  /// The same plan without the index.
+  public var plain: ReadPlan {
+    var plan = self
+    plan.selection = nil
+    return plan
+  }
+
+  /// Whether the result has every record that these filters match.
+  public func serves(_ filters: [Filter]) -> Bool { selection.map { $0.wanted == .topics(filters) } ?? true }
+
+  /// Reads the selected entries with `read`. If the plan has no selection, or if anything about it fails, `readPlain`
+  /// reads the plan's range instead. So only a plain read ever finds damage in the log.
+  public func perform(with read: ReadBytes, orPlain readPlain: () -> Result<Bytes, DiskError>)
+    -> Result<CheckedRead, DiskError>
+  {
+    var cost = ReadCost()
+    var isIndexUnusable = false
+    if let selection {
+      do throws(TopicIndexError) {
+        if let entries = try select(selection, with: read, &cost) { return .success(CheckedRead(entries, cost: cost)) }
+      } catch {
+        isIndexUnusable = !error.isPassing
+      }
+    }
+    return readPlain().map { bytes in
+      var result = CheckedRead(bytes, of: self)
+      result.cost.add(cost)
+      result.isIndexUnusable = isIndexUnusable
+      return result
+    }
+  }
+
+  /// Performs the plan on a disk that needs no special care for errors.
+  public func perform(on disk: inout some Disk) -> Result<CheckedRead, DiskError> {
+    func read(_ file: JournalFileName, _ position: Int, _ count: Int) throws(DiskError) -> Bytes {
+      var buffer = ByteBuffer()
+      try disk.read(file, at: position, count: count, into: &buffer)
+      return buffer.freeze()
+    }
+    return perform(with: read) { Result { () throws(DiskError) in try read(file, position, length) } }
+  }
+
+  /// Records with less between them are read together, because a call costs as much as copying this.
+  private static var largestHole: Int { 1 << 10 }
+
+  /// Returns nil if a scan costs less.
+  private func select(_ selection: Selection, with read: ReadBytes, _ cost: inout ReadCost) throws(TopicIndexError)
+    -> ReadEntries?
+  {
+    var search = TopicIndexSearch(selection, from: from)
+    if case .topics(let filters) = selection.wanted { cost.bytesInMemory += filters.reduce(0) { $0 + $1.bytes.count } }
+    var searched: TopicIndexPart?
+    for part in selection.parts where search.omitted == nil {
+      let isWorthIt = try search.search(part) { position, count throws(TopicIndexError) in
+        guard let bytes = part.bytes else {
+          return try Self.readWhole(selection.topicsFile, position..<position + count, with: read, &cost)
+        }
+        cost.bytesInMemory += count
+        return bytes.slice(position..<position + count)
+      }
+      guard isWorthIt else { break }
+      searched = part
+    }
+    guard let searched else { return nil }
+    let rows = search.rows
+    guard rows.allSatisfy({ $0.position + $0.length <= searched.positions.upperBound }) else { throw TopicIndexError() }
+
+    var entries = ByteBuffer(capacity: rows.reduce(RecordLayout.entryHeaderSize) { $0 + $1.length })
+    var count = 0
+    var first = 0
+    while first < rows.count {
+      var last = first
+      while last + 1 < rows.count, (0...Self.largestHole).contains(rows[last + 1].position - rows[last].end) {
+        last += 1
+      }
+      let start = rows[first].position
+      let bytes = try Self.readWhole(file, start..<rows[last].end, with: read, &cost)
+      try bytes.withUnsafeBytes { memory throws(TopicIndexError) in
+        for row in rows[first...last] {
+          let named = UnsafeRawBufferPointer(rebasing: memory[row.position - start..<row.end - start])
+          count += try row.countEntries(in: named)
+          entries.append(named)
+        }
+      }
+      first = last + 1
+    }
+
+    var next = ReadPosition(offset: searched.last.next, file: file, position: searched.positions.upperBound)
+    if let omitted = search.omitted, let last = rows.last {
+      next = ReadPosition(
+        offset: last.key == .runs ? last.offset.next : omitted.offset, file: file, position: omitted.position)
+    }
+    let passed = rows.last?.offset.next ?? from
+    if passed < next.offset {
+      entries.append(erased: passed...Offset(next.offset.value - 1), time: .distantPast, term: 0)
+      count += 1
+    }
+    return ReadEntries(bytes: entries.freeze(), first: from, count: count, next: next)
+  }
+
+  private static func readWhole(
+    _ file: JournalFileName, _ range: Range<Int>, with read: ReadBytes, _ cost: inout ReadCost
+  )
+    throws(TopicIndexError) -> Bytes
+  {
+    let bytes: Bytes
+    do { bytes = try read(file, range.lowerBound, range.count) } catch {
+      throw TopicIndexError(isPassing: error.kind == .shortage)
+    }
+    cost.bytes += bytes.count
+    cost.calls += 1
+    guard bytes.count == range.count else { throw TopicIndexError() }
+    return bytes
+  }
+}
+
+extension IndexRow {
+  fileprivate var end: Int { position + length }
+
+  /// Checks that the bytes are intact entries, of which the last one ends at the row's offset.
+  fileprivate func countEntries(in bytes: UnsafeRawBufferPointer) throws(TopicIndexError) -> Int {
+    var (at, count) = (0, 0)
+    var last: Offset?
+    while at < bytes.count {
+      guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(rebasing: bytes[at...])) else {
+        throw TopicIndexError()
+      }
+      let entry = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped + at)
+      guard last == nil || last?.next == entry.offset else { throw TopicIndexError() }
+      last = entry.lastOffset
+      at += length
+      count += 1
+    }
+    guard last == offset else { throw TopicIndexError() }
+    return count
+  }
+}

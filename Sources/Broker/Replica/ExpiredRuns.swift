@@ -1,0 +1,27 @@
+internal import Core
+
+/// Long runs of messages of one topic whose own time to live has passed, as backward reads have found them.
+///
+/// A history or the last messages can lie behind any number of those. Their replies cannot say how far a read has come, so
+/// the replica remembers that, and no read passes the same run again. Forgetting a run costs only time.
+struct ExpiredRuns {
+  static var shortestRun: Int { 64 }
+  private static var mostRuns: Int { 4096 }
+
+  /// By the newest message of a run, the message of its topic before it. For lookups only.
+  private var runs: [Offset: Offset] = [:]
+  private var cuts: UInt64 = 0
+
+  func previous(ofRunFrom newest: Offset) -> Offset? { runs.isEmpty ? nil : runs[newest] }
+
+  mutating func note(from newest: Offset, previous: Offset) {
+    if runs.count >= Self.mostRuns, runs[newest] == nil { runs = [:] }
+    // Another read may be further ahead.
+    runs[newest] = min(previous, runs[newest] ?? previous)
+  }
+
+  /// After a reset of the log, an offset can name another message.
+  mutating func forget(unless cuts: UInt64) {
+    if exchange(&self.cuts, with: cuts) != cuts { runs = [:] }
+  }
+}
