@@ -36,7 +36,8 @@ public enum BrokerMessage: Sendable {
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([DiskBatchResult])
   /// Each replica has its own handle of the directory, so it shows whether the read belongs to an earlier one.
-  indirect case readCompleted(ShardID, DirectoryHandle, ReadTicket, Result<CheckedRead, DiskError>)
+  /// There is no result if the read has waited so long that it was dropped.
+  indirect case readCompleted(ShardID, DirectoryHandle, ReadTicket, Result<CheckedRead, DiskError>?)
 }
 
 /// A replica on its way from the thread that has created it to its event loop. That thread keeps no reference, which

@@ -79,18 +79,16 @@ extension BrokerReactor {
     onReplicaChange(shard.id, .deleted)
   }
 
-  /// The writes and reads in progress end first. A crash before the list is changed only brings the whole replica back.
+  /// The writes in progress end first, and nobody gets the results of reads. A crash before the list is changed only brings the whole replica back.
   private func deleteFiles(of id: ShardID) {
     guard shardsWaitingForFiles.insert(id).inserted else { return }
     journals.detach(id.index) { [postToSelf, store] problem in
       if let problem { return postToSelf(.removed(id, .unusable(store.directory.path, problem))) }
-      store.reader.perform {
-        store.folders.perform {
-          do throws(DataDirectoryError) { try store.directory.release(id) } catch {
-            return postToSelf(.removed(id, error))
-          }
-          postToSelf(.removed(id, nil))
+      store.folders.perform {
+        do throws(DataDirectoryError) { try store.directory.release(id) } catch {
+          return postToSelf(.removed(id, error))
         }
+        postToSelf(.removed(id, nil))
       }
     }
   }

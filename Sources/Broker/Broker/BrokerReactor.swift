@@ -13,7 +13,7 @@ public import ShardAPI
 /// replicas.
 ///
 /// ```
-/// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, read thread, edges
+/// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, reading threads, edges
 /// ```
 ///
 /// It must only be used on its reactor's thread. Call `open`, then `receive`, `runJobs` and `finishTurn` in every
@@ -196,7 +196,11 @@ public final class BrokerReactor {
       guard let shard = shard(id), shard.directory === directory else { return }
       shard.readsInProgress -= 1
       shard.readWait = .zero
-      shard.replica.readCompleted(ticket, result, at: now, wall: wall, into: &output)
+      if let result {
+        shard.replica.readCompleted(ticket, result, at: now, wall: wall, into: &output)
+      } else {
+        shard.replica.readDropped(ticket, into: &output)
+      }
       collectOutput(of: shard)
     }
   }
@@ -412,8 +416,8 @@ public final class BrokerReactor {
     let id = shard.id
     let directory = shard.directory
     for read in shard.reads {
-      store.reader.perform {
-        post(.readCompleted(id, directory, read.ticket, directory.perform(read.plan)))
+      store.readers.perform(for: read.purpose) { isAwaited in
+        post(.readCompleted(id, directory, read.ticket, isAwaited ? directory.perform(read.plan) : nil))
       }
     }
     shard.readsInProgress += shard.reads.count

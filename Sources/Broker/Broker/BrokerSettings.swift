@@ -15,6 +15,8 @@ public struct BrokerSettings: Sendable {
   public var features: [any ShardFeature.Type] = []
   /// What the reads and jobs that wait get in a turn. Those that arrive get as much again.
   package var jobTime = TimeSpan.milliseconds(1)
+  /// With more than one, a slow read does not hold up all others.
+  public var readingThreads = 2
   package var groupLog = GroupLogSettings()
   public var journal = JournalSettings()
   /// Changes the sizes and times of replicas that no option sets.

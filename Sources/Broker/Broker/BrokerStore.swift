@@ -10,8 +10,7 @@ internal import Synchronization
 public final class BrokerStore: Sendable {
   public let directory: DataDirectory
   let journals: JournalThread
-  /// Reads, so that no event loop waits for the disk.
-  let reader: Worker
+  let readers: ReadingThreads
   /// Creates, reopens and deletes replicas, so that no read waits for their syncs. Also runs their `BackgroundWork`.
   let folders: Worker
   private let watch: DiskWatch
@@ -28,18 +27,19 @@ public final class BrokerStore: Sendable {
   ) throws(SystemError) {
     self.init(
       directory, try JournalThread.start(on: machine, logsIn: directory, settings.groupLog, onEvent: onEvent),
-      try Worker(named: "journal-read", on: machine), try Worker(named: "journal-folders", on: machine),
-      try DiskWatch(directory.reserve, on: machine),
+      try ReadingThreads(count: settings.readingThreads, on: machine),
+      try Worker(named: "journal-folders", on: machine), try DiskWatch(directory.reserve, on: machine),
       try DiskProbe(in: directory, on: machine))
   }
 
   private init(
-    _ directory: DataDirectory, _ journals: JournalThread, _ reader: Worker, _ folders: Worker, _ watch: DiskWatch,
+    _ directory: DataDirectory, _ journals: JournalThread, _ readers: ReadingThreads, _ folders: Worker,
+    _ watch: DiskWatch,
     _ probe: DiskProbe
   ) {
     self.directory = directory
     self.journals = journals
-    self.reader = reader
+    self.readers = readers
     self.folders = folders
     self.watch = watch
     self.probe = probe
@@ -71,7 +71,7 @@ public final class BrokerStore: Sendable {
   public func stop() {
     stopping.store(true, ordering: .relaxed)
     journals.stop()
-    reader.stop()
+    readers.stop()
     folders.stop()
     watch.stop()
     probe.stop()

@@ -47,6 +47,9 @@ struct LogScan {
   /// Whether messages count whose own time to live has passed.
   var includesExpired = false
 
+  /// An edge's own reads are for its feeds, on which all its subscribers depend.
+  var purpose: ReadPurpose { requester.payer == .node ? .interactive(.node) : .catchingUp(requester.payer) }
+
   /// Each page prepares the filters again, so a page with very many does at least as much work as that.
   var isExhausted: Bool { filters.steps - filters.setupSteps >= max(LogScan.stepsPerPage, filters.setupSteps) }
 

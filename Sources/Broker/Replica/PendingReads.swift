@@ -17,6 +17,13 @@ struct PendingReads {
       case .chain(let chain): chain.requester
       }
     }
+
+    var purpose: ReadPurpose {
+      switch self {
+      case .scan(let scan), .time(let scan): scan.purpose
+      case .chain(let chain): .interactive(chain.requester.payer)
+      }
+    }
   }
 
   struct DiskRead {

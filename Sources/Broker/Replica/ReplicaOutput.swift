@@ -62,6 +62,7 @@ public struct ReadTicket: Hashable, Sendable {
 public struct ReplicaRead: Sendable {
   public var ticket: ReadTicket
   public var plan: ReadPlan
+  public var purpose: ReadPurpose
 }
 
 /// An event that may interest an operator.

@@ -243,6 +243,14 @@ final class ReplicaReader {
     }
   }
 
+  /// Refuses the operations of a read that the disk had no time for. An edge that still wants one repeats it.
+  func drop(_ ticket: ReadTicket, into output: inout ReplicaOutput) {
+    guard let read = pendingReads.complete(ticket) else { return }
+    store.counters.droppedReads += 1
+    finishReadAhead(read, nil)
+    for waiting in read.operations { refuse(waiting, .overloaded, into: &output) }
+  }
+
   /// Refuses all reads that have begun or wait, with a context that cannot read.
   func refuseAll(_ context: ReadContext, into output: inout ReplicaOutput) {
     for waiting in pendingReads.removeOperations() { refuse(waiting, context.refusal, into: &output) }
@@ -316,15 +324,18 @@ final class ReplicaReader {
   }
 
   private func wait(_ waiting: PendingReads.Operation, for plan: ReadPlan, into output: inout ReplicaOutput) {
-    if !beginRead(plan, for: [waiting], into: &output) { store.counters.joinedReads += 1 }
+    if !beginRead(plan, for: [waiting], waiting.purpose, into: &output) { store.counters.joinedReads += 1 }
   }
 
   /// Returns false if an equal read is in progress. The operations then wait for that one.
-  func beginRead(_ plan: ReadPlan, for operations: [PendingReads.Operation], into output: inout ReplicaOutput) -> Bool {
+  func beginRead(
+    _ plan: ReadPlan, for operations: [PendingReads.Operation], _ purpose: ReadPurpose, into output: inout ReplicaOutput
+  ) -> Bool {
     let cuts = store.log.counters.cuts
     if pendingReads.join(operations, to: plan, cuts: cuts) { return false }
     pendingReads.add(
-      PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations), store.read(plan, into: &output))
+      PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations),
+      store.read(plan, for: purpose, into: &output))
     store.counters.diskReads += 1
     return true
   }

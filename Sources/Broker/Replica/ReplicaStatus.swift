@@ -94,6 +94,8 @@ public struct ReplicaCounters: Sendable, Equatable {
   /// What was read from the log and its index for pages and histories, and the size of the messages in these.
   public var readBytes: UInt64 = 0
   public var returnedBytes: UInt64 = 0
+  /// Reads that have waited for the disk until their edges gave up.
+  public var droppedReads: UInt64 = 0
   public var snapshots: UInt64 = 0
   /// The disk space that deleted messages have used.
   public var erasedBytes: UInt64 = 0

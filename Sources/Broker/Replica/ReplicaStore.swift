@@ -184,12 +184,14 @@ final class ReplicaStore {
   }
 
   /// Requests a read from the disk.
-  func read(_ plan: ReadPlan, into output: inout ReplicaOutput) -> ReadTicket {
+  func read(_ plan: ReadPlan, for purpose: ReadPurpose = .replica, into output: inout ReplicaOutput) -> ReadTicket {
     lastTicket += 1
-    output.reads.append(ReplicaRead(ticket: ReadTicket(lastTicket), plan: plan))
+    output.reads.append(ReplicaRead(ticket: ReadTicket(lastTicket), plan: plan, purpose: purpose))
     reads.append((ReadTicket(lastTicket), plan, log.counters.cuts))
     return ReadTicket(lastTicket)
   }
+
+  func forgetRead(_ ticket: ReadTicket) { reads.removeAll { $0.ticket == ticket } }
 
   /// Judges the result of a read. Returns nil if this replica has not requested it.
   func finishRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> FinishedRead? {

@@ -201,6 +201,13 @@ public final class ShardReplica {
     replicator.processEvents(into: &output)
   }
 
+  /// Handles a read for subscribers that has waited too long for the disk, see `ReadSchedule`.
+  public func readDropped(_ ticket: ReadTicket, into output: inout ReplicaOutput) {
+    store.forgetRead(ticket)
+    service.reader.drop(ticket, into: &output)
+    replicator.processEvents(into: &output)
+  }
+
   private func deliver(_ read: FinishedRead, into output: inout ReplicaOutput) {
     guard let transfer = transfers.complete(read.ticket) else {
       return service.reader.resume(after: read, role.readContext, into: &output)

@@ -417,6 +417,7 @@ final class NodeBootstrap {
     var settings = BrokerSettings()
     settings.features = shardFeatures
     settings.journal.segmentBytes = configuration.memory.segment(atMost: settings.journal.segmentBytes)
+    if configuration.reactors >= 8 { settings.readingThreads = 4 }
     configuration.adjustBroker(&settings)
     return settings
   }

@@ -259,6 +259,9 @@ struct MetricsPage {
     each(.counter("tidings_journal_returned_bytes_total", "Bytes of the messages that reads have returned.")) {
       Int($0.counters.returnedBytes)
     }
+    each(.counter("tidings_journal_dropped_reads_total", "Reads that waited too long for the disk.")) {
+      Int($0.counters.droppedReads)
+    }
     each(.gauge("tidings_journal_unindexed_bytes", "Bytes of the log that have no index by topic.")) {
       $0.unindexedBytes
     }

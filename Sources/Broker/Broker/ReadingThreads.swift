@@ -1,0 +1,63 @@
+internal import Core
+internal import Hosting
+internal import Replica
+internal import Synchronization
+
+/// The threads that read for all shards of a broker, so that no event loop waits for the disk.
+final class ReadingThreads: Sendable {
+  /// If the job is not awaited, it must only report that.
+  typealias Job = @Sendable (_ isAwaited: Bool) -> Void
+
+  private struct State {
+    var schedule = ReadSchedule<Job>()
+    /// The workers that have found the schedule empty.
+    var idle: [Int]
+  }
+
+  /// A thread that never ends a step looks stuck, and the node would fail its health check while a crowd returns.
+  private static let longestStep = TimeSpan.milliseconds(100)
+
+  private let machine: any Machine
+  private let workers: [Worker]
+  private let state: Mutex<State>
+
+  init(count: Int, on machine: any Machine) throws(SystemError) {
+    var workers: [Worker] = []
+    for _ in 0..<count { workers.append(try Worker(named: "journal-read", on: machine)) }
+    self.machine = machine
+    self.workers = workers
+    state = Mutex(State(idle: Array(workers.indices)))
+  }
+
+  func perform(for purpose: ReadPurpose, _ job: @escaping Job) {
+    let now = machine.monotonicTime()
+    let idle = state.withLock { state in
+      state.schedule.add(job, for: purpose, at: now)
+      return state.idle.popLast()
+    }
+    if let idle { workers[idle].perform { self.work(as: idle) } }
+  }
+
+  private func work(as worker: Int) {
+    let end = machine.monotonicTime() + Self.longestStep
+    while let (job, isAwaited) = next(for: worker) {
+      job(isAwaited)
+      if machine.monotonicTime() >= end { return workers[worker].perform { self.work(as: worker) } }
+    }
+  }
+
+  private func next(for worker: Int) -> (job: Job, isAwaited: Bool)? {
+    let now = machine.monotonicTime()
+    return state.withLock { state in
+      if let next = state.schedule.next(at: now) { return next }
+      state.idle.append(worker)
+      return nil
+    }
+  }
+
+  /// Waits for the reads in progress, and ends the threads.
+  func stop() {
+    state.withLock { $0.schedule = ReadSchedule() }
+    for worker in workers { worker.stop() }
+  }
+}

@@ -1,0 +1,56 @@
+import Core
+import ShardAPI
+import Testing
+
+@testable import Replica
+
+@Suite struct ReadScheduleTests {
+  @Test(
+    "However many reads a payer has, any other read waits for few of them",
+    arguments: [ReadPurpose.catchingUp(Payer(1)), .interactive(Payer(1))],
+    [ReadPurpose.catchingUp(Payer(2)), .interactive(Payer(2)), .replica])
+  func fair(crowd: ReadPurpose, other: ReadPurpose) {
+    var schedule = ReadSchedule<String>()
+    for _ in 0..<1000 { schedule.add("crowd", for: crowd, at: .zero) }
+    schedule.add("other", for: other, at: .zero)
+    let first = (0..<3).map { _ in schedule.next(at: .zero)?.job }
+    #expect(first.contains("other"))
+  }
+
+  @Test("A history goes before a crowd of payers that catch up")
+  func interactive() {
+    var schedule = ReadSchedule<String>()
+    for payer in 1...1000 as ClosedRange<UInt32> { schedule.add("crowd", for: .catchingUp(Payer(payer)), at: .zero) }
+    for _ in 0..<50 {
+      schedule.add("history", for: .interactive(Payer(5000)), at: .zero)
+      let next = (0..<2).map { _ in schedule.next(at: .zero)?.job }
+      #expect(next.contains("history"))
+    }
+  }
+
+  @Test("Reads whose edges have given up are not awaited, but those of a replica always are")
+  func late() {
+    var schedule = ReadSchedule<ReadPurpose>()
+    for purpose in [ReadPurpose.replica, .interactive(Payer(1)), .catchingUp(Payer(1))] {
+      schedule.add(purpose, for: purpose, at: .zero)
+    }
+    while let (purpose, isAwaited) = schedule.next(at: .zero + .seconds(8)) {
+      #expect(isAwaited == (purpose == .replica))
+    }
+  }
+
+  @Test("A dropped read is refused as overloaded, and can be repeated")
+  func dropped() throws {
+    let harness = try Harness { $0.recentTailBytes = 0 }
+    harness.publish([Draft("a")])
+    harness.settle()
+    let ticket = try harness.ask(.after(.zero), ["a"])
+    var output = ReplicaOutput()
+    harness.replica.readDropped(harness.reads.removeFirst().ticket, into: &output)
+    harness.replies += output.replies
+    let reply = try #require(harness.takeRead(ticket))
+    #expect(throws: ShardError.overloaded) { try reply.result.get() }
+    #expect(harness.replica.status.waitingReads == 0)
+    #expect(Seen.all(try harness.page(.after(.zero), ["a"]).pieces).count == 1)
+  }
+}
