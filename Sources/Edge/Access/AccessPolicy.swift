@@ -117,9 +117,19 @@ public struct AccessPolicy: Sendable {
   }
 
   /// Says in words what decides about the request. For a publish that is allowed, it also says how much the client may
-  /// write.
+  /// write. If nothing allows the request, it names what a client could present in addition.
   public func reason(for request: Request, by identity: Identity) -> String {
     let explanation = explain(request, by: identity)
+    if explanation == .nothing, identity.user != nil {
+      var unseen = identity.isFromToken ? [] : ["the user's token"]
+      switch request {
+      case .publish, .subscribe: unseen.append("a grant")
+      case .manage, .privilege: break
+      }
+      if !unseen.isEmpty {
+        return "\(explanation), but \(unseen.joined(separator: " or ")) can, which is not known here"
+      }
+    }
     guard explanation.isAllowed, case .publish = request, let writes = limits(of: identity).writes else {
       return explanation.description
     }

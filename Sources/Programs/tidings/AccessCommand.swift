@@ -79,10 +79,8 @@ enum AccessCommand {
     let subject =
       identity.user.map { "'\($0)'" }
       ?? (identity.isSignedIn ? "a client with this token" : "a client that has not signed in")
-    Output.result(
-      "\(isAllowed ? "yes" : "no"), \(subject) may \(isAllowed ? "" : "not ")\(operands.joined(separator: " ")): \(reason)\n",
-      arguments
-    ) {
+    let answer = isAllowed ? "yes, \(subject) may" : "no, as far as this command can tell, \(subject) may not"
+    Output.result("\(answer) \(operands.joined(separator: " ")): \(reason)\n", arguments) {
       $0.member("allowed", isAllowed)
       $0.member("reason", reason)
     }
