@@ -13,13 +13,10 @@ public enum ClusterStatus {
     let document = try response.document()
     guard let cluster = document["cluster"] else { throw .malformedResponse("it does not describe a cluster") }
     let nodes = (document["nodes"]?.array ?? []).sorted(by: precedes)
-    let names = Dictionary(
-      nodes.map { (text($0, "id"), text($0, "name")) }.filter { !$0.0.isEmpty && !$0.1.isEmpty },
-      uniquingKeysWith: { first, _ in first })
     var paragraphs = [summary(cluster, document["totals"], palette)]
     if !nodes.isEmpty { paragraphs.append(nodeTable(nodes).text(palette)) }
     if let shards = document["shards"]?.array, !shards.isEmpty {
-      paragraphs.append(shardTable(shards, names).text(palette))
+      paragraphs.append(shardTable(shards, nodes).text(palette))
     }
     return paragraphs.joined(separator: "\n")
   }
@@ -46,28 +43,34 @@ public enum ClusterStatus {
     for difference in cluster["differences"]?.array ?? [] { lines.append("  warning: \(ValueText.plain(difference))") }
     for notice in cluster["notices"]?.array ?? [] { lines.append("  note: \(ValueText.plain(notice))") }
     if let totals {
+      // The sums since the start are left out. A node that stops takes its part with it, which looks like a loss.
       lines.append(
-        "\(counted(totals, "connections")), \(counted(totals, "topics")), \(text(totals, "published")) published "
-          + "(\(ValueText.rate(totals["publishRate"]))), \(text(totals, "delivered")) delivered (\(ValueText.rate(totals["deliverRate"])))"
-      )
+        "\(counted(totals, "connections")), \(counted(totals, "topics")), "
+          + "\(ValueText.rate(totals["publishRate"])) published, \(ValueText.rate(totals["deliverRate"])) delivered")
     }
     return lines.map { $0 + "\n" }.joined()
   }
 
   private static func nodeTable(_ nodes: [JSONValue]) -> TextTable {
     var table = TextTable([
-      "node", "role", "state", "http", "up", "clients", "leads", "follows", "disk free", "in", "out",
+      "node", "role", "state", "http", "up", "connections", "leads", "follows", "disk free", "in", "out",
     ])
     for node in nodes {
       table.add([
         text(node, "name"), text(node, "role"), text(node, "state"), text(node, "http"),
         ValueText.duration(node["uptime"]?.integer), ValueText.plain(node["connections"]?["total"]),
         ValueText.plain(node["shards"]?["leader"]),
-        ValueText.plain(node["shards"]?["follower"]), disk(node["disk"]), ValueText.rate(node["rates"]?["published"]),
-        ValueText.rate(node["rates"]?["delivered"]),
+        ValueText.plain(node["shards"]?["follower"]), disk(node["disk"]), clientRate(of: node, "published"),
+        clientRate(of: node, "delivered"),
       ])
     }
     return table
+  }
+
+  /// Clients use a broker through the edges. A zero would make the busiest broker look idle.
+  private static func clientRate(of node: JSONValue, _ name: String) -> String {
+    let rate = ValueText.rate(node["rates"]?[name])
+    return text(node, "role") == "broker" && rate == "0/s" ? "" : rate
   }
 
   /// The time until a disk is full is shown below this number of seconds, as in the dashboard.
@@ -82,14 +85,21 @@ public enum ClusterStatus {
       + (sync >= slowSyncMilliseconds ? ", slow: \(sync) ms per sync" : "")
   }
 
-  private static func shardTable(_ shards: [JSONValue], _ names: [String: String]) -> TextTable {
-    func name(_ id: String) -> String { names[id] ?? id }
+  private static func shardTable(_ shards: [JSONValue], _ nodes: [JSONValue]) -> TextTable {
+    let byID = Dictionary(nodes.map { (text($0, "id"), $0) }, uniquingKeysWith: { first, _ in first })
+    func name(_ id: String) -> String { byID[id]?["name"].map(ValueText.plain) ?? id }
+    func describe(_ replica: JSONValue) -> String {
+      let id = text(replica, "node")
+      if let state = byID[id]?["state"]?.string, !["alive", "draining"].contains(state) {
+        return "\(name(id)) (\(state))"
+      }
+      let lag = replica["lag"]?.integer ?? 0
+      return lag > 0 ? "\(name(id)) (\(lag) \(lag == 1 ? "entry" : "entries") behind)" : name(id)
+    }
     var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"])
     for shard in shards {
-      let lags = (shard["replicas"]?.array ?? []).map { (name: name(text($0, "node")), lag: $0["lag"]?.integer ?? 0) }
-      let replicas = lags.sorted { rank($0.name) < rank($1.name) }.map { name, lag in
-        lag > 0 ? "\(name) (\(lag) \(lag == 1 ? "entry" : "entries") behind)" : name
-      }
+      let replicas = (shard["replicas"]?.array ?? [])
+        .sorted { rank(name(text($0, "node"))) < rank(name(text($1, "node"))) }.map(describe)
       table.add(
         [
           text(shard, "id"), text(shard, "state"), name(text(shard, "leader")), text(shard, "term"),

@@ -39,6 +39,23 @@ def test_status_is_sorted():
     assert shard_table.endswith("3.00 GiB  store-1, store-2 (1085 entries behind)\n")
 
 
+def test_status_does_not_mislead():
+    """A dead broker is called dead and not behind, a broker without clients does not look idle, and no sums suggest a loss"""
+    rates = {"published": 0.0, "delivered": 0.0}
+    nodes = [
+        {"id": "a", "name": "broker-1", "role": "broker", "state": "alive", "rates": rates},
+        {"id": "b", "name": "broker-2", "role": "broker", "state": "dead"},
+        {"id": "c", "name": "edge-1", "role": "edge", "state": "alive", "rates": rates},
+    ]
+    shard = {"id": 0, "leader": "a", "replicas": [{"node": "a", "lag": 0}, {"node": "b", "lag": 1369}]}
+    totals = {"published": 411, "delivered": 296, "publishRate": 2, "deliverRate": 2}
+    status = {"cluster": {}, "nodes": nodes, "shards": [shard], "totals": totals}
+    summary, node_table, shard_table = run_with_answer(status, "status").stdout.split("\n\n")
+    assert summary.endswith("2.0/s published, 2.0/s delivered") and "411" not in summary
+    assert ["0/s" in line for line in node_table.splitlines()[1:]] == [False, False, True]
+    assert shard_table.endswith("broker-1, broker-2 (dead)\n")
+
+
 def test_show_is_for_people():
     """`show` has words for labels, units on its numbers, and the parts of an object below it"""
     device = {

@@ -254,7 +254,8 @@ struct NodeReportBuilder {
     let members = status.raft.membership.members
     guard !members.isEmpty else { return [(plan.node, true, status.committed.value)] }
     return members.map { node in
-      let known = status.raft.members.first { $0.node == node }
+      // A new leader assumes nothing about a voter until it answers. A dead one would seem to lack the whole log.
+      let known = status.raft.members.first { $0.node == node && ($0.match > .zero || !$0.isVoter) }
       let match = node == plan.node ? status.committed.value : status.isServing ? known?.match.value : nil
       return (node, status.raft.membership.isVoter(node), match)
     }

@@ -39,10 +39,10 @@ struct StatusTests {
         cluster 0123456789ab is degraded: 2 shards, 3 replicas
           Publishing works.
           broker-2 is suspect
-        3 connections, 2 topics, 1042 published (12/s), 99 delivered (0/s)
+        3 connections, 2 topics, 12/s published, 0/s delivered
 
-        NODE      ROLE  STATE  HTTP                      UP  CLIENTS  LEADS  FOLLOWS            DISK FREE    IN    OUT
-        broker-1  all   alive  http://127.0.0.1:8080  1d 2h        3      1        1  121 KiB, full in 2h  12/s  0.3/s
+        NODE      ROLE  STATE  HTTP                      UP  CONNECTIONS  LEADS  FOLLOWS            DISK FREE    IN    OUT
+        broker-1  all   alive  http://127.0.0.1:8080  1d 2h            3      1        1  121 KiB, full in 2h  12/s  0.3/s
 
         SHARD  STATE  LEADER    TERM  FIRST  COMMITTED     SIZE  REPLICAS
             0  ok     broker-1     4      1       1042  121 KiB  bb (7 entries behind), broker-1
