@@ -205,11 +205,16 @@ let modules: [Module] = [
     path: "Sources/Programs/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration"]),
   Module(
+    path: "Sources/Programs/Commands", kind: .shell, heat: .cold,
+    imports: [
+      "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "TLS", "Access",
+      "Configuration", "Client", "Terminal", "Restore", "EdgeKit", "COpenSSL", "CWeb",
+    ]),
+  Module(
     path: "Sources/Programs/tidings", kind: .program, heat: .cold,
     imports: [
-      "CLinux", "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "Server", "TLS", "Access",
-      "Security", "Logging", "Configuration", "Node", "Client", "Terminal",
-      "Restore", "EdgeKit", "COpenSSL", "CWeb",
+      "Core", "JSON", "HTTP", "Disks", "Linux", "Server", "Access", "Configuration", "Node", "Client", "Terminal",
+      "Commands",
     ]),
   Module(
     path: "Sources/Programs/tidings-lab", kind: .program, heat: .cold,

@@ -1,5 +1,6 @@
 import Access
 import Client
+import Commands
 import Configuration
 import Core
 import HTTP

@@ -1,3 +1,4 @@
+import Commands
 import Configuration
 import Core
 import Disks

@@ -1,4 +1,5 @@
 import Access
+import Commands
 import Configuration
 import Core
 import Disks

@@ -1,13 +1,13 @@
 import Client
-import Configuration
+package import Configuration
 import Core
-import JSON
+package import JSON
 import Linux
 import Terminal
 
 /// Prints the result of a command: as text for people, or with `--json` as one line for programs.
-enum Output {
-  static let option = OptionDescription(switch: "json", "print JSON, one object per line")
+package enum Output {
+  package static let option = OptionDescription(switch: "json", "print JSON, one object per line")
   static let palette = Palette(isOn: Console.colourOnOutput)
 
   /// Returns false if standard output is closed.
@@ -18,7 +18,9 @@ enum Output {
   }
 
   /// Prints a result on standard output.
-  @discardableResult static func result(_ text: String, _ arguments: Arguments, json: (inout JSONBuilder) -> Void)
+  @discardableResult package static func result(
+    _ text: String, _ arguments: Arguments, json: (inout JSONBuilder) -> Void
+  )
     -> Int32
   {
     if arguments.has("json") { print(json: .object(json)) } else { Console.print(text) }

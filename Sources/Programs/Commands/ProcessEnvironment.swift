@@ -1,8 +1,8 @@
 import Glibc
 
 /// The host name and the environment variables of this process.
-enum ProcessEnvironment {
-  static var hostName: String {
+package enum ProcessEnvironment {
+  package static var hostName: String {
     var bytes = [CChar](repeating: 0, count: 256)
     guard gethostname(&bytes, bytes.count - 1) == 0 else { return "tidings" }
     let name = bytes.prefix { $0 != 0 }.map { UInt8(bitPattern: $0) }
@@ -15,7 +15,7 @@ enum ProcessEnvironment {
   }
 
   /// The environment variables that the process was started with.
-  static var variables: [String: String] {
+  package static var variables: [String: String] {
     var variables: [String: String] = [:]
     var entry = environ
     while let text = entry.pointee {

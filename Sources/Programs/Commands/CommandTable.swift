@@ -1,53 +1,21 @@
 import Client
 import Configuration
-import Node
 import Terminal
 
-/// A command of `tidings`. The parser, the help and the completions of the shells all come from this description.
-struct Command {
-  let description: CommandDescription
-  /// What follows the name in the list of all commands.
-  let synopsis: String
-  let summary: String
-  var alias: String?
-  /// The fixed words of which the first operand is one.
-  var words: [String] = []
-  /// Gets the mistakes that the parser has found.
-  let run: (Arguments, [UsageError]) throws -> Int32
+/// All commands of `tidings`. The program adds those that need the code of a node.
+package struct CommandTable {
+  private let version: String
+  private let node: [Command]
+  private let access: [Command]
 
-  var name: String { String(description.name.dropFirst("tidings ".count)) }
-  var names: [String] { [name] + (alias.map { [$0] } ?? []) }
-}
-
-extension Command {
-  /// Creates a command that runs only if the parser has found no mistake.
-  init(
-    _ description: CommandDescription, _ synopsis: String, _ summary: String, alias: String? = nil,
-    words: [String] = [], _ run: @escaping (Arguments) throws -> Int32
-  ) {
-    self.init(description: description, synopsis: synopsis, summary: summary, alias: alias, words: words) {
-      arguments, mistakes in
-      if let first = mistakes.first { throw first }
-      return try run(arguments)
-    }
+  package init(version: String, node: [Command], access: [Command]) {
+    self.version = version
+    self.node = node
+    self.access = access
   }
 
-  static let version = TidingsNode.version
-  // Nobody should measure or ship the quick build by mistake.
-  #if QUICK_BUILD
-  private static let buildRemark = " (quick build)"
-  #else
-  private static let buildRemark = ""
-  #endif
-
   /// All commands, under the headings of the help text.
-  private static var groups: [(heading: String, commands: [Command])] {
-    let node: [Command] = [
-      Command(ServeOption.command, "", "run a node", ServeCommand.run),
-      Command(
-        description: CheckConfigCommand.description, synopsis: "", summary: "check a node's configuration",
-        run: CheckConfigCommand.run),
-    ]
+  private var groups: [(heading: String, commands: [Command])] {
     let messages: [Command] = [
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
       Command(SubCommand.description, "FILTER…", "subscribe and print messages", alias: "subscribe", SubCommand.run),
@@ -58,14 +26,13 @@ extension Command {
       DevicesCommand.command, ClientsCommand.clients, ClientsCommand.disconnect, RefusalsCommand.refusals,
       RefusalsCommand.trace,
     ]
-    let access: [Command] = [
+    let files = [
       Command(
         CertificateCommand.description, "[HOST…]", "create a certificate for development", CertificateCommand.run),
       Command(PasswordCommand.description, "FILE NAME", "add, change or delete a user's password", PasswordCommand.run),
-      Command(TokenCommand.description, "--user NAME", "create a token for a client", TokenCommand.run),
-      Command(
-        AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert"],
-        AccessCommand.run), CredentialsCommand.revoke,
+    ]
+    let stored = [
+      CredentialsCommand.revoke,
       Command(
         OwnedCommand.description, "KIND", "list and remove what clients have created", words: OwnedCommand.kinds,
         OwnedCommand.run),
@@ -88,15 +55,16 @@ extension Command {
     ]
     return [
       ("Run a node", node), ("Publish and subscribe", messages), ("Look after clients", clients),
-      ("Control access", access),
-      ("Operate a cluster", cluster), ("Set up your shell", [ContextCommand.command, CompletionCommand.command]),
+      ("Control access", files + access + stored),
+      ("Operate a cluster", cluster),
+      ("Set up your shell", [ContextCommand.command, CompletionCommand.command { all }]),
     ]
   }
 
-  static var all: [Command] { groups.flatMap(\.commands) }
+  var all: [Command] { groups.flatMap(\.commands) }
 
   /// Runs the command line `words`, which does not include the program's name, and returns the exit code.
-  static func main(_ words: [String]) -> Int32 {
+  package func run(_ words: [String]) -> Int32 {
     do {
       return try dispatch(words)
     } catch let error as UsageError {
@@ -111,14 +79,14 @@ extension Command {
     }
   }
 
-  private static func dispatch(_ words: [String]) throws -> Int32 {
+  private func dispatch(_ words: [String]) throws -> Int32 {
     let hint = "run 'tidings --help' to see all commands"
     guard let first = words.first else { throw UsageError("no command given", hint: hint) }
     switch first {
     case "--help", "-h", "help":
       let command = first == "help" && words.count > 1 ? all.first { $0.names.contains(words[1]) } : nil
       Console.print(command?.description.helpText ?? helpText)
-    case "--version", "version": Console.print("tidings \(version)\(buildRemark)\n")
+    case "--version", "version": Console.print("tidings \(version)\n")
     default:
       guard let command = all.first(where: { $0.names.contains(first) }) else {
         let near = NearestName.of(first, among: all.flatMap(\.names))
@@ -134,7 +102,7 @@ extension Command {
     return ExitCode.ok
   }
 
-  private static var helpText: String {
+  private var helpText: String {
     func usage(_ command: Command) -> String { "\(command.description.name) \(command.synopsis)" }
     let width = all.map { usage($0).count }.max() ?? 0
     let paragraphs = groups.map { heading, commands in

@@ -1,12 +1,12 @@
-import Client
-import Configuration
+package import Client
+package import Configuration
 import Core
 import Disks
 import Linux
 import Terminal
 
 /// The node that a command connects to, and how it signs in there.
-struct NodeConnection {
+package struct NodeConnection {
   /// The options that a context saves.
   static let settings = [
     OptionDescription(
@@ -21,7 +21,7 @@ struct NodeConnection {
       "the user to sign in as; the password is in TIDINGS_PASSWORD, or asked for on a terminal"),
   ]
   /// The options of all commands that connect to a node.
-  static let options =
+  package static let options =
     [Output.option] + settings + [OptionDescription("context", "NAME", "use this saved context, and not the variables")]
 
   private(set) var server = ServerURL.defaultURL
@@ -80,7 +80,7 @@ struct NodeConnection {
     HTTPClient(server: server, credentials: credentials, timeout: timeout)
   }
 
-  static func client(_ arguments: Arguments) throws(UsageError) -> HTTPClient {
+  package static func client(_ arguments: Arguments) throws(UsageError) -> HTTPClient {
     try NodeConnection(arguments).makeClient()
   }
 }

@@ -5,7 +5,7 @@ import Terminal
 enum CompletionCommand {
   private static let shells = ["bash", "zsh", "fish"]
 
-  static var command: Command {
+  static func command(completing all: @escaping () -> [Command]) -> Command {
     let description = CommandDescription(
       name: "tidings completion", synopsis: shells.joined(separator: " | "),
       summary: "Print the script that completes commands and options in a shell.",
@@ -19,9 +19,9 @@ enum CompletionCommand {
     return Command(description, "SHELL", "print the completion script for bash, zsh or fish", words: shells) {
       arguments in
       switch arguments.operands[0] {
-      case "bash": Console.print(bash(Command.all))
-      case "zsh": Console.print(zsh(Command.all))
-      case "fish": Console.print(fish(Command.all))
+      case "bash": Console.print(bash(all()))
+      case "zsh": Console.print(zsh(all()))
+      case "fish": Console.print(fish(all()))
       case let other:
         throw UsageError(
           "there is no completion for '\(other)'", hint: "choose one of \(shells.joined(separator: ", "))")
