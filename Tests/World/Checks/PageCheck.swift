@@ -21,18 +21,30 @@ struct PageCheck {
     throws(CheckError)
   {
     let after = if case .after(let offset) = request.start { offset } else { Offset.zero }
-    var returned = page.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }[...]
     let name = "the page of \(request.filters) in shard \(shard) after offset \(after)"
+    let records = page.pieces.flatMap { piece in
+      piece.withUnsafeBytes { memory in
+        RecordSequence(trusting: memory).map { (offset: $0.offset, topic: Bytes(copying: $0.topic)) }
+      }
+    }
+    // A cluster that starts from used disks has messages that `log` has never seen, so these are judged by themselves.
+    var previous = after
+    for (offset, topic) in records {
+      guard previous < offset, offset <= page.upTo, matches(topic) else {
+        throw CheckError("\(name) has offset \(offset) of \(topic.text), which does not belong there")
+      }
+      previous = offset
+    }
+    let returned = Set(records.map(\.offset))
     for message in log.messages(of: shard, after: after, upTo: page.upTo)
-    where request.filters.contains(where: { message.topic.withUnsafeBytes($0.matches) }) {
-      if returned.first == message.offset {
-        returned.removeFirst()
-      } else if message.offset >= first, !message.hasTimeToLive, Self.isReadable(message, in: state) {
+    where !returned.contains(message.offset) && matches(message.topic) {
+      if message.offset >= first, !message.hasTimeToLive, Self.isReadable(message, in: state) {
         throw CheckError("\(name) ends at \(page.upTo), but lacks offset \(message.offset) of \(message.topic.text)")
       }
     }
-    if let extra = returned.first { throw CheckError("\(name) has offset \(extra), which does not belong there") }
   }
+
+  private func matches(_ topic: Bytes) -> Bool { request.filters.contains { topic.withUnsafeBytes($0.matches) } }
 
   private static func isReadable(_ message: RetentionCheck.Message, in state: ShardState) -> Bool {
     message.offset > message.topic.withUnsafeBytes(state.floor) && state.visibility.removal(of: message.offset) == nil
