@@ -8,6 +8,9 @@ enum Exchange {
   /// Of the schema.
   static let version = 2
 
+  /// The ID of the database in the source of a stamp. The higher bits have the epoch.
+  static func database(of source: UInt64) -> UInt64 { source & ((1 << 40) - 1) }
+
   /// The row of `tidings.position`. Only a relay that knows it can replace it.
   struct Position {
     let round: Int
@@ -20,6 +23,7 @@ enum Exchange {
     struct Message {
       let stamp: Bytes
       let topic: Bytes
+      let isRetained: Bool
     }
 
     let position: Position
@@ -32,7 +36,7 @@ enum Exchange {
     let stamp: Bytes
     let topic: Bytes
     let type: Bytes
-    /// JSON, or nothing for an announcement.
+    /// JSON, or nothing for an announcement. One that is retained clears the current value.
     let data: Bytes
     let isRetained: Bool
     let properties: [(name: Bytes, value: Bytes)]
@@ -76,6 +80,7 @@ enum Exchange {
           json.object {
             $0.member("stamp", text: message.stamp)
             $0.member("topic", text: message.topic)
+            $0.member("retain", message.isRetained)
           }
         }
       }

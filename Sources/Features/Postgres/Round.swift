@@ -79,8 +79,9 @@ final class Round {
     then.take()?(.success(Exchange.Outcome(position: reply.position, cursor: cursor, stored: stored, refused: refused)))
   }
 
-  private func noteStored(_ stamp: Bytes, _ topic: Bytes) {
-    if storedStamps.insert(stamp).inserted { stored.append(Exchange.Outcome.Message(stamp: stamp, topic: topic)) }
+  private func noteStored(_ stamp: Bytes, _ topic: Bytes, isRetained: Bool) {
+    guard storedStamps.insert(stamp).inserted else { return }
+    stored.append(Exchange.Outcome.Message(stamp: stamp, topic: topic, isRetained: isRetained))
   }
 
   // MARK: Reading
@@ -119,9 +120,9 @@ final class Round {
     piece.withUnsafeBytes { bytes in
       for record in RecordSequence(trusting: bytes) where MessageProperties.areIn(record) {
         guard let stamp = MessageProperties(record)[DatabaseSnapshot.Stamp.property],
-          DatabaseSnapshot.Stamp(stamp)?.source == reply.source
+          let source = DatabaseSnapshot.Stamp(stamp)?.source, Exchange.database(of: source) == reply.source
         else { continue }
-        noteStored(stamp, Bytes(copying: record.topic))
+        noteStored(stamp, Bytes(copying: record.topic), isRetained: record.flags.contains(.retain))
       }
     }
   }
@@ -162,7 +163,7 @@ final class Round {
     var message = NewMessage(
       topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, payload: data.bytes)
     message.draft.flags = RecordFlags(payload: data.bytes, isJSON: true)
-    if row.isRetained { message.draft.flags.insert(.retain) }
+    if row.isRetained { message.draft.flags.insert(data.isEmpty ? .clear : .retain) }
     let number = client.context.requestNumbers.next()
     message.number = number
     authority.attribute(&message, to: .implicit)
@@ -175,7 +176,7 @@ final class Round {
     switch outcome {
     case .accepted(let offset, _), .duplicate(let offset, _):
       // The read does not find it if it has expired or was deleted.
-      noteStored(row.stamp, row.topic)
+      noteStored(row.stamp, row.topic, isRetained: row.isRetained)
       newest.append(Position(shard, offset))
       if case .accepted = outcome { publishedCount += 1 }
     case .refused(let error):

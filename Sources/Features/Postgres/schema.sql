@@ -34,12 +34,18 @@ DO $$ BEGIN
   END IF;
   INSERT INTO tidings.position SELECT 0, NULL, 0, pg_current_snapshot() WHERE NOT EXISTS (SELECT FROM tidings.position);
 
+  -- One row, from the first round on. It says whether all rows of earlier epochs have gone. Until then, `writers` are the
+  -- transactions that could still commit one: a prepared one outlasts a restart, and any other an upgrade of the schema.
+  IF to_regclass('tidings.drain') IS NULL THEN
+    CREATE TABLE tidings.drain (epoch integer PRIMARY KEY, writers text[] NOT NULL, is_done boolean NOT NULL);
+  END IF;
+
   -- The messages that are not in the log yet. A vacuum that shortened the table would make the application wait.
   IF to_regclass('tidings.outbox') IS NULL THEN
     CREATE TABLE tidings.outbox (
       id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
       xid xid8 NOT NULL DEFAULT pg_current_xact_id(),
-      -- After a failover, the database can use both numbers again.
+      -- The negative epoch. It is random in an announcement, and in a row of version 1.
       nonce integer NOT NULL DEFAULT floor(random() * 2e9),
       created timestamptz NOT NULL DEFAULT clock_timestamp(),
       topic text NOT NULL,
@@ -59,6 +65,12 @@ DO $$ BEGIN
     SELECT min(id) AS id FROM tidings.outbox, tidings.position WHERE id >= first AND pg_visible_in_snapshot(xid, since))
   UPDATE tidings.position SET first = seen.id FROM seen WHERE first < seen.id;
 END $$;
+
+-- After a failover, a recovery or a dump, the database uses the numbers of rows and transactions again. Each of these needs
+-- another start of a server, so numbers are compared only within one. It has 23 bits, and is never 0.
+CREATE OR REPLACE FUNCTION tidings.epoch() RETURNS integer LANGUAGE sql STABLE AS $$
+  SELECT (1 + (extract(epoch FROM pg_postmaster_start_time()) * 1000000)::bigint % 8388607)::integer
+$$;
 
 CREATE OR REPLACE FUNCTION tidings.publish(topic text, data jsonb, type text DEFAULT NULL, retain boolean DEFAULT false, properties jsonb DEFAULT NULL)
 RETURNS void LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $$
@@ -84,8 +96,22 @@ BEGIN
     INTO problem FROM jsonb_each_text(properties) HAVING count(*) > 256 OR bool_or(key || value ~ '[[:cntrl:]]' OR key ~ '^tidings-');
   END IF;
   IF problem IS NOT NULL THEN RAISE invalid_parameter_value USING MESSAGE = 'tidings.publish: ' || problem; END IF;
-  INSERT INTO tidings.outbox (topic, data, type, retain, properties, bytes)
-  VALUES (topic, content, type, coalesce(retain, false), properties, size + octet_length(topic) + coalesce(octet_length(properties::text), 0));
+  INSERT INTO tidings.outbox (nonce, topic, data, type, retain, properties, bytes)
+  VALUES (-tidings.epoch(), topic, content, type, coalesce(retain, false), properties, size + octet_length(topic) + coalesce(octet_length(properties::text), 0));
+END $$;
+
+-- Publishes the refused rows again. A page that has loaded since then has them already, so all pages of their topics load again.
+CREATE OR REPLACE FUNCTION tidings.publish_failures() RETURNS void LANGUAGE plpgsql SET search_path = pg_catalog, pg_temp AS $$
+DECLARE
+  failure record;
+  topics text[];
+BEGIN
+  FOR failure IN WITH failed AS (DELETE FROM tidings.failures RETURNING *) SELECT * FROM failed ORDER BY id LOOP
+    -- It must not replace a newer current value.
+    PERFORM tidings.publish(failure.topic, failure.data, failure.type, false, failure.properties);
+    topics := topics || failure.topic;
+  END LOOP;
+  INSERT INTO tidings.outbox (topic, type) SELECT DISTINCT unnest(topics), 'tidings.reverted';
 END $$;
 
 -- The ranges of the transactions that have ended since that snapshot, without `high`. An index also has the rows of open
@@ -125,10 +151,35 @@ BEGIN
     ) AS found ORDER BY id LIMIT most);
 END $$;
 
--- Identifies a message. The transaction 0 says that no snapshot contains it.
-CREATE OR REPLACE FUNCTION tidings.stamp(source bigint, message tidings.outbox) RETURNS text LANGUAGE sql IMMUTABLE AS $$
-  SELECT source::text || '-' || CASE WHEN message.data IS NULL THEN '0' ELSE message.xid::text END || '-' || message.id::text || '-' || message.nonce::text
+-- Identifies a message. The source has the epoch above the 40 bits of the ID. The transaction 0 says that no snapshot contains it.
+-- The last number differs if a crash has made the server use the others again.
+CREATE OR REPLACE FUNCTION tidings.stamp(source bigint, message tidings.outbox) RETURNS text LANGUAGE sql STABLE AS $$
+  SELECT (source + (greatest(0, -message.nonce)::bigint << 40))::text
+    || '-' || CASE WHEN message.data IS NULL THEN '0' ELSE message.xid::text END || '-' || message.id::text
+    || '-' || CASE WHEN message.nonce < 0 THEN (extract(epoch FROM message.created) * 1000000)::bigint ELSE message.nonce END::text
 $$;
+
+CREATE OR REPLACE FUNCTION tidings.is_drained() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN EXISTS (SELECT FROM tidings.drain WHERE epoch = tidings.epoch() AND is_done);
+END $$;
+
+-- Whether a row of an earlier epoch waits. It can read the whole table, so ask `is_drained` first.
+CREATE OR REPLACE FUNCTION tidings.has_earlier_rows() RETURNS boolean LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN EXISTS (SELECT FROM tidings.outbox WHERE nonce <> -tidings.epoch() AND data IS NOT NULL);
+END $$;
+
+CREATE OR REPLACE FUNCTION tidings.update_drain() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  present text[] := ARRAY(
+    SELECT virtualtransaction FROM pg_locks
+    WHERE relation = 'tidings.outbox'::regclass AND mode = 'RowExclusiveLock' AND pid IS DISTINCT FROM pg_backend_pid());
+BEGIN
+  DELETE FROM tidings.drain WHERE epoch <> tidings.epoch();
+  INSERT INTO tidings.drain VALUES (tidings.epoch(), present, false) ON CONFLICT DO NOTHING;
+  UPDATE tidings.drain SET is_done = true WHERE NOT writers && present AND NOT tidings.has_earlier_rows();
+END $$;
 
 -- The newest transaction of which a row waits.
 CREATE OR REPLACE FUNCTION tidings.newest_waiting(place tidings.position) RETURNS bigint LANGUAGE plpgsql STABLE AS $$
@@ -137,7 +188,7 @@ DECLARE
   span record;
   newest xid8;
 BEGIN
-  IF EXISTS (SELECT FROM tidings.outbox WHERE id = place.first) OR pg_snapshot_xmax(since) > pg_snapshot_xmax(pg_current_snapshot()) THEN
+  IF EXISTS (SELECT FROM tidings.outbox WHERE id = place.first) OR NOT tidings.is_drained() OR pg_snapshot_xmax(since) > pg_snapshot_xmax(pg_current_snapshot()) THEN
     since := '1:1:';  -- It can be any.
   END IF;
   FOR span IN SELECT * FROM tidings.ended(since) ORDER BY low DESC LOOP
@@ -178,6 +229,8 @@ BEGIN
   -- A standby's snapshot does not list the transactions that are open, so their messages would be skipped.
   IF pg_is_in_recovery() THEN RAISE feature_not_supported USING MESSAGE = 'tidings.cursor: Select it, and the data, on the primary.'; END IF;
   IF (place.cursor LIKE 'v1~%') IS NOT TRUE THEN RETURN foreign_cursor; END IF;
+  -- No snapshot of this epoch can say that the data has these rows.
+  IF NOT tidings.is_drained() AND tidings.has_earlier_rows() THEN RETURN foreign_cursor; END IF;
   -- After a crash, the database can use numbers again, but none up to that of a committed transaction.
   upto := tidings.newest_waiting(place) + 1;
   IF upto IS NULL THEN RETURN place.cursor; END IF;
@@ -187,7 +240,7 @@ BEGIN
   -- While a transaction is being prepared, its locks do not say whose they are.
   IF cardinality(unfinished) > few_open AND current_setting('max_prepared_transactions') = '0' THEN unfinished := tidings.publishers(unfinished); END IF;
   IF cardinality(unfinished) > most_open THEN RETURN foreign_cursor; END IF;
-  RETURN place.cursor || '~db-' || (SELECT id FROM tidings.source) || '-' || last || '-' || upto
+  RETURN place.cursor || '~db-' || (SELECT id + (tidings.epoch()::bigint << 40) FROM tidings.source) || '-' || last || '-' || upto
     || coalesce((SELECT string_agg('-' || (upto - each), '') FROM unnest(unfinished) AS each), '');
 END $$;
 
@@ -224,9 +277,12 @@ DECLARE
 BEGIN
   DELETE FROM tidings.position WHERE round = (request->'round')::bigint AND cursor IS NOT DISTINCT FROM request->>'from' RETURNING * INTO place;
   IF NOT FOUND THEN RETURN false; END IF;
+  -- After a dump, `since` has the numbers of another server, and cannot say where to look.
+  IF NOT EXISTS (SELECT FROM tidings.drain WHERE epoch = tidings.epoch()) THEN place.first := 0; END IF;
   -- If a crash undoes this, the next round finds the messages in the log.
   IF request->'stored' <> '[]' THEN PERFORM set_config('synchronous_commit', 'off', true); END IF;
-  WITH stored AS (SELECT * FROM jsonb_to_recordset(request->'stored') AS each(stamp text, topic text)),
+  WITH stored AS (
+      SELECT * FROM ROWS FROM (jsonb_to_recordset(request->'stored') AS (stamp text, topic text, retain boolean)) WITH ORDINALITY),
     refused AS (SELECT * FROM jsonb_to_recordset(request->'refused') AS each(stamp text, reason text)),
     deleted AS (
       DELETE FROM tidings.outbox AS message
@@ -234,11 +290,19 @@ BEGIN
       RETURNING *, tidings.stamp(source, message) AS stamp),
     failed AS (
       INSERT INTO tidings.failures (id, reason, topic, data, type, retain, properties)
-      SELECT id, reason, topic, data::jsonb, type, retain, properties FROM deleted JOIN refused USING (stamp) WHERE data IS NOT NULL)
-  -- A message without a row is from a transaction that the database has lost, in a failover or a restore. The event that
-  -- says so has no data and no transaction, and never causes another.
-  INSERT INTO tidings.outbox (topic, type)
-  SELECT DISTINCT topic, 'tidings.reverted' FROM stored WHERE stamp NOT IN (SELECT stamp FROM deleted) AND split_part(stamp, '-', 2) <> '0';
+      SELECT id, reason, topic, data::jsonb, type, retain, properties FROM deleted JOIN refused USING (stamp) WHERE data IS NOT NULL
+      RETURNING topic, retain),
+    -- A message without a row is from a transaction that the database has lost, in a failover or a restore.
+    lost AS (SELECT * FROM stored WHERE stamp NOT IN (SELECT stamp FROM deleted) AND split_part(stamp, '-', 2) <> '0'),
+    wrong_values AS (
+      SELECT topic FROM lost WHERE ordinality IN (SELECT max(ordinality) FROM stored WHERE retain GROUP BY topic)
+      UNION SELECT topic FROM failed WHERE retain)
+  -- These announcements have no data and no transaction, and never cause another. The retained one clears the current value.
+  INSERT INTO tidings.outbox (topic, type, retain)
+  SELECT topic, NULL, true FROM wrong_values
+  WHERE topic NOT IN (SELECT topic FROM tidings.outbox WHERE retain AND id NOT IN (SELECT id FROM deleted))
+  UNION ALL (SELECT topic, 'tidings.reverted', false FROM lost UNION SELECT topic, 'tidings.reverted', false FROM failed);
+  IF NOT tidings.is_drained() THEN PERFORM tidings.update_drain(); END IF;
   INSERT INTO tidings.position VALUES (
     place.round + 1, request->>'cursor',
     coalesce((tidings.waiting(place, 1))[1], greatest(place.first, (SELECT max(id) + 1 FROM unnest(done) AS id))), pg_current_snapshot());

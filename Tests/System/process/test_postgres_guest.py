@@ -232,7 +232,8 @@ def test_the_schema_of_0_3_0_is_upgraded_while_the_application_writes():
         node.options = options
         node.start()
         postgres.wait_for_nodes()
-        assert after(node, old_cursor) == after(node, new_cursor) == ["new"]
+        assert after(node, old_cursor) == ["new"]
+        assert node.json(f"/v1/events?topic=a&cursor={new_cursor}")["gap"]["reason"] == "foreign"
 
 
 def test_a_large_open_transaction_does_not_slow_down_a_load(postgres):
