@@ -37,9 +37,12 @@ def pytest_collection_modifyitems(items):
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(item):
-    """A skipped test counts as failed, because its check did not run. So does a test in which a node had a long turn."""
+    """A skipped test counts as failed, because its check did not run. So does a test in which a node had a long turn.
+
+    pytest also reports an expected failure as skipped. Its check did run, and it counts as failed as soon as it passes.
+    """
     report = (yield).get_result()
-    if report.skipped:
+    if report.skipped and not hasattr(report, "wasxfail"):
         report.outcome = "failed"
     turn = long_turns.take_too_long(item.nodeid)
     if turn and report.passed and not item.get_closest_marker("known_long_turn"):
