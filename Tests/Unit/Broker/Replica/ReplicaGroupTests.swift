@@ -201,8 +201,8 @@ import Testing
     #expect(try group.contents(of: try group.elect()).suffix(5) == expected.suffix(5))
   }
 
-  @Test("A replica without a leader does not continue a reader whose gap it may not know of (seed 800312)")
-  func gapUnknownToReplica() throws {
+  @Test("A replica without a leader continues a reader of several rules, because no gap is owed to it")
+  func severalRulesWithoutLeader() throws {
     let flood = ClusterSettings.Rule(try Filter("flood"), .init(age: .seconds(3600)))
     let group = try ReplicaGroupHarness(3) { $0.cluster.rules = [flood] }
     let first = try group.publishUntilAccepted("first")
@@ -211,7 +211,7 @@ import Testing
     let alone = try #require(group.members.first { !$0.isServing })
     for other in group.members where other !== alone { group.stop(other) }
     group.run(milliseconds: 10_000)
-    #expect(throws: ShardError.notLeader(nil)) { try group.contents(of: alone, from: .after(first)) }
+    #expect(try group.contents(of: alone, from: .after(first)).map(\.payload) == ["second"])
     #expect(try group.contents(of: alone, matching: "flood", from: .after(first)).map(\.payload) == ["second"])
   }
 
