@@ -243,7 +243,10 @@ struct ServiceScenarios {
       try cluster.wait(.seconds(1))
       #expect(folders() == 3)
       broker.disk.faults = []
-      try cluster.wait(until: "their files are gone") { folders() == 0 }
+      // The broker is fit again, so it can get a new replica before the last old one is deleted.
+      try cluster.wait(until: "their files are gone") {
+        folders() == (0..<4).count { broker.process?.checker.status(of: $0) != nil }
+      }
     }
   }
 
