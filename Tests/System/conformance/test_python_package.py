@@ -71,7 +71,12 @@ class PackageTests(unittest.TestCase):
                 if name == "__init__" or not name.startswith("_")
             }
 
-        self.assertEqual(methods(tidings.Client), methods(tidings.AsyncClient))
+        expected = methods(tidings.AsyncClient)
+        # A deadline would move a plain `load` to another thread, so its caller must ask for one.
+        expected["follow"] = [
+            (name, kind, None if name == "load_timeout" else default) for name, kind, default in expected["follow"]
+        ]
+        self.assertEqual(methods(tidings.Client), expected)
 
     def test_wheel(self):
         """Python: the wheel has the server's version and its types, and gives pytest a new node for each test"""
