@@ -165,7 +165,12 @@ class HistoryTests(unittest.TestCase):
         self.assertEqual(self.first.query("SELECT count(*) FROM tidings.failures"), [(2,)])
         self.pages.wait_until_right()
         self.assertIsNone(self.current_value("busy"))
+        before = min(self.pages.loads("busy"))
         self.first.query("UPDATE tidings.failures SET properties = NULL; SELECT tidings.publish_failures()")
-        until(lambda: self.pages.answer_loads() or self.pages.loads("busy") == {3}, 60, "the pages to load again")
+        # A page that loads before the node has finished its round gets the notice again, so the number of loads varies.
+        until(
+            lambda: self.pages.answer_loads() or min(self.pages.loads("busy")) > before, 60, "the pages to load again"
+        )
+        self.first.wait_for_nodes()
         self.pages.wait_until_right()
         self.assertEqual(self.pages.loads("calm"), {1})
