@@ -104,12 +104,12 @@ def test_interrupted_build(clone, script):
 
 
 def test_builds_have_their_own_folders(clone):
-    """The two commands of the README share the quick build, and the other builds leave it alone"""
+    """cluster/up and the short run share the quick build, and the other builds leave it alone"""
     for words, build, folder in [
         (["cluster/up"], "quick", ".build/quick"),
-        (["Tests/run"], "quick", ".build/quick"),
+        (["Tests/run", "short"], "quick", ".build/quick"),
         (["cluster/up", "--release"], "release", ".build"),
-        (["Tests/run", "all"], "checked", ".build/checked"),
+        (["Tests/run"], "checked", ".build/checked"),
     ]:
         clone.fails(*words)
         said = clone.words_in("builds")
@@ -117,10 +117,10 @@ def test_builds_have_their_own_folders(clone):
         (clone.folder / "builds").unlink()
 
 
-@pytest.mark.parametrize("script", SCRIPTS)
-def test_trying_installs_no_server(clone, script):
-    """The two commands of the README name each package that they install, and none is a server"""
-    output = clone.fails(script)
+@pytest.mark.parametrize("words", [["cluster/up"], ["Tests/run", "short"]])
+def test_trying_installs_no_server(clone, words):
+    """cluster/up and the short run name each package that they install, and none is a server"""
+    output = clone.fails(*words)
     packages = {word for word in clone.words_in("installed") if not word.startswith(("-", "DPkg", "install"))}
     assert "libssl-dev" in packages and packages <= set(output.split())
     assert not packages & SERVERS
@@ -132,7 +132,7 @@ def test_full_run_asks_about_servers(clone, answer):
     keyboard, terminal = pty.openpty()
     with open(keyboard, "w") as keys, open(terminal) as stdin:
         print(answer, file=keys, flush=True)
-        output = clone.fails("Tests/run", "all", stdin=stdin if answer else subprocess.DEVNULL)
+        output = clone.fails("Tests/run", stdin=stdin if answer else subprocess.DEVNULL)
     assert SERVERS <= set(output.partition("These tests need servers:")[2].splitlines()[0].split())
     assert ("Install them?" in output) == (answer is not None)
     if answer == "n":
@@ -145,15 +145,15 @@ def test_full_run_asks_about_servers(clone, answer):
 @pytest.mark.parametrize(
     "full_run, last_line",
     [
-        ("echo 20 passed, 0 failed", "24 passed, 0 failed"),
-        ("echo 18 passed, 2 failed; exit 1", "22 passed, 2 failed"),
-        ("kill -9 $$", "4 passed, 1 failed"),
+        ("echo 20 passed, 0 failed", "21 passed, 0 failed"),
+        ("echo 18 passed, 2 failed; exit 1", "19 passed, 2 failed"),
+        ("kill -9 $$", "1 passed, 1 failed"),
     ],
 )
 def test_ci_counts_everything(clone, full_run, last_line):
-    """The last line of CI counts the format check, the short run and the full run, also if one of them dies"""
+    """The last line of CI counts the format check and the tests, and fails if they die"""
     clone.imitate("cluster/format", "exit 0")
-    clone.imitate("Tests/run", f'[ "$1" = all ] || exec echo 3 passed, 0 failed; {full_run}')
+    clone.imitate("Tests/run", full_run)
     process = clone.start(".ci/run")
     assert process.communicate(timeout=30)[0].splitlines()[-1] == last_line
     assert (process.returncode == 0) == last_line.endswith(" 0 failed")
