@@ -25,7 +25,7 @@ def succeed(*words, **variables):
 def read(node, filter):
     """Returns all stored events that match."""
     events, start = [], "since=earliest"
-    while (page := node.json(f"/v1/events?topic={urllib.parse.quote(filter)}&{start}"))["events"]:
+    while (page := node.json(f"/v1/events?topic={urllib.parse.quote(filter, safe='')}&{start}"))["events"]:
         events += page["events"]
         start = "cursor=" + page["cursor"]
     return events
