@@ -18,7 +18,7 @@ MQTT_PORT, REDIS_PORT = "1883", "6379"  # replaced in the same way
 PAGE_PORT = "8000"  # of the web server for pages
 EXAMPLES = ROOT / "docs" / "examples"
 PYTHON_CLIENT = ROOT / "Sources" / "Clients" / "Python"
-TIMEOUT = 60  # seconds to wait for a command's output
+TIMEOUT = 180  # seconds to wait for a command's output. A simulation needs ten of a processor, which other tests share
 
 
 class Block:
