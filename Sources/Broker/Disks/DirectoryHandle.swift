@@ -202,13 +202,28 @@ public final class DirectoryHandle: Sendable {
     }
   }
 
-  private func write(_ parts: [Bytes], to file: any File) throws(DiskError) {
+  /// After a power cut, the file can be missing, or have any content. An error always names it.
+  func replaceWithoutSync(_ name: JournalFileName, with parts: [Bytes]) throws(DiskError) {
+    let temporary = name.text + Self.temporarySuffix
+    do throws(DiskError) {
+      try allocating(parts.reduce(0) { $0 + $1.count }, for: .replacement) { () throws(DiskError) in
+        try create(temporary, .overwrite) { file throws(DiskError) in
+          try write(parts, to: file, syncing: false)
+          try entries.rename(temporary, to: name.text)
+        }
+      }
+    } catch {
+      throw DiskError(error.kind, operation: error.operation, file: name, code: error.code)
+    }
+  }
+
+  private func write(_ parts: [Bytes], to file: any File, syncing: Bool = true) throws(DiskError) {
     var position = 0
     for part in parts {
       try file.write(part, at: position)
       position += part.count
     }
-    try file.sync(withMetadata: true)
+    if syncing { try file.sync(withMetadata: true) }
   }
 
   /// Writes the temporary file of a snapshot, so that its `replace` only has to rename it. All commits wait for the

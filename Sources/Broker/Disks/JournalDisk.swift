@@ -65,7 +65,9 @@ public final class JournalDisk: Disk {
       closeFile(name)
       try directory.entries.remove(name.text)
       // Otherwise a power cut could bring back an index or a segment with entries that were truncated.
-      try directory.entries.sync()
+      if !name.isDisposable { try directory.entries.sync() }
+    case .replace(_, let header, let body) where name.isDisposable:
+      try directory.replaceWithoutSync(name, with: [header, body])
     case .replace(_, let header, let body):
       closeFile(name)
       try directory.replace([name.text], with: [header, body])

@@ -117,7 +117,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
           return (DiskBatch(ticket: batch.ticket, operations: Array(batch.operations[index...])), error)
         }
         shard.addResult(batch.ticket, error)
-        if error.kind != .noSpace || !operation.mayRunOutOfSpace { shard.fail(with: error) }
+        if !operation.failsHarmlessly(with: error) { shard.fail(with: error) }
         return nil
       }
     }
@@ -145,7 +145,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
         throw error
       }
     case .create, .truncate, .delete, .replace:
-      commit([shard])
+      if operation.isBarrier { commit([shard]) }
       // Other files of this journal can stay in the log. Writes to this file must not, because the replay would apply
       // them to its new content.
       if shard.isLogged(operation.file) { checkpoint(isEarly: true) }

@@ -4,7 +4,7 @@ public import Core
 ///
 /// The operations of one journal are performed in the given order. A `sync` can be delayed, so that it covers later
 /// batches too, but not past the next `create`, `truncate`, `delete` or `replace` of the same journal. These operations
-/// require that everything before them is durable.
+/// require that everything before them is durable. Those on a file that `isDisposable` neither require nor promise that.
 public enum DiskOperation: Hashable, Sendable {
   /// Creates a file of `reserve` zero bytes with a durable directory entry. Without enough space, nothing is created.
   case create(JournalFileName, reserve: Int)
@@ -39,9 +39,14 @@ public enum DiskOperation: Hashable, Sendable {
   /// Whether everything before the operation must be durable first.
   public var isBarrier: Bool {
     switch self {
-    case .create, .truncate, .delete, .replace: true
+    case .create, .truncate, .delete, .replace: !file.isDisposable
     case .reserve, .write, .sync: false
     }
+  }
+
+  /// Whether later batches can be performed after the operation has failed with this error.
+  public func failsHarmlessly(with error: DiskError) -> Bool {
+    mayRunOutOfSpace && (error.kind == .noSpace || error.file?.isDisposable == true)
   }
 }
 
@@ -57,9 +62,9 @@ public struct JournalTicket: Hashable, Comparable, Sendable {
 /// Call `completed(ticket)` when all operations are performed and all syncs among them are done, otherwise
 /// `failed(ticket, error)`.
 ///
-/// If an operation that `mayRunOutOfSpace` fails with `noSpace`, the rest of its batch is skipped, and later batches
-/// continue. A `shortage` is not reported: the operation and all later ones wait until it has passed. Any other error
-/// is final: no later batch of this journal may be performed.
+/// If an operation `failsHarmlessly`, the rest of its batch is skipped, and later batches continue. A `shortage` is not
+/// reported: the operation and all later ones wait until it has passed. Any other error is final: no later batch of this
+/// journal may be performed.
 public struct DiskBatch: Sendable {
   public enum Content: Sendable {
     /// A write, and the sync of its file. Nearly every batch is one, so it needs no array.

@@ -23,6 +23,10 @@ public enum JournalFileName: Hashable, Sendable {
   /// The leader of the shard lacks entries that are committed here. See `Divergence`.
   case divergence
 
+  /// Whether the file is checked at each use, and is built again if it is missing or wrong. It need not be durable, so
+  /// no commit waits for a sync of it.
+  public var isDisposable: Bool { if case .topics = self { true } else { false } }
+
   static let digits = 20
   /// An offset that no log reaches.
   static let largestOffset: UInt64 = 1 << 62

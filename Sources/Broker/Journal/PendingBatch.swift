@@ -32,8 +32,9 @@ struct PendingBatch: Sendable {
 extension PendingBatch.Purpose {
   /// Returns whether the journal can continue after this batch has failed with `error`.
   ///
-  /// This is the case if the disk was full and its content is still known.
+  /// This is the case if the disk was full and its content is still known, or if only an index by topic is lost.
   func tolerates(_ error: DiskError) -> Bool {
+    if case .topics = self, error.file?.isDisposable == true { return true }
     guard error.kind == .noSpace else { return false }
     switch self {
     case .space, .snapshot, .replacement, .hardState, .divergence, .close, .index, .topics: return true

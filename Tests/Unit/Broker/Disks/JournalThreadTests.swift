@@ -167,6 +167,23 @@ import Testing
     #expect(!brokenPort.submit([create]))
   }
 
+  @Test("If an index by topic cannot be written, its journal continues")
+  func failedIndex() throws {
+    let temporary = TemporaryDirectory()
+    let index = JournalFileName.topics(Offset(1))
+    // No file can be renamed to a directory.
+    mkdir(temporary.path + "/" + index.text, 0o700)
+    let threads = try JournalThread.start(on: LinuxMachine())
+    let shard = Shard()
+    shard.attach(threads, try temporary.handle()).submit([
+      DiskBatch(ticket: JournalTicket(1), operations: [.replace(index, header: Bytes([1]), body: Bytes())]),
+      DiskBatch(ticket: JournalTicket(2), operations: [.create(.segment(Offset(2)), reserve: 4096)]),
+    ])
+    shard.arrivals.wait(for: 2)
+    threads.stop()
+    #expect(shard.drainResults().map { $0.error?.file } == [index, nil])
+  }
+
   @Test("If a sync fails, no write that depends on it is confirmed")
   func failedSync() throws {
     let temporary = TemporaryDirectory()
