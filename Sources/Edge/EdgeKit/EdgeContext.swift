@@ -123,9 +123,11 @@ extension EdgeCommands {
     switch start {
     case .cursor(let cursor), .remainingValues(let cursor, _):
       guard cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor) else { return }
-      throw Problem(
+      var problem = Problem(
         .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
         cause: .electing)
+      problem.isAheadOfMap = isAwaited(ShardID(shardMap.count))
+      throw problem
     case .latest, .earliest, .time, .last, .current: return
     }
   }

@@ -156,7 +156,11 @@ final class TopicReads {
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
     let shard = edge.shard(of: filter.bytes)
     if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
-      if edge.isAwaited(before.shard) { throw Problem(.split) }
+      if edge.isAwaited(before.shard) {
+        var problem = Problem(.split)
+        problem.isAheadOfMap = true
+        throw problem
+      }
       throw Problem(
         .badRequest,
         "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")

@@ -13,7 +13,7 @@ public struct HTTPPlugin: Plugin {
   public init(_ settings: HTTPSettings) { self.settings = settings }
 
   public func install(in registry: Registry) {
-    let http = registry.add(HTTPService(registry.edge, registry.actAsNode(), settings, registry.transport("http")))
+    let http = registry.add(HTTPService(registry, settings))
     registry.listeners[.http] = Registry.Listener(makeSession: { HTTPSession(http) }, refusal: http.nodeFullResponse)
     // The output of the streams moves to their connections.
     registry.carriedOutput.append(
@@ -59,6 +59,7 @@ public final class HTTPService {
   let authority: any NodeAuthority
   let settings: HTTPSettings
   let transport: Transport
+  let requestsAheadOfMap: RequestsAheadOfMap
   private(set) var router = Router()
   /// The headers that pages of other origins may send.
   public var allowedHeaders = [
@@ -80,12 +81,13 @@ public final class HTTPService {
   /// Reaching it through the edge would cost a reference count for each publish.
   private let renderer: EventRenderer
 
-  init(_ edge: EdgeContext, _ authority: any NodeAuthority, _ settings: HTTPSettings, _ transport: Transport) {
-    self.edge = edge
-    self.authority = authority
+  init(_ registry: Registry, _ settings: HTTPSettings) {
+    edge = registry.edge
+    authority = registry.actAsNode()
     self.settings = settings
-    self.transport = transport
-    renderer = edge.renderer
+    transport = registry.transport("http")
+    requestsAheadOfMap = RequestsAheadOfMap(registry)
+    renderer = registry.edge.renderer
   }
 
   /// Adds a route. A `*` in the pattern stands for any text, see `Request.name`.

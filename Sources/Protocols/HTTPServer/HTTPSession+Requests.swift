@@ -224,8 +224,15 @@ extension HTTPSession {
     let request = Request(self, route, options, body: body, client)
     // The response ends the pause.
     if !route.traits.contains(.isPipelined) { isPaused = true }
+    callRoute(request, mayWait: !route.traits.contains(.isPipelined))
+  }
+
+  private func callRoute(_ request: Request, mayWait: Bool) {
     do throws(Problem) { try route.handler?(request) } catch {
-      request.respond(record(error, topic: requestedTopic, client))
+      if error.isAheadOfMap, mayWait {
+        return http.requestsAheadOfMap.add(request) { self.callRoute(request, mayWait: $0) }
+      }
+      request.respond(record(error, topic: requestedTopic, request.client))
     }
     request.body = Bytes()
   }
