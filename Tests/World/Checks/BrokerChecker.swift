@@ -24,6 +24,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   /// Replicas that have a reason to be damaged.
   private var excused: Set<ShardID> = []
   private var reads: [Request: PageCheck] = [:]
+  private var logEndRecordedAt: [ShardID: Instant] = [:]
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
   private(set) var clockConfirmedAt: WallTime?
@@ -63,7 +64,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     if output.disk.batches.contains(where: \.deletes) { recordStart(of: shard) }
     do throws(CheckError) {
       for bytes in output.commits {
-        try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name, knows: clockConfirmedAt)
+        try cluster.ledger.checkCommit(bytes, shard: shard.index, by: machine.name)
       }
       for bytes in output.commits { try cluster.retentionCheck.add(bytes, of: shard.index, at: cluster.now) }
       if !output.commits.isEmpty, let state = brokers.lazy.compactMap({ $0()?.state(of: shard) }).first {
@@ -86,6 +87,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
         throw CheckError(
           "\(machine.name) moved the committed offset of shard \(shard) back from \(before) to \(offset)")
       }
+      recordLogEnd(of: shard)
     } catch { cluster.fail(error.text) }
     if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
   }
@@ -96,6 +98,15 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       let first = status(of: shard.index)?.first
     else { return }
     try read.check(page, of: shard, state, first: first, cluster.retentionCheck)
+  }
+
+  /// A status after every event would slow the simulation down, and a second is exact enough.
+  private func recordLogEnd(of shard: ShardID) {
+    if let last = logEndRecordedAt[shard], cluster.now - last < .seconds(1) { return }
+    logEndRecordedAt[shard] = cluster.now
+    if cluster.lacksCorrectMajority { cluster.ledger.areTimesGuaranteed = false }
+    guard clockConfirmedAt != nil, let status = status(of: shard.index), status.isServing else { return }
+    cluster.ledger.recordLogEnd(status.raft.last, shard: shard.index, term: status.raft.term)
   }
 
   private func reportSteps(in output: borrowing ReplicaOutput, of shard: ShardID, to splitter: SimulatedSplitter) {

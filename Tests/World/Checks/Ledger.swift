@@ -64,6 +64,8 @@ struct Ledger {
   private(set) var topicMessages: TopicMessages
   var sessionChecker: SessionChecker
   var currentTime = Instant.zero
+  /// False once the brokers with correct clocks have been no majority.
+  var areTimesGuaranteed = true
   var sharedSubscriptionChecker = SharedSubscriptionChecker()
   /// Whether subscribers may receive expired messages. If the time of a shard is ahead, it does not advance while the
   /// shard has no leader, so a restart of all brokers after a quiet time extends the life of its messages.
@@ -130,20 +132,18 @@ struct Ledger {
     return max(own ?? .zero, min(inParent, origin.offset))
   }
 
-  /// Checks and records entries that a replica has committed. `knows` is the time at which a majority confirmed the
-  /// clock of its broker.
-  mutating func checkCommit(_ bytes: Bytes, shard: Int, by broker: String, knows: WallTime?) throws(CheckError) {
+  /// Checks and records entries that a replica has committed.
+  mutating func checkCommit(_ bytes: Bytes, shard: Int, by broker: String) throws(CheckError) {
     var problem: CheckError?
     bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where problem == nil {
-        problem = addEntry(entry, map.position(ShardID(shard), entry.offset).shard.index, broker, knows)
+        problem = addEntry(entry, map.position(ShardID(shard), entry.offset).shard.index, broker)
       }
     }
     if let problem { throw problem }
   }
 
-  private mutating func addEntry(_ entry: RecordView, _ shard: Int, _ broker: String, _ knows: WallTime?) -> CheckError?
-  {
+  private mutating func addEntry(_ entry: RecordView, _ shard: Int, _ broker: String) -> CheckError? {
     let offset = entry.offset
     let digest = UInt64(entry.checksum) << 32 ^ UInt64(entry.length) << 16 ^ entry.term
     let known = shards[shard].entries.count
@@ -167,9 +167,8 @@ struct Ledger {
     // the time of the entry before it.
     if entry.kind == .record || entry.kind == .command {
       let right = SimulatedMachine.correctTime(currentTime)
-      let isKnown = knows.map { entry.time >= $0 } ?? false
       let hadCaughtUp = shards[shard].timeChecker.hasCaughtUp
-      if let wrong = shards[shard].timeChecker.check(entry.time, at: right, isKnown: isKnown) {
+      if let wrong = shards[shard].timeChecker.check(entry, at: right, isGuaranteed: areTimesGuaranteed) {
         return CheckError("the entry at offset \(offset) of shard \(shard) \(wrong)")
       }
       if shards[shard].timeChecker.hasCaughtUp, !hadCaughtUp {
@@ -312,6 +311,10 @@ struct Ledger {
     }
     shards[shard].leaders.append((term, broker))
     shards[shard].timeChecker.leaderElected(at: SimulatedMachine.correctTime(currentTime))
+  }
+
+  mutating func recordLogEnd(_ last: Offset, shard: Int, term: UInt64) {
+    shards[shard].timeChecker.recordLogEnd(last, inTerm: term, at: SimulatedMachine.correctTime(currentTime))
   }
 
   /// Checks an acknowledgement that a publisher received.

@@ -2,19 +2,32 @@ internal import Core
 
 /// Compares the times of a shard's entries with the correct time. Nothing may expire too early, and the time of the
 /// shard must never stand still.
+///
+/// An entry can wait for minutes until it is committed. So the checker also notes how far the leader's log went at which
+/// time, which tells the earliest moment at which an entry can have got its time.
 struct ShardTimeChecker {
-  /// How long an entry may wait until it is committed, in milliseconds.
-  static let tolerance: Int64 = 120_000
+  /// The guarantee: nothing expires more than this many milliseconds early, if most brokers have correct clocks.
+  private static let tolerance: Int64 = 10_000
+  /// Without such a majority nothing is guaranteed, but the time must still not run wild.
+  private static let toleranceWithoutMajority: Int64 = 120_000
   /// A smaller jump ends nothing that MQTT clients rely on. The keys of their QoS 2 messages last ten minutes.
   private static let shortestLifetime: Int64 = 500_000
 
-  /// The lowest difference so far between the time of an entry and the correct time.
+  /// Where the log of a leader ended, at a correct time.
+  private struct LogEnd {
+    let term: UInt64
+    let last: Offset
+    let at: WallTime
+  }
+
+  /// The oldest comes first.
+  private var logEnds: [LogEnd] = []
+  /// The shard's time was at most this far ahead of the correct time, when it was least ahead.
   private var lowestDifference = Int64.max
-  /// The highest difference so far to a clock that runs a tenth slower than the correct time.
+  /// It was at least this far ahead of a clock that runs a tenth slower than the correct time, when it was most ahead.
   private var highestProgress = Int64.min
   private var last: WallTime?
-  /// How long the shard had no leader, in total. If its time is ahead, it does not advance then. Entries may also have
-  /// waited that long.
+  /// How long the shard had no leader, in total. If its time is ahead, it does not advance then.
   private var leaderlessTime: Int64 = 0
   /// The difference of the first entry to the correct time.
   private var firstDifference: Int64?
@@ -27,28 +40,36 @@ struct ShardTimeChecker {
     last = right
   }
 
-  /// Checks the time of an entry. Returns a description of the error, or nil. `isKnown` is whether a majority had
-  /// confirmed the time of the broker. Before that, the time may be too low, but never too high.
-  mutating func check(_ time: WallTime, at right: WallTime, isKnown: Bool) -> String? {
+  /// Notes the end of the log of a leader whose time a majority has confirmed. Before that, its time may be too low,
+  /// but never too high.
+  mutating func recordLogEnd(_ last: Offset, inTerm term: UInt64, at right: WallTime) {
+    logEnds.removeAll { $0.term == term && $0.last == last }
+    logEnds.append(LogEnd(term: term, last: last, at: right))
+  }
+
+  /// Checks the time of an entry that is committed now. Returns a description of the error, or nil.
+  mutating func check(_ entry: RecordView, at right: WallTime, isGuaranteed: Bool) -> String? {
     last = right
-    let slack = ShardTimeChecker.tolerance + leaderlessTime
-    let error = time.milliseconds - right.milliseconds
-    let progress = time.milliseconds - right.milliseconds / 10 * 9
-    let first = firstDifference ?? error
+    let time = entry.time.milliseconds
+    let leastAhead = time - right.milliseconds
+    let first = firstDifference ?? leastAhead
     firstDifference = first
-    if first < -ShardTimeChecker.shortestLifetime, error - first > ShardTimeChecker.shortestLifetime {
-      hasCaughtUp = true
+    if first < -Self.shortestLifetime, leastAhead - first > Self.shortestLifetime { hasCaughtUp = true }
+
+    let tolerance = isGuaranteed ? Self.tolerance : Self.toleranceWithoutMajority
+    if lowestDifference < .max, leastAhead - lowestDifference > tolerance + (isGuaranteed ? 0 : leaderlessTime) {
+      return "has a time that lets data expire \((leastAhead - lowestDifference) / 1000) s too early"
     }
-    if isKnown { lowestDifference = min(lowestDifference, error) }
-    if lowestDifference < .max, error - lowestDifference > slack {
-      return "has a time that lets data expire \((error - lowestDifference) / 1000) s too early"
-    }
-    guard isKnown else { return nil }
-    highestProgress = max(highestProgress, progress)
-    if highestProgress - progress > slack {
-      return "has a time that stood still for \((highestProgress - progress) / 1000) s"
-    }
-    return nil
+    let (term, offset) = (entry.term, entry.offset)
+    guard let index = logEnds.lastIndex(where: { $0.term == term && $0.last < offset }) else { return nil }
+    let earliest = logEnds[index].at.milliseconds
+    logEnds.removeFirst(index)
+    // If most clocks were behind, the time has to jump ahead when they are corrected.
+    guard isGuaranteed || time - earliest > -Self.tolerance else { return nil }
+    lowestDifference = min(lowestDifference, time - earliest)
+    highestProgress = max(highestProgress, time - right.milliseconds / 10 * 9)
+    let standstill = highestProgress - (time - earliest / 10 * 9)
+    return standstill > tolerance + leaderlessTime ? "has a time that stood still for \(standstill / 1000) s" : nil
   }
 }
 
@@ -68,6 +89,9 @@ extension SimulationPlan {
 }
 
 extension LedgerRecord {
+  /// How long a message can be on its way to a client, in the buffers of paused nodes and cut connections.
+  static let longestDelivery = TimeSpan.seconds(120)
+
   /// When subscribers must not receive a message any longer, or nil if it has no short time to live. The time of a
   /// shard can be a tenth too slow.
   static func expiry(of record: RecordView, committed now: Instant) -> Instant? {
@@ -75,11 +99,17 @@ extension LedgerRecord {
     // While no majority of the clocks agrees, the earliest one counts, so a message can look hours older than it is.
     let age = SimulatedMachine.correctTime(now).milliseconds - record.time.milliseconds
     return timeToLive > 0 && Int64(timeToLive) - max(age, 0) < 60_000
-      ? now + .milliseconds(timeToLive / 9 * 10 + Int(ShardTimeChecker.tolerance)) : nil
+      ? now + .milliseconds(timeToLive / 9 * 10) + longestDelivery : nil
   }
 }
 
 extension SimulatedCluster {
+  /// Whether a broker has a wrong clock, and no majority of running brokers can outvote it.
+  var lacksCorrectMajority: Bool {
+    brokers.contains { $0.clockError != 0 }
+      && brokers.count { $0.clockError == 0 && $0.process?.isAlive == true } * 2 <= brokers.count
+  }
+
   /// Until a majority of the clocks agrees, the earliest one counts. What is written meanwhile looks older afterwards.
   func mayHaveUsedEarlyClock(since start: Instant) -> Bool {
     let time = SimulatedMachine.correctTime(start)

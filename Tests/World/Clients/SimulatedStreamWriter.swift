@@ -228,7 +228,7 @@ extension SimulationPlan {
   var streamExpiryTolerance: TimeSpan {
     if clocksStartAhead != 0 { return .seconds(24 * 3600) }
     let hasWrongClocks = faults.contains(.clockJump) || faults.contains(.clockDrift)
-    return hasWrongClocks ? .milliseconds(Int(ShardTimeChecker.tolerance)) : .seconds(20)
+    return hasWrongClocks ? LedgerRecord.longestDelivery : .seconds(20)
   }
 }
 
