@@ -113,7 +113,7 @@ class Connecting(MQTTTest):
             ("MQTT", 6, V5, 0x84),
             ("MQTT", 3, V311, 1),
             ("MQTT", 2, V311, 1),
-            ("MQTT", 0x84, V311, 1),
+            ("MQTT", 0x85, V311, 1),
             ("MQIsdp", 4, V31, 1),
             ("MQIsdp", 5, V31, 1),
         )

@@ -211,6 +211,17 @@ class Subscribing(MQTTTest):
         self.publish("local/own", "by HTTP")
         self.assert_message(client.receive(), payload=b"by HTTP")
 
+    def test_bridge(self):
+        """A Mosquitto bridge with its default options is accepted, keeps the retain flag, and does not get its own messages back"""
+        for version in (V31, V311):
+            will = ("$SYS/broker/connection/old.tidings/state", b"0", 1, True)
+            bridge = self.client(f"bridge-{version}", version, level=version | 0x80, will=will)
+            bridge.subscribe((f"bridged/{version}", 0))
+            self.assertEqual(bridge.publish(f"bridged/{version}", "mine", 1), 0)
+            self.client("stranger").publish(f"bridged/{version}", "theirs", 1, retain=True)
+            self.assert_message(bridge.message(), payload=b"theirs", retain=True)
+            bridge.expect_nothing()
+
     def test_overlapping(self):
         """A message that matches several subscriptions is delivered once, with the highest QoS and all subscription identifiers [MQTT-3.3.4-2] [MQTT-3.3.4-3] [MQTT-3.3.4-4]"""
         client = self.client("overlap")

@@ -5,6 +5,8 @@ public struct MQTTConnect: MQTTOwnedPacket {
   public var version: MQTTVersion
   /// Clean Start in 5.0, Clean Session in earlier versions.
   public var isCleanStart = true
+  /// Whether the client is another broker. Before 5.0, Mosquitto and others say so in the highest bit of the protocol level.
+  public var isBridge = false
   /// The keep-alive interval in seconds, or 0 for none.
   public var keepAlive: UInt16 = 0
   /// The client identifier in UTF-8. Compared byte by byte, like all texts in this module. If it is empty, the server
@@ -21,6 +23,8 @@ public struct MQTTConnect: MQTTOwnedPacket {
   }
 
   public var type: MQTTPacketType { .connect }
+
+  private static var bridgeBit: UInt8 { 0x80 }
 
   enum Flag {
     static let reserved: UInt8 = 0x01
@@ -41,7 +45,7 @@ extension MQTTConnect {
     _ reader: inout MQTTFieldReader, isLengthMinimal: Bool, role: MQTTRole, limits: MQTTLimits,
     version: inout MQTTVersion?
   ) throws(MQTTDecodeError) -> MQTTConnect {
-    let decodedVersion = try readVersion(&reader, &version)
+    let (decodedVersion, isBridge) = try readVersion(&reader, &version)
     let isLenient = decodedVersion == .v31
     guard isLengthMinimal || decodedVersion != .v5 else { throw .variableIntegerNotMinimal }
     let rules = MQTTDecodeRules(role: role, version: decodedVersion, limits: limits)
@@ -57,6 +61,7 @@ extension MQTTConnect {
 
     var connect = MQTTConnect(decodedVersion, clientIdentifier: Bytes())
     connect.isCleanStart = flags & Flag.cleanStart != 0
+    connect.isBridge = isBridge
     connect.keepAlive = try reader.u16()
     connect.properties = try MQTTProperties.decode(&reader, of: .connect, rules)
     if connect.properties.first(.authenticationData) != nil, connect.properties.first(.authenticationMethod) == nil {
@@ -74,7 +79,7 @@ extension MQTTConnect {
 
   private static func readVersion(
     _ reader: inout MQTTFieldReader, _ version: inout MQTTVersion?
-  ) throws(MQTTDecodeError) -> MQTTVersion {
+  ) throws(MQTTDecodeError) -> (MQTTVersion, isBridge: Bool) {
     let name = try reader.binary()
     func isNamed(_ version: MQTTVersion, _ bytes: RawSpan) -> Bool {
       let expected = UnsafeRawBufferPointer(
@@ -84,9 +89,12 @@ extension MQTTConnect {
     let isOld = isNamed(.v31, reader.bytes.extracting(name))
     guard isOld || isNamed(.v5, reader.bytes.extracting(name)) else { throw .unknownProtocolName }
     let level = try reader.byte()
-    if let decodedVersion = MQTTVersion(rawValue: level), (decodedVersion == .v31) == isOld {
+    let isBridge = level & bridgeBit != 0
+    if let decodedVersion = MQTTVersion(rawValue: level & ~bridgeBit), (decodedVersion == .v31) == isOld,
+      !isBridge || decodedVersion != .v5
+    {
       version = decodedVersion
-      return decodedVersion
+      return (decodedVersion, isBridge)
     }
     version = isOld ? .v31 : level > MQTTVersion.v5.rawValue && level < 0x80 ? .v5 : .v311
     throw .unsupportedVersion
@@ -119,7 +127,7 @@ extension MQTTConnect {
 
   public func appendBody(_: MQTTVersion, into buffer: inout ByteBuffer) {
     buffer.append(field: version.protocolName)
-    buffer.append(version.rawValue)
+    buffer.append(version.rawValue | (isBridge ? Self.bridgeBit : 0))
     buffer.append(flags)
     buffer.append(bigEndian: keepAlive)
     if version == .v5 { properties.appendField(into: &buffer) }

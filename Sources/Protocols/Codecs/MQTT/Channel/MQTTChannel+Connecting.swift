@@ -5,6 +5,7 @@ extension MQTTChannel {
     // From here on, responses must not exceed the client's maximum packet size.
     clientPacketLimit = connect.properties.maximumPacketSize ?? .max
     sendsReasons = connect.properties.requestProblemInformation ?? true
+    isBridge = connect.isBridge
     if let (reason, text) = problem(connect) {
       output.actions.append(.refused(reason, text, client: connect.clientIdentifier))
       return refuse(reason, Bytes(sentence: text), serverReference: nil, into: &output)

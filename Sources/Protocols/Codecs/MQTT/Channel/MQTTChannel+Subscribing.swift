@@ -15,7 +15,12 @@ extension MQTTChannel {
     guard let isFree = isIdentifierFree(packet.packetIdentifier, into: &output) else { return }
     var request = MQTTIncomingRequests.Request(.subscribe, packet.packetIdentifier)
     var subscriptions: [MQTTSubscription] = []
-    for subscription in packet.subscriptions {
+    for var subscription in packet.subscriptions {
+      // A bridge cannot ask for these options before 5.0. Without them, its messages would come back in a loop.
+      if isBridge {
+        subscription.noLocal = !MQTTSharedFilter.isShared(subscription.filter)
+        subscription.retainAsPublished = true
+      }
       let refusal = isFree ? problem(subscription.filter) : .packetIdentifierInUse
       request.codes.append(refusal)
       if let refusal {

@@ -49,6 +49,7 @@ public struct MQTTChannel: ~Copyable {
 
   // Values from CONNECT.
   var clientPacketLimit = UInt32.max
+  var isBridge = false
   var clientMaximumPacketSize: Int { Int(clientPacketLimit) }
   /// The number of seconds without a packet after which the client counts as disconnected, or 0 for no limit.
   public internal(set) var keepAlive: UInt16 = 0
