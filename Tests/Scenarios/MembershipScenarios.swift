@@ -116,6 +116,28 @@ struct MembershipScenarios {
     }
   }
 
+  @Test("A lost broker can leave although all others have restarted since, and none has heard of it")
+  func leavingAfterAllRestarted() {
+    scenario(with: { $0.brokers = 4 }) { cluster in
+      try cluster.require(200, "POST", "/v1/settings", body: #"{"replace-after":"1h"}"#)
+      let lost = try cluster.requireLeader()
+      let identity = try #require(lost.disk.nodeID)
+      lost.isHeld = true
+      let others = cluster.running.filter { $0 !== lost }
+      for machine in cluster.running { cluster.kill(machine) }
+      for machine in others { cluster.start(machine) }
+      try cluster.retry(until: "the command is accepted") {
+        try cluster.edges[0].process?.hasServed == true
+          && cluster.ask(cluster.edges[0], "POST", "/v1/cluster/nodes/\(identity)/leave").status == 202
+      }
+      try cluster.retry(until: "no shard lists it") {
+        cluster.shards.allSatisfy { cluster.leader(of: $0)?.status.raft.membership.isVoter(identity) == false }
+      }
+      cluster.replaceDisk(of: lost, atNewAddress: false)
+      lost.isHeld = false
+    }
+  }
+
   @Test("A broker that is killed when it has just got its first vote, and again while it leaves, loses no message")
   func killedWhilePromotedAndLeaving() {
     scenario(with: {

@@ -74,6 +74,10 @@ final class PlacementService {
           isDraining: member.profile.isDraining || membership.state.draining.contains(member.id),
           isLeaving: leaves(member.id), isReplaced: peers.isReplaced(member)))
     }
+    // Gossip knows nothing of a broker that was lost before the others started, but the shards still list it.
+    for node in membership.state.leaving where !sightings.contains(where: { $0.id == node }) {
+      sightings.append(BrokerObservation(id: node, isAlive: false, isLeaving: true))
+    }
     let reports = Dictionary(peers.reports.fresh(at: peers.now).map { ($0.node, $0) }) { first, _ in first }
     for index in sightings.indices {
       guard let report = reports[sightings[index].id] else { continue }
