@@ -79,7 +79,8 @@ extension Problem {
     case .journalFailed:
       self.init(
         .unavailable,
-        "This shard can no longer write to its disk. See the node's log, fix the disk, and restart the node.")
+        "This shard cannot write to its disk. It continues by itself when the disk works again. The node's log has the cause."
+      )
       retryAfterSeconds = nil
     case .damaged:
       self.init(
