@@ -1161,14 +1161,17 @@ class Room {
 
 const examinationTimeout = 28_000;
 const maximumRoomsPerRequest = 256;
-const fewSuspects = 8; // that are tried one by one
+const fewSuspects = 8; // that are tried alone at once, so that only the refused ones need new grants
 
 async function examineRefusal(context, session, error, signal) {
   const { http, grants, registry } = context;
   const suspects = (session.suspects ?? registry.interests).filter((each) => !each.isStopped);
   const grantChanges = grants.changes;
-  const search = async (searchSignal) =>
-    (await confirmListed(context, suspects, error, searchSignal)) ?? searchUnlisted(context, suspects, searchSignal);
+  const watched = session.transport.Socket ? [] : suspects.filter((each) => each instanceof Room);
+  const search = (searchSignal) =>
+    error.problem.topics?.length
+      ? confirmListed(context, suspects, error.problem.topics, searchSignal)
+      : examineUnlisted(context, suspects, watched, searchSignal);
   let errors;
   try {
     const late = () => new Error("the node did not respond");
@@ -1184,7 +1187,6 @@ async function examineRefusal(context, session, error, signal) {
   if (temporary) return http.explain(temporary);
   if (grants.changes !== grantChanges) return undefined;
 
-  const watched = session.transport.Socket ? [] : suspects.filter((each) => each instanceof Room);
   const excess = watched.slice(maximumRoomsPerRequest);
   const rooms = excess.length > 0 ? excess : watched.filter((room) => room.isEntered);
   const culprits = rooms.length > 0 || isAboutAccess(error) ? rooms : suspects;
@@ -1199,32 +1201,35 @@ function errorOrNull(promise) {
   );
 }
 
-async function confirmListed({ http }, suspects, { problem }, signal) {
-  if (!problem.topics?.length) return null;
-  const filters = problem.topics.slice(0, maximumFiltersPerRequest);
-  const error = await errorOrNull(http.poll(filters, { limit: 1 }, { signal }));
-  const culprits = new Set(withAnyFilter(suspects, error?.problem?.topics ?? filters));
+function tryFilters(http, filters, signal) {
+  return errorOrNull(http.poll(filters.slice(0, maximumFiltersPerRequest), { limit: 1 }, { signal }));
+}
+
+function blame(suspects, filters, error) {
+  const culprits = new Set(withAnyFilter(suspects, filters));
   return suspects.map((suspect) => (culprits.has(suspect) ? error : null));
 }
 
-async function searchUnlisted(context, suspects, signal, isWhole = true) {
-  const { http, grants } = context;
-  if (suspects.length <= fewSuspects) {
-    const tryAlone = (each) =>
-      each instanceof Room ? http.members(each.topic, signal) : http.poll(each.filters, { limit: 1 }, { signal });
-    return Promise.all(suspects.map((each) => errorOrNull(tryAlone(each))));
-  }
-  const middle = suspects.length >> 1;
-  const halves = [suspects.slice(0, middle), suspects.slice(middle)];
-  const tryTogether = (half) => errorOrNull(http.poll(filtersOf(half), { limit: 1 }, { signal, keepsGrants: true }));
-  const errors = await Promise.all(halves.map(tryTogether));
-  if (isWhole && errors.every(isAboutAccess)) await abortable(grants.replace(filtersOf(suspects)), signal);
-  const results = halves.map((half, index) =>
-    errors[index] instanceof RefusedError
-      ? searchUnlisted(context, half, signal, false)
-      : half.map(() => errors[index]),
-  );
-  return (await Promise.all(results)).flat();
+async function confirmListed(context, suspects, filters, signal) {
+  const error = await tryFilters(context.http, filters, signal);
+  if (error instanceof RefusedError && !error.problem.topics) return tryAlone(context, suspects, suspects, signal);
+  return blame(suspects, error?.problem?.topics ?? filters, error);
+}
+
+async function examineUnlisted(context, suspects, watchedRooms, signal) {
+  if (suspects.length <= fewSuspects) return tryAlone(context, suspects, suspects, signal);
+  const error = await tryFilters(context.http, filtersOf(suspects), signal);
+  if (!error) return tryAlone(context, suspects, watchedRooms, signal);
+  if (error.problem?.topics) return blame(suspects, error.problem.topics, error);
+  const isAboutToken = error instanceof AuthenticationError && context.token.current;
+  if (isAboutToken || !(error instanceof RefusedError)) return suspects.map(() => error);
+  return tryAlone(context, suspects, suspects, signal);
+}
+
+function tryAlone({ http }, suspects, tried, signal) {
+  const request = (each) =>
+    each instanceof Room ? errorOrNull(http.members(each.topic, signal)) : tryFilters(http, each.filters, signal);
+  return Promise.all(suspects.map((each) => (tried.includes(each) ? request(each) : null)));
 }
 
 // src/credentials.js

@@ -44,8 +44,8 @@ public protocol GrantCommands: AnyObject {
 
 extension GrantCommands {
   /// Presents the grants of one request. Throws the first problem; the other grants count nevertheless, unless many
-  /// are refused.
-  public func present(_ tokens: [Bytes], for client: Client) throws(Problem) {
+  /// are refused. The problem lists those of the request's `filters` that the client may then not read.
+  public func present(_ tokens: [Bytes], for client: Client, requesting filters: [Filter] = []) throws(Problem) {
     guard tokens.count <= RequestLimits.filters else {
       throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
     }
@@ -53,7 +53,12 @@ extension GrantCommands {
     for token in tokens where problems.count < RequestLimits.refusedGrants {
       do { try present(token, for: client) } catch { problems.append(error) }
     }
-    if let problem = problems.first { throw problem }
+    guard var problem = problems.first else { return }
+    // A client drops the filters in the list, so it must have none whose grant was not examined or could not be.
+    if problems.count < RequestLimits.refusedGrants, problems.allSatisfy(\.isAboutAccess) {
+      problem.refusedFilters = filters.filter { !client.allows(.subscribe, $0.bytes) }
+    }
+    throw problem
   }
 
   /// The same for a header or a property, in which commas separate the grants.

@@ -45,7 +45,7 @@ final class Events {
     try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     let body = request.body
     if method == .post || method == .query { try parameters.parseBody(body.bytes) }
-    try client.context.grants.present(parameters.grants, for: client)
+    try client.context.grants.present(parameters.grants, for: client, requesting: parameters.filters)
     let worker = try parameters.workerOptions()
     try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.

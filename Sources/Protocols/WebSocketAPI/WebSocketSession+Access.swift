@@ -97,5 +97,6 @@ extension OperationError {
   init(ofGrant problem: Problem) {
     self.init(problem, fallback: problem.kind == .unavailable ? "unavailable" : "too-many")
     if problem.kind == .forbidden || problem.kind == .unauthorized { code = "grant-refused" }
+    refusedFilters = problem.refusedFilters
   }
 }

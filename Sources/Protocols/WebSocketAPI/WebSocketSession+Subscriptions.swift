@@ -48,7 +48,7 @@ extension WebSocketSession: Subscriber {
     guard let id, !id.isEmpty else {
       return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses."))
     }
-    do { try edge.grants.present(parameters.grants, for: client) } catch {
+    do { try edge.grants.present(parameters.grants, for: client, requesting: parameters.filters) } catch {
       return sendError(client, OperationError(ofGrant: error), id: id)
     }
     guard worker(id) == nil else { return sendError(client, .idInUse, id: id) }

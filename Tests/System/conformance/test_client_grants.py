@@ -15,20 +15,23 @@ from harness.python_client import PATIENCE, Retries, tidings
 SECRET = secrets.token_hex(32)
 ADMIN = {"Authorization": f"Bearer {tidings.create_token(SECRET, 'root', expires_in=86_400)}"}
 
-# The function `grants` fails if it is asked for a topic in `broken`, and leaves out those in `taken`. The token allows what is below `own`.
+# The function `grants` fails if it is asked for a topic in `broken`, leaves out those in `taken`, and returns nonsense for those in `forged`. The token allows what is below `own`.
 PRELUDE = """
-  Object.assign(globalThis, { user, broken: new Set(), taken: new Set(), calls: [], failures: 0, heard: [], errors: [], warnings: [], socket: null });
+  Object.assign(globalThis, { user, broken: new Set(), taken: new Set(), forged: new Set(), calls: [], failures: 0, heard: [], errors: [], warnings: [], socket: null });
   globalThis.hear = ({ data }) => heard.push(data);
   globalThis.client = connect(url, {
     transports: [transport],
     token: () => (broken.has("token") ? Promise.reject(new Error("down")) : createToken(secret, user, { subscribe: `${user}/own/#`, publish: `${user}/own/out` })),
     onError: (error, refused) => (refused ? errors.push([error.name, ...error.topics]) : warnings.push(error.message)),
     WebSocket: class extends Socket { constructor(...options) { socket = super(...options); } },
-    grants(topics) {
+    async grants(topics) {
       calls.push(topics);
-      if (!topics.some((topic) => broken.has(topic))) return createGrants(secret, user, { publish: topics.filter((topic) => !taken.has(topic)) });
-      failures += 1;
-      throw new Error("status 500");
+      if (topics.some((topic) => broken.has(topic))) {
+        failures += 1;
+        throw new Error("status 500");
+      }
+      const grants = await createGrants(secret, user, { publish: topics.filter((topic) => !taken.has(topic)) });
+      return { ...grants, ...Object.fromEntries([...forged].map((topic) => [topic, "nonsense"])) };
     },
   });
   globalThis.all = ["kept", "lost"].map((name) => client.subscribe(`${user}/${name}`, hear));
@@ -138,6 +141,35 @@ class GrantTests(unittest.TestCase):
                 self.revoke(user, f"{user}/#")
                 js.until("sidebar.ended && client.status.state === 'closed'", PATIENCE)
                 self.assertEqual(js.evaluate("errors.slice(2).flatMap((error) => error.slice(1)).length"), 18)
+
+    def test_no_search(self):
+        """JavaScript: the loss of one room among 100 costs a few refusals, and bad grants end only their own rooms"""
+        for transport in ("sse", "longpoll"):
+            with self.subTest(transport):
+                user = f"hal-{transport}"
+                js = self.open(user, transport)
+                js.run("""
+                  all.push(...Array.from({ length: 98 }, (_, number) => client.subscribe(`${user}/${number}`, hear)));
+                  const send = fetch;
+                  globalThis.refusals = 0;
+                  globalThis.fetch = (...request) => send(...request).then((response) => ((refusals += response.status === 403), response));
+                """)
+                js.until("all.every(({ cursor }) => cursor) && client.status.state === 'connected'", PATIENCE)
+                js.run("taken.add(`${user}/lost`)")
+                self.revoke(user, f"{user}/lost")
+                js.until("errors.length === 1 && client.status.state === 'connected'", PATIENCE)
+                # The stream and the refused filter, each before and after the renewal of the credentials.
+                self.assertLessEqual(js.evaluate("refusals"), 4)
+
+                # The node stops examining grants after 16 bad ones.
+                js.run("for (let number = 0; number < 20; number++) forged.add(`${user}/${number}`)")
+                self.revoke(user, f"{user}/#")
+                js.until("errors.length >= 21 && client.status.state === 'connected'", PATIENCE)
+                self.node.publish(f"{user}/97", "kept", ADMIN)
+                js.until("heard.length > 0", PATIENCE)
+                self.assertCountEqual(
+                    js.evaluate("errors"), [["ForbiddenError", f"{user}/{name}"] for name in ("lost", *range(20))]
+                )
 
     def test_reported_failures(self):
         """JavaScript: each failure of `grants` or `token` reaches onError, and all that wait try again together"""

@@ -693,6 +693,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             client = library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
             subscription = client.subscribe(*owners, since="earliest", continues=True)
             self.assertEqual((subscription.texts(1), subscription.call("reported")), (["kept"], rooms[:1]))
+            self.assertEqual(len(refusals), 4)
 
         self.each(check, only=["python", "swift"])
 

@@ -206,6 +206,26 @@ def test_refused_filters(edge):
     assert socket.message("error").keys() == {"op", "id", "code", "detail"}
 
 
+def test_filters_of_bad_grants(edge):
+    """The refusal of bad grants lists their filters too, but never one whose grant the node has not examined"""
+    socket = connect(edge, "di")
+    for count, is_listed in ((1, True), (15, True), (16, False)):
+        bad = [f"bad/{number}" for number in range(count)]
+        request = {
+            "topics": [*bad, "good", "none"],
+            "grants": [*(grant("bob", topic) for topic in bad), grant("di", "good")],
+        }
+        expected = [*bad, "none"] if is_listed else None
+        for accept in ("application/json", "text/event-stream"):
+            status, _, answer = edge.request(
+                "POST", "/v1/events", json.dumps(request), headers("di") | {"Accept": accept}
+            )
+            assert (status, json.loads(answer).get("topics")) == (403, expected)
+        socket.send({"op": "subscribe", "id": "many", **request})
+        error = socket.message("error")
+        assert (error["code"], error.get("topics")) == ("grant-refused", expected)
+
+
 def test_bad_grants(cluster, edge):
     """Each bad grant gets a typed error with its reason, and the other subscription of the connection continues"""
     socket = connect(edge, "cy")

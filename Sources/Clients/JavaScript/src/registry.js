@@ -220,7 +220,7 @@ export class Registry {
     this.report(copyOf(error, { topics: lost }), subscription);
   }
 
-  /** A node of 0.3.0 does not list the refused filters, so this tries each alone. It can go in 0.5.0. */
+  /** A node lists no filters for a bad grant in a header, or for very many bad grants. So this tries each alone. */
   async #dropUnlisted(subscription, error) {
     const { filters, lifetime } = subscription;
     const refused = [];

@@ -67,7 +67,7 @@ class Poller:
         )
 
     async def try_each(self, filters: list[str], forever: bool) -> dict[str, ForbiddenError]:
-        """Returns the filters that are refused. A node does not list them if one of the grants is bad, or if it is 0.3.0."""
+        """Returns the filters that are refused. A node does not list them if very many grants are bad."""
         refusals = {}
         for filter in filters:
             body = {"topics": [filter], "limit": 1}

@@ -133,7 +133,7 @@ class AsyncSubscription:
         filters = self._inbox.filters
         if not self._on_refused or len(filters) == 1:
             return False
-        listed = {filter: _refusal_of(filter) for filter in filters if filter in error.topics}
+        listed = {filter: _refusal_of(filter, error) for filter in filters if filter in error.topics}
         refusals = listed or await self._poller.try_each(filters, forever)
         dropped = list(refusals)[: len(filters) - 1]
         for filter in dropped:
@@ -178,8 +178,10 @@ class AsyncSubscription:
         self._was_short = is_short
 
 
-def _refusal_of(filter: str) -> ForbiddenError:
-    """The text of the node's refusal names only the first of its filters."""
+def _refusal_of(filter: str, refusal: ForbiddenError) -> ForbiddenError:
+    """The text of the node's refusal is only about the first of its filters."""
+    if len(refusal.topics) == 1:
+        return refusal
     error = ForbiddenError(
         f"You may not subscribe to '{filter}'. Check the topic, the token and the node's access rules."
     )

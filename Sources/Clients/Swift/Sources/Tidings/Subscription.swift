@@ -191,7 +191,7 @@ public actor Subscription: AsyncSequence {
     let refusals =
       error.topics.isEmpty
       ? try await tryEachFilter(retriesForever: retriesForever)
-      : error.topics.map { ($0, TidingsError.refusal(of: $0)) }
+      : error.topics.map { ($0, error.refusal(of: $0)) }
     let count = query.topics.count
     for (filter, refusal) in refusals where query.topics.count > 1 {
       // Different topics can be equal as strings.
@@ -201,7 +201,7 @@ public actor Subscription: AsyncSequence {
     return query.topics.count < count
   }
 
-  /// Returns the filters that are refused. A node does not list them if one of the grants is bad, or if it is 0.3.0.
+  /// Returns the filters that are refused. A node does not list them if very many grants are bad.
   private func tryEachFilter(retriesForever: Bool) async throws -> [(String, TidingsError)] {
     var refusals: [(String, TidingsError)] = []
     for filter in query.topics {

@@ -74,8 +74,9 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     topics = problem?.topics ?? []
   }
 
-  /// The refusal of one filter. The text of the node's refusal names only the first of several.
-  static func refusal(of filter: String) -> TidingsError {
+  /// The refusal of one of its `topics`. The text of the node's refusal is only about the first of several.
+  func refusal(of filter: String) -> TidingsError {
+    if topics.count == 1 { return self }
     var error = TidingsError(
       .forbidden, "You may not subscribe to '\(filter)'. Check the topic, the token and the node's access rules.")
     error.status = 403
