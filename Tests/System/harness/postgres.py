@@ -12,6 +12,7 @@ import threading
 
 import psycopg
 
+from .certificates import write_self_signed
 from .node import BINARY, free_port, until
 
 PROGRAMS = max(pathlib.Path("/usr/lib/postgresql").glob("*/bin"), default=None)
@@ -127,28 +128,7 @@ def notice(node):
 def pooled(postgres):
     """Runs PgBouncer in transaction mode, with TLS. Yields the URL."""
     folder, port = postgres.folder, free_port()
-    subprocess.run(
-        [
-            "openssl",
-            "req",
-            "-x509",
-            "-newkey",
-            "ec",
-            "-pkeyopt",
-            "ec_paramgen_curve:P-256",
-            "-nodes",
-            "-subj",
-            "/CN=localhost",
-            "-keyout",
-            "key",
-            "-out",
-            "certificate",
-        ],
-        user=USER,
-        cwd=folder,
-        check=True,
-        capture_output=True,
-    )
+    write_self_signed(folder / "certificate", folder / "key", user=USER)
     (folder / "users").write_text(f'"shop" "{PASSWORD}"\n')
     (folder / "pgbouncer.ini").write_text(f"""[databases]
 shop = host={folder} port={postgres.port}

@@ -8,6 +8,7 @@ import signal
 import subprocess
 import tempfile
 
+from .certificates import write_self_signed
 from .node import ROOT, Node, free_port, until
 
 FILES = ROOT / "docs" / "proxies"
@@ -28,30 +29,7 @@ class Proxy:
         self.certificate = self.folder / "tidings.crt"
         self.key = self.folder / "tidings.key"
         pem = self.folder / "tidings.pem"
-        subprocess.run(
-            [
-                "openssl",
-                "req",
-                "-x509",
-                "-newkey",
-                "ec",
-                "-pkeyopt",
-                "ec_paramgen_curve:P-256",
-                "-nodes",
-                "-days",
-                "2",
-                "-subj",
-                "/CN=localhost",
-                "-addext",
-                "subjectAltName=DNS:localhost,IP:127.0.0.1",
-                "-keyout",
-                self.key,
-                "-out",
-                self.certificate,
-            ],
-            check=True,
-            capture_output=True,
-        )
+        write_self_signed(self.certificate, self.key)
         pem.write_bytes(self.certificate.read_bytes() + self.key.read_bytes())
         text = (FILES / self.file).read_text()
         behind = {

@@ -13,6 +13,7 @@ import tempfile
 import time
 import unittest
 
+from harness.certificates import write_self_signed
 from harness.node import BINARY, Node, free_port, until
 
 
@@ -361,28 +362,7 @@ class TLSTest(unittest.TestCase):
     def test_long_validity(self):
         """A certificate can be valid for centuries"""
         folder = self.copy()
-        subprocess.run(
-            [
-                "openssl",
-                "req",
-                "-x509",
-                "-newkey",
-                "ec",
-                "-pkeyopt",
-                "ec_paramgen_curve:P-256",
-                "-nodes",
-                "-days",
-                "200000",
-                "-subj",
-                "/CN=localhost",
-                "-keyout",
-                f"{folder}/node-key.pem",
-                "-out",
-                f"{folder}/node.pem",
-            ],
-            check=True,
-            capture_output=True,
-        )
+        write_self_signed(f"{folder}/node.pem", f"{folder}/node-key.pem", days=200_000)
         with SecureNode(folder) as node:
             self.assertEqual(node.get("/healthz")[0], 200)
 
