@@ -114,6 +114,19 @@ class RecoveryTests(NodeTest):
         self.assertEqual(next(changes).data, "first")
         self.assertRaisesRegex(TypeError, "must return a cursor", next, self.client.follow("here", lambda: None))
 
+    def test_hanging_load_without_deadline(self):
+        """Python: a load that hangs on the calling thread is reported, and its late result counts"""
+
+        def load():
+            until(lambda: self.retries.warnings, PATIENCE, "the warning")
+            return cursor
+
+        cursor = self.client.publish("slow", "loaded").cursor
+        self.client.publish("slow", "first")
+        with unittest.mock.patch("tidings._following.LOAD_TIMEOUT", 0.1):
+            self.assertEqual(next(self.client.follow("slow", load)).data, "first")
+        self.assertRegex(self.retries.warnings[0], "load function has not returned within 0.1 s.*load_timeout")
+
     def test_failing_on_retry(self):
         """Python: an on_retry function that raises is logged, and the request continues"""
 

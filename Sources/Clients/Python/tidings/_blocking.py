@@ -10,7 +10,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 from ._background import block_on
 from ._client import AsyncClient
-from ._following import RELOAD_PAUSE, PlainLoad, as_change, checked_cursor
+from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
 from ._messages import Gap, Message
 from ._publishing import Published
 from ._runs import START_WITHIN, Run
@@ -164,12 +164,12 @@ class Client:
         """Yields the messages after the state that `load` has fetched. See `AsyncClient.follow`.
 
         `load` runs on the calling thread, where a transaction or a connection of `sqlite3` needs it, and you get all its exceptions.
-        With `load_timeout`, it runs on a thread of its own, so that it can be called again if it hangs.
+        If it hangs, a warning is logged. With `load_timeout`, it runs on a thread of its own, so that it can be called again.
         """
         plain_load = PlainLoad(load)
         while True:
             if load_timeout is None:
-                subscription = self.subscribe(filters, cursor=checked_cursor(load()))
+                subscription = self.subscribe(filters, cursor=load_on_this_thread(load))
             else:
                 subscription = Subscription(
                     block_on(self._client._subscribe_after_load(filters, plain_load, load_timeout))

@@ -1,13 +1,14 @@
 """Starts a subscription after the state that the application has loaded."""
 
 import itertools
+import threading
 from collections.abc import Awaitable, Callable
 
 from ._callbacks import NETWORK_ERRORS, call, failure_of, within_deadline
 from ._errors import UnavailableError
 from ._messages import REVERTED, Gap, Message
 from ._subscription import AsyncSubscription
-from ._transport import Transport
+from ._transport import Transport, log
 
 LOAD_TIMEOUT = 30  # seconds after which `load` counts as failed, and is called again
 RELOAD_PAUSE = 1  # seconds before `follow` loads again, because the next cursor can have a gap too
@@ -33,6 +34,18 @@ class PlainLoad:
         self.is_overtaken = False
         cursor: str = await call(load, self._calls)
         return cursor
+
+
+def load_on_this_thread(load: Callable[[], str]) -> str:
+    """Nothing can interrupt the calling thread, so a `load` that hangs is only reported."""
+    warning = "The load function has not returned within %g s, and no messages arrive meanwhile. Pass load_timeout to have it repeated."
+    timer = threading.Timer(LOAD_TIMEOUT, log.warning, (warning, LOAD_TIMEOUT))
+    timer.daemon = True
+    timer.start()
+    try:
+        return checked_cursor(load())
+    finally:
+        timer.cancel()
 
 
 def as_change(item: Message | Gap) -> Message | None:
