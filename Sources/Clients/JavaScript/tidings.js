@@ -525,6 +525,7 @@ class HTTP {
   #grants;
   #isPathDoubtful = false;
   #probe = null;
+  #attempts = new Set(); // the scopes of the requests that are under way, and will be repeated if they fail
 
   constructor(origin, options, token, grants) {
     this.origin = origin;
@@ -576,13 +577,25 @@ class HTTP {
     for (let attempt = 0; ; attempt += 1) {
       throwIfAborted(signal);
       try {
-        return await withTimeout(request, { timeout: requestTimeout, late, signal });
+        const work = (workSignal) => this.attempt(request, workSignal);
+        return await withTimeout(work, { timeout: requestTimeout, late, signal });
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
         if (error instanceof RefusedError || Date.now() >= deadline) throw error;
         await pause(error.delay ?? backoff(attempt), signal);
       }
+    }
+  }
+
+  async attempt(request, signal) {
+    const scope = new Scope(signal);
+    this.#attempts.add(scope);
+    try {
+      return await abortable(request(scope.signal), scope.signal);
+    } finally {
+      this.#attempts.delete(scope);
+      scope.release();
     }
   }
 
@@ -612,6 +625,9 @@ class HTTP {
 
   doubtPath() {
     this.#isPathDoubtful = true;
+    for (const scope of this.#attempts) {
+      scope.afterTimeout(probeTimeout, () => scope.end(new Error("the node did not respond")));
+    }
   }
 
   #requestEvents(filters, ownParameters, accept, { signal, keepsGrants = false }) {
@@ -2236,13 +2252,17 @@ class Connection {
 
 // src/publishing.js
 
+const longestRetry = 540_000; // A node forgets an idempotency key after ten minutes.
+
 async function publishMessage(context, connection, topic, data, options) {
   const { key = randomKey(), signal } = options;
   throwIfAborted(signal);
   const message = encodeMessage(topic, data, { ...options, key });
   JSON.stringify(message);
   const scope = new Scope(signal);
-  scope.after(context.options.retryFor ?? defaultRetryFor, () => scope.end(new Error("no response in time")));
+  const retryFor = context.options.retryFor ?? defaultRetryFor;
+  const lastSafeAttempt = Date.now() + Math.max(retryFor, longestRetry);
+  scope.after(retryFor, () => scope.end(new Error("no response in time")));
   let outcome = "refused";
   let error;
   try {
@@ -2256,6 +2276,7 @@ async function publishMessage(context, connection, topic, data, options) {
         if (error instanceof RefusedError) break;
         if (error.outcome !== "refused") outcome = "unknown";
         await pause(error.delay ?? backoff(attempt), scope.signal);
+        if (outcome === "unknown" && Date.now() > lastSafeAttempt) break;
       }
     }
   } finally {
@@ -2277,7 +2298,7 @@ async function publishOnce(context, socketOf, message, signal) {
     if (!isAboutAccess(error) || !(token.isRenewable || grants.areUsed)) throw error;
   }
   throwIfAborted(signal);
-  return publishByRequest(context, message, signal);
+  return context.http.attempt((attempt) => publishByRequest(context, message, attempt), signal);
 }
 
 async function publishByRequest({ http, token, grants }, message, signal) {

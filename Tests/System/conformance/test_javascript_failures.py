@@ -187,6 +187,36 @@ class FailureTests(unittest.TestCase):
                 self.js.until("got.length > 0")
                 self.assertEqual(self.js.run("client.close(); return [got, loads]"), [["new"], 2])
 
+    def lose_next_response(self):
+        self.js.run("""
+          const send = fetch;
+          globalThis.isLost = false;
+          globalThis.fetch = (...request) => {
+            globalThis.fetch = send;
+            return send(...request).then(() => ((isLost = true), new Promise(() => {})));
+          };""")
+
+    def test_requests_on_a_dead_path(self):
+        """JavaScript: a publish and a history that were under way when the path died do not wait for their timeouts"""
+        self.js.run("open('sse')")
+        for call, expected in (("publish('dead', 'once')", "result.duplicate"), ("history('dead')", "result.length")):
+            self.lose_next_response()
+            self.js.run(f"globalThis.result = null; client.{call}.then((value) => (result = value))")
+            self.js.until("isLost")
+            self.js.run("client.checkConnection()")
+            self.js.until("result")  # A request's own timeout is 28 s or more.
+            self.assertEqual(self.js.evaluate(f"Number({expected})"), 1)
+
+    def test_sleep_during_publish(self):
+        """JavaScript: a publish that may be stored is not repeated after the node has forgotten its key"""
+        self.lose_next_response()
+        self.js.run("globalThis.result = open('sse').publish('forgotten', 'once').catch((error) => error)")
+        self.js.until("isLost")
+        self.js.run("const now = Date.now; Date.now = () => now() + 3_600_000; client.checkConnection()")
+        self.assertEqual(
+            self.js.evaluate("result.then(({ name, outcome }) => [name, outcome])"), ["UnavailableError", "unknown"]
+        )
+
     def test_crowd_wakes(self):
         """JavaScript: a thousand clients that find their sockets dead at the same moment spread their reconnects"""
         welcome = json.dumps(json.dumps({"op": "welcome", "heartbeat": 25_000}))

@@ -32,6 +32,7 @@ export class HTTP {
   #grants;
   #isPathDoubtful = false;
   #probe = null;
+  #attempts = new Set(); // the scopes of the requests that are under way, and will be repeated if they fail
 
   constructor(origin, options, token, grants) {
     this.origin = origin;
@@ -92,13 +93,26 @@ export class HTTP {
     for (let attempt = 0; ; attempt += 1) {
       throwIfAborted(signal);
       try {
-        return await withTimeout(request, { timeout: requestTimeout, late, signal });
+        const work = (workSignal) => this.attempt(request, workSignal);
+        return await withTimeout(work, { timeout: requestTimeout, late, signal });
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
         if (error instanceof RefusedError || Date.now() >= deadline) throw error;
         await pause(error.delay ?? backoff(attempt), signal);
       }
+    }
+  }
+
+  /** Runs `request(signal)` for a caller that repeats it. It fails early if the path may have died under it. */
+  async attempt(request, signal) {
+    const scope = new Scope(signal);
+    this.#attempts.add(scope);
+    try {
+      return await abortable(request(scope.signal), scope.signal);
+    } finally {
+      this.#attempts.delete(scope);
+      scope.release();
     }
   }
 
@@ -131,9 +145,12 @@ export class HTTP {
     }
   }
 
-  /** The connections that the platform keeps for further requests may be dead. The next request finds out first. */
+  /** The platform's connections may be dead. Requests under way must end soon, and the next one finds out first. */
   doubtPath() {
     this.#isPathDoubtful = true;
+    for (const scope of this.#attempts) {
+      scope.afterTimeout(probeTimeout, () => scope.end(new Error("the node did not respond")));
+    }
   }
 
   #requestEvents(filters, ownParameters, accept, { signal, keepsGrants = false }) {

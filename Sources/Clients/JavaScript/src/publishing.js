@@ -5,6 +5,8 @@ import { errorOf, isAboutAccess, RefusedError } from "./errors.js";
 import { defaultRetryFor } from "./http.js";
 import { abortable, backoff, pause, Scope, throwIfAborted } from "./time.js";
 
+const longestRetry = 540_000; // A node forgets an idempotency key after ten minutes.
+
 /** @param {Public.PublishOptions} options */
 export async function publishMessage(context, connection, topic, data, options) {
   const { key = randomKey(), signal } = options;
@@ -13,7 +15,9 @@ export async function publishMessage(context, connection, topic, data, options) 
   // Data that cannot be encoded must fail now, and not look like a failure of the network.
   JSON.stringify(message);
   const scope = new Scope(signal);
-  scope.after(context.options.retryFor ?? defaultRetryFor, () => scope.end(new Error("no response in time")));
+  const retryFor = context.options.retryFor ?? defaultRetryFor;
+  const lastSafeAttempt = Date.now() + Math.max(retryFor, longestRetry);
+  scope.after(retryFor, () => scope.end(new Error("no response in time")));
   let outcome = "refused";
   let error;
   try {
@@ -29,6 +33,8 @@ export async function publishMessage(context, connection, topic, data, options) 
         // If the connection breaks, it is unknown whether the message was stored.
         if (error.outcome !== "refused") outcome = "unknown";
         await pause(error.delay ?? backoff(attempt), scope.signal);
+        // Timers stand still while a device sleeps. A repeat after that could store the message twice.
+        if (outcome === "unknown" && Date.now() > lastSafeAttempt) break;
       }
     }
   } finally {
@@ -52,7 +58,7 @@ async function publishOnce(context, socketOf, message, signal) {
     if (!isAboutAccess(error) || !(token.isRenewable || grants.areUsed)) throw error;
   }
   throwIfAborted(signal);
-  return publishByRequest(context, message, signal);
+  return context.http.attempt((attempt) => publishByRequest(context, message, attempt), signal);
 }
 
 async function publishByRequest({ http, token, grants }, message, signal) {
