@@ -9,12 +9,17 @@ export interface ProviderStatus {
   readonly isSaved: boolean;
 }
 
+export interface ProviderError extends Error {
+  /** If the provider has removed a paste for which the node has no room: the whole document before that, as a Yjs update. */
+  readonly update?: Uint8Array;
+}
+
 export interface ProviderOptions {
   /** The most bytes in one message; 262,144 by default. The provider lowers it to what the node accepts. */
   pieceSize?: number;
   onStatus?(status: ProviderStatus): void;
   /** Reports refusals, a node that has been away for the client's `retryFor`, and values that are not valid. The default logs them. */
-  onError?(error: Error): void;
+  onError?(error: ProviderError): void;
 }
 
 /** Keeps a `Y.Doc` in the topics below `topic`, and in step with all other editors. */

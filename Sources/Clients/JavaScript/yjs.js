@@ -44,6 +44,8 @@ export class TidingsProvider {
   #waiters = []; // of `whenSynced`
   #ending = null; // why the provider receives nothing more
   #wasRefused = false; // the queue begins with an update that the node has refused
+  #pastes = []; // unsaved insertions that need pieces, as `{size, client, from, to}` with the clocks of their content
+  #wasOutgrown = false; // the node has stored the manifest of the latest update in pieces, but had no room for all
   #fullTimer = null;
   #isSnapshotting = false;
   #isDamaged = false; // Yjs has failed in the middle of an update
@@ -191,8 +193,10 @@ export class TidingsProvider {
     // Another provider, such as y-indexeddb, begins with the whole document. `#finishLoading` sends only what the node lacks of it.
     if (origin === this || (!local && !this.status.isLoaded)) return;
     if (this.#queue.push(update) > QUEUED_UPDATES) this.#queue = [Y.mergeUpdates(this.#queue)];
-    // A node that is full would only get the same pieces again, unless the edit has deleted something.
-    if (!this.#fullTimer || deleteSet.clients.size > 0) this.#save();
+    const hasDeleted = deleteSet.clients.size > 0;
+    if (local && !hasDeleted && update.length > this.#pieceSize) this.#pastes.push(pasteOf(update, this.doc.clientID));
+    // A node that is full would only get the same pieces again, unless the edit has deleted something or can replace a paste.
+    if (!this.#fullTimer || hasDeleted || (this.#wasOutgrown && this.#pastes.length > 0)) this.#save();
   };
 
   /** Stores one update at a time. The edits that are made meanwhile become the next one. */
@@ -202,15 +206,20 @@ export class TidingsProvider {
     this.#fullTimer = null;
     while (this.#queue.length > 0) {
       const update = this.#takeQueue();
+      const pastes = this.#pastes.length;
       this.#saving = update;
+      this.#wasOutgrown = false;
       this.#setStatus({ isSaved: false });
       try {
         await this.#append(update);
         this.#wasRefused = false;
+        this.#pastes.splice(0, pastes);
         if (!this.status.isLoaded) this.#savedWhileLoading.push(update);
       } catch (error) {
+        const isTooLarge = this.#wasRefused && this.#wasOutgrown;
         this.#wasRefused = true;
         this.#queue.unshift(update);
+        if (isTooLarge && this.#takeBackPaste(error)) continue;
         this.#queue = [this.#takeQueue()];
         // The user has deleted most of it while the client was still trying.
         if (this.#queue[0].length < update.length / 2) continue;
@@ -221,6 +230,25 @@ export class TidingsProvider {
     }
     this.#saving = null;
     this.#setStatus({ isSaved: true });
+  }
+
+  /**
+   * Deletes the largest paste if later edits wait for it, and returns whether it has. The node has refused it twice,
+   * although it had room for a small value, so this is no disk that is full for a moment.
+   */
+  #takeBackPaste(cause) {
+    if (this.#isDamaged || this.#ending) return false;
+    const [paste] = this.#pastes.sort((a, b) => b.size - a.size);
+    if (!paste || paste.to === Y.getState(this.doc.store, paste.client)) return false;
+    const update = Y.encodeStateAsUpdate(this.doc);
+    // Each paste is examined once, because that takes a copy of the document.
+    this.#pastes.shift();
+    if (!canDeleteAlone(paste, update)) return false;
+    this.#queue.push(deletionOf(paste));
+    Y.applyUpdate(this.doc, deletionOf(paste), this);
+    const message = `A large insertion was removed from the document, so that later edits can be saved. ${cause.message}`;
+    this.#fail(Object.assign(new Error(message, { cause }), { update }));
+    return true;
   }
 
   /** Later edits build on a refused one, so it cannot be left out. But its content can, once the user has deleted it. */
@@ -280,6 +308,7 @@ export class TidingsProvider {
       }
       return await this.#put(id, { pieces }, { type: MANIFEST, ifMatch: written.position });
     } catch (error) {
+      if (update === this.#saving) this.#wasOutgrown = isFull(error);
       // The pieces would use up the room that later edits need.
       if (!isAway(error)) await giveUp();
       throw error;
@@ -532,13 +561,40 @@ function withoutDeleted(update, doc) {
   return shorter.length < update.length ? shorter : update;
 }
 
-/** Returns whether an awareness update has one state, with this client ID. Both numbers begin it, seven bits to a byte. */
+/** Returns the size of an update, and the clocks between which a client has added its content. */
+function pasteOf(update, client) {
+  const { from, to } = Y.parseUpdateMeta(update);
+  return { size: update.length, client, from: from.get(client), to: to.get(client) };
+}
+
+/** Returns an update without content, which deletes one range of one client. */
+function deletionOf({ client, from, to }) {
+  return Uint8Array.from([0, 1, client, 1, from, to - from].flatMap(encodeNumber));
+}
+
+/** Returns whether a range still has content, and deleting it takes nothing else along, such as text typed into a pasted paragraph. */
+function canDeleteAlone(range, state) {
+  const copy = new Y.Doc();
+  Y.applyUpdate(copy, state);
+  let deleted = [];
+  copy.on("afterTransaction", ({ deleteSet }) => {
+    deleted = [...deleteSet.clients].flatMap(([client, items]) => items.map((item) => ({ client, ...item })));
+  });
+  Y.applyUpdate(copy, deletionOf(range));
+  const isInRange = ({ client, clock, len }) =>
+    client === range.client && clock >= range.from && clock + len <= range.to;
+  return deleted.length > 0 && deleted.every(isInRange);
+}
+
+/** Returns whether an awareness update has one state, with this client ID. Both numbers begin it. */
 function isStateOf(id, update) {
-  let rest = Number(id) >>> 0;
-  if (String(rest) !== id) return false;
-  const beginning = [1];
-  for (; rest >= 0x80; rest >>>= 7) beginning.push(0x80 | (rest & 0x7f));
-  return [...beginning, rest].every((byte, index) => update[index] === byte);
+  const client = Number(id) >>> 0;
+  return String(client) === id && [1, client].flatMap(encodeNumber).every((byte, index) => update[index] === byte);
+}
+
+/** Yjs writes a number with seven bits to a byte. */
+function encodeNumber(number) {
+  return number < 0x80 ? [number] : [0x80 | (number & 0x7f), ...encodeNumber(number >>> 7)];
 }
 
 /** Returns whether the node has no room, on its disk or in a quota. The last answer can be that of a WebSocket. */

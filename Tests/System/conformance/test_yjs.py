@@ -275,6 +275,55 @@ class YjsTests(unittest.TestCase):
         self.js.run("undo.undo(); await ann.type('After.')")
         self.assertEqual(self.stored_text(), "Before. After.")
 
+    def refuse_pieces(self):
+        """Ann's node has room for a few pieces. `refusalOf(edit)` returns the message with which an edit fails."""
+        self.start()
+        self.js.run("""
+          globalThis.ann = open(url, { pieceSize: 1024 });
+          await ann.type("Before. ");
+          globalThis.full = Object.assign(new Error("No room."), { name: "UnavailableError", problem: { status: 507 } });
+          ann.hold = (topic, data, options) => topic.endsWith("/3") && !isClear(topic, data, options) && Promise.reject(full);
+          globalThis.refusalOf = (edit) => (ann.doc.transact(edit), ann.provider.whenSynced().catch(({ message }) => message));
+          globalThis.append = (text) => () => ann.text.insert(ann.text.length, text);
+          globalThis.paste = "p".repeat(10_000);
+        """)
+
+    def test_typing_after_refused_paste(self):
+        """Yjs: a paste that does not fit is removed when later edits wait for it, and the application gets its content"""
+        self.refuse_pieces()
+        self.assertEqual(self.js.evaluate("refusalOf(append(paste))"), "No room.")
+        self.assertEqual(self.js.evaluate("refusalOf(() => {})"), "No room.")
+        self.assertRegex(self.js.evaluate("refusalOf(append('After.'))"), "insertion was removed.*No room")
+        self.js.run("await ann.type(' More.')")
+        self.assertEqual([self.stored_text(), self.js.evaluate("ann.text.toString()")], ["Before. After. More."] * 2)
+        self.assertEqual(len(self.values()), 1)
+        before = self.js.run(
+            "const doc = new Y.Doc(); Y.applyUpdate(doc, ann.errors.at(-1).update); return doc.getText().toString()"
+        )
+        self.assertEqual(before, f"Before. {'p' * 10_000}After.")
+
+    def test_pastes_that_stay(self):
+        """Yjs: a paste stays if the node has no room for anything, or if other content would be lost with it"""
+        cases = {
+            "a full disk": ("append(paste)", "() => ((ann.hold = () => Promise.reject(full)), append('!')())"),
+            "it has replaced text": ("() => (ann.text.delete(0, 6), append(paste)())", "append('!')"),
+            "it contains a later edit": (
+                "() => ann.doc.getArray('paragraphs').push([new Y.Text(paste)])",
+                "() => ann.doc.getArray('paragraphs').get(0).insert(0, '!')",
+            ),
+        }
+        for name, edits in cases.items():
+            with self.subTest(name):
+                self.refuse_pieces()
+                self.assertEqual([self.js.evaluate(f"refusalOf({edit})") for edit in edits], ["No room."] * 2)
+                loaded = self.js.run("""
+                  ann.hold = null;
+                  await ann.provider.whenSynced();
+                  const { doc, provider } = open(url);
+                  await provider.whenSynced();
+                  return JSON.stringify([doc.getText(), doc.getArray("paragraphs")]);""")
+                self.assertEqual((loaded.count("p"), loaded.count("!")), (10_000, 1))
+
     def test_full_user(self):
         """Yjs: an editor that reaches its limit in the middle of a paste is told, and leaves no piece behind"""
         secret = self.project / "limited.secret"
