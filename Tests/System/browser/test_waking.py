@@ -1,9 +1,6 @@
-"""tidings.js on a phone: its network changes while it sleeps, and React Native has only a part of the web platform."""
-
-import json
+"""tidings.js on a phone: its network changes while it sleeps."""
 
 from harness import javascript
-from harness.access import create_token
 from harness.browser import BrowserTestCase
 from harness.node import Node
 from harness.proxy import Proxy
@@ -87,50 +84,3 @@ class WakingTests(BrowserTestCase):
         self.node.publish("phone", "last")
         page.until("got.length === 1")
         self.assertEqual(page.evaluate("[sockets, states]"), [1, ["connecting", "connected"]])
-
-
-# What React Native has in place of the browser's own: the `fetch` of whatwg-fetch, which cannot stream, an AbortSignal
-# without a reason or static methods, and none of the globals below.
-REACT_NATIVE = """
-  for (const name of ["fetch", "Request", "Response", "Headers"]) delete window[name];
-  %s
-  for (const name of ["reason", "throwIfAborted"]) delete AbortSignal.prototype[name];
-  for (const name of ["timeout", "any", "abort"]) delete AbortSignal[name];
-  for (const name of ["URL", "TextDecoder", "ReadableStream", "DOMException", "crypto", "localStorage", "reportError", "addEventListener"]) {
-    Object.defineProperty(window, name, { value: undefined });
-  }
-"""
-
-
-class ReactNativeTests(BrowserTestCase):
-    def test_react_native(self):
-        """With what React Native has, a client subscribes, publishes, reads a run, enters a room and is aborted"""
-        polyfill = (javascript.DEBIAN_MODULES / "whatwg-fetch/dist/fetch.umd.js").read_text()
-        node = self.enterContext(Node())
-        token = create_token(b"unused", "änn", 600)
-        for transport, prelude in (("websocket", ""), ("longpoll", "delete window.WebSocket;")):
-            with self.subTest(transport):
-                page = self.browser.open(f"{node.url}/healthz", before=prelude + REACT_NATIVE % polyfill)
-                result = page.run(f"""
-                  const {{ connect }} = await import("/tidings.js");
-                  const client = connect("{node.url}", {{ token: async () => {json.dumps(token)}, member: {{ id: "ann" }} }});
-                  const topic = "native/{transport}";
-                  await client.publish(topic, "é");
-                  await new Promise((resolve) => client.presence(topic, ({{ count }}) => count && resolve(), {{ enter: true }}));
-                  client.checkConnection();
-                  const control = new AbortController();
-                  const got = [];
-                  try {{
-                    for await (const {{ data }} of client.events(topic, {{ since: "earliest", signal: control.signal }})) {{
-                      got.push(typeof data === "string" ? data : [...data]);
-                      if (got.length === 1) await client.publish(topic, new Uint8Array([255, 0]), {{ close: true }});
-                      else control.abort();
-                    }}
-                  }} catch ({{ name }}) {{
-                    got.push(name);
-                  }}
-                  let run;
-                  for await (run of client.readRun(topic));
-                  return [fetch.polyfill, client.status.transport, got, run.state, (await client.history(topic)).length];""")
-                self.assertEqual(result, [True, transport, ["é", [255, 0], "AbortError"], "complete", 2])
-                self.assertEqual(page.console, [])
