@@ -2,10 +2,22 @@
 
 import { useCallback, useEffect, useMemo, useRef, useState } from "react";
 
+/**
+ * What a hook returns, without what `useLive` adds.
+ * @template {(...parameters: any[]) => any} Hook
+ * @typedef {Omit<ReturnType<Hook>, "retry">} StateOf
+ */
+
 const defaultKeep = 1_000; // events that useSubscription returns by default
+/** @type {{data?: any, error?: Public.TidingsError}} */
+const noData = {};
+/** @type {StateOf<typeof Hooks.useSubscription<any>>} */
 const noEvents = { events: [], ended: false };
+/** @type {StateOf<typeof Hooks.usePresence<any>>} */
 const noMembers = { members: [], count: 0 };
+/** @type {StateOf<typeof Hooks.useHistory<any>>} */
 const noHistory = { events: [], hasOlder: false, isLoading: false, loadOlder: async () => {} };
+/** @type {Omit<StateOf<typeof Hooks.useRun>, "stop">} */
 const noRun = { text: "", pieces: [], state: "running" };
 
 /** If `token` or `grants` fails, the client tries again and tells its own `onError`, so that is no error of a hook. */
@@ -14,6 +26,10 @@ const ifRefused = (handler) => (error) => error.name !== "UnavailableError" && h
 /**
  * Runs `start(update, signal)` for a client and a target, and returns the state that it builds. The state belongs to one start, so that no render
  * shows that of an earlier topic or user.
+ * @template State
+ * @param {State} initial
+ * @param {(update: (change: Partial<State> | ((state: State) => Partial<State>)) => void, signal: AbortSignal) => void} start
+ * @returns {State & Hooks.Live}
  */
 function useLive(client, target, initial, start) {
   const [attempt, setAttempt] = useState(0);
@@ -35,7 +51,11 @@ function useLive(client, target, initial, start) {
   return { ...(live?.key === key ? live.state : initial), retry };
 }
 
-/** Returns a reference to the latest options, because a new callback must not start a new subscription. */
+/**
+ * Returns a reference to the latest options, because a new callback must not start a new subscription.
+ * @template Options
+ * @param {Options} options
+ */
 function useLatest(options) {
   const latest = useRef(options);
   useEffect(() => {
@@ -44,13 +64,14 @@ function useLatest(options) {
   return latest;
 }
 
+/** @type {typeof Hooks.useSubscription} */
 export function useSubscription(client, filters, options = {}) {
   const { cursor, since, last, retained } = options;
   const latest = useLatest(options);
   return useLive(client, filters && [filters, cursor, since, last, retained], noEvents, (update, signal) => {
     client.subscribe(
       filters,
-      (event) => {
+      (/** @type {Public.TidingsEvent<any>} */ event) => {
         const { keep = defaultKeep, onEvent } = latest.current;
         if (keep > 0) update(({ events }) => ({ events: [...events, event].slice(-keep) }));
         onEvent?.(event);
@@ -69,10 +90,12 @@ export function useSubscription(client, filters, options = {}) {
   });
 }
 
+/** @type {typeof Hooks.useLoaded} */
 export function useLoaded(client, filters, options) {
   const latest = useLatest(options);
-  return useLive(client, filters && [filters, options.key], {}, (update, signal) => {
-    client.subscribe(filters, (event) => update(({ data }) => ({ data: latest.current.apply(data, event) })), {
+  return useLive(client, filters && [filters, options.key], noData, (update, signal) => {
+    const apply = (event) => update(({ data }) => ({ data: latest.current.apply(data, event) }));
+    client.subscribe(filters, apply, {
       signal,
       loadTimeout: options.loadTimeout,
       load: async (context) => {
@@ -86,6 +109,7 @@ export function useLoaded(client, filters, options) {
   });
 }
 
+/** @type {typeof Hooks.useHistory} */
 export function useHistory(client, topic, { pageSize = 50 } = {}) {
   return useLive(client, topic && [topic, pageSize], noHistory, (update, signal) => {
     const history = new History((options) => client.history(topic, { ...options, signal }), pageSize, update);
@@ -210,10 +234,12 @@ class History {
 // A client watches a topic only once, so components share the room. Its users are `{update, enter}`.
 const usersOfRoom = new WeakMap();
 
+/** @type {typeof Hooks.usePresence} */
 export function usePresence(client, topic, { enter = false } = {}) {
   return useLive(client, topic && [topic, enter], noMembers, (update, signal) => {
     const list = (room) => ({ members: [...room.members.values()], count: room.count });
-    let room = client.rooms.get(topic);
+    // The rooms of a client are not public.
+    let room = /** @type {any} */ (client).rooms.get(topic);
     if (!usersOfRoom.has(room)) {
       const tellAll = (change) => usersOfRoom.get(room).forEach((user) => user.update(change));
       room = client.presence(topic, () => tellAll(list(room)), {
@@ -239,6 +265,7 @@ export function usePresence(client, topic, { enter = false } = {}) {
   });
 }
 
+/** @type {typeof Hooks.useRun} */
 export function useRun(client, topic, { timeout, startWithin } = {}) {
   const run = useLive(client, topic && [topic, String(timeout), String(startWithin)], noRun, async (update, signal) => {
     try {

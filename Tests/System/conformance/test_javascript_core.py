@@ -4,7 +4,7 @@ import pathlib
 import re
 import unittest
 
-from harness.javascript import PACKAGE, run
+from harness.javascript import DEBIAN_MODULES, PACKAGE, run
 
 
 class ModuleTests(unittest.TestCase):
@@ -17,8 +17,8 @@ class ModuleTests(unittest.TestCase):
         run(PACKAGE / "bundle", "--check")
 
     def test_declarations(self):
-        """JavaScript: the modules implement the declarations, and read no option that is not declared"""
-        run("tsc", "--project", PACKAGE / "src/jsconfig.json")
+        """JavaScript: the modules and the hooks implement the declarations, and read no option that is not declared"""
+        run("tsc", "--project", PACKAGE / "src/jsconfig.json", "--baseUrl", DEBIAN_MODULES / "@types")
 
     def test_layers(self):
         """JavaScript: the core imports only itself and has no clock, and a transport knows no subscription"""
