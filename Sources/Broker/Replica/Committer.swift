@@ -106,6 +106,7 @@ final class Committer {
         } catch { return error }
         let end = at + entry.length
         if hasFeeds, entry.kind == .record { feeds.offer(entry.topic, at: at..<end, of: bytes) }
+        if hasFeeds, entry.kind == .record, entry.isSilent { feeds.offer(silent: entry) }
         at = end
       }
       return nil

@@ -9,6 +9,8 @@ final class FeedService {
   private let role: ReplicaRole
   private let reader: ReplicaReader
   private var table = FeedTable()
+  /// The filters of the `GapMark`s among the offered records.
+  private var marked: [Filter] = []
 
   init(_ role: ReplicaRole, _ reader: ReplicaReader) {
     store = role.store
@@ -61,9 +63,23 @@ final class FeedService {
     table.offer(topic, at: range, of: batch)
   }
 
+  func offer(silent record: RecordView) { if let filter = GapMark.filter(in: record) { marked.append(filter) } }
+
   func endBatch(_ batch: Bytes) { table.endBatch(batch) }
 
+  /// A push cannot carry a gap, so no feed may pass a mark for its filters. The edge opens it again and reads what it
+  /// has missed, which begins with the gap.
+  private func endMarkedFeeds(into output: inout ReplicaOutput) {
+    for filter in exchange(&marked, with: []) {
+      for edge in table.edges(thatMayWant: filter) {
+        removeFeed(of: edge)
+        output.replies.append(AddressedReply(edge: edge, reply: .feedEnded(store.shard, .electing)))
+      }
+    }
+  }
+
   func pushOffered(into output: inout ReplicaOutput) {
+    if !marked.isEmpty { endMarkedFeeds(into: &output) }
     table.push(
       store.shard, upTo: store.committed, expired: store.state.expiry.expiredUpTo, counting: &store.counters,
       into: &output)

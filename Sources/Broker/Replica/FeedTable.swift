@@ -72,6 +72,13 @@ struct FeedTable {
     dead.append((index, FilterTrie.Sweep()))
   }
 
+  mutating func edges(thatMayWant filter: Filter) -> [EdgeReactorID] {
+    var matched: [UInt32] = []
+    if !filter.hasWildcard { filter.bytes.withUnsafeBytes { trie.match($0, into: &matched) } }
+    let candidates = filter.hasWildcard ? Array(feeds.indices) : Set(matched).sorted().map { Int($0) }
+    return candidates.filter { feeds[$0].filters > 0 }.map { feeds[$0].edge }
+  }
+
   var needsSweep: Bool { !dead.isEmpty }
 
   mutating func sweep(rows: Int) {
@@ -142,7 +149,8 @@ struct FeedTable {
     _ shard: ShardID, upTo committed: Offset, expired: Offset, counting counters: inout ReplicaCounters,
     into output: inout ReplicaOutput
   ) {
-    for number in pushing {
+    // A feed can have ended since its records were offered.
+    for number in pushing where feeds[Int(number)].filters > 0 {
       let index = Int(number)
       let pieces = feeds[index].pieces
       feeds[index].pieces = []

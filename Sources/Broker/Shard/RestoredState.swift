@@ -31,6 +31,7 @@ package struct RestoredState {
     for topic in source.visibility.deletedTopics.entries(after: .zero, upTo: source.applied) {
       state.visibility.deletedTopics.add(topic)
     }
+    state.gapMarks = source.gapMarks
   }
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.

@@ -28,15 +28,17 @@ public struct ScannedPage {
 /// The reader then sends the end of the log as `known`, and is not told of the same losses again. If it forgets that,
 /// it only gets the gap twice.
 extension ShardState {
-  /// No message after this offset has expired, or was deleted with its topic.
-  public var newestLoss: Offset { max(expiry.expiredUpTo, forgottenUpTo, visibility.deletedTopics.newest) }
+  /// No message after this offset has expired, or was deleted with its topic, and no `GapMark` follows it.
+  public var newestLoss: Offset {
+    max(expiry.expiredUpTo, forgottenUpTo, visibility.deletedTopics.newest, gapMarks.newest)
+  }
 
   /// The gap with which the page must begin. `trimmed` is set by a replica that lacks the beginning of the page,
   /// because it has freed a full disk without an entry in the log.
   public func gap(before page: ScannedPage, trimmedUpTo trimmed: Offset = .zero) -> ReadGap? {
     guard page.cursor < max(newestLoss, trimmed) else { return nil }
     var search = LossSearch(page, in: self)
-    let deleted = search.lastDeleted()
+    let deleted = zip(search.lastDeleted(), search.lastMarked()).map { max($0, $1) }
     var reason = ReadGap.Reason.deleted
     var named: [Filter] = []
     var lastLost = page.cursor
@@ -105,6 +107,8 @@ private struct LossSearch {
     }
     return found
   }
+
+  func lastMarked() -> [Offset] { state.gapMarks.newest(for: page.filters, after: max(page.cursor, known)) }
 
   /// The newest expired message of the filter's rules, if one of its own may be among them.
   mutating func lastExpired(matching filter: Filter) -> Offset {

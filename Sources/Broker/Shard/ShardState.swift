@@ -35,6 +35,7 @@ public struct ShardState {
   /// No removed topic had a message after this offset.
   var forgottenUpTo = Offset.zero
   var forgottenTopics = ForgottenTopics()
+  var gapMarks = GapMarks()
   private var keyName: [UInt8] = []
 
   /// What a topic that begins with a change takes in the `TopicTable`, besides its name.
@@ -89,6 +90,9 @@ public struct ShardState {
     leases.apply(record, &topics)
     if record.isSilent {
       nonMessages.append(offset)
+      if let filter = GapMark.filter(in: record) {
+        gapMarks.add(GapMarks.Entry(offset: offset, disguisedFilter: DeletedTopics.disguise(filter)))
+      }
     } else {
       topics.apply(record)
       messages += 1

@@ -147,6 +147,12 @@ public struct SnapshotDecoder: ~Copyable {
       while !reader.isAtEnd {
         state.forgottenTopics.add(ForgottenTopics.Entry(hash: try reader.u64(), last: Offset(try reader.u64())))
       }
+    case .gapMarks:
+      state.gapMarks.forgottenUpTo = Offset(try reader.u64())
+      while !reader.isAtEnd {
+        let offset = Offset(try reader.u64())
+        state.gapMarks.add(GapMarks.Entry(offset: offset, disguisedFilter: try Filter(reader.copiedField())))
+      }
     case .removal:
       guard let removal = MessageRemoval(offset: Offset(try reader.u64()), previous: Offset(try reader.u64())),
         state.visibility.add(removal)

@@ -41,6 +41,7 @@ public struct SnapshotEncoder {
       case .header:
         writeHeader(into: &buffer)
         writeDeletions(into: &buffer)
+        write(state.gapMarks, into: &buffer)
         SnapshotEncoder.writeItem(.expiry, into: &buffer) { $0.append(state.expiry.encodedWithinLimits()) }
         if let settings = state.settings {
           SnapshotEncoder.writeItem(.settings, into: &buffer) { $0.append(field: settings.bytes) }
@@ -185,6 +186,17 @@ public struct SnapshotEncoder {
       for entry in bucket {
         buffer.append(littleEndian: entry.hash)
         buffer.append(littleEndian: entry.last.value)
+      }
+    }
+  }
+
+  private func write(_ marks: GapMarks, into buffer: inout ByteBuffer) {
+    guard marks.newest > .zero else { return }
+    SnapshotEncoder.writeItem(.gapMarks, into: &buffer) { buffer in
+      buffer.append(littleEndian: marks.forgottenUpTo.value)
+      for entry in marks.entries {
+        buffer.append(littleEndian: entry.offset.value)
+        buffer.append(field: entry.disguisedFilter.bytes)
       }
     }
   }

@@ -17,6 +17,7 @@ internal import Core
 /// deposit      owner, u32 bytes, u64 offset; oldest first
 /// deleted      disguised name of a deleted topic, u64 offset of its last message, u64 offset of the deletion
 /// ended        u64 unknown up to, then u64 hash and u64 offset of each entry in one bucket of `ForgottenTopics`
+/// gapMarks     u64 forgotten up to, then u64 offset and disguised filter of each mark; only if there are any
 /// removal      u64 offset of a removed message, u64 offset of the one before
 /// incomplete   see IncompleteRequests; only if there are any
 /// key          u32 length and name, u64 offset, i64 time; oldest first
@@ -59,5 +60,6 @@ enum SnapshotFormat {
     case forgotten = 18
     case incomplete = 24
     case ended = 128
+    case gapMarks = 129
   }
 }

@@ -21,6 +21,7 @@ EXCUSED = {
     ),
     **dict.fromkeys(["file TIDEDIVG", "file TIDEDOUB"], "only a broken replica has it"),
     "snapshot item incomplete": "it needs a crash in the middle of one write",
+    "snapshot item gapMarks": "it needs a database that loses rows; the samples of snapshots have its bytes",
     "snapshot item forgotten": "it needs an edge that has published for ten minutes",
 }
 

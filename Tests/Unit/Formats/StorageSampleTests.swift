@@ -188,6 +188,8 @@ import Testing
     state.forgottenTopics.unknownUpTo = Offset(70)
     Bytes("a/b").withUnsafeBytes { state.forgottenTopics.add($0, endingAt: Offset(71)) }
     state.visibility.deletedTopics.add(.init(last: Offset(28), cause: Offset(29), disguisedName: Bytes("gone")))
+    state.gapMarks.forgottenUpTo = Offset(72)
+    state.gapMarks.add(GapMarks.Entry(offset: Offset(73), disguisedFilter: try Filter("a/#")))
     _ = state.visibility.add(MessageRemoval(offset: Offset(31), previous: Offset(30))!)
     let requests = Bytes(written: { buffer in
       buffer.append(littleEndian: UInt32(1))

@@ -139,6 +139,17 @@ final class PublishingService {
     batch.entries.append(entry)
   }
 
+  func enqueue(gapMark filter: Filter, in shard: ShardID, _ ticket: Ticket) {
+    let topic = GapMark.topic
+    let payload = filter.bytes
+    var mark = NewMessage(topic: topic.bytes, payload: payload.bytes)
+    mark.draft.flags = .noMessage
+    let entry = PublishEntry(ticket: ticket, length: mark.lengthWithoutKey + EdgeKey.length)
+    let batch = batch(for: shard, adding: entry.length, entry)
+    edgeKey.withNext { mark.encode(key: $0.bytes, into: &batch.records) }
+    batch.entries.append(entry)
+  }
+
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool {
     (batches[shard.index]?.records.count ?? 0) + bytes <= PublishBatch.maximumBytes
