@@ -52,6 +52,10 @@ public final class DatabaseSnapshot: Hashable, Sendable {
       && !openDistances.contains(end - stamp.transaction)
   }
 
+  /// Whether none of its messages can follow this one in their shard. The row was added after the snapshot, and a node
+  /// publishes the rows that it sees in the order of their numbers.
+  public func isPassed(by stamp: Stamp) -> Bool { stamp.source == source && stamp.row > lastRow }
+
   /// About how much memory it takes.
   public var weight: Int { 128 + text.utf8.count + 16 * openDistances.count }
 

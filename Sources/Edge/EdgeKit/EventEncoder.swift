@@ -19,6 +19,8 @@ public struct EventFormat: Hashable, Sendable {
     return format
   }
 
+  package var withoutSelection: EventFormat { EventFormat(index: index) }
+
   @inline(__always) package func includes(_ record: RecordView) -> Bool { selection?.accepts(record) ?? true }
 }
 
@@ -28,10 +30,17 @@ public final class MessageSelection: Hashable, Sendable {
   private let key: Bytes
   package let weight: Int
   package let accepts: @Sendable (RecordView) -> Bool
+  /// Whether it accepts all later messages of the record's shard. A subscriber drops a selection that has ended in all
+  /// its shards, and so shares the stream of others.
+  package let endsAt: @Sendable (RecordView) -> Bool
 
   /// Selections with the same `key` must accept the same messages. `weight` is their memory, which counts like that of
   /// filters.
-  public init(key: Bytes, weight: Int, accepts: @escaping @Sendable (RecordView) -> Bool) {
+  public init(
+    key: Bytes, weight: Int, endsAt: @escaping @Sendable (RecordView) -> Bool = { _ in false },
+    accepts: @escaping @Sendable (RecordView) -> Bool
+  ) {
+    self.endsAt = endsAt
     self.key = key
     self.weight = key.count + weight
     self.accepts = accepts

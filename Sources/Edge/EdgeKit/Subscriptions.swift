@@ -173,6 +173,8 @@ public final class PollResult {
   public package(set) var gap: SubscriptionGap?
   /// Whether all topics are closed, and the result contains their last messages.
   public package(set) var hasEnded = false
+  /// Whether the next poll needs no selection; see `MessageSelection.endsAt`.
+  public package(set) var hasSelectionEnded = false
   /// Whether a page came from a broker that is cut off.
   public package(set) var isBehind = false
   /// Whether the messages arrived while the poll was waiting.

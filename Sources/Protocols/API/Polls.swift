@@ -125,7 +125,7 @@ final class Polls {
     } else {
       var notes = Cursor(cluster: .blank)
       notes.setKnown(result.known, for: poll.cursor == nil ? result.filters : nil)
-      notes.seen = poll.seen
+      notes.seen = result.hasSelectionEnded ? nil : poll.seen
       var longer = ByteBuffer()
       longer.append(cursor)
       notes.writeNotes(into: &longer)

@@ -41,9 +41,12 @@ struct Loads {
     guard !all.isEmpty else { return format }
     let key = all.map { "\($0.seen.text)\0\($0.filters.map(\.description).joined(separator: "\0"))" }.joined(
       separator: "\0\0")
-    return format.selecting(
-      MessageSelection(key: Bytes(key), weight: all.reduce(0) { $0 + $1.seen.weight }) { [all] record in
+    let selection = MessageSelection(
+      key: Bytes(key), weight: all.reduce(0) { $0 + $1.seen.weight },
+      endsAt: { [all] record in all.allSatisfy { $0.seen.isPassed(by: record) } },
+      accepts: { [all] record in
         !all.contains { load in load.filters.contains { $0.matches(record.topic) } && load.seen.contains(record) }
       })
+    return format.selecting(selection)
   }
 }

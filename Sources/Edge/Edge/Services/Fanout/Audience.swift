@@ -42,6 +42,7 @@ final class Audience: Hashable {
     var own: OwnFilters?
     var emptySince: Instant?
     var hasResponsesDue = false
+    var shardsWithoutSelection: [ShardID] = []
 
     var isEmpty: Bool { waiters.isEmpty && readers.isEmpty && parkedReaders.isEmpty && own == nil }
   }
@@ -170,6 +171,14 @@ final class Audience: Hashable {
     get { others?.parkedOffsets }
     _modify { yield &makeOthers().parkedOffsets }
   }
+
+  /// The shards in which a message of the stream has ended the selection; see `MessageSelection.endsAt`.
+  var shardsWithoutSelection: [ShardID] {
+    get { others?.shardsWithoutSelection ?? [] }
+    _modify { yield &makeOthers().shardsWithoutSelection }
+  }
+
+  var hasSelectionEnded: Bool { !shardsWithoutSelection.isEmpty && shards.allSatisfy(shardsWithoutSelection.contains) }
 
   /// Since when the audience has no subscribers; nil while it has some.
   var emptySince: Instant? {

@@ -72,6 +72,15 @@ extension Fanout {
     return burst.audiencesToDetach.isEmpty
   }
 
+  /// An audience with filters of its own keeps its selection, because it shares no stream anyway.
+  @inline(never) func noteEndOfSelection(at record: RecordView, _ shard: ShardID, in audience: Audience) {
+    guard audience.own == nil else { return }
+    if !audience.shardsWithoutSelection.contains(shard), audience.format.selection?.endsAt(record) == true {
+      audience.shardsWithoutSelection.append(shard)
+    }
+    if !audience.isDirty, audience.hasSelectionEnded { audiencesToRecheck.append(audience) }
+  }
+
   func endSelecting() {
     if selections.message > 0 { selections = Selections(count: selections.count) }
   }

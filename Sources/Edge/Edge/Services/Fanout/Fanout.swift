@@ -47,7 +47,7 @@ final class Fanout {
   var audiencesToAnswer: [Int] = []
   /// Audiences whose readers can continue.
   var audiencesToWake: [Audience] = []
-  /// Audiences whose members may have received the last message of a subscription.
+  /// Audiences whose members may have received the last message of a subscription, or no longer need their selection.
   var audiencesToRecheck: [Audience] = []
   var burst: Burst
   /// The appends of a message with this many audiences cost no more than the message itself.
@@ -263,6 +263,7 @@ final class Fanout {
       let rendered = self[audience.format]
       if let closed, rendered.encoder.endsWithTopics, audience.has(closed) { audiencesToRecheck.append(audience) }
       guard selections.includes(record, in: audience) else { continue }
+      if audience.format.selection != nil { noteEndOfSelection(at: record, shard, in: audience) }
       let shards = audience.shards
       if audience.stream.isEmpty {
         audience.stream.begin(shards: shards.count, arena: &rendered.arena) {

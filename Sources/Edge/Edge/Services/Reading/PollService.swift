@@ -15,6 +15,8 @@ final class Poll {
   fileprivate var excerpt: StreamExcerpt?
   /// Whether it has waited for messages, and reads the rest of their burst.
   fileprivate(set) var receivesUnstored = false
+  /// The shards in which a message of the result has ended the selection.
+  fileprivate var shardsWithoutSelection: [ShardID] = []
   fileprivate let then: (Result<PollResult, ShardError>) -> Void
 
   init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
@@ -113,6 +115,9 @@ final class PollService: EdgeService, PollCommands {
     reader.limitReached = isTooLarge || (!isCurrent && result.count >= poll.limit)
     guard !reader.limitReached else { return false }
     append(record, shard, isCurrent: isCurrent, to: poll, connection)
+    if let selection = poll.format.selection, !poll.shardsWithoutSelection.contains(shard), selection.endsAt(record) {
+      poll.shardsWithoutSelection.append(shard)
+    }
     return true
   }
 
@@ -145,6 +150,9 @@ final class PollService: EdgeService, PollCommands {
     connection.stopReading()
     poll.result.positions = reader.positions
     poll.result.known = reader.known
+    if !poll.shardsWithoutSelection.isEmpty {
+      poll.result.hasSelectionEnded = reader.shards.allSatisfy(poll.shardsWithoutSelection.contains)
+    }
     if !poll.result.known.isEmpty { poll.result.filters = reader.filters }
     poll.result.valuesPosition = reader.valuesPosition
     poll.then(error.map { .failure($0) } ?? .success(poll.result))
@@ -276,6 +284,7 @@ final class PollService: EdgeService, PollCommands {
     result.count = audience.stream.messages(from: position)
     result.positions = zip(audience.shards, fanout.cursor(of: audience)).map { Position($0, $1) }
     result.hasEnded = fanout.areClosed(audience.filters)
+    result.hasSelectionEnded = audience.hasSelectionEnded
     result.isLive = true
     return result
   }

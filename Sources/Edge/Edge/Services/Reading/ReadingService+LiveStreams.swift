@@ -122,12 +122,15 @@ extension ReadingService {
       cursors[0].wantsNewest = connection.wantsNewest
     }
     for index in cursors.indices { cursors[index].isAnnounced = true }
-    let reader = Reader(goal: .subscribe(audience.format), cursors: cursors)
+    // A member that is behind reads earlier messages again, and still needs the selection for those.
+    let hasWholeStream = audience.members[connection.memberIndex].position == audience.stream.end
+    let format = hasWholeStream && audience.hasSelectionEnded ? audience.format.withoutSelection : audience.format
+    let reader = Reader(goal: .subscribe(format), cursors: cursors)
     reader.hasAnnouncedStart = true
     reader.hasOutput = true
     leaveAudience(connection)
     reader.storedCursor = exchange(&connection.storedCursor, with: nil)
-    start(reader, on: connection, format: audience.format)
+    start(reader, on: connection, format: format)
   }
 
   /// What a member has received, in the order of the audience's shards.
