@@ -98,6 +98,12 @@ CHECKS = {
         nightly="40",
         gate="2 --seed 4",
     ),
+    "postgres": Step(
+        "compares pages with their database, after failovers, recoveries, dumps and refused rows",
+        "Tests/Long/check_postgres.py",
+        nightly="10",
+        gate="1 --seed 2",
+    ),
     "seeds": Step(
         "simulates new clusters with failures",
         "Tests/Long/seeds",

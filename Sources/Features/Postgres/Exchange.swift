@@ -30,6 +30,17 @@ enum Exchange {
     let cursor: Cursor
     let stored: [Message]
     let refused: [(stamp: Bytes, reason: String)]
+    /// Those of `Reply.gaps` that are marked in the log.
+    var markedGaps: [String] = []
+    /// Whether messages after the old cursor are gone, so that nobody can tell whether the database has their rows. It
+    /// is only set in an unchecked run.
+    var hasMissedMessages = false
+    /// `Reply.uncheckedRun`, if the round has read the log to its end.
+    var checkedRun: String?
+
+    var changesDatabase: Bool {
+      !stored.isEmpty || !refused.isEmpty || checkedRun != nil || cursor.description != position.cursor
+    }
   }
 
   struct Row {
@@ -62,6 +73,10 @@ enum Exchange {
     let lagMilliseconds: Int
     /// Only if the request has asked for them.
     let counts: (waiting: Int, refused: Int)?
+    /// The topics whose pages must load again, and which no message can tell. `#` stands for all topics of the database.
+    var gaps: [String]
+    /// Set if the server has started or changed since a node last compared the database with the log.
+    let uncheckedRun: String?
   }
 
   /// Without an outcome, it asks for rows.
@@ -75,6 +90,11 @@ enum Exchange {
       json.member("round", outcome.position.round)
       json.member("from", orNull: outcome.position.cursor)
       json.member("cursor", outcome.cursor.description)
+      json.member("missed", outcome.hasMissedMessages)
+      json.member("checked", orNull: outcome.checkedRun)
+      json.array("gaps") { json in
+        for topic in outcome.markedGaps { json.member(nil, topic) }
+      }
       json.array("stored") { json in
         for message in outcome.stored {
           json.object {
@@ -129,6 +149,7 @@ enum Exchange {
     return Reply(
       source: source, position: Position(round: round, cursor: json["cursor"]?.string), rows: rows, hasMore: hasMore,
       lagMilliseconds: lag,
-      counts: json["waiting"]?.integer.map { (waiting: $0, refused: json["refused"]?.integer ?? 0) })
+      counts: json["waiting"]?.integer.map { (waiting: $0, refused: json["refused"]?.integer ?? 0) },
+      gaps: json["gaps"]?.array?.compactMap(\.string) ?? [], uncheckedRun: json["unchecked"]?.string)
   }
 }

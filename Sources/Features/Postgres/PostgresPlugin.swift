@@ -28,7 +28,10 @@ public struct PostgresPlugin: Plugin {
     let transport = registry.transport("postgres")
     // A node needs only one.
     let relay = registry.edge.id.value == 0 ? registry.add(Relay(registry, transport, urlFile: urlFile, filters)) : nil
-    if let relay { registry.statusChanged.append(relay.startIfNeeded) }
+    if let relay {
+      registry.statusChanged.append(relay.startIfNeeded)
+      registry.shardSplit.append { _, _ in relay.shardSplit() }
+    }
     registry.reports.append { Self.report(relay, into: &$0) }
   }
 

@@ -12,6 +12,8 @@ final class Relay: ClientProtocol {
   private static let pauseOfLoser = TimeSpan.milliseconds(250)
   /// How often the rows are counted. The cursor is then also brought up to date, so that retention does not pass it.
   private static let upkeepInterval = TimeSpan.seconds(5)
+  /// The edges that a gap concerns must open their feeds again, so a flood of refused rows must not cause one each.
+  private static let gapInterval = TimeSpan.seconds(5)
   /// A restart or a failover of the database does not make the cluster unhealthy.
   private static let longestUsualOutage = TimeSpan.seconds(10)
 
@@ -30,9 +32,10 @@ final class Relay: ClientProtocol {
   private var lastLookAt: Instant
   private var oldestRowAt: Instant?
   private var upkeepAt = Instant.zero
+  private var nextGapAt = Instant.zero
   private var failures = 0
   /// The first and the last call that has failed since the database last did all its work.
-  private var outage: (first: Instant, last: Instant)?
+  private var outage: ClosedRange<Instant>?
   /// False after a call that could not store its outcome. Calls that only read say nothing about that.
   private var canStore = true
 
@@ -53,7 +56,10 @@ final class Relay: ClientProtocol {
 
   var isUp: Bool { problem == nil }
   /// Whether somebody must act. If it is the cluster that refuses the rows, the status says so already.
-  var needsOperator: Bool { filters.isEmpty || outage.map { $0.last - $0.first >= Self.longestUsualOutage } == true }
+  var needsOperator: Bool {
+    guard let outage else { return filters.isEmpty }
+    return outage.upperBound - outage.lowerBound >= Self.longestUsualOutage
+  }
   /// It grows while the database or the cluster does not answer.
   var lagMilliseconds: Int { oldestRowAt.map { Int((edge.now - $0).milliseconds) } ?? 0 }
 
@@ -70,12 +76,21 @@ final class Relay: ClientProtocol {
     switch event {
     case .timer: call(began: edge.now, client)
     case .drain: client.close()
-    case .ended:
-      (self.client, round, outcome) = (nil, nil, nil)
-      (problem, outage, oldestRowAt) = ("the node is drained", nil, nil)
+    case .ended: stop()
     default: client.handleByDefault(event)
     }
   }
+
+  private func stop() {
+    client = nil
+    round = nil
+    outcome = nil
+    outage = nil
+    oldestRowAt = nil
+    problem = "the node is drained"
+  }
+
+  func shardSplit() { round?.shardSplit() }
 
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
     round?.publishFinished(number, shard, outcome)
@@ -95,7 +110,7 @@ final class Relay: ClientProtocol {
       guard self.client === client else { return }
       func fail(because reason: String) {
         if isStoring { canStore = false }
-        outage = (outage?.first ?? edge.now, edge.now)
+        outage = (outage?.lowerBound ?? edge.now)...edge.now
         upkeepAt = .zero
         retry(because: reason, client)
       }
@@ -106,7 +121,9 @@ final class Relay: ClientProtocol {
           canStore = true
           call(began: began, client)
         case .overtaken:
-          (canStore, problem, outage, oldestRowAt) = (true, nil, nil, nil)
+          canStore = true
+          noteOldestRow(age: nil)
+          noteSuccess()
           client.setTimer(after: Self.pauseOfLoser)
         case .blocked(let reason, let lag):
           // If the rows cannot be read, one may have waited since the last look at them.
@@ -120,6 +137,12 @@ final class Relay: ClientProtocol {
     }
   }
 
+  private func noteSuccess() {
+    problem = nil
+    outage = nil
+    failures = 0
+  }
+
   private func noteOldestRow(age milliseconds: Int?) {
     lastLookAt = edge.now
     oldestRowAt = milliseconds.map { edge.now + .milliseconds(-$0) }
@@ -131,19 +154,22 @@ final class Relay: ClientProtocol {
     counts = reply.counts ?? counts
     if !reply.hasMore { counts.waiting = reply.rows.count }
     if !reply.rows.isEmpty { lastRowAt = edge.now }
-    guard isUpkeep || !reply.rows.isEmpty else { return proceed(since: began, atOnce: reply.hasMore, client) }
+    var reply = reply
+    if edge.now < nextGapAt { reply.gaps = [] }
+    guard isUpkeep || !reply.rows.isEmpty || !reply.gaps.isEmpty || reply.uncheckedRun != nil else {
+      return proceed(since: began, atOnce: reply.hasMore, client)
+    }
     func fail(_ problem: Problem) { retry(because: "the cluster does not store its rows: \(problem.detail)", client) }
     do { round = try Round(reply, requestedAt: requestedAt, filters, client, authority) } catch { return fail(error) }
-    round?.start { [self] result in
+    round?.start { [self, reply] result in
       guard self.client === client, let ended = round.take() else { return }
       publishedCount += ended.publishedCount
       switch result {
       case .failure(let problem): fail(problem)
       case .success(let found):
         // An idle database is not written to.
-        if !found.stored.isEmpty || !found.refused.isEmpty || found.cursor.description != reply.position.cursor {
-          outcome = found
-        }
+        if found.changesDatabase { outcome = found }
+        if !found.markedGaps.isEmpty { nextGapAt = edge.now + Self.gapInterval }
         if !found.refused.isEmpty { upkeepAt = .zero }
         if let problem = ended.hindrance { return fail(problem) }
         proceed(since: began, atOnce: reply.hasMore, client)
@@ -152,7 +178,7 @@ final class Relay: ClientProtocol {
   }
 
   private func proceed(since began: Instant, atOnce: Bool, _ client: Client) {
-    if canStore || outcome == nil { (problem, outage, failures) = (nil, nil, 0) }
+    if canStore || outcome == nil { noteSuccess() }
     let quiet = TimeSpan.milliseconds((edge.now - lastRowAt).milliseconds / Self.quietDivisor)
     let interval = min(max(quiet, Self.shortestInterval), Self.longestInterval)
     client.setTimer(after: atOnce ? .zero : max(.zero, began + interval - edge.now))

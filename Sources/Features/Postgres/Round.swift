@@ -5,7 +5,7 @@ internal import ShardAPI
 /// Brings some rows into the log.
 ///
 /// ```
-///   read the log from the stored cursor ─▶ publish the rows that it lacks ─▶ read on to its end ─▶ Outcome
+///   read the log from the stored cursor ─▶ mark gaps ─▶ publish the rows that it lacks ─▶ read on to its end ─▶ Outcome
 /// ```
 ///
 /// The cursor passes only what was read, and the rows of all that was read are deleted with it. So a row that is still in
@@ -33,6 +33,10 @@ final class Round {
   private var refused: [(stamp: Bytes, reason: String)] = []
   /// By the number of the publish. For lookups only.
   private var unanswered: [UInt32: Exchange.Row] = [:]
+  private var unansweredMarks: Set<UInt32> = []
+  private var markedGaps: [String] = []
+  private var hasMissedMessages = false
+  private var hasReadToEnd = false
   private var newest: [Position] = []
   private(set) var publishedCount = 0
   /// Why some rows must wait for another round.
@@ -61,12 +65,14 @@ final class Round {
     // Nothing is published before the database has a cursor that precedes it.
     let hasCursor = offsets[0] != nil
     readLog(mayStop: true) { [self] in
-      guard hasCursor, stored.count < Self.mostFound, client.context.now - requestedAt < Self.longestAge else {
-        return finish()
-      }
-      publishRows()
+      hasReadToEnd = stored.count < Self.mostFound
+      guard hasCursor, hasReadToEnd else { return finish() }
+      markGaps()
     }
   }
+
+  /// The marks that are on their way get no result.
+  func shardSplit() { if !unansweredMarks.isEmpty { fail(Problem(.split)) } }
 
   private func fail(_ problem: Problem) { then.take()?(.failure(problem)) }
 
@@ -76,7 +82,10 @@ final class Round {
     // A leader that was replaced can have answered the read.
     guard newest.allSatisfy({ $0.offset <= positions[$0.shard.index].offset }) else { return fail(Problem(.electing)) }
     let cursor = Cursor(cluster: client.context.settings.cluster, positions: map.cursorPositions(positions))
-    then.take()?(.success(Exchange.Outcome(position: reply.position, cursor: cursor, stored: stored, refused: refused)))
+    let outcome = Exchange.Outcome(
+      position: reply.position, cursor: cursor, stored: stored, refused: refused, markedGaps: markedGaps,
+      hasMissedMessages: hasMissedMessages, checkedRun: hasReadToEnd ? reply.uncheckedRun : nil)
+    then.take()?(.success(outcome))
   }
 
   private func noteStored(_ stamp: Bytes, _ topic: Bytes, isRetained: Bool) {
@@ -98,27 +107,59 @@ final class Round {
   }
 
   private func read(_ shard: ShardID, upTo end: Offset?, mayStop: Bool, then: @escaping () -> Void) {
-    let start = offsets[shard.index].map(ReadStart.after) ?? .latest
-    let request = ReadRequest(filters: filters, start: start, maximumBytes: Self.pageBytes, known: Offset(.max))
+    // Within one run, the database loses nothing, so it does not matter which messages are gone. The same holds for those
+    // of this round, and its own marks are no loss.
+    let known = reply.uncheckedRun == nil || hasReadToEnd ? Offset(.max) : .zero
+    read(from: offsets[shard.index].map(ReadStart.after) ?? .latest, in: shard, known: known) { [self] page in
+      let end = min(end ?? page.committed, page.committed)
+      // Before a split, a cursor cannot be at different offsets in the two halves.
+      let earliestStop = mayStop ? map.lastSharedOffset(of: shard) : Offset(.max)
+      readValues(missingIn: page, of: shard, earliestStop: earliestStop) { [self] values, upTo in
+        // The database takes the last retained message of a topic for its value.
+        for piece in page.pieces + values { examine(piece, upTo: upTo) }
+        offsets[shard.index] = upTo
+        let isEnough = stored.count >= Self.mostFound && upTo >= earliestStop
+        if upTo >= end || isEnough { then() } else { read(shard, upTo: end, mayStop: mayStop, then: then) }
+      }
+    }
+  }
+
+  /// A current value outlasts its message, and the database can have lost its row too. `then` gets the values that were
+  /// set within the page, and the offset up to which they are complete.
+  private func readValues(
+    missingIn page: ReadReply.Page, of shard: ShardID, earliestStop: Offset, then: @escaping ([Bytes], Offset) -> Void
+  ) {
+    guard let gap = page.gap else { return then([], page.upTo) }
+    hasMissedMessages = true
+    func readMore(after start: Offset, besides found: [Bytes], count: Int) {
+      guard start < page.upTo else { return then(found, page.upTo) }
+      guard count < Self.mostFound || start < earliestStop else { return then(found, start) }
+      read(from: .values(after: start, upTo: page.upTo), in: shard) { values in
+        let offsets = values.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
+        let next = values.hasMoreValues ? offsets.last ?? page.upTo : page.upTo
+        readMore(after: next, besides: found + values.pieces, count: count + offsets.count)
+      }
+    }
+    readMore(after: gap.from, besides: [], count: 0)
+  }
+
+  private func read(
+    from start: ReadStart, in shard: ShardID, known: Offset = .zero, then: @escaping (ReadReply.Page) -> Void
+  ) {
+    let request = ReadRequest(filters: filters, start: start, maximumBytes: Self.pageBytes, known: known)
     client.read(request, from: shard) { [self] result in
       guard self.then != nil else { return }
       switch result {
       case .failure(let problem): fail(problem)
       case .success(let page) where page.isBehind: fail(Problem(.electing))
-      case .success(let page):
-        page.pieces.forEach(examine)
-        offsets[shard.index] = page.upTo
-        let end = min(end ?? page.committed, page.committed)
-        // Before a split, a cursor cannot be at different offsets in the two halves.
-        let isEnough = mayStop && stored.count >= Self.mostFound && page.upTo >= map.lastSharedOffset(of: shard)
-        if page.upTo >= end || isEnough { then() } else { read(shard, upTo: end, mayStop: mayStop, then: then) }
+      case .success(let page): then(page)
       }
     }
   }
 
-  private func examine(_ piece: Bytes) {
+  private func examine(_ piece: Bytes, upTo end: Offset) {
     piece.withUnsafeBytes { bytes in
-      for record in RecordSequence(trusting: bytes) where MessageProperties.areIn(record) {
+      for record in RecordSequence(trusting: bytes) where record.offset <= end && MessageProperties.areIn(record) {
         guard let stamp = MessageProperties(record)[DatabaseSnapshot.Stamp.property],
           let source = DatabaseSnapshot.Stamp(stamp)?.source, Exchange.database(of: source) == reply.source
         else { continue }
@@ -127,14 +168,42 @@ final class Round {
     }
   }
 
+  // MARK: Marking gaps
+
+  /// The marks follow all messages that the database has lost. So a page that has loaded meanwhile, and got those, is
+  /// told too.
+  private func markGaps() {
+    guard client.context.shardMap.count == map.count else { return fail(Problem(.split)) }
+    for text in reply.gaps {
+      for filter in (try? Topic(text)).map({ [Filter($0)] }) ?? filters {
+        for shard in map.shards(of: filter) {
+          unansweredMarks.insert(authority.markGap(for: filter, in: shard, by: client))
+        }
+      }
+    }
+    if unansweredMarks.isEmpty { publishRows() }
+  }
+
+  private func markFinished(_ shard: ShardID, _ outcome: PublishResult.Outcome) {
+    switch outcome {
+    case .refused(let error): return fail(Problem(error))
+    case .accepted(let offset, _), .duplicate(let offset, _): newest.append(Position(shard, offset))
+    }
+    guard unansweredMarks.isEmpty else { return }
+    markedGaps = reply.gaps
+    publishRows()
+  }
+
   // MARK: Publishing
 
   /// The rows of a shard go into one batch. A refusal that can pass concerns all of it, so no row overtakes another.
   private func publishRows() {
     let edge = client.context
     guard edge.shardMap.count == map.count else { return fail(Problem(.split)) }
-    var (begun, full) = (Set<ShardID>(), Set<ShardID>())
-    for row in reply.rows where !storedStamps.contains(row.stamp) {
+    let rows = edge.now - requestedAt < Self.longestAge ? reply.rows : []
+    var begun = Set<ShardID>()
+    var full = Set<ShardID>()
+    for row in rows where !storedStamps.contains(row.stamp) {
       let shard = edge.shard(of: row.topic)
       let fits = edge.hasRoom(for: row.data.count + RecordLayout.longestProperties + 4096, in: shard)
       guard !full.contains(shard), fits || !begun.contains(shard) else {
@@ -144,7 +213,8 @@ final class Round {
       begun.insert(shard)
       do { try publish(row) } catch { refused.append((row.stamp, error.detail)) }
     }
-    if unanswered.isEmpty { finish() }
+    guard unanswered.isEmpty else { return }
+    if markedGaps.isEmpty { finish() } else { readToEnd() }
   }
 
   private func publish(_ row: Exchange.Row) throws(Problem) {
@@ -158,7 +228,10 @@ final class Round {
     for (name, value) in row.properties { try properties.add(name, value) }
     properties.pairs.append((Bytes(DatabaseSnapshot.Stamp.property.description), row.stamp))
     try properties.validate()
-    let (topic, type, key, data) = (row.topic, row.type, row.stamp, row.data)
+    let topic = row.topic
+    let type = row.type
+    let key = row.stamp
+    let data = row.data
     let contentType = Bytes(data.isEmpty ? "" : "application/json")
     var message = NewMessage(
       topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, key: key.bytes, payload: data.bytes)
@@ -172,6 +245,7 @@ final class Round {
   }
 
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome) {
+    if unansweredMarks.remove(number) != nil { return markFinished(shard, outcome) }
     guard let row = unanswered.removeValue(forKey: number) else { return }
     switch outcome {
     case .accepted(let offset, _), .duplicate(let offset, _):
@@ -187,9 +261,12 @@ final class Round {
       default: hindrance = Problem(error)
       }
     }
-    guard unanswered.isEmpty else { return }
-    // It may have been refused here, and stored by another node.
+    if unanswered.isEmpty { readToEnd() }
+  }
+
+  private func readToEnd() {
     readLog(mayStop: false) { [self] in
+      // A row may have been refused here, and stored by another node.
       refused.removeAll { storedStamps.contains($0.stamp) }
       finish()
     }

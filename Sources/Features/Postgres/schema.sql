@@ -40,6 +40,18 @@ DO $$ BEGIN
     CREATE TABLE tidings.drain (epoch integer PRIMARY KEY, writers text[] NOT NULL, is_done boolean NOT NULL);
   END IF;
 
+  -- The topics whose pages must load again, and which no message can tell. '#' stands for all. A node gives them a gap.
+  IF to_regclass('tidings.gaps') IS NULL THEN CREATE TABLE tidings.gaps (topic text COLLATE "C" PRIMARY KEY); END IF;
+
+  -- One row: the server at the last check. It travels with the data, so a new server can tell what may have been left behind.
+  IF to_regclass('tidings.server') IS NULL THEN
+    CREATE TABLE tidings.server (origin text, timeline text, is_synchronous boolean NOT NULL, unsafe_commits bigint NOT NULL);
+  END IF;
+  -- One row: the run that a node has checked. An unlogged table is empty after a crash, and on a promoted standby.
+  IF to_regclass('tidings.checked') IS NULL THEN CREATE UNLOGGED TABLE tidings.checked (run text PRIMARY KEY); END IF;
+  -- Counts the messages of transactions that do not wait for their commit to be safe. A sequence makes nobody wait.
+  IF to_regclass('tidings.unsafe_commits') IS NULL THEN CREATE SEQUENCE tidings.unsafe_commits; END IF;
+
   -- The messages that are not in the log yet. A vacuum that shortened the table would make the application wait.
   IF to_regclass('tidings.outbox') IS NULL THEN
     CREATE TABLE tidings.outbox (
@@ -96,6 +108,7 @@ BEGIN
     INTO problem FROM jsonb_each_text(properties) HAVING count(*) > 256 OR bool_or(key || value ~ '[[:cntrl:]]' OR key ~ '^tidings-');
   END IF;
   IF problem IS NOT NULL THEN RAISE invalid_parameter_value USING MESSAGE = 'tidings.publish: ' || problem; END IF;
+  IF current_setting('synchronous_commit') IN ('off', 'local') THEN PERFORM nextval('tidings.unsafe_commits'); END IF;
   INSERT INTO tidings.outbox (nonce, topic, data, type, retain, properties, bytes)
   VALUES (-tidings.epoch(), topic, content, type, coalesce(retain, false), properties, size + octet_length(topic) + coalesce(octet_length(properties::text), 0));
 END $$;
@@ -112,6 +125,57 @@ BEGIN
     topics := topics || failure.topic;
   END LOOP;
   INSERT INTO tidings.outbox (topic, type) SELECT DISTINCT unnest(topics), 'tidings.reverted';
+END $$;
+
+-- Gives a gap to all pages of the database.
+CREATE OR REPLACE FUNCTION tidings.reload_pages() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
+  INSERT INTO tidings.gaps VALUES ('#') ON CONFLICT DO NOTHING
+$$;
+
+-- Differs in a copy within the same server, which needs no start.
+CREATE OR REPLACE FUNCTION tidings.place() RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN (SELECT oid FROM pg_database WHERE datname = current_database()) || '-' || to_regclass('tidings.outbox')::oid;
+END $$;
+
+-- While this stays the same and the server does not crash, no committed transaction is lost, and `tidings.server` is true.
+CREATE OR REPLACE FUNCTION tidings.run() RETURNS text LANGUAGE plpgsql STABLE AS $$
+BEGIN
+  RETURN tidings.epoch() || '-' || tidings.place() || '-' || (current_setting('synchronous_standby_names') <> '');
+END $$;
+
+CREATE OR REPLACE FUNCTION tidings.present_server() RETURNS tidings.server LANGUAGE plpgsql AS $$
+DECLARE
+  present tidings.server;
+BEGIN
+  present.is_synchronous := current_setting('synchronous_standby_names') <> '';
+  present.unsafe_commits := (SELECT last_value + is_called::integer FROM tidings.unsafe_commits);
+  present.origin := (SELECT system_identifier FROM pg_control_system()) || '-' || tidings.place();
+  present.timeline := left(pg_walfile_name(pg_current_wal_lsn()), 8);
+  RETURN present;
+EXCEPTION WHEN insufficient_privilege OR feature_not_supported OR object_not_in_prerequisite_state THEN
+  -- A hosted service can hide these. Then each start counts as a loss.
+  RETURN present;
+END $$;
+
+-- A page can have loaded a transaction that no node has seen, and then nothing says which topics it had. So all pages load
+-- again, unless the new run has every commit of the last one: after a restart, or on a standby that commits have waited for.
+CREATE OR REPLACE FUNCTION tidings.check_run() RETURNS void LANGUAGE plpgsql AS $$
+DECLARE
+  present tidings.server := tidings.present_server();
+  former tidings.server := (SELECT each FROM tidings.server AS each);
+  has_crashed boolean := NOT EXISTS (SELECT FROM tidings.checked);
+  -- A recovery from an archive also begins a timeline, but receives nothing.
+  has_safe_commits boolean := present.origin = former.origin
+    AND (present.timeline = former.timeline OR (former.is_synchronous AND pg_last_wal_receive_lsn() IS NOT NULL));
+BEGIN
+  IF has_safe_commits IS NOT TRUE OR (has_crashed AND present.unsafe_commits <> former.unsafe_commits) THEN
+    PERFORM tidings.reload_pages();
+  END IF;
+  DELETE FROM tidings.server;
+  INSERT INTO tidings.server SELECT (present).*;
+  DELETE FROM tidings.checked;
+  INSERT INTO tidings.checked VALUES (tidings.run());
 END $$;
 
 -- The ranges of the transactions that have ended since that snapshot, without `high`. An index also has the rows of open
@@ -253,6 +317,8 @@ BEGIN
   -- Otherwise a node could replace the row meanwhile, and the update would find none.
   LOCK tidings.position IN EXCLUSIVE MODE;
   UPDATE tidings.position SET cursor = cluster WHERE (cursor LIKE 'v1~' || cluster || '%') IS NOT TRUE;
+  -- A cluster that takes the database back has pages that lack what the other one has got.
+  IF FOUND THEN PERFORM tidings.reload_pages(); END IF;
 END $$;
 
 -- Raises an error unless that cluster may take the rows.
@@ -279,8 +345,10 @@ BEGIN
   IF NOT FOUND THEN RETURN false; END IF;
   -- After a dump, `since` has the numbers of another server, and cannot say where to look.
   IF NOT EXISTS (SELECT FROM tidings.drain WHERE epoch = tidings.epoch()) THEN place.first := 0; END IF;
-  -- If a crash undoes this, the next round finds the messages in the log.
-  IF request->'stored' <> '[]' THEN PERFORM set_config('synchronous_commit', 'off', true); END IF;
+  -- If a crash undoes this, the next round finds the messages in the log. A gap would be repeated.
+  IF request->'stored' <> '[]' AND request->'gaps'->0 IS NULL THEN PERFORM set_config('synchronous_commit', 'off', true); END IF;
+  DELETE FROM tidings.gaps WHERE topic = ANY (ARRAY(SELECT jsonb_array_elements_text(request->'gaps')));
+  IF request->>'checked' = tidings.run() THEN PERFORM tidings.check_run(); END IF;
   WITH stored AS (
       SELECT * FROM ROWS FROM (jsonb_to_recordset(request->'stored') AS (stamp text, topic text, retain boolean)) WITH ORDINALITY),
     refused AS (SELECT * FROM jsonb_to_recordset(request->'refused') AS each(stamp text, reason text)),
@@ -294,6 +362,12 @@ BEGIN
       RETURNING topic, retain),
     -- A message without a row is from a transaction that the database has lost, in a failover or a restore.
     lost AS (SELECT * FROM stored WHERE stamp NOT IN (SELECT stamp FROM deleted) AND split_part(stamp, '-', 2) <> '0'),
+    -- A topic can refuse the announcement too. And if any transaction is lost, or may be, so can others that no node has seen.
+    gaps AS (
+      INSERT INTO tidings.gaps
+      SELECT topic FROM deleted JOIN refused USING (stamp) WHERE type = 'tidings.reverted'
+      UNION SELECT '#' WHERE request->'missed' = 'true' OR EXISTS (SELECT FROM lost)
+      ON CONFLICT DO NOTHING),
     wrong_values AS (
       SELECT topic FROM lost WHERE ordinality IN (SELECT max(ordinality) FROM stored WHERE retain GROUP BY topic)
       UNION SELECT topic FROM failed WHERE retain)
@@ -330,6 +404,8 @@ BEGIN
       'rows', (SELECT coalesce(json_agg(json_build_array(
         tidings.stamp(source, message), (message).topic, (message).type, (message).data, (message).retain,
         (SELECT json_agg(json_build_array(key, value)) FROM jsonb_each_text((message).properties))) ORDER BY id), '[]') FROM taken),
+      'gaps', ARRAY(SELECT topic FROM tidings.gaps ORDER BY topic LIMIT 100),
+      'unchecked', (SELECT present FROM tidings.run() AS present WHERE NOT EXISTS (SELECT FROM tidings.checked WHERE run = present)),
       'more', cardinality(ids) = most OR cardinality(ids) > (SELECT count(*) FROM taken),
       'lag', (SELECT tidings.milliseconds_since(min(created)) FROM taken),
       'waiting', CASE WHEN counts THEN (SELECT count(*) FROM tidings.outbox WHERE id >= first) + (SELECT count(*) FROM tidings.late(latest)) END,
@@ -384,6 +460,8 @@ EXCEPTION WHEN lock_not_available THEN
   IF needed = 1 THEN RAISE; END IF;
   RETURN tidings.blockage();
 END $$;
+
+INSERT INTO tidings.server SELECT * FROM tidings.present_server() WHERE NOT EXISTS (SELECT FROM tidings.server);
 
 -- Other roles need USAGE on the schema, and EXECUTE on `publish` and `cursor`, or on `relay`.
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA tidings FROM PUBLIC;

@@ -135,7 +135,7 @@ def alerts():
 
 def sql():
     for name, parts in re.findall(
-        r"(?:FUNCTION|TABLE) (tidings\.(?:publish|cursor|take_over|failures)) ?\((.*?)\)(?:;|\sRETURNS)",
+        r"(?:FUNCTION|TABLE) (tidings\.(?:publish|cursor|take_over|reload_pages|failures)) ?\((.*?)\)(?:;|\sRETURNS)",
         output("postgres", "schema"),
         re.DOTALL,
     ):

@@ -24,8 +24,9 @@ PASSWORD = "very-secret"
 class Postgres:
     """A server in a temporary folder. The role `shop` owns the database `shop`, and has no special right but to create others."""
 
-    def __init__(self, *settings, standby_of=None):
+    def __init__(self, *settings, standby_of=None, starts=True):
         self.settings, self.primary, self.port = settings, standby_of, free_port()
+        self.starts = starts  # Only a standby can do without.
 
     def __enter__(self):
         self.folder = pathlib.Path(tempfile.mkdtemp(prefix="tidings-postgres-"))
@@ -42,7 +43,8 @@ class Postgres:
                 "--checkpoint=fast",
                 "--no-sync",
             )
-            self.start()
+            if self.starts:
+                self.start()
             return self
         self.run(
             "initdb",
@@ -60,9 +62,36 @@ class Postgres:
         return self
 
     def __exit__(self, *_):
-        if (self.folder / "data/postmaster.pid").exists():
+        if self.is_running:
             self.crash()
         shutil.rmtree(self.folder)
+
+    @property
+    def is_running(self):
+        return (self.folder / "data/postmaster.pid").exists()
+
+    @property
+    def url(self):
+        return f"postgresql://shop:{PASSWORD}@127.0.0.1:{self.port}/shop"
+
+    def configure(self, line):
+        with (self.folder / "data/postgresql.auto.conf").open("a") as file:
+            print(line, file=file)
+
+    def wait_for_standby(self):
+        """From now on, each commit waits for the standby."""
+        self.configure("synchronous_standby_names = '*'")
+        self.run("pg_ctl", "reload")
+        with self.connect(user="postgres", autocommit=True) as root:
+            synchronous = "SELECT FROM pg_stat_replication WHERE sync_state = 'sync'"
+            until(lambda: root.execute(synchronous).rowcount, 60, "the standby to become synchronous")
+
+    def dump(self):
+        return subprocess.run([PROGRAMS / "pg_dump"], env=self.variables, check=True, capture_output=True).stdout
+
+    def restore(self, dump):
+        command = [PROGRAMS / "psql", "--single-transaction", "--set", "ON_ERROR_STOP=1"]
+        subprocess.run(command, env=self.variables, input=dump, check=True, capture_output=True)
 
     def run(self, program, *arguments):
         subprocess.run(
@@ -110,12 +139,13 @@ class Postgres:
 
     def options(self, topics="#", url=None):
         """Returns the options of a node that reads this database."""
-        (self.folder / "url").write_text((url or f"postgresql://shop:{PASSWORD}@127.0.0.1:{self.port}/shop") + "\n")
+        (self.folder / "url").write_text((url or self.url) + "\n")
         return "--postgres-file", str(self.folder / "url"), "--postgres-topics", topics
 
     def wait_for_nodes(self, seconds=60):
-        """Waits until a node has stored a cursor, and no row waits."""
-        done = "SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) FROM tidings.position"
+        """Waits until a node has stored a cursor, and no row and no gap waits."""
+        done = """SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) AND NOT EXISTS (SELECT FROM tidings.gaps)
+          AND EXISTS (SELECT FROM tidings.checked WHERE run = tidings.run()) FROM tidings.position"""
         until(lambda: self.query(done)[0][0], seconds, "the nodes to publish all rows")
 
 

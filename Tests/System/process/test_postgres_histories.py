@@ -2,19 +2,14 @@
 
 import contextlib
 import json
-import subprocess
 import unittest
 
 from harness.javascript import NodeJS, install
 from harness.node import Node, until
-from harness.postgres import PASSWORD, PROGRAMS, Postgres
+from harness.postgres import Postgres
 
 ADD = """WITH changed AS (UPDATE sums SET value = value + 1 WHERE name = %s RETURNING *)
   SELECT tidings.publish(name, '1'), tidings.publish('values/' || name, to_jsonb(value), retain => true) FROM changed"""
-
-
-def url(postgres):
-    return f"postgresql://shop:{PASSWORD}@127.0.0.1:{postgres.port}/shop"
 
 
 def add(postgres, name, times=1):
@@ -60,6 +55,9 @@ class Pages:
     def loads(self, name):
         return {page["loads"] for page in self.javascript.evaluate("pages") if page["name"] == name}
 
+    def wait_for_loads(self, name, after):
+        until(lambda: self.answer_loads() or min(self.loads(name)) > after, 60, "the pages to load again")
+
     def close(self):
         self.javascript.run("for (const client of clients) client.close()")
 
@@ -93,7 +91,7 @@ class HistoryTests(unittest.TestCase):
         self.first.wait_for_nodes()
 
     def move_to(self, postgres):
-        self.first.options(url=url(postgres))
+        self.first.options(url=postgres.url)
         self.first.crash()
         self.pages.postgres = postgres
 
@@ -114,7 +112,8 @@ class HistoryTests(unittest.TestCase):
         standby.wait_for_nodes()
         self.pages.wait_until_right()
         self.assertEqual((self.current_value("calm"), self.current_value("busy")), (50, None))
-        self.assertEqual(self.pages.loads("calm"), {1})
+        # These pages could have loaded a transaction that no node has seen.
+        self.pages.wait_for_loads("calm", after=1)
 
     def test_a_restart_makes_no_page_load(self):
         self.open_pages()
@@ -138,8 +137,7 @@ class HistoryTests(unittest.TestCase):
         )
         add(self.first, "busy", 5)
         second = self.enterContext(Postgres())
-        dump = subprocess.run([PROGRAMS / "pg_dump"], env=self.first.variables, check=True, capture_output=True).stdout
-        subprocess.run([PROGRAMS / "psql"], env=second.variables, input=dump, check=True, capture_output=True)
+        second.restore(self.first.dump())
         add(second, "calm", 5)
         later = Pages(self.enterContext(NodeJS(self.project)), self.node, second)
         self.addCleanup(later.close)
@@ -151,7 +149,8 @@ class HistoryTests(unittest.TestCase):
         second.wait_for_nodes()
         self.pages.wait_until_right()
         later.wait_until_right()
-        self.assertEqual(self.pages.loads("busy") | self.pages.loads("calm"), {1})
+        # The old server could have committed more after the dump.
+        self.pages.wait_for_loads("calm", after=1)
 
     def test_a_refused_row_and_its_repair(self):
         self.open_pages()
@@ -168,9 +167,7 @@ class HistoryTests(unittest.TestCase):
         before = min(self.pages.loads("busy"))
         self.first.query("UPDATE tidings.failures SET properties = NULL; SELECT tidings.publish_failures()")
         # A page that loads before the node has finished its round gets the notice again, so the number of loads varies.
-        until(
-            lambda: self.pages.answer_loads() or min(self.pages.loads("busy")) > before, 60, "the pages to load again"
-        )
+        self.pages.wait_for_loads("busy", after=before)
         self.first.wait_for_nodes()
         self.pages.wait_until_right()
         self.assertEqual(self.pages.loads("calm"), {1})
