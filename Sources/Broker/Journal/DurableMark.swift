@@ -27,6 +27,7 @@ struct DurableMark: Equatable {
   var isResetting = false
   /// The `HardState.promise` that was durable. The file of term and vote cannot have a lower one.
   var promise: UInt64 = 0
+  var progress = UpkeepProgress()
 
   var position: Int { sequence.isMultiple(of: 2) ? 0 : Self.slotSpacing }
 
@@ -39,7 +40,13 @@ struct DurableMark: Equatable {
     buffer.append(littleEndian: UInt64(isResetting ? 1 : 0))
     buffer.append(littleEndian: promise)
     ChecksummedFile.seal(&buffer)
+    let checksum = buffer.withUnsafeBytes { Self.checksum(in: $0) }
+    buffer.append(progress.encoded(after: checksum))
     return buffer.freeze()
+  }
+
+  private static func checksum(in slot: UnsafeRawBufferPointer) -> UInt32 {
+    ChecksummedFile.checksum(in: slot, after: "TIDEMARK") ?? 0
   }
 
   /// Returns the whole file with this mark in its slot.
@@ -65,6 +72,7 @@ struct DurableMark: Equatable {
     fillTarget = Offset(body.number(40))
     isResetting = body.number(48) & 1 == 1
     promise = body.number(56)
+    progress = UpkeepProgress(UnsafeRawBufferPointer(rebasing: bytes[Self.size...]), after: Self.checksum(in: bytes))
   }
 
   /// Reads the intact marks from the whole file, the older one first.

@@ -45,6 +45,13 @@ extension JournalLog {
     committed = max(committed, offset)
   }
 
+  /// Makes one of the next ticks save the progress. All that it claims must be durable.
+  public mutating func note(_ new: UpkeepProgress) {
+    guard new != progress, failure == nil, damage == nil else { return }
+    progress = new
+    markIsStale = true
+  }
+
   /// Saves the Raft term and vote. This is allowed during a reset, too.
   ///
   /// The file is smaller than a sector, so it is overwritten in place, and the votes of all shards share one sync of
@@ -68,6 +75,7 @@ extension DurableMark {
     if log.fillTarget > log.durable { fillTarget = log.fillTarget }
     durable = log.durable
     promise = log.promise
+    progress = log.progress
     first = log.first
     active = log.segments.last { $0.isCreated }?.first ?? .zero
   }

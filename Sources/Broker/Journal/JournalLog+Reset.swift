@@ -105,6 +105,7 @@ extension JournalLog {
     snapshots = []
     damagedSnapshots = []
     divergence = nil
+    progress = UpkeepProgress()
     removedSegments += segments.count
     counters.cuts += 1
   }

@@ -6,6 +6,8 @@ public struct SegmentSummary: Sendable {
   public let last: Offset
   public let bytes: Int
   public let firstTime: WallTime
+  /// Whether it has entries that nobody needs once a snapshot contains their result.
+  public let hasBookkeeping: Bool
 }
 
 extension JournalLog {
@@ -56,5 +58,7 @@ extension JournalLog {
 }
 
 extension Segment {
-  fileprivate var summary: SegmentSummary { SegmentSummary(first: first, last: last, bytes: end, firstTime: firstTime) }
+  fileprivate var summary: SegmentSummary {
+    SegmentSummary(first: first, last: last, bytes: end, firstTime: firstTime, hasBookkeeping: sizes.bookkeeping > 0)
+  }
 }

@@ -41,6 +41,8 @@ public struct JournalLog: ~Copyable, Sendable {
   var mark = DurableMark()
   /// See `DurableMark.promise`.
   var promise: UInt64 = 0
+  /// What the owner has noted. A reset forgets it.
+  public internal(set) var progress = UpkeepProgress()
   /// Whether an intact mark file exists. It is false until a missing or damaged file is created again.
   var hasMark = true
   /// The same for the file with the term and vote.

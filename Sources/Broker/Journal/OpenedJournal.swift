@@ -64,6 +64,7 @@ extension Recovery {
     log.damagedSnapshots = damagedSnapshots
     log.mark = mark ?? DurableMark()
     log.promise = log.mark.promise
+    log.progress = log.mark.progress
     log.hasMark = mark != nil
     log.hasHardState = hardState != .lost
     log.committed = min(committed, log.durable)

@@ -114,6 +114,7 @@ extension Recovery {
     let last = segments.last?.last ?? .zero
     next.committed = min(committed, last)
     next.promise = if case .found(let state) = hardState { state.promise } else { mark?.promise ?? 0 }
+    if let mark { next.progress = mark.progress }
     if let mark, mark.fillTarget > last { next.fillTarget = mark.fillTarget }
     // A file that lost its second slot has no space for the mark.
     if mark == nil || files[.mark] != DurableMark.fileSize {

@@ -13,6 +13,8 @@ final class DiskCheck {
     var next: Offset
     var position: ReadPosition?
     let last: Offset
+    /// The first pass after a start begins where the check has stopped. It reads the entries up to there at its end.
+    var postponedUpTo = Offset.zero
   }
 
   /// A read that has failed. The check repeats it, and forgets it when it succeeds.
@@ -38,6 +40,8 @@ final class DiskCheck {
   private let settings: ReplicaSettings
   private let store: ReplicaStore
   private var pass: Pass?
+  private var resumesAt: Offset
+  private var bytesSinceSave = 0
   /// The snapshots to verify. They come before the entries.
   private var snapshots: [SnapshotCheck] = []
   /// A follower may be waiting for one of them.
@@ -59,6 +63,7 @@ final class DiskCheck {
   init(_ settings: ReplicaSettings, _ store: ReplicaStore, at now: Instant) {
     self.settings = settings
     self.store = store
+    resumesAt = store.log.progress.nextToCheck
     nextPassAt = now
     completedAt = now
   }
@@ -92,8 +97,12 @@ final class DiskCheck {
     guard reading == nil, retry.isDue(at: now) else { return nil }
     let isNewPass = pass == nil && now >= nextPassAt
     if isNewPass {
-      pass = Pass(next: store.log.first, last: min(store.committed, store.log.durable))
+      let (start, last) = (exchange(&resumesAt, with: .zero), min(store.committed, store.log.durable))
+      pass = Pass(next: max(start, store.log.first), last: last, postponedUpTo: min(start, last))
       snapshots = store.log.snapshotChecks
+    }
+    if let pass, max(pass.next, store.log.first) > pass.last, pass.postponedUpTo > .zero {
+      self.pass = Pass(next: store.log.first, last: pass.postponedUpTo)
     }
     guard var plan = nextSnapshotPlan() ?? nextSegmentPlan() else {
       guard pass.take() != nil else { return nil }
@@ -161,6 +170,8 @@ final class DiskCheck {
     case .entries(let entries):
       pass?.next = entries.next.offset
       pass?.position = entries.next
+      bytesSinceSave += read.plan.length
+      if bytesSinceSave >= settings.checkedBytesPerSave { savePosition(entries.next.offset) }
     case .snapshotPart(let bytes):
       guard snapshots.first?.continues(with: read.plan) == true, let isIntact = snapshots[0].add(bytes) else { return }
       snapshots.removeFirst()
@@ -169,6 +180,13 @@ final class DiskCheck {
       if case .segment = read.plan.file, let last = store.log.lastOffset(in: read.plan.file) { pass?.next = last.next }
     case .outdated, .unavailable: break
     }
+  }
+
+  private func savePosition(_ next: Offset) {
+    bytesSinceSave = 0
+    var progress = store.log.progress
+    progress.nextToCheck = next
+    store.log.note(progress)
   }
 
   private func noteFailure(_ reason: String, at now: Instant, into output: inout ReplicaOutput) {

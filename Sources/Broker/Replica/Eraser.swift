@@ -10,6 +10,10 @@ internal import Shard
 ///   command `eraseDeleted` ─▶ each replica: wait for two snapshots ─▶ write each segment of the range again
 /// ```
 ///
+/// A replica that knows what was deleted asks the index by topic, and leaves the segments alone that have none of it.
+/// But a command can have the name of a deleted topic too, in the filter of a consumer or in a will. So a segment with
+/// bookkeeping is written again once.
+///
 /// Expired messages and bookkeeping only waste space, so each replica cleans by itself, and only where it pays. It
 /// writes a segment again if that frees half of it. So it writes no more than it frees, and the log is at most twice
 /// as large as its messages. What is left of a flood is tiny, so it joins the segments before it.
@@ -21,8 +25,12 @@ final class Eraser {
   private static var smallestJoin: Int { 64 << 10 }
   /// With so much bookkeeping, the leader refuses the commands of clients: they come faster than it can erase them.
   private static var mostBookkeeping: Int { 128 << 20 }
+  /// The pace of erasing deleted messages, so that the disk has time for publishes.
+  private static var bytesPerSecond: Int { 16 << 20 }
+  /// One record of a deleted topic decides. The others are for names whose hashes collide.
+  private static var recordsPerSearch: Int { 16 }
 
-  private enum Purpose { case erasing, cleaning, surveying }
+  private enum Purpose { case searching, erasing, cleaning, surveying }
 
   /// The segments that are being read.
   private struct Pass {
@@ -36,17 +44,23 @@ final class Eraser {
   private let store: ReplicaStore
   private let settings: ReplicaSettings
   /// The number of commands that were handled, see `Deletions`.
-  private var commands: UInt64 = 0
+  private var commands: UInt64
+  /// The newest deletion that these cover.
+  private var erasableUpTo: Offset
   /// Where deleted messages may still be.
   private var range: ClosedRange<Offset>?
+  /// What must leave that range; nil if it is unknown.
+  private var deleted: DeletedRecords?
   /// An offset at or after the newest command. Earlier snapshots contain what was deleted, and the journal may need all
   /// entries after them when it is opened.
-  private var commandOffset = Offset.zero
+  private var commandOffset: Offset
   private var pass: Pass?
   private var replacement: SegmentReplacement?
-  private var isReading = false
+  private var reading: ReadTicket?
   /// The disk was full, or could not be read.
   private var pausedUntil = Instant.zero
+  /// What was erased since the last rest, and the end of that one.
+  private var pace = (bytes: 0, restsUntil: Instant.zero)
   /// By the first offset of the segment, and valid for these rules. For lookups only.
   private var surveys: [Offset: SegmentSurvey] = [:]
   private var surveyedRules = RetentionRules()
@@ -58,6 +72,11 @@ final class Eraser {
   init(_ store: ReplicaStore, _ settings: ReplicaSettings) {
     self.store = store
     self.settings = settings
+    let saved = store.log.progress
+    commands = saved.erasures
+    erasableUpTo = saved.erasableUpTo
+    commandOffset = store.committed
+    if saved.erasures > 0, saved.nextToErase <= saved.erasableUpTo { range = saved.nextToErase...saved.erasableUpTo }
   }
 
   /// Whether the other shards of the event loop must wait, because a new segment needs memory for all of it.
@@ -90,34 +109,62 @@ final class Eraser {
     return .eraseDeleted(upTo: waiting.last, bytes: waiting.bytes)
   }
 
-  /// Returns the next part of the log to read, if there is one. Pass its entries to `examine`.
-  func nextRead(mayBegin: Bool, isSpaceNeeded: Bool, at now: Instant, into output: inout JournalOutput) -> ReadPlan? {
+  /// Requests the next part of the log, if there is one. Pass its entries to `examine`.
+  func readNext(
+    from transfers: ReplicaTransfers, mayBegin: Bool, isSpaceNeeded: Bool, at now: Instant,
+    into output: inout ReplicaOutput
+  ) {
     noteCommands()
-    guard !isReading, now >= pausedUntil else { return nil }
-    if let range { store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output) }
+    saveProgress()
+    guard reading == nil, now >= pausedUntil else { return }
+    if let range { store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output.disk) }
     if pass == nil, mayBegin, !store.log.isReplacingSegment {
-      if range != nil { beginErasing() }
+      if range != nil, !mustRest(isSpaceNeeded: isSpaceNeeded, at: now) { beginErasing() }
       if range == nil, isCleaning { beginCleaning(isSpaceNeeded: isSpaceNeeded) }
     }
-    guard let next = pass?.next else { return nil }
-    guard let plan = store.log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {
-      abandonPass() // Retention has deleted the segment.
-      return nil
+    guard let next = pass?.next else { return }
+    guard var plan = store.log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {
+      return abandonPass() // Retention has deleted the segment.
     }
-    isReading = true
-    return plan
+    if pass?.purpose == .searching, let deleted {
+      plan = store.log.narrow(
+        plan, to: deleted.topics, committed: store.committed, maximumBytes: settings.readChunkBytes,
+        maximumRecords: Self.recordsPerSearch)
+    }
+    reading = transfers.read(plan, for: .erasure, into: &output)
+  }
+
+  /// Only while the disk has all that the range no longer includes: a replacement can still fail.
+  private func saveProgress() {
+    guard commands > 0, awaitedSnapshot == nil, !store.log.isReplacingSegment else { return }
+    var progress = store.log.progress
+    (progress.erasures, progress.erasableUpTo) = (commands, erasableUpTo)
+    progress.nextToErase = range?.lowerBound ?? erasableUpTo.next
+    store.log.note(progress)
+  }
+
+  /// There is no rest while clients may be refused, or while the heirs of a split wait for each other.
+  private func mustRest(isSpaceNeeded: Bool, at now: Instant) -> Bool {
+    if pace.bytes >= settings.erasedBytesPerRest {
+      pace = (0, now + .milliseconds(pace.bytes * 1000 / Self.bytesPerSecond))
+    }
+    return now < pace.restsUntil && !isSpaceNeeded && !isOverwhelmed && firstUndivided == nil
   }
 
   private func noteCommands() {
     let deletions = store.state.deletions
     guard deletions.commands != commands, let erasable = deletions.erasable else { return }
-    // After a restart it is unknown how much was erased.
+    let new = store.state.recentDeletions.remove(after: erasableUpTo, upTo: erasable.upperBound)
+    deleted = range == nil ? new : new.flatMap { deleted?.adding($0) }
+    if deletions.commands < commands { deleted = nil }
+    // The state has only the range of its newest command.
     let isNext = deletions.commands == commands + 1
     range =
       (isNext ? min(erasable.lowerBound, range?.lowerBound ?? erasable.lowerBound) : Offset(1))...erasable.upperBound
     // It has kept entries that can be erased now.
     abandonPass()
     commands = deletions.commands
+    erasableUpTo = erasable.upperBound
     commandOffset = store.committed
   }
 
@@ -131,7 +178,38 @@ final class Eraser {
     else {
       return
     }
-    if !begin(.erasing, range) { self.range = nil }
+    for segment in store.log.closedSegments(before: Offset(.max)) where range.overlaps(segment.first...segment.last) {
+      let offsets = segment.first...segment.last
+      guard let deleted, !segment.hasBookkeeping, !deleted.hasOthers(in: offsets),
+        deleted.topics.isEmpty || store.log.isIndexed(segment.last)
+      else { return _ = begin(.erasing, offsets) }
+      guard deleted.topics.isEmpty else {
+        return pass = Pass(purpose: .searching, first: segment.first, last: segment.last, next: segment.first)
+      }
+    }
+    self.range = nil
+  }
+
+  private func finishErasing(upTo last: Offset) {
+    if let range { self.range = last < range.upperBound ? last.next...range.upperBound : nil }
+  }
+
+  /// The entries have all records of the deleted topics from their part of the segment, with or without an index.
+  private func search(_ entries: ReadEntries, in pass: Pass) {
+    var names = deleted.map { FilterSet($0.topics) } ?? FilterSet.everything
+    let isFound = entries.bytes.withUnsafeBytes { memory in
+      for entry in RecordSequence(trusting: memory) where entry.kind == .record && names.matches(entry.topic) {
+        return true
+      }
+      return false
+    }
+    if isFound {
+      _ = begin(.erasing, pass.first...pass.last)
+    } else if entries.next.offset > pass.last {
+      finishErasing(upTo: pass.last)
+    } else {
+      self.pass = Pass(purpose: .searching, first: pass.first, last: pass.last, next: entries.next.offset)
+    }
   }
 
   private func beginCleaning(isSpaceNeeded: Bool) {
@@ -168,9 +246,13 @@ final class Eraser {
   }
 
   /// Handles entries that were read. Nil means that they could not be read, and are read again later.
-  func examine(_ entries: ReadEntries?, into output: inout JournalOutput) {
-    isReading = false
+  func examine(_ entries: ReadEntries?, of ticket: ReadTicket, into output: inout JournalOutput) {
+    // An earlier eraser may have asked for only some topics. A new segment must not be made of those.
+    guard ticket == reading else { return }
+    reading = nil
     guard var current = pass.take(), let entries, entries.first == current.next else { return abandonPass() }
+    guard current.purpose != .searching else { return search(entries, in: current) }
+    if current.purpose == .erasing { pace.bytes += entries.bytes.count }
     var new = replacement.take()
     let (state, snapshot) = (store.state, store.snapshots.olderOffset)
     entries.bytes.withUnsafeBytes { memory in
@@ -194,9 +276,7 @@ final class Eraser {
       surveys[current.first] = current.survey
     }
     erasedFrom = current.purpose == .erasing ? current.first : nil
-    if current.purpose == .erasing, let range {
-      self.range = current.last < range.upperBound ? current.last.next...range.upperBound : nil
-    }
+    if current.purpose == .erasing { finishErasing(upTo: current.last) }
     guard let complete = new.take() else { return }
     if complete.savedBytes > 0 { store.log.replace(with: complete, into: &output) }
   }
@@ -205,8 +285,10 @@ final class Eraser {
   func retry(from first: Offset, at now: Instant) {
     surveys[first] = nil
     pause(at: now)
-    guard erasedFrom == first, let last = store.state.deletions.erasable?.upperBound, first <= last else { return }
-    range = min(first, range?.lowerBound ?? first)...last
+    guard erasedFrom == first, first <= erasableUpTo else { return }
+    range = min(first, range?.lowerBound ?? first)...erasableUpTo
+    // A newer command may have replaced the deletions that this segment was written for.
+    deleted = nil
   }
 
   func pause(at now: Instant) { pausedUntil = now + Self.pauseAfterFailure }

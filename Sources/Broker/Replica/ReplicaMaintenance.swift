@@ -105,10 +105,7 @@ final class ReplicaMaintenance {
   func continueErasing(at now: Instant, into output: inout ReplicaOutput) {
     guard mayChangeFiles, !store.isClosing, store.births.isEmpty else { return }
     let mayBegin = allowance.mayErase && !eraser.isErasing && !waitsForOtherHeirs(at: now)
-    guard
-      let plan = eraser.nextRead(mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output.disk)
-    else { return }
-    transfers.read(plan, for: .erasure, into: &output)
+    eraser.readNext(from: transfers, mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output)
   }
 
   /// An unborn child needs the files as they are.

@@ -65,6 +65,8 @@ public struct ReplicaSettings: Sendable {
   public var garbageBytes = 16 << 20
   /// How much of the log is read at a time for erasing.
   public var examinedBytesPerErasure = 1 << 20
+  /// Erasing deleted messages rests after the segment with which it has read this much.
+  public var erasedBytesPerRest = 16 << 20
 
   /// The most that is read at a time for the index by topic.
   public var bytesPerIndexingStep = Int.max
@@ -75,6 +77,8 @@ public struct ReplicaSettings: Sendable {
 
   /// The time from the end of one check of the files to the start of the next.
   public var checkPause = TimeSpan.seconds(600)
+  /// The check saves its position after this much of the log.
+  public var checkedBytesPerSave = 256 << 20
 
   /// All replicas of a shard must have the same features.
   public var features: [any ShardFeature.Type] = []

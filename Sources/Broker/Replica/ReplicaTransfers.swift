@@ -54,8 +54,11 @@ final class ReplicaTransfers {
     for piece in step.snapshotWrites where !receive(piece, settings) { group.snapshotInstallFailed(piece.mark) }
   }
 
-  func read(_ plan: ReadPlan, for transfer: Transfer, into output: inout ReplicaOutput) {
-    reads.append((store.read(plan, into: &output), transfer))
+  @discardableResult func read(_ plan: ReadPlan, for transfer: Transfer, into output: inout ReplicaOutput) -> ReadTicket
+  {
+    let ticket = store.read(plan, into: &output)
+    reads.append((ticket, transfer))
+    return ticket
   }
 
   /// Returns nil if the read was not a transfer.

@@ -321,7 +321,7 @@ final class Replicator {
       if read.hasFailed { maintenance.eraser.pause(at: role.now) }
       // An unborn child needs the segments as they are.
       maintenance.eraser.examine(
-        store.births.isEmpty && !transfers.isInstalling ? read.entries : nil, into: &output.disk)
+        store.births.isEmpty && !transfers.isInstalling ? read.entries : nil, of: read.ticket, into: &output.disk)
       if !read.hasFailed { maintenance.continueErasing(at: role.now, into: &output) }
     case .comparison(let held):
       // Without its own entry, this replica can acknowledge nothing more, so it has no reason to keep its vote.

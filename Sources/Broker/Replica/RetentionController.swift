@@ -105,20 +105,21 @@ final class RetentionController {
     writer.addCleanup(command) { [unowned self] _ in isProposing = false }
   }
 
-  /// Reads the log page by page, in the turns of the node's own work.
+  /// Reads the census's topics page by page, in the turns of the node's own work.
   private func count(
     _ census: Census, after position: Offset? = nil, while isWanted: @escaping () -> Bool,
     then: @escaping (Result<Census, ShardError>) -> Void
   ) {
     let start = position ?? Offset(census.range.lowerBound.value - 1)
     guard role.isServing, isWanted() else { return then(.failure(.electing)) }
-    guard start < census.range.upperBound else { return then(.success(census.finished(at: role.time))) }
+    let filters = census.filters
+    guard start < census.range.upperBound, filters != [] else { return then(.success(census.finished(at: role.time))) }
     let request = ReadRequest(
-      filters: [], start: .after(start), maximumBytes: Self.countedBytesPerPage, known: Offset(.max))
+      filters: filters ?? [], start: .after(start), maximumBytes: Self.countedBytesPerPage, known: Offset(.max))
     var scan = LogScan(
       request, for: Requester(edge: EdgeReactorID(0), ticket: .none, payer: .node), position: start,
       committed: store.committed)
-    scan.filters = .everything
+    if filters == nil { scan.filters = .everything }
     scan.includesExpired = true
     scan.completion = { [unowned self] result in
       guard case .success(let page) = result else { return then(result.map { _ in census }) }

@@ -5,15 +5,26 @@ internal import ShardAPI
 ///
 /// It lets them expire as it goes, so the stretches are as fine as if the rule had always been in force. The same count
 /// tells an operator what a change would delete.
+///
+/// A new rule takes its topics from the rules after it, and at least from the one for all other topics. These keep their
+/// former tallies, less the messages that have moved. So only the topics of the new rule are read.
 public struct Census: Sendable {
   struct Part {
     var rule: Int
     var range: ClosedRange<Offset>
     var tally = Tally()
+    var former: Expiry.FormerTally?
 
     /// Where the next stretch must begin, so that no offset is left out. A read does not show records without a
     /// message, such as the creation of a stream. If one lay before the first stretch, it would count as expired.
     fileprivate var next: Offset { max(range.lowerBound, max(tally.start, tally.stretches.last?.last ?? .zero).next) }
+
+    fileprivate mutating func add(_ new: Tally.Stretch, under limits: RetentionRules.Rule, at time: WallTime) {
+      var stretch = new
+      stretch.first = min(stretch.first, next)
+      tally.add(stretch)
+      tally.expire(by: limits, at: time)
+    }
   }
 
   private(set) var parts: [Part] = []
@@ -26,9 +37,19 @@ public struct Census: Sendable {
   public init?(for expiry: Expiry) {
     rules = expiry.rules
     parts = expiry.accounts.enumerated().compactMap { rule, account in
-      account.uncounted.map { Part(rule: rule, range: $0) }
+      account.uncounted.map { Part(rule: rule, range: $0, former: expiry.formerTally(ofRule: rule)) }
     }
     if parts.isEmpty { return nil }
+  }
+
+  /// Only the messages that match one of these matter. Nil if all do.
+  public var filters: [Filter]? {
+    var all: [Filter] = []
+    for part in parts {
+      guard let needed = part.former?.moved ?? rules.all[part.rule].topics.filter.map({ [$0] }) else { return nil }
+      all += needed.filter { !all.contains($0) }
+    }
+    return all
   }
 
   /// Pass the messages between these offsets that can be read, in order.
@@ -40,24 +61,34 @@ public struct Census: Sendable {
 
   /// Whether the rules still wait for this count.
   public func isAwaited(by expiry: Expiry) -> Bool {
-    rules == expiry.rules && parts.allSatisfy { expiry.accounts[$0.rule].uncounted == $0.range }
+    guard rules == expiry.rules else { return false }
+    // A message that was deleted during the count may not have been subtracted.
+    return parts.allSatisfy {
+      expiry.accounts[$0.rule].uncounted == $0.range && ($0.former == nil || expiry.formerTally(ofRule: $0.rule) != nil)
+    }
   }
 
   public mutating func add(_ record: RecordView, now: WallTime) {
     guard TopicChange(record)?.effect != .part else { return requests.add(record) }
-    var stretch = Tally.Stretch(record, parts: requests.complete())
+    let stretch = Tally.Stretch(record, parts: requests.complete())
     let rule = rules.index(of: record.topic)
-    guard let index = parts.firstIndex(where: { $0.rule == rule }), parts[index].range.contains(record.offset) else {
-      return
+    for index in parts.indices where parts[index].range.contains(record.offset) {
+      if parts[index].rule == rule {
+        if parts[index].former == nil { parts[index].add(stretch, under: rules.all[rule], at: now) }
+      } else if parts[index].former?.topics.contains(record.topic) == true {
+        parts[index].former?.tally.subtract(stretch)
+      }
     }
-    stretch.first = min(stretch.first, parts[index].next)
-    parts[index].tally.add(stretch)
-    parts[index].tally.expire(by: rules.all[rule], at: now)
   }
 
   public func finished(at time: WallTime) -> Census {
     var census = self
-    for (index, part) in parts.enumerated() where part.next <= part.range.upperBound {
+    for (index, part) in parts.enumerated() {
+      for stretch in part.former?.tally.stretches ?? [] {
+        census.parts[index].add(stretch, under: rules.all[part.rule], at: time)
+      }
+    }
+    for (index, part) in census.parts.enumerated() where part.next <= part.range.upperBound {
       census.parts[index].tally.cover(part.next...part.range.upperBound, at: time)
     }
     return census

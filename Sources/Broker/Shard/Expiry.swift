@@ -43,6 +43,16 @@ public struct Expiry: Equatable, Sendable {
     var oldest: Offset? { uncounted?.lowerBound ?? tally.stretches.first?.first }
   }
 
+  /// The exact tally of a former rule, for the rule that has its topics except for some. A `Census` reads only those.
+  struct FormerTally {
+    let rule: Int
+    let range: ClosedRange<Offset>
+    let topics: RetentionRules.Topics
+    /// Only topics that match one of these have moved to other rules.
+    let moved: [Filter]
+    var tally: Tally
+  }
+
   /// Beyond this number, the oldest ones become one loss of all topics.
   private static let maximumFormerLosses = 64
 
@@ -58,6 +68,9 @@ public struct Expiry: Equatable, Sendable {
   public private(set) var expiredUpTo = Offset.zero
   /// How old the messages were that a size has deleted last, and when. Snapshots leave it out.
   public private(set) var displacement: (ageMilliseconds: Int64, at: WallTime)?
+  /// Those of the last change, while every message in them can still be read. Snapshots leave them out, and no command
+  /// depends on them.
+  private var formerTallies: [FormerTally] = []
 
   public init() {}
 
@@ -110,6 +123,7 @@ public struct Expiry: Equatable, Sendable {
   /// it is only asked for when an eighth of the size is deleted.
   mutating func noteDeleted(bytes: UInt64?, of topic: UnsafeRawBufferPointer, at offset: Offset) {
     let index = rules.index(of: topic)
+    formerTallies = []
     let held = accounts[index].tally.bytes
     let bytes = bytes ?? UInt64(held) / max(1, accounts[index].tally.stretches.reduce(0) { $0 &+ $1.messages })
     accounts[index].isEstimate = true
@@ -140,10 +154,28 @@ public struct Expiry: Equatable, Sendable {
       if account.tally.start > .zero { (isChanging, needsSweep) = (true, true) }
     }
     if !isChanging { endChange() }
+    formerTallies = new.all.indices.compactMap { formerTally(for: $0, among: ended, at: time) }
     for (index, rule) in new.all.enumerated() {
       guard let (before, _) = old.first(where: { $0.0.topics == rule.topics }) else { continue }
       if isTooCoarse(accounts[index], for: rule, after: before, time) { uncount(index, upTo: offset) }
     }
+  }
+
+  private func formerTally(for index: Int, among ended: [(RetentionRules.Rule, Account)], at time: WallTime)
+    -> FormerTally?
+  {
+    let rule = rules.all[index]
+    let source = ended.first { old, account in
+      old.topics.filter == rule.topics.filter && old.topics.except.allSatisfy(rule.topics.except.contains)
+        && account.uncounted == nil && !account.isEstimate && !isTooCoarse(account, for: rule, after: old, time)
+    }
+    guard let (old, account) = source, let range = accounts[index].uncounted else { return nil }
+    let moved = rule.topics.except.filter { !old.topics.except.contains($0) }
+    return FormerTally(rule: index, range: range, topics: old.topics, moved: moved, tally: account.tally)
+  }
+
+  func formerTally(ofRule index: Int) -> FormerTally? {
+    formerTallies.first { $0.rule == index && $0.range == accounts[index].uncounted }
   }
 
   /// Whether a lowered limit needs a new count. Stretches that were made for a year span up to eleven days, so they
@@ -216,6 +248,7 @@ public struct Expiry: Equatable, Sendable {
   public mutating func apply(_ census: Census, at offset: Offset) {
     for part in census.parts where part.rule < accounts.count && accounts[part.rule].uncounted == part.range {
       accounts[part.rule].uncounted = nil
+      formerTallies.removeAll { $0.rule == part.rule }
       accounts[part.rule].tally.prepend(part.tally)
       if part.tally.start > .zero { noteExpired(part.rule, at: offset) }
       // The census does not know what was published and deleted while the leader was counting.
@@ -227,6 +260,7 @@ public struct Expiry: Equatable, Sendable {
   /// whole, half of the messages would expire at once, so it is halved too. Each counts its messages later, when its
   /// log no longer has those of the other half.
   mutating func keep(_ half: ShardHalf, after test: ShardMap.Test) {
+    formerTallies = []
     for (index, rule) in rules.all.enumerated() {
       if rule.topics.isDivided(by: test) {
         accounts[index].tally.halve()

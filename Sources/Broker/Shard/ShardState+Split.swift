@@ -63,6 +63,7 @@ extension ShardState {
   mutating func become(_ shard: ShardID, of split: ShardSplit) {
     keep(ShardHalf(shard, in: split.map), upTo: split.offset)
     deletions.add(bytes: 0, after: .zero, at: split.offset, time)
+    recentDeletions.add(DeletedRecords(offsets: Offset.zero...split.offset), at: split.offset)
     expiry.keep(ShardHalf(shard, in: split.map), after: split.map.splits[split.child.index - 1].test)
   }
 

@@ -13,6 +13,8 @@ public struct ShardState {
   public internal(set) var topics = TopicHeads()
   public internal(set) var visibility = RecordVisibility()
   public internal(set) var deletions = Deletions()
+  /// The replica removes those that it begins to erase.
+  public var recentDeletions = RecentDeletions()
   public internal(set) var expiry = Expiry()
   public internal(set) var keys = IdempotencyKeys()
   public package(set) var tables: FeatureTables
@@ -116,6 +118,7 @@ public struct ShardState {
     guard visibility.add(removal) else { return }
     topics.accounts.deposit(UInt32(Self.removalBytes), of: record.owner, at: record.offset)
     deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
+    recentDeletions.add(DeletedRecords(offsets: removal.offset...removal.offset), at: record.offset)
     expiry.noteDeleted(bytes: nil, of: record.topic, at: Offset(record.offset.value - 1))
     let value = topics.retainedValue(record.topic)
     if withExtendedLifetime(value, { value?.recordView.offset }) == removal.offset {
@@ -147,6 +150,7 @@ public struct ShardState {
     }
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
+      recentDeletions.add(DeletedRecords(topic: record.topic), at: offset)
       expiry.noteDeleted(bytes: head?.bytes ?? 0, of: record.topic, at: Offset(offset.value - 1))
       visibility.hiddenUpTo = offset
       if let head { forgottenTopics.add(record.topic, endingAt: head.newest) }
@@ -164,6 +168,7 @@ public struct ShardState {
     let first = parts.offsets.lowerBound.value
     for index in 0..<parts.count { nonMessages.append(Offset(first + index)) }
     deletions.add(bytes: parts.bytes, after: Offset(first - 1), at: entry.offset, entry.time)
+    recentDeletions.add(DeletedRecords(offsets: parts.offsets), at: entry.offset)
   }
 
   /// The end of a topic, and the offset after which its messages begin.

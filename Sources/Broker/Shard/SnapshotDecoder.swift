@@ -182,6 +182,7 @@ public struct SnapshotDecoder: ~Copyable {
       if waiting.last > .zero { state.deletions.waiting = waiting }
       if last > .zero { state.deletions.erasable = first...last }
       state.deletions.commands = try reader.u64()
+      state.recentDeletions = RecentDeletions(knownAfter: max(waiting.last, last))
     case .key:
       let name = try reader.longField()
       let use = IdempotencyKeys.Use(offset: Offset(try reader.u64()), time: try reader.time())

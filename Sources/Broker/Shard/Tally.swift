@@ -81,6 +81,18 @@ public struct Tally: Equatable, Sendable {
         bytes: 0, messages: 0))
   }
 
+  /// Stops counting a message, because its topic has moved to another rule. The stretch keeps its end and its times, so
+  /// it does not expire earlier.
+  mutating func subtract(_ moved: Stretch) {
+    let index = stretches.lowerBound { $0.last < moved.last }
+    guard index < stretches.count, stretches[index].first <= moved.last else { return }
+    let size = min(moved.bytes, stretches[index].bytes)
+    bytes -= size
+    stretches[index].bytes -= size
+    stretches[index].messages -= min(moved.messages, stretches[index].messages)
+    if stretches[index].messages == 0 { stretches[index].lastMessage = .zero }
+  }
+
   /// Forgets the stretches, but not what has expired.
   mutating func removeAll() {
     stretches = []

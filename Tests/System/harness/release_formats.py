@@ -11,6 +11,9 @@ from .node import ROOT
 # The tags of features that have only requests.
 WITHOUT_TABLE = {0, 5, 22, 25, 30, 251, 254, 255}
 
+# `UpkeepProgress` follows the mark in its file.
+AFTER_MARK = 80
+
 # What a sample need not have, and why.
 EXCUSED = {
     "flag unstored": "such messages are in no log",
@@ -96,6 +99,8 @@ def missing(folder):
         if path.is_file():
             with path.open("rb") as file:
                 found.add(("file", file.read(8)))
+    for mark in folder.rglob("durable.mark"):
+        found.add(("file", mark.read_bytes()[AFTER_MARK : AFTER_MARK + 8]))
     for shard in {path.parent for path in folder.glob("*/shards/*/*.snapshot")}:
         newest = max(shard.glob("*.snapshot"))
         found.update(in_snapshot(newest.read_bytes()))

@@ -175,24 +175,11 @@ def change_settings(node, changes):
 
 def take_snapshots(node, brokers):
     """Restarts the brokers. What is stored afterwards is only in their logs."""
-
-    def newest():
-        return set(
-            {
-                path.parent: path
-                for broker in brokers
-                for path in sorted(pathlib.Path(broker.data).glob("shards/*/*.snapshot"))
-            }.values()
-        )
-
     for broker in brokers:
         broker.process.terminate()
         broker.options += ("--memory", "900MiB")  # A new limit is a command in the log.
     assert [broker.process.wait(PATIENCE) for broker in brokers] == [0] * len(brokers)
-    at_stop = newest()
     wait_healthy([*(broker.start(wait=False) for broker in brokers), node])
-    # After a start, a replica does not know how far it has erased. It takes another snapshot to do that again.
-    until(lambda: not at_stop & newest(), PATIENCE, "the snapshots after the start")
 
 
 def fill(node, brokers):

@@ -176,7 +176,6 @@ def test_crowd_leaves(week):
     assert meter.bytes <= BYTES_AFTER_LEAVING
 
 
-@pytest.mark.xfail(reason="a census reads the whole log", raises=AssertionError)
 def test_rule_for_no_topic(week):
     """A new rule that matches no topic, and its preview, do not read the log"""
     meter = Meter(week.node)
@@ -214,13 +213,11 @@ def erased(week):
     return read_beside_the_check(week.node, meter)
 
 
-@pytest.mark.xfail(reason="the first erasing begins at the start of the log", raises=AssertionError)
 def test_deleting_a_new_topic(erased):
     """Deleting a new topic of one message reads at most two segments"""
     assert erased <= 2 * SEGMENT_BYTES
 
 
-@pytest.mark.xfail(reason="the eraser does not remember its progress", raises=AssertionError)
 @pytest.mark.usefixtures("erased")
 def test_start_after_erasing(week):
     """A start after everything was erased does not read the log again, except for the paced check of the disk"""

@@ -7,20 +7,6 @@ import Testing
 @testable import Replica
 
 @Suite struct ErasingTests {
-  /// Deletes a topic, as `tidings topics delete` does.
-  private func delete(_ topic: String, _ harness: Harness) {
-    let batch = PublishBatch()
-    var draft = RecordDraft()
-    draft.flags = .noMessage
-    var change = ByteBuffer()
-    TopicChange(.delete).encode(into: &change)
-    draft.encode(topic: topic, properties: change.freeze().array, payload: [], into: &batch.records)
-    batch.entries.append(PublishEntry(ticket: harness.ticket(), length: batch.records.count, wantsAnswer: true))
-    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: .none, .publish(batch)))
-    harness.endTurn()
-    harness.settle()
-  }
-
   @Test("After a split, the other half is hidden at once, and leaves the disk when the split is complete")
   func otherHalf() throws {
     let harness = try Harness()
@@ -65,7 +51,7 @@ import Testing
       harness.publish([Draft(number % 3 == 0 ? "kept" : "deleted", "\(number)" + String(repeating: ".", count: 100))])
       harness.settle()
     }
-    delete("deleted", harness)
+    harness.delete("deleted")
     func answers() throws -> [[Seen]] {
       var found: [[Seen]] = []
       for offset in stride(from: 0, to: 300, by: 7) as StrideTo<UInt64> {
@@ -121,7 +107,7 @@ import Testing
     }
     harness.publish([Draft("kept"), Draft("deleted", String(repeating: ".", count: 20_000))])
     harness.settle()
-    delete("deleted", harness)
+    harness.delete("deleted")
     run(mayErase: false)
     #expect(!harness.replica.isErasing)
     #expect(!harness.disk.files.keys.contains { $0.text.hasSuffix(".snapshot") })
@@ -144,12 +130,28 @@ import Testing
     harness.settle()
     for topic in ["first", "second"] {
       let before = harness.replica.status.bytes
-      delete(topic, harness)
+      harness.delete(topic)
       for _ in 0..<60 {
         harness.tick(after: 1000)
         harness.settle()
       }
       #expect(harness.replica.status.bytes < before - 19_000, "\(topic)")
     }
+  }
+}
+
+extension Harness {
+  /// Deletes a topic, as `tidings topics delete` does.
+  func delete(_ topic: String) {
+    let batch = PublishBatch()
+    var draft = RecordDraft()
+    draft.flags = .noMessage
+    var change = ByteBuffer()
+    TopicChange(.delete).encode(into: &change)
+    draft.encode(topic: topic, properties: change.freeze().array, payload: [], into: &batch.records)
+    batch.entries.append(PublishEntry(ticket: ticket(), length: batch.records.count, wantsAnswer: true))
+    receive(ShardRequest(edge: EdgeReactorID(1), ticket: .none, .publish(batch)))
+    endTurn()
+    settle()
   }
 }

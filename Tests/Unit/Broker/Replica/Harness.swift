@@ -28,6 +28,8 @@ final class Harness {
   var wall = WallTime(milliseconds: 1_000_000)
   var batches: [DiskBatch] = []
   var reads: [ReplicaRead] = []
+  /// What the reads have asked of the disk.
+  var readBytes = 0
   var replies: [AddressedReply] = []
   var facts: [ReplicaFact] = []
   var notices: [SessionNotice] = []
@@ -126,7 +128,9 @@ final class Harness {
 
   func read(_ index: Int = 0) {
     let read = reads.remove(at: index)
-    replica.readCompleted(read.ticket, read.plan.perform(on: &disk), at: now, wall: wall, into: &output)
+    let result = read.plan.perform(on: &disk)
+    if case .success(let checked) = result { readBytes += checked.cost.bytes }
+    replica.readCompleted(read.ticket, result, at: now, wall: wall, into: &output)
     collect()
   }
 
@@ -142,6 +146,12 @@ final class Harness {
   @discardableResult func beginIndexing(maximumBytes: Int = 1500) -> Bool {
     defer { collect() }
     return replica.continueIndexing(maximumBytes: maximumBytes, at: now, into: &output)
+  }
+
+  /// Requests the next read for the check of the files. Returns false if none is due.
+  func continueCheck() -> Bool {
+    defer { collect() }
+    return replica.continueCheck(at: now, into: &output) != nil
   }
 
   /// Indexes all that can be indexed.

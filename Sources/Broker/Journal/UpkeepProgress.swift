@@ -1,0 +1,42 @@
+public import Core
+
+/// How far a replica has come with the work that goes through its whole log. Losing it costs only time.
+///
+/// It follows the `DurableMark` in its slot, and names the checksum of that mark. Release 0.3.0 reads and writes only
+/// the mark. So whatever that release does to the log, its first mark makes the progress invalid.
+public struct UpkeepProgress: Equatable, Sendable {
+  private static var size: Int { ChecksummedFile.headerSize + 40 }
+
+  /// The number of commands for erasing that the next two fields cover.
+  public var erasures: UInt64 = 0
+  /// What was deleted up to this offset has left the snapshots, and the segments before `nextToErase`.
+  public var erasableUpTo = Offset.zero
+  public var nextToErase = Offset.zero
+  /// Where the check of the files continues after a start.
+  public var nextToCheck = Offset.zero
+
+  public init() {}
+
+  /// Empty if there is no progress.
+  func encoded(after mark: UInt32) -> Bytes {
+    guard self != UpkeepProgress() else { return Bytes() }
+    var buffer = ByteBuffer(capacity: Self.size)
+    ChecksummedFile.begin("TIDEKEEP", into: &buffer)
+    for value in [UInt64(mark), erasures, erasableUpTo.value, nextToErase.value, nextToCheck.value] {
+      buffer.append(littleEndian: value)
+    }
+    ChecksummedFile.seal(&buffer)
+    return buffer.freeze()
+  }
+
+  init(_ bytes: UnsafeRawBufferPointer, after mark: UInt32) {
+    guard bytes.count >= Self.size,
+      let body = ChecksummedFile.open("TIDEKEEP", UnsafeRawBufferPointer(rebasing: bytes[..<Self.size])),
+      body.number(0) == UInt64(mark)
+    else { return }
+    erasures = body.number(8)
+    erasableUpTo = Offset(body.number(16))
+    nextToErase = Offset(body.number(24))
+    nextToCheck = Offset(body.number(32))
+  }
+}
