@@ -378,6 +378,8 @@ public final class BrokerReactor {
     for batch in output.disk.batches { journalBatches.append(JournalBatch(journal: shard.id.index, batch)) }
     shard.batchesInProgress += output.disk.batches.count
     if !output.reads.isEmpty { shard.reads += output.reads }
+    for read in output.reads { shard.wantedReads.insert(read.ticket) }
+    for ticket in output.unwantedReads { shard.wantedReads.remove(ticket) }
     for addressed in output.replies { add(addressed.reply, for: addressed.edge) }
     for notice in output.notices { add(notice, for: settings.ownEdge) }
     for addressed in output.messages { postToPeer(addressed.to, shard.id, addressed.message) }
@@ -414,10 +416,11 @@ public final class BrokerReactor {
   private func submitReads(of shard: HostedShard) {
     let post = postToSelf
     let id = shard.id
-    let directory = shard.directory
+    let (directory, wanted) = (shard.directory, shard.wantedReads)
     for read in shard.reads {
       store.readers.perform(for: read.purpose) { isAwaited in
-        post(.readCompleted(id, directory, read.ticket, isAwaited ? directory.perform(read.plan) : nil))
+        let isWanted = wanted.remove(read.ticket) && isAwaited
+        post(.readCompleted(id, directory, read.ticket, isWanted ? directory.perform(read.plan) : nil))
       }
     }
     shard.readsInProgress += shard.reads.count

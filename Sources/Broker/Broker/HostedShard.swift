@@ -23,6 +23,7 @@ final class HostedShard {
   let replica: ShardReplica
   let directory: DirectoryHandle
   var reads: [ReplicaRead] = []
+  let wantedReads = WantedReads()
   /// The number of batches that the journal thread has not completed yet.
   var batchesInProgress = 0
   var readsInProgress = 0

@@ -3,6 +3,16 @@ internal import Hosting
 internal import Replica
 internal import Synchronization
 
+/// The reads of one shard that no thread has begun, and that somebody still waits for.
+final class WantedReads: Sendable {
+  private let tickets = Mutex<Set<ReadTicket>>([])
+
+  func insert(_ ticket: ReadTicket) { tickets.withLock { _ = $0.insert(ticket) } }
+
+  /// Returns whether the read was wanted.
+  @discardableResult func remove(_ ticket: ReadTicket) -> Bool { tickets.withLock { $0.remove(ticket) != nil } }
+}
+
 /// The threads that read for all shards of a broker, so that no event loop waits for the disk.
 final class ReadingThreads: Sendable {
   /// If the job is not awaited, it must only report that.

@@ -76,6 +76,19 @@ struct PendingReads {
     return diskReads.keys.sorted().flatMap { exchange(&diskReads[$0]!.operations, with: []) }
   }
 
+  /// Removes the operations that were withdrawn. Returns the reads that have lost their last one.
+  mutating func remove(_ withdrawn: WithdrawnReads) -> [ReadTicket] {
+    var unwanted: [ReadTicket] = []
+    for ticket in diskReads.keys.sorted() {
+      let before = diskReads[ticket]!.operations.count
+      diskReads[ticket]!.operations.removeAll { withdrawn.contains($0.requester) }
+      let left = diskReads[ticket]!.operations.count
+      waitingCount -= before - left
+      if before > 0, left == 0 { unwanted.append(ReadTicket(ticket)) }
+    }
+    return unwanted
+  }
+
   mutating func complete(_ ticket: ReadTicket) -> DiskRead? {
     guard let flight = diskReads.removeValue(forKey: ticket.value) else { return nil }
     if byPlan[flight.plan] == ticket.value { byPlan[flight.plan] = nil }

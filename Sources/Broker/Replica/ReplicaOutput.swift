@@ -12,6 +12,8 @@ public struct ReplicaOutput: Sendable {
   public var disk = JournalOutput()
   /// Reads, in any order. Their results are reported to `readCompleted`.
   public var reads: [ReplicaRead] = []
+  /// Earlier reads that nobody waits for. Report those that the disk has not begun to `readDropped`.
+  public var unwantedReads: [ReadTicket] = []
   /// In order. Each edge must receive its replies in this order.
   public var replies: [AddressedReply] = []
   /// For the other replicas of the shard, in this order for each of them.
@@ -26,11 +28,13 @@ public struct ReplicaOutput: Sendable {
 
   public var isEmpty: Bool {
     disk.isEmpty && reads.isEmpty && replies.isEmpty && messages.isEmpty && facts.isEmpty && notices.isEmpty
+      && unwantedReads.isEmpty
   }
 
   public mutating func removeAll() {
     disk.removeAll()
     reads.clear()
+    unwantedReads.clear()
     replies.clear()
     messages.clear()
     commits.clear()

@@ -27,6 +27,7 @@ extension ReplicaReader {
   /// Handles a request for a page or for a history.
   func receive(_ request: ShardRequest, _ context: ReadContext, into output: inout ReplicaOutput) {
     if case .read = request.operation { store.counters.reads += 1 } else { store.counters.histories += 1 }
+    withdrawn.note(request)
     slice.measure { beginOrWait(request, since: context.now, hasTime: !slice.isUsedUp, context, into: &output) }
   }
 
@@ -59,6 +60,7 @@ extension ReplicaReader {
         return refuseAsOverloaded(request, into: &output)
       }
       enqueue(for: request.payer) { [unowned self] context, output in
+        guard !withdrawn.contains(requester) else { return }
         beginOrWait(request, since: since, hasTime: true, context, into: &output)
       }
     }
@@ -97,6 +99,7 @@ extension ReplicaReader {
     let cuts = store.log.counters.cuts
     enqueue(for: requester.payer) { [unowned self] context, output in
       if let index = searches.firstIndex(of: requester.payer) { searches.remove(at: index) }
+      guard !withdrawn.contains(requester) else { return }
       // A snapshot from the leader may have replaced the state while the search waited. Its topics have other indices,
       // so the search would skip some.
       guard context.canRead, cuts == store.log.counters.cuts, let search = waiting.take() else {

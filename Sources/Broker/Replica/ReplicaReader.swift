@@ -28,6 +28,7 @@ final class ReplicaReader {
   let store: ReplicaStore
   var readAhead: ReadAhead?
   var expiredRuns = ExpiredRuns()
+  var withdrawn = WithdrawnReads()
   private var pendingReads = PendingReads()
   private var exporter = StateExporter()
   /// Without limit, until the owner of the replica shares one among its shards.
@@ -251,6 +252,15 @@ final class ReplicaReader {
     for waiting in read.operations { refuse(waiting, .overloaded, into: &output) }
   }
 
+  /// Spares the disk the reads whose clients have left.
+  func endWithdrawnReads(into output: inout ReplicaOutput) {
+    guard exchange(&withdrawn.hasNew, with: false) else { return }
+    for ticket in pendingReads.remove(withdrawn) {
+      if let read = pendingReads.complete(ticket) { finishReadAhead(read, nil) }
+      output.unwantedReads.append(ticket)
+    }
+  }
+
   /// Refuses all reads that have begun or wait, with a context that cannot read.
   func refuseAll(_ context: ReadContext, into output: inout ReplicaOutput) {
     for waiting in pendingReads.removeOperations() { refuse(waiting, context.refusal, into: &output) }
@@ -266,6 +276,7 @@ final class ReplicaReader {
   func tick(at now: Instant) {
     if let since = readAhead?.since, now - since >= ReadAhead.lifetime { readAhead = nil }
     exporter.discardUnused(at: now)
+    withdrawn.tick(at: now)
   }
 
   private func resumeRead(
@@ -295,6 +306,7 @@ final class ReplicaReader {
   /// Continues as far as memory allows: to the reply, or to the next read from the disk.
   private func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput)
   {
+    guard !withdrawn.contains(waiting.requester) else { return }
     guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
     switch waiting {
     case .scan(var scan):

@@ -201,7 +201,7 @@ public final class ShardReplica {
     replicator.processEvents(into: &output)
   }
 
-  /// Handles a read for subscribers that has waited too long for the disk, see `ReadSchedule`.
+  /// Handles a read for subscribers that is unwanted, or has waited too long for the disk; see `ReadSchedule`.
   public func readDropped(_ ticket: ReadTicket, into output: inout ReplicaOutput) {
     store.forgetRead(ticket)
     service.reader.drop(ticket, into: &output)

@@ -100,6 +100,7 @@ final class ShardService {
 
   func endTurn(into output: inout ReplicaOutput, then processEvents: EventProcessor) {
     if epochs.isHolding { releaseHeldRequests(into: &output, then: processEvents) }
+    reader.endWithdrawnReads(into: &output)
     writer.appendCommands(into: &output)
     processEvents(&output)
   }

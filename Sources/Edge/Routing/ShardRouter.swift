@@ -9,7 +9,7 @@ public import ShardAPI
 ///  edge ◀─ replies ─ └───────────┘ ◀─ receive ─ broker
 /// ```
 ///
-/// Each request gets exactly one reply. A publish that is sent again does not change: its record has a key by which the
+/// Each request gets exactly one reply, unless it is withdrawn. A publish that is sent again does not change: its record has a key by which the
 /// shard recognises the duplicate. Waiting requests are limited in size, number and time, and refused beyond these
 /// limits.
 ///
@@ -171,6 +171,24 @@ public struct ShardRouter: ~Copyable {
       return
     }
     routes[index].requests.append(RoutedRequest(request: request, requestedAt: now))
+  }
+
+  /// Forgets the reads of pages for which `abandon` returns true, and lets the brokers stop working on them.
+  public mutating func withdrawReads(into output: inout RouterOutput, abandon: (Ticket) -> Bool) {
+    for index in routes.indices where !routes[index].requests.isEmpty {
+      let (epoch, maySend) = (routes[index].epoch, routes[index].outdatedSince == nil)
+      routes[index].requests.removeAll { pending in
+        guard pending.kind == .pageOfReader, abandon(pending.request.ticket) else { return false }
+        guard maySend, let broker = pending.sentTo else { return true }
+        // A read that asks for nothing replaces the earlier one with its ticket.
+        var request = pending.request
+        request.operation = .read(ReadRequest(filters: [], start: .latest, maximumBytes: 0))
+        request.epoch = epoch
+        output.sends.append(RoutedSend(to: broker, shard: ShardID(index), request: request))
+        return true
+      }
+      if routes[index].reads != .sent { schedule(index) }
+    }
   }
 
   mutating func schedule(_ index: Int) {

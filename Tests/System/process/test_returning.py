@@ -163,8 +163,6 @@ def test_crowd(week):
     assert (crowd.current, crowd.ended, bystander.failures) == (200, 0, [])
 
 
-# Whether the bound is passed depends on how many reads are waiting at that moment.
-@pytest.mark.xfail(reason="a queued read ends after 8 s, and not with its client", raises=AssertionError, strict=False)
 def test_crowd_leaves(week):
     """When a crowd leaves before it has caught up, the node stops reading for it"""
     meter = Meter(week.node)

@@ -265,6 +265,7 @@ extension EdgeReactor {
     connection.notify(.ended)
     connection.connectedAt = nil
     if connection.audience != nil { reading.leaveAudience(connection) }
+    if connection.reader != nil { reading.hasReaderLeft = true }
     connection.stopReading()
     reading.abandonOwnAudience(of: connection)
     // The protocol and the questions may refer to the connection.

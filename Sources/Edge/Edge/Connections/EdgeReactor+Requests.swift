@@ -125,6 +125,19 @@ extension EdgeReactor {
     shards.send(request, to: shard)
   }
 
+  /// Whether a subscriber has left since the last call.
+  public func takeDeparture() -> Bool { exchange(&reading.hasReaderLeft, with: false) }
+
+  /// Returns true if all clients have left that waited for the read with this ticket. It then needs no reply.
+  public func abandonRead(_ ticket: Ticket) -> Bool {
+    func hasLeft(_ ticket: Ticket) -> Bool { connection(of: ticket)?.acceptsProtocol != true }
+    guard ticket.owner.connectionSlot != nil, hasLeft(ticket),
+      reading.sharedReads.tickets(waitingFor: ticket).allSatisfy(hasLeft)
+    else { return false }
+    reading.sharedReads.forget(ticket)
+    return true
+  }
+
   /// The ticket of a request that `connection` sends with this number.
   func ticket(_ number: UInt32, of connection: Connection) -> Ticket {
     Ticket(.connection(connection.key.index), number)

@@ -425,6 +425,7 @@ final class NodeReactor: EventLoopApplication {
   }
 
   func turnEnded() {
+    if edge.takeDeparture() { routing.withdrawReads { edge.abandonRead($0) } }
     if broker?.hasJobs == true { loop.beginWork("the reads and jobs of shards") }
     broker?.runJobs(at: loop.now, wall: loop.wallTime)
     var exchanges = 0

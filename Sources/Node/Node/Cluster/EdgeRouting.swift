@@ -35,6 +35,11 @@ final class EdgeRouting {
 
   func pausePages(_ isPaused: Bool) { router.pausePages(isPaused) }
 
+  func withdrawReads(abandon: (Ticket) -> Bool) {
+    router.withdrawReads(into: &output, abandon: abandon)
+    collectOutput()
+  }
+
   func brokerConnected(_ broker: NodeID) { router.brokerConnected(broker) }
 
   func brokerDisconnected(_ broker: NodeID, at now: Instant) {

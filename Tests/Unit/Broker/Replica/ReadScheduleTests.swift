@@ -39,6 +39,32 @@ import Testing
     }
   }
 
+  @Test("A read from the disk is unwanted when all its readers have left, and its ticket can be used again")
+  func withdrawn() throws {
+    let harness = try Harness { $0.recentTailBytes = 0 }
+    harness.publish([Draft("a")])
+    harness.settle()
+    func send(_ ticket: Ticket, _ start: ReadStart, _ filters: [Filter]) {
+      let read = ReadRequest(filters: filters, start: start, maximumBytes: 1000)
+      harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .read(read)))
+    }
+    let tickets = [try harness.ask(.after(.zero), ["a"]), try harness.ask(.after(.zero), ["a"])]
+    var unwanted: [[ReadTicket]] = []
+    for ticket in tickets {
+      send(ticket, .latest, [])
+      var output = ReplicaOutput()
+      harness.replica.endTurn(at: harness.now, wall: harness.wall, into: &output)
+      unwanted.append(output.unwantedReads)
+    }
+    #expect(unwanted == [[], harness.reads.map(\.ticket)] && harness.replica.status.waitingReads == 0)
+
+    harness.replies = []
+    send(tickets[0], .after(.zero), [try Filter("a")])
+    harness.settle()
+    #expect(Seen.all(try #require(harness.takeRead(tickets[0])).result.get().pieces).count == 1)
+    #expect(harness.takeRead(tickets[1]) == nil)
+  }
+
   @Test("A dropped read is refused as overloaded, and can be repeated")
   func dropped() throws {
     let harness = try Harness { $0.recentTailBytes = 0 }

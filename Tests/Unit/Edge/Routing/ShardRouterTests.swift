@@ -292,6 +292,26 @@ import Testing
     #expect(next == [9] && replies == 1)
   }
 
+  @Test("A withdrawn read gets no reply and frees its place. A broker that has it is told")
+  func withdrawn() {
+    var settings = RouterSettings()
+    settings.reads.pages = 2
+    var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
+    let read = ReadRequest(filters: Filter.allTopics, start: .earliest, maximumBytes: 1)
+    for number in UInt64(1)...4 {
+      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(number), .read(read)))
+    }
+    fixture.flush()
+    _ = fixture.removeSends()
+    var output = RouterOutput()
+    fixture.router.withdrawReads(into: &output) { $0 == Ticket(1) || $0 == Ticket(3) }
+    fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: Ticket(1), result: .failure(.overloaded))))
+    fixture.flush()
+    let next = fixture.removeSends().map(\.request.ticket.value)
+    let replies = fixture.takeReplies().count
+    #expect(output.sends.map(\.request.ticket.value) == [1] && next == [4] && replies == 0)
+  }
+
   @Test("A payer that fills the window and the queue leaves a place for each other one")
   func payers() {
     var settings = RouterSettings()

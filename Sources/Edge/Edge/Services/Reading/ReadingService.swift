@@ -18,6 +18,8 @@ final class ReadingService: EdgeService {
   /// Connections whose readers can continue at the end of this turn.
   var readersToAdvance: [SlotKey] = []
   var sharedReads = SharedReads()
+  /// Whether a shard may be reading a page for a subscriber that has left.
+  var hasReaderLeft = false
   /// Read replies that were served from `sharedReads`. They are handled in the next turn.
   var cachedReplies: [ReadReply] = []
   /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client

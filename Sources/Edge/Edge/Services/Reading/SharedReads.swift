@@ -50,6 +50,13 @@ struct SharedReads {
     return .mustRead
   }
 
+  func tickets(waitingFor ticket: Ticket) -> [Ticket] { keys[ticket].flatMap { waiting[$0] } ?? [] }
+
+  /// The read gets no reply, so the next reader must send its own.
+  mutating func forget(_ ticket: Ticket) {
+    if let key = keys.removeValue(forKey: ticket) { waiting[key] = nil }
+  }
+
   /// Caches the page of a reply, and returns the tickets that waited for the same reply.
   mutating func handleReply(_ reply: ReadReply, at now: Instant) -> [Ticket] {
     guard let key = keys.removeValue(forKey: reply.ticket) else { return [] }
