@@ -176,6 +176,14 @@ groups:
           summary: "The disk of {{ $labels.instance }} is too slow for the published data: find other programs that use it, or publish less"
           description: If 64 MiB are waiting in one shard, its publishes are refused with 503.
 
+      - alert: TidingsReadersWait
+        expr: max by (job, instance) (max_over_time(tidings_journal_read_wait_seconds[1m])) >= 2
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Readers wait for the disk of {{ $labels.instance }}: see with `tidings status` whether its log lacks an index, or give it a faster disk"
+          description: Subscribers catch up slowly. A read that has waited for 8 s is refused with 503.
+
       - alert: TidingsSubscribersBehind
         expr: sum by (job, instance) (tidings_subscribers_behind) > 0.1 * sum by (job, instance) (tidings_connections) and sum by (job, instance) (tidings_subscribers_behind) > 10
         for: 10m

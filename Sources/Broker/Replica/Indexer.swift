@@ -32,6 +32,9 @@ final class Indexer {
       seed: withUnsafeBytes(of: seed.littleEndian) { StableHash.of($0) }, mask: settings.topicHashMask)
   }
 
+  /// Whether a segment waits after a failure.
+  var hasFailed: Bool { !pauses.isEmpty }
+
   /// Begins a step if one is due. Without space, only the active segment is indexed, which needs no file.
   func begin(maximumBytes: Int, hasSpace: Bool, at now: Instant, into output: inout ReplicaOutput) -> Bool {
     guard case .idle = progress else { return false }

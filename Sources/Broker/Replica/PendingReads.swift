@@ -31,6 +31,7 @@ struct PendingReads {
     /// How often the log had been truncated when the read was planned. A later truncation makes it invalid.
     var cuts: UInt64
     var operations: [Operation]
+    let since: Instant
   }
 
   // For lookups only.
@@ -46,6 +47,8 @@ struct PendingReads {
   func waitingCount(of payer: Payer) -> Int {
     diskReads.values.reduce(0) { $0 + $1.operations.count { $0.requester.payer == payer } }
   }
+
+  var oldestWaitingSince: Instant? { diskReads.values.lazy.filter { !$0.operations.isEmpty }.map(\.since).min() }
 
   mutating func fullPageEnded(at offset: Offset) {
     if fullPageEnds.newer.count == PendingReads.maximumFullPageEnds { fullPageEnds = ([], fullPageEnds.newer) }

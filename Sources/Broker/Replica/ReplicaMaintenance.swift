@@ -116,6 +116,11 @@ final class ReplicaMaintenance {
     return mayIndex && indexer.begin(maximumBytes: maximumBytes, hasSpace: hasSpace, at: now, into: &output)
   }
 
+  var indexObstacle: ReplicaStatus.IndexObstacle? {
+    if diskLevel != .ample || store.log.isFull { return .noSpace }
+    return indexer.hasFailed || !store.log.isAccepting ? .diskError : nil
+  }
+
   func finishIndexing(isParticipating: Bool, into output: inout JournalOutput) {
     indexer.finish(mayChangeFiles: isParticipating && mayIndex, into: &output)
   }

@@ -24,7 +24,7 @@ extension ReplicaReader {
     guard readAhead == nil, scan.followsFullPage, let position = scan.readPosition,
       position.offset == scan.position.next, store.tail.batch(holding: position.offset) == nil,
       let plan = plan(for: scan, scanning: size, finding: size),
-      beginRead(plan, for: [], scan.purpose, into: &output)
+      beginRead(plan, for: [], scan.purpose, at: now, into: &output)
     else { return }
     readAhead = ReadAhead(plan: plan, cuts: store.log.counters.cuts, since: now)
   }

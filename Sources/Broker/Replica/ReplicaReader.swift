@@ -48,6 +48,7 @@ final class ReplicaReader {
 
   /// The number of reads that wait for the disk.
   var waitingCount: Int { pendingReads.waitingCount }
+  var oldestWaitingSince: Instant? { pendingReads.oldestWaitingSince }
 
   private func hasRoom(for requester: Requester) -> Bool {
     Payer.hasRoom(
@@ -101,7 +102,7 @@ final class ReplicaReader {
         scan.position = min(store.committed, Offset(offset.value - 1))
         continueRead(.scan(scan), context, into: &output)
       case .read(let plan):
-        wait(.time(scan), for: plan, into: &output)
+        wait(.time(scan), for: plan, at: context.now, into: &output)
       }
     case .last(let count): findLastMessages(request, count, for: requester, context, into: &output)
     case .current:
@@ -311,7 +312,7 @@ final class ReplicaReader {
     switch waiting {
     case .scan(var scan):
       switch advance(&scan, context) {
-      case .read(let plan): wait(.scan(scan), for: plan, into: &output)
+      case .read(let plan): wait(.scan(scan), for: plan, at: context.now, into: &output)
       case .done:
         store.counters.returnedBytes += UInt64(scan.bytes)
         guard let completion = scan.completion else { return answer(scan, context, into: &output) }
@@ -328,25 +329,28 @@ final class ReplicaReader {
       continueRead(.scan(scan), context, into: &output)
     case .chain(var chain):
       switch advance(&chain, context) {
-      case .read(let plan): wait(.chain(chain), for: plan, into: &output)
+      case .read(let plan): wait(.chain(chain), for: plan, at: context.now, into: &output)
       case .done: answer(chain, context, into: &output)
       case .refused(let refusal): refuse(.chain(chain), refusal, into: &output)
       }
     }
   }
 
-  private func wait(_ waiting: PendingReads.Operation, for plan: ReadPlan, into output: inout ReplicaOutput) {
-    if !beginRead(plan, for: [waiting], waiting.purpose, into: &output) { store.counters.joinedReads += 1 }
+  private func wait(
+    _ waiting: PendingReads.Operation, for plan: ReadPlan, at now: Instant, into output: inout ReplicaOutput
+  ) {
+    if !beginRead(plan, for: [waiting], waiting.purpose, at: now, into: &output) { store.counters.joinedReads += 1 }
   }
 
   /// Returns false if an equal read is in progress. The operations then wait for that one.
   func beginRead(
-    _ plan: ReadPlan, for operations: [PendingReads.Operation], _ purpose: ReadPurpose, into output: inout ReplicaOutput
+    _ plan: ReadPlan, for operations: [PendingReads.Operation], _ purpose: ReadPurpose, at now: Instant,
+    into output: inout ReplicaOutput
   ) -> Bool {
     let cuts = store.log.counters.cuts
     if pendingReads.join(operations, to: plan, cuts: cuts) { return false }
     pendingReads.add(
-      PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations),
+      PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations, since: now),
       store.read(plan, for: purpose, into: &output))
     store.counters.diskReads += 1
     return true

@@ -31,6 +31,9 @@ public struct ReplicaStatus: Sendable, Equatable {
     public var percent = 0
   }
 
+  /// Why closed segments get no index by topic.
+  public enum IndexObstacle: Sendable, Equatable { case noSpace, diskError }
+
   public var shard: ShardID
   public var condition: Condition
   /// Whether this replica leads and accepts publishes.
@@ -69,6 +72,9 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var snapshotBytes = 0
   /// The part of the log that reads must scan, because it has no index by topic.
   public var unindexedBytes = 0
+  public var indexObstacle: IndexObstacle?
+  /// For how long the oldest read of a reader has been waiting for the disk.
+  public var readerWait = TimeSpan.zero
 
   public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
   /// Whether the replica votes and stores new messages.

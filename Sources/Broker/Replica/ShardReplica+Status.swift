@@ -19,7 +19,9 @@ extension ShardReplica {
       // A replica that has stopped reads nothing that could show the end of a failure.
       readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, displacement: displacement,
       topicMemory: store.state.topicMemory, topicMemoryLimit: service.writer.memory.topics,
-      snapshotBytes: snapshotSizes.next, unindexedBytes: store.log.unindexedBytes)
+      snapshotBytes: snapshotSizes.next, unindexedBytes: store.log.unindexedBytes,
+      indexObstacle: maintenance.indexObstacle,
+      readerWait: role.now - (service.reader.oldestWaitingSince ?? role.now))
   }
 
   /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.

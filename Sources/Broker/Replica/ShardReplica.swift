@@ -30,7 +30,7 @@ public final class ShardReplica {
   let store: ReplicaStore
   let role: ReplicaRole
   let transfers: ReplicaTransfers
-  private let maintenance: ReplicaMaintenance
+  let maintenance: ReplicaMaintenance
   let service: ShardService
   public let splits: SplitController
   let health: HealthMonitor

@@ -137,6 +137,11 @@ ALERTS = {
         {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"},
         {f"tidings_journal_pending_bytes{{{SHARD}}}": "1000x9"},
     ),
+    "TidingsReadersWait": (
+        7,
+        {f"tidings_journal_read_wait_seconds{{{SHARD}}}": "2x9"},
+        {f"tidings_journal_read_wait_seconds{{{SHARD}}}": "7 7 1x9"},
+    ),
     "TidingsSubscribersBehind": (
         15,
         {f"tidings_subscribers_behind{{{NODE}}}": "20x20", f'tidings_connections{{{NODE},transport="sse"}}': "100x20"},

@@ -67,6 +67,10 @@ class Site:
     def index_files(self):
         return sorted(pathlib.Path(self.node.data).glob("shards/*/*.topics"))
 
+    @property
+    def notices(self):
+        return " ".join(self.node.json("/v1/cluster")["cluster"]["notices"])
+
     def wait_for_index(self):
         shards = len(self.node.json("/v1/cluster")["shards"])
         until(
@@ -246,8 +250,10 @@ def test_full_disk(original):
                 # Deleting them would make room.
                 file.rename(disk.root / file.name)
             site.check()
+            until(lambda: "more free space" in site.notices, 10, "the status to say why there is no index")
             disk.release()
             site.check_with_index()
+            until(lambda: "index" not in site.notices, 10, "the notice to end")
 
 
 def test_under_load(site):

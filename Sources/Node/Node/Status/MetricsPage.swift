@@ -262,6 +262,9 @@ struct MetricsPage {
     each(.counter("tidings_journal_dropped_reads_total", "Reads that waited too long for the disk.")) {
       Int($0.counters.droppedReads)
     }
+    each(.gauge("tidings_journal_read_wait_seconds", "How long the oldest read of a reader has waited for the disk.")) {
+      Int($0.readerWait.milliseconds / 1000)
+    }
     each(.gauge("tidings_journal_unindexed_bytes", "Bytes of the log that have no index by topic.")) {
       $0.unindexedBytes
     }

@@ -14,6 +14,11 @@ internal import ShardAPI
 
 /// Creates this node's report from the reports of its reactors.
 struct NodeReportBuilder {
+  /// The alert `TidingsReadersWait` has the same limit.
+  private static let longReaderWait = TimeSpan.seconds(2)
+  /// A reader scans less in a moment. And under load, the index is always somewhat behind.
+  private static let muchUnindexed = (withObstacle: 1 << 20, otherwise: 128 << 20)
+
   let plan: NodePlan
   let reports: [ReactorReport]
   let now: Instant
@@ -53,7 +58,7 @@ struct NodeReportBuilder {
     report.newestLevel = plan.configuration.levels.upperBound
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
-    report.notices = [displacementNotice, memoryNotice].compactMap { $0 }
+    report.notices = [displacementNotice, memoryNotice, readerNotice, indexNotice].compactMap { $0 }
     report.notices += fitness.setAsideFolders.map(setAsideNotice)
     report.notices += reports.compactMap(\.busyShard?.notice)
     report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
@@ -149,6 +154,30 @@ struct NodeReportBuilder {
       "\(Self.name(worst.shard, among: affected.count)): topics and current values take \(ByteSize.rounded(worst.topicMemory))"
       + " of \(ByteSize.rounded(worst.topicMemoryLimit.bytes)), so new ones can be refused; delete some, or give the smallest broker more memory"
       + " (beyond 4 GiB, also split the shard)"
+  }
+
+  private var readerNotice: String? {
+    let affected = shards.filter { $0.readerWait >= Self.longReaderWait }
+    guard let worst = affected.max(by: { $0.readerWait < $1.readerWait }) else { return nil }
+    return
+      "\(Self.name(worst.shard, among: affected.count)): readers have been waiting for the disk of \(plan.configuration.name)"
+      + " for \(worst.readerWait.milliseconds / 1000) s; see 'Slow reads' in docs/operate/operations.md"
+  }
+
+  private var indexNotice: String? {
+    let affected = shards.filter {
+      $0.unindexedBytes >= ($0.indexObstacle == nil ? Self.muchUnindexed.otherwise : Self.muchUnindexed.withObstacle)
+    }
+    guard let worst = affected.max(by: { $0.unindexedBytes < $1.unindexedBytes }) else { return nil }
+    let reason =
+      switch worst.indexObstacle {
+      case .noSpace: "it is built when the disk has more free space"
+      case .diskError: "the disk has failed to read the log or to write the index, and the broker keeps trying"
+      case nil: "the broker is building it"
+      }
+    return
+      "\(Self.name(worst.shard, among: affected.count)): \(ByteSize.rounded(worst.unindexedBytes)) of the log on \(plan.configuration.name)"
+      + " have no index by topic, so reading old messages is slow; \(reason)"
   }
 
   private static func name(_ shard: ShardID, among count: Int) -> String {

@@ -160,12 +160,12 @@ import Testing
     harness.settle()
     harness.disk.isFull = true
     harness.index()
-    #expect(indexFiles(of: harness).isEmpty)
+    #expect(indexFiles(of: harness).isEmpty && harness.replica.status.indexObstacle != nil)
     #expect(try read(["quiet/#"], from: harness) == matches(of: ["quiet/#"], in: log))
     harness.disk.isFull = false
     harness.tick(after: 60_000)
     harness.index()
-    #expect(indexFiles(of: harness) == files)
+    #expect(indexFiles(of: harness) == files && harness.replica.status.indexObstacle == nil)
   }
 
   @Test("The active segment is closed when its index has filled its memory")

@@ -65,6 +65,18 @@ import Testing
     #expect(harness.takeRead(tickets[1]) == nil)
   }
 
+  @Test("The status says how long a reader has been waiting for the disk")
+  func waiting() throws {
+    let harness = try Harness { $0.recentTailBytes = 0 }
+    harness.publish([Draft("a")])
+    harness.settle()
+    _ = try harness.ask(.after(.zero), ["a"])
+    harness.tick(after: 3000)
+    #expect(harness.replica.status.readerWait == .seconds(3))
+    harness.settle()
+    #expect(harness.replica.status.readerWait == .zero)
+  }
+
   @Test("A dropped read is refused as overloaded, and can be repeated")
   func dropped() throws {
     let harness = try Harness { $0.recentTailBytes = 0 }
