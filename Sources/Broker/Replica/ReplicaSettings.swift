@@ -44,7 +44,7 @@ public struct ReplicaSettings: Sendable {
   /// A snapshot is also taken after this many new entries, which limits what must be replayed at the next start.
   public var snapshotEveryEntries = 250_000
   /// A snapshot is also taken after this time if there is anything new, so that the messages of a quiet log can expire
-  /// too.
+  /// too. A large one waits longer, see `SnapshotScheduler`.
   public var snapshotEvery = TimeSpan.seconds(600)
   /// A larger state is encoded, decoded and divided as `BackgroundWork`. Only an owner that runs it sets a limit.
   public var largestStateInTurn = Int.max

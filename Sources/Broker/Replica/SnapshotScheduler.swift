@@ -5,6 +5,9 @@ internal import Journal
 struct SnapshotScheduler: ~Copyable {
   /// A larger snapshot waits until the log has grown by as much, so that snapshots at most double the writes.
   private static var smallSize: Int { 16 << 20 }
+  /// In a quiet shard, such a snapshot waits one usual interval for this much of its size, up to the longest wait.
+  private static var quietBytesPerInterval: Int { 1 << 20 }
+  private static var mostIntervals: Int { 144 }
 
   /// The offset of the newest snapshot on the disk.
   private(set) var lastOffset: Offset
@@ -52,7 +55,9 @@ struct SnapshotScheduler: ~Copyable {
     guard canBegin, retry.isDue(at: now) else { return false }
     let isWorthItsSize = lastSize <= max(bytesSince, Self.smallSize)
     let hasGrown = isWorthItsSize && (entriesSince >= every.entries || bytesSince >= every.bytes)
-    return isWanted || isReplacementNeeded || now - startedAt >= every.time || (hasGrown && !isSending())
+    let intervals = isWorthItsSize ? 1 : min(lastSize / Self.quietBytesPerInterval, Self.mostIntervals)
+    let isOld = (now - startedAt).nanoseconds / Int64(intervals) >= every.time.nanoseconds
+    return isWanted || isReplacementNeeded || isOld || (hasGrown && !isSending())
   }
 
   mutating func begin(_ snapshot: Computation<Snapshot>, of offset: Offset, at now: Instant) {

@@ -176,6 +176,22 @@ struct HousekeepingTests {
     #expect(Set(after).count == harness.replica.store.log.segmentCount)
   }
 
+  @Test("A quiet shard writes a large state rarely", arguments: [(1 << 20, 10), (20 << 20, 200)])
+  func quietSnapshots(bytes: Int, minutes: Int) {
+    let settings = ReplicaSettings(shard: ShardID(0), node: NodeID(1))
+    var snapshots = SnapshotScheduler(settings, lastOffset: .zero, applied: .zero, at: .zero)
+    let work = Computation { Snapshot(offset: Offset(1), body: Bytes([UInt8](repeating: 0, count: bytes))) }
+    work.run()
+    work.markDone()
+    snapshots.begin(work, of: Offset(1), at: .zero)
+    _ = snapshots.removeFinished(durable: Offset(1))
+    snapshots.written(Offset(1))
+    snapshots.note(bytes: 100, entries: 1)
+    let early = snapshots.isDue(at: .zero + .seconds(60 * minutes - 1), isSending: false)
+    let late = snapshots.isDue(at: .zero + .seconds(60 * minutes), isSending: false)
+    #expect(!early && late)
+  }
+
   private func tallies(_ harness: Harness) -> [Int] { harness.replica.state.expiry.accounts.map(\.tally.bytes) }
 
   @Test("A new rule and its preview read only its topics, and count as a read of the whole log does")
