@@ -37,6 +37,8 @@ struct LogScan {
   private(set) var examined = 0
   /// What the disk has done for this page.
   var cost = ReadCost()
+  /// When it first had to wait for the disk.
+  var waitsSince: Instant?
   /// Whether the next match would exceed `maximumBytes`.
   private(set) var isFull = false
 

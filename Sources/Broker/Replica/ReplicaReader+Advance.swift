@@ -12,10 +12,12 @@ extension ReplicaReader {
     case refused(ShardError)
   }
 
+  private static var longestPage: TimeSpan { .seconds(2) }
+
   /// Continues a scan to the end of its page, or to the next read from the disk.
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
-      if scan.isFull || scan.isExhausted || hasUsedBudget(scan) { return .done }
+      if scan.isFull || scan.isExhausted || hasUsedBudget(scan) || isLate(scan, at: context.now) { return .done }
       let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
       if end > scan.position {
         scan.position = end
@@ -44,6 +46,7 @@ extension ReplicaReader {
       // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts
       // follow.
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes
+      if scan.waitsSince == nil { scan.waitsSince = context.now }
       return step(plan(for: scan, scanning: size, finding: scan.maximumBytes - scan.bytes), context)
     }
     return .done
@@ -52,6 +55,13 @@ extension ReplicaReader {
   private func hasUsedBudget(_ scan: LogScan) -> Bool {
     let bytes = max(scan.examined, scan.cost.bytes + scan.cost.bytesInMemory)
     return bytes >= settings.examinedBytesPerRead || scan.cost.calls >= settings.callsPerRead
+  }
+
+  /// In a crowd, each read of a page waits for those of all others. The page must arrive before its edge gives up, or the
+  /// subscriber would lose its stream and all that was found.
+  private func isLate(_ scan: LogScan, at now: Instant) -> Bool {
+    guard let since = scan.waitsSince, let cursor = scan.cursor, scan.position > cursor else { return false }
+    return now - since >= Self.longestPage
   }
 
   /// Whether the scan has found so little in memory that the way through another thread costs less than going on.

@@ -77,6 +77,19 @@ import Testing
     #expect(harness.replica.status.readerWait == .zero)
   }
 
+  @Test("A page that has waited long for the disk ends with what it has")
+  func latePage() throws {
+    let harness = try Harness { ($0.recentTailBytes, $0.readChunkBytes) = (0, 1000) }
+    harness.publish((0..<100).map { Draft("a", "\($0)") })
+    harness.settle()
+    let ticket = try harness.ask(.after(.zero), ["a"])
+    harness.tick(after: 2000)
+    harness.settle()
+    let page = try #require(harness.takeRead(ticket)).result.get()
+    let messages = Seen.all(page.pieces)
+    #expect((1..<100).contains(messages.count) && messages.last?.offset == page.upTo.value)
+  }
+
   @Test("A dropped read is refused as overloaded, and can be repeated")
   func dropped() throws {
     let harness = try Harness { $0.recentTailBytes = 0 }
