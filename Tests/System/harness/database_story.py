@@ -8,6 +8,7 @@ import http.server
 import json
 import random
 import threading
+import time
 
 import psycopg
 
@@ -61,6 +62,7 @@ class Story(contextlib.ExitStack):
         super().__init__()
         self.random, self.project = random.Random(seed), project
         self.transports = transports()
+        self.session = None
 
     def begin(self):
         self.first = self.primary = self.enter_context(Postgres())
@@ -78,7 +80,7 @@ class Story(contextlib.ExitStack):
     def play(self, acts):
         self.begin()
         for act in acts:
-            print(f"act: {act}", flush=True)
+            print(f"{time.strftime('%T')} {act}", flush=True)
             self.primary.wait_for_nodes()
             self.open_pages()
             name, *arguments = act
@@ -91,15 +93,20 @@ class Story(contextlib.ExitStack):
     def connect(self):
         return self.primary.connect()
 
+    def load(self):
+        """A new session for each load would take most of the story's time."""
+        if self.session is None or self.session.closed:
+            self.session = self.primary.connect(autocommit=True)
+            self.callback(self.session.close)
+        return self.session.execute("SELECT tidings.cursor(), json_object_agg(name, value) FROM sums").fetchone()
+
     def serve_loads(self):
         story = self
 
         class Handler(http.server.BaseHTTPRequestHandler):
             def do_GET(self):
                 try:
-                    [(cursor, sums)] = story.primary.query(
-                        "SELECT tidings.cursor(), json_object_agg(name, value) FROM sums"
-                    )
+                    cursor, sums = story.load()
                 except psycopg.OperationalError:
                     return self.send_error(503)
                 self.send_response(200)
@@ -109,7 +116,7 @@ class Story(contextlib.ExitStack):
             def log_message(self, *_):
                 pass
 
-        class Server(http.server.ThreadingHTTPServer):
+        class Server(http.server.HTTPServer):
             request_queue_size = 128
 
         server = self.enter_context(Server(("127.0.0.1", 0), Handler))

@@ -110,7 +110,8 @@ def test_a_cluster_that_takes_its_database_back_gives_a_gap(postgres):
 
 
 def test_subscribers_drop_their_snapshots_and_share_a_stream(postgres):
-    with Node(*postgres.options()) as node, contextlib.ExitStack() as stack:
+    # Each event loop has its own audiences.
+    with Node("--event-loops", "1", *postgres.options()) as node, contextlib.ExitStack() as stack:
         postgres.wait_for_nodes()
         cursors = []
         with postgres.connect() as holder:
@@ -118,22 +119,21 @@ def test_subscribers_drop_their_snapshots_and_share_a_stream(postgres):
             for number in range(3):
                 postgres.publish("a", number)
                 cursors.append(cursor(postgres))
-        streams = [stack.enter_context(SSEStream(node.port, f"/v1/events?topic=a&cursor={each}")) for each in cursors]
-        sockets = [stack.enter_context(contextlib.closing(WebSocket(node.port))) for _ in cursors]
-        for socket, each in zip(sockets, cursors, strict=True):
-            socket.send({"op": "subscribe", "id": "s", "topics": ["a"], "cursor": each})
-            socket.message("subscribed")
+            target = "/v1/events?topic=a&cursor="
+            streams = [stack.enter_context(SSEStream(node.port, target + each)) for each in cursors]
+            sockets = [stack.enter_context(contextlib.closing(WebSocket(node.port))) for _ in cursors]
+            for socket, each in zip(sockets, cursors, strict=True):
+                socket.send({"op": "subscribe", "id": "s", "topics": ["a"], "cursor": each})
+                socket.message("subscribed")
+            separate = len(streams) + len(sockets)
+            until(lambda: node.metric("tidings_audiences") == separate, what="a stream for each snapshot")
         postgres.wait_for_nodes()
-        assert "~db-" in node.json(f"/v1/events?topic=a&cursor={cursors[0]}&limit=1")["cursor"]
-
-        # Audiences stay for a while after their last subscribers have left.
-        separate = len(streams) + len(sockets)
-        until(lambda: node.metric("tidings_audiences") == separate, what="a stream for each snapshot")
+        assert ["~db-" in node.json(target + each)["cursor"] for each in cursors] == [False, False, True]
         postgres.publish("a", 3)
+        # Audiences stay for a while after their last subscribers have left.
         until(lambda: node.metric("tidings_audiences") == separate + 2, what="a common stream for each transport")
         postgres.publish("a", 4)
         for first, (stream, socket) in enumerate(zip(streams, sockets, strict=True), start=1):
             expected = list(range(first, 5))
             assert [json.loads(stream.message()[2]) for _ in expected] == expected
             assert [socket.message("event")["data"] for _ in expected] == expected
-        assert "~db-" not in node.json(f"/v1/events?topic=a&cursor={cursors[0]}&limit=5")["cursor"]
