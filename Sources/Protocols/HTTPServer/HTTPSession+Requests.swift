@@ -224,13 +224,13 @@ extension HTTPSession {
     let request = Request(self, route, options, body: body, client)
     // The response ends the pause.
     if !route.traits.contains(.isPipelined) { isPaused = true }
-    callRoute(request, mayWait: !route.traits.contains(.isPipelined))
+    callRoute(request, since: edge.now)
   }
 
-  private func callRoute(_ request: Request, mayWait: Bool) {
+  private func callRoute(_ request: Request, since start: Instant) {
     do throws(Problem) { try route.handler?(request) } catch {
-      if error.isAheadOfMap, mayWait {
-        return http.requestsAheadOfMap.add(request) { self.callRoute(request, mayWait: $0) }
+      if error.isAheadOfMap, !route.traits.contains(.isPipelined), edge.now - start < RequestsAheadOfMap.patience {
+        return http.requestsAheadOfMap.add(request) { self.callRoute(request, since: start) }
       }
       request.respond(record(error, topic: requestedTopic, request.client))
     }

@@ -8,28 +8,28 @@ internal import EdgeKit
 /// that does not know the shard yet. Its request waits here for the new map, instead of being refused.
 final class RequestsAheadOfMap {
   /// A loop adopts a split a second after it has heard of it, at the latest.
-  private static let longestWait = TimeSpan.seconds(2)
+  static let patience = TimeSpan.seconds(2)
 
-  private var waiting: [(request: Request, retry: (_ mayWait: Bool) -> Void)] = []
+  private var waiting: [(request: Request, retry: () -> Void)] = []
   private var timer: TimerKey!
   private var isTimerSet = false
 
   init(_ registry: Registry) {
-    registry.shardSplit.append { [unowned self] _, _ in retryAll(mayWait: true) }
+    registry.shardSplit.append { [unowned self] _, _ in retryAll() }
     timer = registry.addTimer { [unowned self] in
       isTimerSet = false
-      retryAll(mayWait: false)
+      retryAll()
     }
   }
 
-  func add(_ request: Request, retry: @escaping (_ mayWait: Bool) -> Void) {
+  func add(_ request: Request, retry: @escaping () -> Void) {
     waiting.append((request, retry))
-    if !exchange(&isTimerSet, with: true) { request.edge.schedule(timer, after: Self.longestWait) }
+    if !exchange(&isTimerSet, with: true) { request.edge.schedule(timer, after: Self.patience) }
   }
 
-  private func retryAll(mayWait: Bool) {
+  private func retryAll() {
     for (request, retry) in exchange(&waiting, with: []) where !request.client.isClosed {
-      request.client.runInTurn { if request.isWaiting { retry(mayWait) } }
+      request.client.runInTurn { if request.isWaiting { retry() } }
     }
   }
 }

@@ -279,7 +279,7 @@ struct RequestTests {
     harness.advance(by: .seconds(1))
     #expect(client.responses().isEmpty)
     if isAdopted { try harness.split(harness.shards[0]) }
-    harness.advance(by: .seconds(2))
+    harness.advance(by: .seconds(4))
     #expect(client.responses().map { $0.status < 300 } == [isAdopted])
   }
 }
