@@ -194,7 +194,9 @@ export class TidingsProvider {
     if (origin === this || (!local && !this.status.isLoaded)) return;
     if (this.#queue.push(update) > QUEUED_UPDATES) this.#queue = [Y.mergeUpdates(this.#queue)];
     const hasDeleted = deleteSet.clients.size > 0;
-    if (local && !hasDeleted && update.length > this.#pieceSize) this.#pastes.push(pasteOf(update, this.doc.clientID));
+    // An undo brings back work that was saved before. And without `onError`, nobody would keep what is removed.
+    const mayBeRemoved = local && !hasDeleted && !(origin instanceof Y.UndoManager) && this.#options.onError;
+    if (mayBeRemoved && update.length > this.#pieceSize) this.#pastes.push(pasteOf(update, this.doc.clientID));
     // A node that is full would only get the same pieces again, unless the edit has deleted something or can replace a paste.
     if (!this.#fullTimer || hasDeleted || (this.#wasOutgrown && this.#pastes.length > 0)) this.#save();
   };
@@ -216,10 +218,11 @@ export class TidingsProvider {
         this.#pastes.splice(0, pastes);
         if (!this.status.isLoaded) this.#savedWhileLoading.push(update);
       } catch (error) {
-        const isTooLarge = this.#wasRefused && this.#wasOutgrown;
+        const pasted = this.#pastes.reduce((sum, { size }) => sum + size, 0);
+        const arePastesTooLarge = this.#wasRefused && this.#wasOutgrown && pasted > update.length / 2;
         this.#wasRefused = true;
         this.#queue.unshift(update);
-        if (isTooLarge && this.#takeBackPaste(error)) continue;
+        if (arePastesTooLarge && this.#takeBackPaste(error)) continue;
         this.#queue = [this.#takeQueue()];
         // The user has deleted most of it while the client was still trying.
         if (this.#queue[0].length < update.length / 2) continue;

@@ -324,6 +324,27 @@ class YjsTests(unittest.TestCase):
                   return JSON.stringify([doc.getText(), doc.getArray("paragraphs")]);""")
                 self.assertEqual((loaded.count("p"), loaded.count("!")), (10_000, 1))
 
+    def test_work_that_is_no_paste(self):
+        """Yjs: neither an undone deletion is removed, nor a small paste behind a large edit that cannot be"""
+        cases = {
+            "undo": """const hold = ann.hold;
+              ann.hold = null;
+              await ann.type(paste);
+              const undo = new Y.UndoManager(ann.text);
+              ann.text.delete(8, paste.length);
+              await ann.provider.whenSynced();
+              ann.hold = hold;
+              undo.undo();""",
+            "small paste": """await refusalOf(() => (ann.text.delete(0, 6), append("r".repeat(20_000))()));
+              append(paste.slice(0, 1500))();""",
+        }
+        for name, edit in cases.items():
+            with self.subTest(name):
+                self.refuse_pieces()
+                before = self.js.run(edit + "await refusalOf(() => {}); return ann.text.toString();")
+                self.assertEqual(self.js.evaluate("refusalOf(append('!'))"), "No room.")
+                self.assertEqual(self.js.evaluate("ann.text.toString()"), before + "!")
+
     def test_full_user(self):
         """Yjs: an editor that reaches its limit in the middle of a paste is told, and leaves no piece behind"""
         secret = self.project / "limited.secret"
