@@ -3,7 +3,16 @@
 --
 -- It takes no lock that the application waits for. `CREATE INDEX IF NOT EXISTS` and `ALTER TABLE` would.
 
-DO $$ BEGIN
+DO $$
+DECLARE
+  installer name := (
+    SELECT pg_get_userbyid(proowner) FROM pg_proc WHERE pronamespace = to_regnamespace('tidings') AND proname = 'publish' LIMIT 1);
+BEGIN
+  -- The functions keep their owner, and run with its rights. They could not use the tables that another role adds.
+  IF installer <> current_user THEN
+    RAISE 'The schema belongs to the role %. Nothing was changed. Connect as that role, or begin with: SET ROLE %;',
+      installer, quote_ident(installer);
+  END IF;
   IF to_regnamespace('tidings') IS NULL THEN CREATE SCHEMA tidings; END IF;
 
   -- One row. The ID tells the messages of this database from those of others.
@@ -40,12 +49,12 @@ DO $$ BEGIN
     CREATE TABLE tidings.drain (epoch integer PRIMARY KEY, writers text[] NOT NULL, is_done boolean NOT NULL);
   END IF;
 
-  -- The topics whose pages must load again, and which no message can tell. '#' stands for all. A node gives them a gap.
+  -- The topics whose pages must load again, and which no message can tell. What begins with '#' stands for all. A node gives them a gap.
   IF to_regclass('tidings.gaps') IS NULL THEN CREATE TABLE tidings.gaps (topic text COLLATE "C" PRIMARY KEY); END IF;
 
   -- One row: the server at the last check. It travels with the data, so a new server can tell what may have been left behind.
   IF to_regclass('tidings.server') IS NULL THEN
-    CREATE TABLE tidings.server (origin text, timeline text, is_synchronous boolean NOT NULL, unsafe_commits bigint NOT NULL);
+    CREATE TABLE tidings.server (origin text, timeline text, is_synchronous boolean NOT NULL);
   END IF;
   -- One row: the run that a node has checked. An unlogged table is empty after a crash, and on a promoted standby.
   IF to_regclass('tidings.checked') IS NULL THEN CREATE UNLOGGED TABLE tidings.checked (run text PRIMARY KEY); END IF;
@@ -127,9 +136,9 @@ BEGIN
   INSERT INTO tidings.outbox (topic, type) SELECT DISTINCT unnest(topics), 'tidings.reverted';
 END $$;
 
--- Gives a gap to all pages of the database.
+-- Gives a gap to all pages of the database. It has a row of its own, because a node may be about to delete an earlier one.
 CREATE OR REPLACE FUNCTION tidings.reload_pages() RETURNS void LANGUAGE sql SET search_path = pg_catalog, pg_temp AS $$
-  INSERT INTO tidings.gaps VALUES ('#') ON CONFLICT DO NOTHING
+  INSERT INTO tidings.gaps VALUES ('#' || pg_current_xact_id()) ON CONFLICT DO NOTHING
 $$;
 
 -- Differs in a copy within the same server, which needs no start.
@@ -149,7 +158,6 @@ DECLARE
   present tidings.server;
 BEGIN
   present.is_synchronous := current_setting('synchronous_standby_names') <> '';
-  present.unsafe_commits := (SELECT last_value + is_called::integer FROM tidings.unsafe_commits);
   present.origin := (SELECT system_identifier FROM pg_control_system()) || '-' || tidings.place();
   present.timeline := left(pg_walfile_name(pg_current_wal_lsn()), 8);
   RETURN present;
@@ -165,11 +173,14 @@ DECLARE
   present tidings.server := tidings.present_server();
   former tidings.server := (SELECT each FROM tidings.server AS each);
   has_crashed boolean := NOT EXISTS (SELECT FROM tidings.checked);
+  -- A lost commit takes its own count along, so any earlier one counts, and so does the default.
+  has_unsafe_commits boolean := (SELECT is_called FROM tidings.unsafe_commits)
+    OR (SELECT reset_val IN ('off', 'local') FROM pg_settings WHERE name = 'synchronous_commit');
   -- A recovery from an archive also begins a timeline, but receives nothing.
   has_safe_commits boolean := present.origin = former.origin
     AND (present.timeline = former.timeline OR (former.is_synchronous AND pg_last_wal_receive_lsn() IS NOT NULL));
 BEGIN
-  IF has_safe_commits IS NOT TRUE OR (has_crashed AND present.unsafe_commits <> former.unsafe_commits) THEN
+  IF has_safe_commits IS NOT TRUE OR (has_crashed AND has_unsafe_commits) THEN
     PERFORM tidings.reload_pages();
   END IF;
   DELETE FROM tidings.server;

@@ -134,8 +134,9 @@ class Postgres:
             plan = connection.execute(f"EXPLAIN (ANALYZE, BUFFERS, FORMAT JSON) {statement}").fetchone()[0][0]["Plan"]
             return plan["Shared Hit Blocks"] + plan["Shared Read Blocks"]
 
-    def install(self):
-        self.query(subprocess.run([BINARY, "postgres", "schema"], check=True, capture_output=True, text=True).stdout)
+    def install(self, first=""):
+        schema = subprocess.run([BINARY, "postgres", "schema"], check=True, capture_output=True, text=True).stdout
+        self.query(first + schema)
 
     def options(self, topics="#", url=None):
         """Returns the options of a node that reads this database."""

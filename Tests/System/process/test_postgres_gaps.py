@@ -3,6 +3,7 @@
 import contextlib
 import json
 
+import psycopg
 import pytest
 
 from harness.cluster import Cluster
@@ -97,6 +98,26 @@ def test_a_crash_gives_a_gap_only_if_a_commit_has_not_waited_for_the_disk(postgr
         postgres.start()
         postgres.wait_for_nodes()
         assert has_gap(node, "b", before) == is_lost
+
+
+def test_each_crash_gives_a_gap_once_a_commit_has_not_waited(postgres):
+    """The count of such commits is lost together with the last of them"""
+    postgres.query("SET synchronous_commit = off; SELECT tidings.publish('a', '1')")
+    postgres.publish("a", 2)
+    with Node(*postgres.options()) as node:
+        postgres.wait_for_nodes()
+        before = cursor(postgres)
+        postgres.crash()
+        postgres.start()
+        postgres.wait_for_nodes()
+        assert has_gap(node, "b", before)
+
+
+def test_only_the_owner_upgrades_the_schema(postgres):
+    with postgres.connect(user="postgres") as root:
+        root.execute("CREATE ROLE other; GRANT other TO shop")
+    with pytest.raises(psycopg.Error, match=r"The schema belongs to the role .*SET ROLE"):
+        postgres.install(first="SET ROLE other;")
 
 
 def test_a_cluster_that_takes_its_database_back_gives_a_gap(postgres):
