@@ -117,7 +117,7 @@ extension SimulatedCluster {
       }
     }
     try fill(rounds: 4)
-    try require(204, "DELETE", "/v1/streams/h/0")
+    try deleteStream("h/0")
     try require(200, "POST", "/v1/settings", body: #"{"max-message":"2MiB"}"#)
     try wait(.seconds(2))
     try fill(rounds: 6)
@@ -137,6 +137,25 @@ extension SimulatedCluster {
         }
       }
     }
+  }
+
+  /// A request that the fault has hit may have taken effect. Only then may its repetition find nothing.
+  private func deleteStream(_ name: String) throws {
+    var mayBeDeleted = false
+    let end = now + .seconds(90)
+    while now < end {
+      var result: SimulatedRequest.Response?? = .some(nil)
+      if let node = randomEdge {
+        result = nil
+        request("DELETE", "/v1/streams/\(name)", to: node) { result = $0 }
+      }
+      try wait(until: "a request ends") { result != nil }
+      let status = (result ?? nil)?.status
+      if status == 204 || (status == 404 && mayBeDeleted) { return }
+      if status != 404 { mayBeDeleted = true }
+      try wait(.milliseconds(500))
+    }
+    throw CheckError("the stream \(name) cannot be deleted")
   }
 
   private func restartInOrder(_ broker: SimulatedMachine, meanwhile: () throws -> Void) throws {
