@@ -49,8 +49,8 @@ let modules: [Module] = [
   Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/ShardAPI", kind: .pure, heat: .hot, imports: ["Core"]),
-  Module(path: "Sources/Edge/Routing", kind: .pure, imports: ["Core", "ShardAPI"]),
-  Module(path: "Sources/Edge/Reading", kind: .pure, imports: ["Core", "ShardAPI"]),
+  Module(path: "Sources/Edge/Routing", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI"]),
+  Module(path: "Sources/Edge/Reading", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI"]),
   Module(
     path: "Sources/Edge/EdgeKit", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "ShardAPI", "Reading"]),
@@ -84,7 +84,7 @@ let modules: [Module] = [
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
-  Module(path: "Sources/Cluster/Raft", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Cluster/Raft", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(
     path: "Sources/Broker/Shard", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
   Module(
@@ -230,9 +230,9 @@ let strict: [SwiftSetting] = [
 
 /// The three builds. Each has its own folder, see cluster/lib.sh, and `TIDINGS_BUILD` chooses one.
 enum Build: String {
-  /// What `cluster/up` and `Tests/run` use. It has assertions.
+  /// What `cluster/up` and `Tests/run short` use. It has assertions.
   case quick
-  /// What `Tests/run all` and the searches for new seeds use. It has assertions.
+  /// What `Tests/run` and the searches for new seeds use. It has assertions.
   case checked
   /// What is shipped and measured. It omits assertions and the checks of exclusive access, which cost time.
   case release
@@ -244,9 +244,6 @@ enum Build: String {
     case .release: true
     }
   }
-
-  /// Optimising for size inlines less, which saves the compiler a sixth of its time.
-  var optimised: [String] { self == .quick ? ["-Osize"] : ["-O"] }
 
   /// With `-enable-testing`, the unit tests use the same compiled modules as the programs.
   var checks: [String] {
@@ -302,7 +299,7 @@ func closure(of name: String) -> Set<String> {
 let otherFiles = ["Admin": ["Clients/README.md", "Webhooks/README.md", "Web"], "Postgres": ["schema.sql"]]
 
 let moduleTargets: [Target] = modules.map { module in
-  var settings = strict + release + [.unsafeFlags(build.optimises(module.heat) ? build.optimised : unoptimised)]
+  var settings = strict + release + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
   if module.kind == .program {
     if build == .quick { settings.append(.define("QUICK_BUILD")) }
     return .executableTarget(
