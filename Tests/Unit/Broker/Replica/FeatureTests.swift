@@ -107,7 +107,7 @@ import Testing
 
 private struct GrownTable: FeatureTable {
   static let feature = Increment.feature
-  static let next = FormatLevel(2, since: "99.0.0")
+  static let next = FormatLevel(FormatLevel.newest.number + 1, since: "99.0.0")
 
   static func level(of command: Increment) -> FormatLevel { command.name == Bytes("new") ? next : .first }
 

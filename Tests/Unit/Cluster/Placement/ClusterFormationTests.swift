@@ -114,7 +114,7 @@ struct ClusterFormationTests {
     let ids = [NodeID(1), NodeID(2)]
     var nodes = ids.map { id in
       var first = ClusterSettings()
-      if id == ids[newer] { first.level = FormatLevel(2, since: "99.0.0") }
+      if id == ids[newer] { first.level = FormatLevel(FormatLevel.newest.number + 1, since: "99.0.0") }
       let settings = ClusterFormationSettings(expectedBrokers: 2, first: first)
       return ClusterFormation(id: id, settings: settings, record: .none, seed: 1, at: .zero)
     }
