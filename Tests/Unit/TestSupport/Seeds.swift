@@ -8,3 +8,6 @@ public func seedsToRun<Seed: FixedWidthInteger>(_ all: ClosedRange<Seed>) -> Clo
   guard runsFewSeeds else { return all }
   return all.lowerBound...(all.lowerBound + (all.upperBound - all.lowerBound) / 10)
 }
+
+/// Returns all these seeds, or in the short run the first.
+public func seedsToRun(_ all: [UInt64]) -> [UInt64] { runsFewSeeds ? Array(all.prefix(1)) : all }

@@ -15,7 +15,7 @@ import Testing
 
 @Suite("Messages between nodes")
 struct NodeMessageTests {
-  static let seeds: [UInt64] = [1, 0x7469_6469_6e67, 99]
+  static let seeds = seedsToRun([1, 0x7469_6469_6e67, 99])
 
   /// The meaning of a message as text. Records and pieces are represented by their bytes, regardless of how they are
   /// split.

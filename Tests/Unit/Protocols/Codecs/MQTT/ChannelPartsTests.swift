@@ -6,7 +6,7 @@ import Testing
 
 /// Compares the components of a channel with simple models.
 @Suite struct ChannelPartsTests {
-  private static let seeds: [UInt64] = [0x7061_7274, 12]
+  private static let seeds = seedsToRun([0x7061_7274, 12])
 
   @Test("MQTTIdentifierSet behaves like a Set", arguments: seeds)
   func identifiers(seed: UInt64) {

@@ -5,7 +5,7 @@ import Testing
 
 /// Clients and callers with random behavior.
 @Suite struct ChannelRandomTests {
-  private static let seeds: [UInt64] = [0x6368_616e, 7, 31, 500]
+  private static let seeds = seedsToRun([0x6368_616e, 7, 31, 500])
 
   /// Returns a random packet of a client. Some are invalid.
   private func packets(_ chance: inout RandomPacketGenerator, _ version: MQTTVersion) -> [UInt8] {

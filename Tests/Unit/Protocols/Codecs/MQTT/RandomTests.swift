@@ -5,7 +5,7 @@ import Testing
 
 /// Tests with random packets.
 @Suite struct RandomTests {
-  private static let seeds: [UInt64] = [0x6d71_7474, 5, 311]
+  private static let seeds = seedsToRun([0x6d71_7474, 5, 311])
 
   @Test("Random packets have the expected size and can be encoded and decoded", arguments: seeds)
   func roundTrips(seed: UInt64) {

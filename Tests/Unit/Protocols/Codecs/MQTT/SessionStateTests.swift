@@ -5,7 +5,7 @@ import Testing
 
 /// The two stored parts of a session: its subscriptions and its progress.
 @Suite struct SessionStateTests {
-  private static let seeds: [UInt64] = [0x7365_7373, 4, 99]
+  private static let seeds = seedsToRun([0x7365_7373, 4, 99])
   private typealias Subscription = MQTTSessionState.Subscription
 
   private static func encoded(_ subscriptions: [Subscription]) -> [UInt8] {
