@@ -23,13 +23,18 @@ final class Authority: NodeAuthority {
     }
   }
 
-  func publish(encoded record: RawSpan, isFromServer: Bool, _ ticket: Ticket) {
+  func publish(encoded record: RawSpan, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket) {
     record.withUnsafeBytes { record in
       precondition(RecordView.draftLength(record) == record.count, "this is not one record")
       assert(
         !RecordView(trusting: record.baseAddress!).key.isEmpty, "without a key, a retry would be stored again")
-      edge.publishing.enqueue(encoded: record, isFromServer: isFromServer, ticket)
+      edge.publishing.enqueue(encoded: record, isFromServer: isFromServer, expectedHead: expectedHead, ticket)
     }
+  }
+
+  func readCurrentValue(of topic: Topic, _ ticket: Ticket) {
+    let read = ReadRequest(filters: [Filter(topic)], start: .current, maximumBytes: 1)
+    edge.send(ShardRequest(edge: edge.id, ticket: ticket, .read(read)), to: edge.shardMap.shard(of: topic.bytes))
   }
 
   func publish(marker: inout NewMessage, for client: Client, requiring permission: Permissions.Action) throws(Problem) {

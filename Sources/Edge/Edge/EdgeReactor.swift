@@ -235,6 +235,8 @@ public final class EdgeReactor: EdgeState {
     case .push(let push): reading.pushes.add(.stored(push))
     case .unstored(let push): reading.pushes.add(.unstored(push))
     case .published(let shard, let results): measured { route(results, of: shard) }
+    case .read(let page) where registry.receive[page.ticket.owner] != nil:
+      measured { _ = registry.receive[page.ticket.owner]?(reply) }
     case .read(let reply) where reply.ticket.owner == .feed: reading.pushes.add(.page(reply))
     case .read(let reply): reading.handle(reply)
     case .interest(let reply): reading.pushes.add(.interest(reply))

@@ -9,7 +9,9 @@ public protocol NodeAuthority: AnyObject {
   /// shard cannot accept it.
   func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
   /// Publishes a record that a client has left behind. The result comes to `Registry.receive`.
-  func publish(encoded record: RawSpan, isFromServer: Bool, _ ticket: Ticket)
+  func publish(encoded record: RawSpan, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket)
+  /// Reads the current value that such a record would replace. The page comes to `Registry.receive`.
+  func readCurrentValue(of topic: Topic, _ ticket: Ticket)
   /// Publishes a record without a message, which ends something or keeps it alive. The client needs the permission, and is
   /// charged, but its limits do not refuse the record.
   func publish(marker: inout NewMessage, for client: Client, requiring permission: Permissions.Action) throws(Problem)

@@ -77,7 +77,7 @@ public final class FailureService {
   private func publish(_ record: Bytes, then: @escaping Completion) {
     let ticket = Ticket(Self.owner, edge.requestNumbers.next())
     waiting[ticket.number] = then
-    authority.publish(encoded: record.bytes, isFromServer: true, ticket)
+    authority.publish(encoded: record.bytes, isFromServer: true, expectedHead: nil, ticket)
     edge.requestImmediateTurn()
   }
 

@@ -10,8 +10,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     /// Repeated until it is answered. Otherwise the session would remain owned for as long as this node runs.
     case close(SessionClosing)
     case claim(ShardID)
-    /// A due will is being published. The number is the one that the shard has given to the will.
-    case will(ShardID, UInt64)
+    /// A due will is being published, or the current value of its topic is being read.
+    indirect case will(WillDelivery)
     /// If it fails, the leader asks again, or stops waiting.
     case answerToLeader
   }

@@ -87,7 +87,10 @@ extension SessionAnswer: FeatureValue {
 
 extension SessionNotice: FeatureValue {
   public static let feature = FeatureTag.sessions
-  public static let blanks: [Self] = [.takenOver(.blank, .blank), .willDue(.blank, number: 0, record: Bytes())]
+  public static let blanks: [Self] = [
+    .takenOver(.blank, .blank), .willDue(.blank, number: 0, record: Bytes()),
+    .lateWillDue(.blank, number: 0, record: Bytes(), .blank),
+  ]
 
   /// Nil unless the reply is a valid notice.
   public init?(_ reply: ShardReply) {
@@ -100,6 +103,8 @@ extension SessionNotice: FeatureValue {
     case .takenOver(let shard, let claim): c.kind(0, .takenOver(c.value(shard), c.value(claim)))
     case .willDue(let shard, let number, let record):
       c.kind(1, .willDue(c.value(shard), number: c.number(number), record: c.will(record)))
+    case .lateWillDue(let shard, let number, let record, let late):
+      c.kind(2, .lateWillDue(c.value(shard), number: c.number(number), record: c.will(record), c.value(late)))
     }
   }
 }

@@ -29,6 +29,13 @@ public struct SessionWill: Hashable, Sendable {
   /// Follows a record in place of its sender, if the sender's permission is not to be checked again.
   public static let approval = Bytes([0xff] as [UInt8])
 
+  var changesCurrentValue: Bool {
+    record.withUnsafeBytes { bytes in
+      guard RecordView.draftLength(bytes) != nil, let start = bytes.baseAddress else { return false }
+      return !RecordView(trusting: start).flags.isDisjoint(with: [.retain, .clear])
+    }
+  }
+
   /// The will as `SessionClosing.WillAction.publishNow` publishes it.
   var approved: SessionWill {
     guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }), length < SessionChange.maximumWillLength
@@ -143,6 +150,9 @@ public struct SessionOpened: Hashable, Sendable {
   public var identity: UInt64
   /// Nil for a new session.
   public var kept: SavedSession?
+
+  /// The same for all connections of a stored session, so that it identifies the client's own messages.
+  public var publisher: UInt32 { UInt32(truncatingIfNeeded: identity) | 1 }
 
   public init(epoch: UInt64, identity: UInt64, kept: SavedSession?) {
     self.epoch = epoch

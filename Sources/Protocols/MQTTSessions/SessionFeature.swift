@@ -172,7 +172,11 @@ public final class SessionFeature: ShardFeature {
     let oldest = table.dueWills.prefix(SessionOwnership.maximumWills)
     ownership.retainWills(oldest.lazy.map(\.number))
     for will in oldest where ownership.shouldSendWill(will.number, at: shard.now) {
-      shard.pushToOwnNode(SessionNotice.willDue(shard.id, number: will.number, record: will.record))
+      if let late = table.lateWills[will.number] {
+        shard.pushToOwnNode(SessionNotice.lateWillDue(shard.id, number: will.number, record: will.record, late))
+      } else {
+        shard.pushToOwnNode(SessionNotice.willDue(shard.id, number: will.number, record: will.record))
+      }
     }
   }
 

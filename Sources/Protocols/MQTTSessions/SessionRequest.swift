@@ -32,10 +32,12 @@ public enum SessionNotice: Sendable, Equatable {
   /// The receiver publishes the will and then reports `SessionChange.removeWill`. The notice goes to the edge on the
   /// node of the shard's leader.
   case willDue(ShardID, number: UInt64, record: Bytes)
+  /// The same for a will that must not replace a newer value. It never leaves the node, so it needs no format level.
+  case lateWillDue(ShardID, number: UInt64, record: Bytes, LateWill)
 
   public var shard: ShardID {
     switch self {
-    case .takenOver(let shard, _), .willDue(let shard, _, _): shard
+    case .takenOver(let shard, _), .willDue(let shard, _, _), .lateWillDue(let shard, _, _, _): shard
     }
   }
 }

@@ -21,6 +21,8 @@ public struct SessionTable: FeatureTable {
   /// The loss of an edge makes very many due at once. An array would move all others for each that is published.
   private var wills = Queue<DueWill>()
   private var pendingWillsByClient: [Bytes: Int] = [:]
+  /// By the number of the will. It decides no command, and is not part of snapshots.
+  private(set) var lateWills: [UInt64: LateWill] = [:]
   private var lastWill: UInt64 = 0
   /// Counts the sessions, and the size of sessions and due wills.
   private var quota = Quota(count: SessionTable.maximumCount, bytes: SessionTable.maximumBytes)
@@ -145,7 +147,10 @@ public struct SessionTable: FeatureTable {
     session.willDue = nil
     if opening.expiry > 0 { session.terms = opening.terms }
     guard mayReplace(index, session, adding: dueWill?.amount.bytes ?? 0) else { return .failure(.quotaExceeded) }
-    if let dueWill { add(dueWill) }
+    if let dueWill {
+      add(dueWill)
+      if byClient[at: index].will?.changesCurrentValue == true { lateWills[lastWill] = LateWill(takenOverAt: time) }
+    }
     replace(index, session)
     return .success(.opened(session.opened, of: opening.client, ended: ended, heldBy: holder))
   }
@@ -208,6 +213,7 @@ public struct SessionTable: FeatureTable {
     case .delay(let seconds): willDelay = seconds
     }
     disconnect(index, session, willDelay: willDelay, at: time)
+    expire(index, at: time, isLate: false)
     return isSaved ? .success(.done) : .failure(.sessionLost)
   }
 
@@ -218,6 +224,7 @@ public struct SessionTable: FeatureTable {
       guard remaining > 0 else { return }
       guard byClient[at: index].owner == owner else { continue }
       disconnect(index, byClient[at: index], willDelay: 0, at: time)
+      expire(index, at: time, isLate: true)
       remaining -= 1
     }
   }
@@ -229,22 +236,22 @@ public struct SessionTable: FeatureTable {
     session.disconnectedAt = time
     session.willDue = session.will.map { time.adding(seconds: max(min($0.delay, session.expiry), willDelay)) }
     replace(index, session)
-    expire(index, at: time)
   }
 
   // MARK: Expiry and wills
 
   private mutating func expire(_ claim: SessionClaim, at time: WallTime) {
     guard let index = index(of: claim.client), byClient[at: index].epoch == claim.epoch else { return }
-    expire(index, at: time)
+    expire(index, at: time, isLate: true)
   }
 
   /// Queues the will for publishing and removes the session, each if it is due.
-  private mutating func expire(_ index: Int, at time: WallTime) {
+  private mutating func expire(_ index: Int, at time: WallTime, isLate: Bool) {
     guard byClient[at: index].isDue(at: time) else { return }
     var session = byClient[at: index]
     if let will = session.will {
       add(nextDueWill(will, of: byClient.key(at: index)))
+      if isLate, will.changesCurrentValue { lateWills[lastWill] = LateWill(of: session) }
       session.will = nil
       session.willDue = nil
       replace(index, session)
@@ -271,6 +278,7 @@ public struct SessionTable: FeatureTable {
 
   /// Stops counting a will that is no longer in `dueWills`.
   private mutating func release(_ will: DueWill) {
+    lateWills[will.number] = nil
     quota.remove(will.amount, for: Owner(of: will.client))
     pendingWillsByClient[will.client] = pendingWillsByClient[will.client].flatMap { $0 > 1 ? $0 - 1 : nil }
   }

@@ -34,7 +34,7 @@ final class RosterPublisher {
       let owner = Owner(application: change.row.application, forAnonymous: change.row.owner == .anonymous)
       let record = message.encoded(key: Bytes(owner.qualify(change.id)))
       attempt.unanswered.insert(ticket.number)
-      node.publish(encoded: record.bytes, isFromServer: false, ticket)
+      node.publish(encoded: record.bytes, isFromServer: false, expectedHead: nil, ticket)
     }
     continueWith(attempt)
   }

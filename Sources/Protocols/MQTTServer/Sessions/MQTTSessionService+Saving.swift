@@ -1,4 +1,3 @@
-internal import Access
 internal import Clocks
 internal import Core
 internal import EdgeKit
@@ -59,6 +58,8 @@ extension MQTTSessionService {
   func receive(_ message: ShardReply) -> Bool {
     if case .published(_, let results) = message {
       results.forEach(willPublished)
+    } else if case .read(let reply) = message {
+      handleCurrentValue(reply)
     } else if let reply = SessionReply(message) {
       receive(reply)
     } else if let notice = SessionNotice(message) {
@@ -91,6 +92,7 @@ extension MQTTSessionService {
         request(shard(of: claim.client), .unused(claim), for: .answerToLeader, paidBy: .node)
       }
     case .willDue(let shard, let number, let record): publishWill(record, shard, number)
+    case .lateWillDue(let shard, let number, let record, let late): publishWill(record, shard, number, late: late)
     }
   }
 
@@ -114,40 +116,6 @@ extension MQTTSessionService {
         request(ShardID(index), .claim(part), for: .claim(ShardID(index)), paidBy: .node)
       }
     }
-  }
-
-  // MARK: Wills
-
-  /// Publishes a will that is due. The shard's leader sends it to the edge on its own node.
-  func publishWill(_ record: Bytes, _ shard: ShardID, _ number: UInt64) {
-    // The leader sends it again.
-    guard edge.accessControl?.policy.stored.isComplete != false else { return }
-    guard let length = record.withUnsafeBytes({ RecordView.draftLength($0) }) else { return }
-    let suffix = record.slice(length..<record.count)
-    let sender = suffix.isEmpty ? AbsentSender.anonymous : try? AbsentSender(decoding: suffix)
-    record.slice(0..<length).withUnsafeBytes { bytes in
-      let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-      // The client may have lost the permission during the will's delay, or its node may have failed.
-      if let control = edge.accessControl, suffix != SessionWill.approval,
-        sender?.mayPublish(to: view.topic, by: control, at: edge.wallTime) != true
-      {
-        edge.counters.requestsRefused += 1
-        let detail = "The sender of a will may no longer publish to its topic."
-        let gone = ClientDescription(address: .unknown, transport: mqtt.transport.name)
-        edge.record(Refusal(.forbidden, detail, topic: Bytes(copying: view.topic), client: gone))
-        return request(shard, .change(.removeWill(number)), for: .answerToLeader, paidBy: .node)
-      }
-      let isFromServer = edge.accessControl.flatMap { sender?.isServer(by: $0) } ?? false
-      mqtt.authority.publish(
-        encoded: bytes.bytes, isFromServer: isFromServer, registry.ticket(for: .will(shard, number)))
-    }
-  }
-
-  func willPublished(_ result: PublishResult) {
-    guard case .will(let shard, let number)? = registry.complete(result.ticket) else { return }
-    // A will that its topic will never accept must go too: the wills of other clients wait behind it.
-    if case .refused(let refusal) = result.outcome, !refusal.isRefusedByTopic { return }
-    request(shard, .change(.removeWill(number)), for: .answerToLeader, paidBy: .node)
   }
 
   // MARK: Time
@@ -189,15 +157,6 @@ extension MQTTSessionService {
       // An urgent save can have begun meanwhile.
       guard !persistence.isSaving else { return registry.queueDeferredSave(key, persistence) }
       saveSession(session, client, persistence)
-    }
-  }
-}
-
-extension ShardError {
-  fileprivate var isRefusedByTopic: Bool {
-    switch self {
-    case .topicClosed, .memoryFull, .ownerFull: true
-    default: false
     }
   }
 }

@@ -64,8 +64,7 @@ final class MQTTSessionService: AttachedService {
       if persistence.isDurable { persistence.savedAt = edge.now }
       registry.shardEntries[persistence.shard.index].sessions += 1
       scheduleTimer()
-      // The same publisher ID for all connections of a session identifies the client's own messages.
-      if opening.expiry > 0 { session.publisher = UInt32(truncatingIfNeeded: opened.identity) | 1 }
+      if opening.expiry > 0 { session.publisher = opened.publisher }
       resumeSession(session, opened.kept, client, persistence)
     case .failure(.quotaExceeded), .failure(.overloaded):
       // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.

@@ -59,6 +59,8 @@ final class EdgeHarness {
   var delays: SeededGenerator?
   /// How far the clock advances while the shards handle requests.
   var commitTime = TimeSpan.zero
+  /// Runs when a shard has handled a request, before the edge gets the reply.
+  var afterRequest: ((ShardRequest) -> Void)?
   /// The number of turns in the last `settle`.
   private(set) var turns = 0
 
@@ -166,7 +168,10 @@ final class EdgeHarness {
     guard !outbox.requests.isEmpty else { return false }
     let carried = outbox.requests
     outbox.requests.removeAll()
-    for (shard, request) in carried { shards[shard.index].receive(request, at: loop.wallTime) }
+    for (shard, request) in carried {
+      shards[shard.index].receive(request, at: loop.wallTime)
+      afterRequest?(request)
+    }
     if commitTime > .zero { loop.move(by: commitTime) }
     return true
   }

@@ -131,9 +131,10 @@ final class PublishingService {
   }
 
   /// Adds a record that is already encoded.
-  func enqueue(encoded record: UnsafeRawBufferPointer, isFromServer: Bool, _ ticket: Ticket) {
+  func enqueue(encoded record: UnsafeRawBufferPointer, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket) {
     let shard = shardMap.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic)
-    let entry = PublishEntry(ticket: ticket, length: record.count, isFromServer: isFromServer)
+    let entry = PublishEntry(
+      ticket: ticket, length: record.count, expectedHead: expectedHead, isFromServer: isFromServer)
     let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)
     batch.entries.append(entry)

@@ -2,11 +2,11 @@ import Core
 import EdgeKit
 import MQTT
 import MQTTServer
-import MQTTSessions
 import ShardAPI
 import Testing
 
 @testable import Edge
+@testable import MQTTSessions
 
 /// When MQTT clients receive responses: not before the state that they imply has been saved.
 @Suite struct MQTTSessionTests {
@@ -353,6 +353,39 @@ import Testing
     scene.harness.settle()
     scene.harness.advance(by: .seconds(3))
     #expect(scene.closings.map(\.will) == [.publish])
+  }
+
+  @Test(
+    "A late will neither replaces a value that arrives while it is checked, nor waits for ever on a busy topic",
+    arguments: [true, false])
+  func lateWill(doesClientReturn: Bool) throws {
+    let scene = try Setup()
+    func record(_ payload: String, by publisher: UInt32, _ flags: RecordFlags, key: String) -> Bytes {
+      var draft = RecordDraft()
+      draft.flags = flags
+      draft.publisher = publisher
+      var buffer = ByteBuffer()
+      draft.encode(topic: "status", key: key, payload: Array(payload.utf8), into: &buffer)
+      return buffer.freeze()
+    }
+    // Each of these gets between the read and the publish.
+    var others = (0..<2 * WillDelivery.maximumConflicts).map {
+      record("other", by: 3, doesClientReturn ? .retain : [], key: "k\($0)")
+    }
+    scene.harness.afterRequest = { [unowned scene] request in
+      guard case .read = request.operation, let other = others.popLast() else { return }
+      let batch = PublishBatch()
+      batch.records.append(other)
+      batch.entries = [PublishEntry(ticket: .none, length: other.count, wantsAnswer: false)]
+      scene.shard.publish(batch, at: WallTime(milliseconds: 1))
+    }
+    let will = record("offline", by: 1, .retain, key: "will")
+    let notice = SessionNotice.lateWillDue(
+      ShardID(0), number: 4, record: will, LateWill(since: WallTime(milliseconds: 0)))
+    scene.harness.edge.receive(.push(notice, from: ShardID(0)))
+    scene.harness.settle()
+    #expect(scene.payloads.contains("offline") == !doesClientReturn && !others.isEmpty)
+    #expect(scene.shard.sessions.changes == [.removeWill(4)])
   }
 
   @Test("A due will is published unchanged, and its shard is asked to forget it")
