@@ -29,8 +29,7 @@ struct UpgradeScenarios {
       try cluster.stop(cluster.brokers[2])
       try cluster.requireRefusal("broker-3 is absent: start it with release 99.0.0")
       for machine in cluster.running { cluster.restart(machine) }
-      let absent = try #require(cluster.brokers[2].disk.nodeID)
-      try cluster.requireRefusal("\(absent) is absent")
+      try cluster.requireRefusal("broker-3 is absent")
       cluster.start(cluster.brokers[2])
       try cluster.upgrader.finish(cluster)
     }

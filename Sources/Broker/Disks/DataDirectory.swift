@@ -130,6 +130,21 @@ public final class DataDirectory: Sendable {
     }
   }
 
+  /// Lets the stopped node of this directory start without access control. Its logs are not touched.
+  public static func removeAccessControl(at path: String, in files: any FileSystem, holder: String)
+    throws(DataDirectoryError)
+  {
+    let root = try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) }
+    // A directory with other data must not get a lock file.
+    guard try readState(in: root).newest != nil else { return }
+    let lock = try DirectoryLock(in: root, holder: holder)
+    defer { withExtendedLifetime(lock) {} }
+    guard var version = try readState(in: root).newest, version.state.access != .opened else { return }
+    version.number += 1
+    version.state.access = .opened
+    try mappingDiskErrors(path) { () throws(DiskError) in try StateCopies.write(version, in: root) }
+  }
+
   static func path(of shard: ShardID, in root: String) -> String { "\(root)/\(shardsName)/\(shard)" }
 
   /// A process that was killed can have changed directories without syncing them. This one must not rely on what a

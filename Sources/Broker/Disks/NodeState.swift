@@ -15,6 +15,16 @@ public struct NodeState: Equatable, Sendable {
     case cluster
   }
 
+  /// Keeps a forgotten option from opening the data to everyone.
+  public enum AccessHistory: UInt8, Sendable {
+    /// The node has run with access control, and does not start without it.
+    case onThisNode
+    /// Only edges have had it. Others without it cannot join.
+    case onEdges
+    /// An operator has run `tidings access open`. Edges that still have their rules do not undo that.
+    case opened
+  }
+
   public static let maximumBrokerAddresses = 16
 
   /// It stays the same for the lifetime of the data directory.
@@ -39,6 +49,14 @@ public struct NodeState: Equatable, Sendable {
   public var brokerCount = 0
   /// Where some other brokers were last, for a start at which their names cannot be resolved.
   public var brokerAddresses: [String] = []
+  /// A digest of the node's own address and its `--join`, at the time when it learned these addresses.
+  public var placeDigest: UInt64?
+  /// The `--cluster-name` with which the node has entered its cluster.
+  public var clusterName: String?
+  /// Nil if the node has never seen access control.
+  public var access: AccessHistory?
+  /// The names of the brokers, as the node encodes them.
+  public var brokerNames: Bytes?
 
   /// Nothing in the directory is of a higher level.
   public var level: FormatLevel { settings?.level ?? .first }
@@ -90,6 +108,10 @@ extension NodeState: Coded {
     state.brokerAddresses = c.list(brokerAddresses, atMost: Self.maximumBrokerAddresses, blank: "") {
       c.text($0, atMost: Int(UInt8.max))
     }
+    state.placeDigest = c.added(1, placeDigest, blank: 0) { c.number($0) }
+    state.clusterName = c.added(2, clusterName, blank: "") { c.text($0, atMost: Int(UInt8.max)) }
+    state.access = c.added(3, access, blank: .onThisNode) { c.choice($0) }
+    state.brokerNames = c.added(4, brokerNames, blank: Bytes()) { c.bytes($0, atMost: StateCopies.maximumBytes) }
     return state
   }
 }

@@ -10,6 +10,10 @@ public enum GossipError: FieldReaderError, Hashable, Sendable {
   case unknownKind(UInt8)
   /// The sender belongs to another cluster.
   case foreignCluster
+  /// The sender has this name for its cluster, and this node has another.
+  case otherClusterName(String?)
+  /// This node has no cluster yet, and its seeds have not led it to that of the sender.
+  case uninvited
   /// The packet is for a node that had this address before.
   case misdirected
   case malformedProfile

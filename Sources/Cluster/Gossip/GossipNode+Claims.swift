@@ -60,6 +60,9 @@ extension GossipNode {
       counters.count(error)
       return
     }
+    // A node without a cluster can hear of several, and passes on the members of each.
+    let isOfOtherCluster = self.profile.cluster != nil && ![nil, self.profile.cluster].contains(memberProfile.cluster)
+    guard !isOfOtherCluster, memberProfile.clusterName == self.profile.clusterName else { return }
     guard let index else {
       addMember(claim, profile, memberProfile, at: now, into: &output)
       return

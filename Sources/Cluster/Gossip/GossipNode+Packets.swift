@@ -27,13 +27,28 @@ extension GossipNode {
       }
     } catch {
       counters.count(error)
+      output.refusal = error
     }
   }
 
   /// Decodes a frame into `messages`, and checks its cluster and sender.
-  mutating func decodeFrame(_ bytes: RawSpan, limit: Int) throws(GossipError) -> FrameHeader {
+  mutating func decodeFrame(_ bytes: RawSpan, limit: Int, isFromSeed: Bool = false) throws(GossipError) -> FrameHeader {
     let header = try GossipFrame.decode(bytes, limit: limit, into: &messages)
-    if let cluster = profile.cluster, header.cluster != 0, header.cluster != cluster.value { throw .foreignCluster }
+    // A state begins with its sender.
+    if header.form == .state, case .claim(let claim)? = messages.first, claim.subject == header.sender,
+      claim.status == .alive
+    {
+      let name = try MemberProfile(received: bytes.copy(claim.profile)).clusterName
+      guard name == profile.clusterName else { throw .otherClusterName(name) }
+    }
+    if header.cluster != 0, header.cluster != cluster {
+      guard profile.cluster == nil else { throw .foreignCluster }
+      // A cluster keeps calling the addresses of its dead members, and this node may have got one of them.
+      let isKnown = table.entries.contains {
+        $0.member.id == header.sender || $0.member.profile.cluster?.value == header.cluster
+      }
+      guard isFromSeed || isKnown else { throw .uninvited }
+    }
     // Either this node's own packet came back, or another node uses the same identity.
     guard header.sender != id else { throw .unexpected }
     return header

@@ -3,6 +3,8 @@ public import Core
 /// A requested TCP exchange that has neither been answered nor failed.
 struct OpenStream: Sendable {
   enum Purpose: Sendable, Equatable {
+    /// An exchange with a seed.
+    case join
     case exchange
     case ping
   }
@@ -20,8 +22,13 @@ extension GossipNode {
     guard leaveAnnouncement == nil else { return }
     for seed in seeds.prefix(GossipLimits.seeds) where seed != address {
       let isKnown = table.entries.contains { $0.member.status.isLive && $0.member.address == seed }
-      if !isKnown { sendState(to: seed, at: now, into: &output) }
+      if !isKnown { sendState(to: seed, for: .join, at: now, into: &output) }
     }
+  }
+
+  /// Exchanges states with a node that has sent a packet. Unlike a seed, it cannot lead this node into a cluster.
+  public mutating func meet(_ sender: GossipAddress, at now: RunningInstant, into output: inout GossipOutput) {
+    if leaveAnnouncement == nil, sender != address { sendState(to: sender, at: now, into: &output) }
   }
 
   /// Handles a request that another node sent over a new stream. The answer is in `output.streamReply`.
@@ -33,7 +40,7 @@ extension GossipNode {
       switch header.form {
       case .state:
         try mergeState(request, at: now, into: &output)
-        output.streamReply = encodeState()
+        output.streamReply = encodeState(of: table.entries)
       case .packet:
         guard case .ping(let sequence, let target)? = messages.first, messages.count == 1 else {
           throw .unexpected
@@ -43,6 +50,12 @@ extension GossipNode {
       }
     } catch {
       counters.count(error)
+      output.refusal = error
+      switch error {
+      // The sender refuses this too, and so learns why it is not admitted.
+      case .foreignCluster, .otherClusterName: output.streamReply = encodeState(of: [])
+      default: break
+      }
     }
   }
 
@@ -53,9 +66,9 @@ extension GossipNode {
     guard let index = streams.firstIndex(where: { $0.token == token }) else { return }
     let stream = streams.remove(at: index)
     do throws(GossipError) {
-      let header = try decodeFrame(reply, limit: GossipLimits.state)
+      let header = try decodeFrame(reply, limit: GossipLimits.state, isFromSeed: stream.purpose == .join)
       switch (stream.purpose, header.form) {
-      case (.exchange, .state):
+      case (.exchange, .state), (.join, .state):
         let before = incarnation
         try mergeState(reply, at: now, into: &output)
         counters.exchanges += 1
@@ -72,10 +85,11 @@ extension GossipNode {
           case .ping, .pingRequest, .nack: throw .unexpected
           }
         }
-      case (.exchange, .packet), (.ping, .state): throw .unexpected
+      case (.exchange, .packet), (.join, .packet), (.ping, .state): throw .unexpected
       }
     } catch {
       counters.count(error)
+      output.refusal = error
     }
   }
 
@@ -112,8 +126,12 @@ extension GossipNode {
     output.needsSeeds = true
   }
 
-  private mutating func sendState(to address: GossipAddress, at now: RunningInstant, into output: inout GossipOutput) {
-    openStream(.exchange, to: address, encodeState(), until: now + settings.exchangeTimeout, into: &output)
+  private mutating func sendState(
+    to address: GossipAddress, for purpose: OpenStream.Purpose = .exchange, at now: RunningInstant,
+    into output: inout GossipOutput
+  ) {
+    openStream(
+      purpose, to: address, encodeState(of: table.entries), until: now + settings.exchangeTimeout, into: &output)
   }
 
   mutating func pingOverStream(
@@ -137,10 +155,10 @@ extension GossipNode {
     output.streams.append(GossipStream(token: token, to: address, bytes: bytes))
   }
 
-  /// Encodes all known members as claims. A suspect is encoded as `alive` first, so that the receiver learns its
+  /// Encodes this node and these members as claims. A suspect is encoded as `alive` first, so that the receiver learns its
   /// address even if it does not know it yet. For dead members and those that left, only the status is sent.
-  private func encodeState() -> Bytes {
-    var buffer = ByteBuffer(capacity: 256 * (table.count + 1))
+  private func encodeState(of entries: [MemberEntry]) -> Bytes {
+    var buffer = ByteBuffer(capacity: 256 * (entries.count + 1))
     GossipFrame.begin(FrameHeader(form: .state, cluster: cluster, sender: id), into: &buffer)
     var count = 0
     if leaveAnnouncement == nil {
@@ -149,7 +167,7 @@ extension GossipNode {
       GossipFrame.append(.claim(Claim(status: .left, subject: id, incarnation: incarnation)), into: &buffer)
     }
     count += 1
-    for entry in table.entries {
+    for entry in entries {
       let member = entry.member
       var claim = Claim(status: .alive, subject: member.id, incarnation: member.incarnation, address: member.address)
       if member.status.isLive {

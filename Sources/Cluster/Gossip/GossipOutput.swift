@@ -8,6 +8,8 @@ public struct GossipOutput: Sendable {
   public var streams: [GossipStream] = []
   /// The answer to the request that was just received. If it is nil, close the stream.
   public var streamReply: Bytes?
+  /// Why the frame that was just received has had no effect.
+  public var refusal: GossipError?
   public var events: [GossipEvent] = []
   /// Resolve the names of the seeds again and call `join`. Without seeds, ignore this.
   public var needsSeeds = false
@@ -18,6 +20,7 @@ public struct GossipOutput: Sendable {
     packets.removeAll(keepingCapacity: true)
     streams.removeAll(keepingCapacity: true)
     streamReply = nil
+    refusal = nil
     events.removeAll(keepingCapacity: true)
     needsSeeds = false
   }

@@ -12,6 +12,8 @@ extension MemberProfile: Coded {
     profile.cluster = c.optional(cluster)
     profile.bootstrapExpect = c.number(bootstrapExpect)
     profile.isDraining = c.flag(isDraining)
+    profile.clusterName = c.added(1, clusterName, blank: "") { c.text($0, atMost: Self.maximumName) }
+    profile.accessControl = c.added(2, accessControl, blank: .onThisNode) { c.choice($0) }
     return profile
   }
 

@@ -10,6 +10,13 @@ public struct MemberProfile: Hashable, Sendable {
     public var ownsShards: Bool { self != .edge }
   }
 
+  /// What a node knows about the access control of its cluster.
+  public enum AccessControl: UInt8, Sendable {
+    case onThisNode = 0
+    /// A broker without access control has seen an edge with it.
+    case onEdges = 1
+  }
+
   public var role: Role
   /// A random number for each start, which distinguishes a restarted member from one that was only unreachable.
   public var boot: UInt64
@@ -21,6 +28,9 @@ public struct MemberProfile: Hashable, Sendable {
   public var rack = ""
   /// The cluster that the node's data belongs to; nil if it has none yet.
   public var cluster: ClusterID?
+  /// The `--cluster-name` of the node.
+  public var clusterName: String?
+  public var accessControl: AccessControl?
   /// The number of brokers that this node waits for before it forms a cluster.
   public var bootstrapExpect: UInt8 = 0
   public var isDraining = false
@@ -38,7 +48,7 @@ public struct MemberProfile: Hashable, Sendable {
     }
   }
 
-  static let maximumName = 64
+  public static let maximumName = 64
   static let maximumVersion = 32
   static let maximumAddress = 100
   static let maximumRack = 64
@@ -47,6 +57,7 @@ public struct MemberProfile: Hashable, Sendable {
     [
       ("the node's name", name, Self.maximumName), ("the version", version, Self.maximumVersion),
       ("the address for clients", clientAddress, Self.maximumAddress), ("the rack", rack, Self.maximumRack),
+      ("the name of the cluster", clusterName ?? "", Self.maximumName),
     ]
   }
 }

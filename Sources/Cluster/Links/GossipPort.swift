@@ -64,6 +64,9 @@ public final class GossipPort {
   /// Requests without an answer yet.
   private var pendingRequests: [UInt32: (address: SocketAddress, isJoin: Bool)] = [:]
 
+  /// The seeds of the last `join`, and whether each has answered for another cluster with this node's name.
+  private var seeds: [GossipAddress: Bool] = [:]
+
   /// Creates the port. `random` must return 32 new random bytes from the operating system on each call.
   public init(
     node: GossipNode, secret: ClusterSecret, socket: any DatagramSocket, links: LinkPort, loop: any LoopControl,
@@ -95,11 +98,17 @@ public final class GossipPort {
   /// All other known members.
   public var members: [Member] { node.members }
 
+  /// Whether every address in `--join` belongs to another cluster of the same name now.
+  public var areAllSeedsForeign: Bool { !seeds.isEmpty && !seeds.values.contains(false) }
+
   // MARK: Commands
 
   /// Exchanges states with these addresses, except those of live members.
   public func join(_ seeds: [SocketAddress]) {
-    withNode(isJoin: true) { node, now, output in node.join(seeds.map { GossipAddress($0) }, at: now, into: &output) }
+    let addresses = seeds.map { GossipAddress($0) }
+    self.seeds = [:]
+    for address in addresses.prefix(GossipLimits.seeds) where address != node.address { self.seeds[address] = false }
+    withNode(isJoin: true) { node, now, output in node.join(addresses, at: now, into: &output) }
   }
 
   /// Announces a new profile or address of this node to all members.
@@ -143,7 +152,6 @@ public final class GossipPort {
 
   private func received(_ count: Int, from sender: SocketAddress) {
     portCounters.bytesReceived += count
-    let before = node.counters.refusedCluster
     opened.removeAll()
     do throws(SealError) {
       let packet = RawSpan(_unsafeBytes: UnsafeRawBufferPointer(rebasing: datagram[..<count]))
@@ -152,14 +160,10 @@ public final class GossipPort {
       return reportUndecryptable(error, from: sender)
     }
     let packet = Bytes(copying: opened.bytes)
-    withNode { node, now, output in
+    let refusal = withNode { node, now, output in
       node.receive(packet: packet.bytes, from: GossipAddress(sender), at: now, into: &output)
     }
-    if node.counters.refusedCluster != before {
-      reportForeignCluster(sender)
-    } else {
-      meetIfUnknown(GossipAddress(sender))
-    }
+    if !reportOtherCluster(refusal, from: sender) { meetIfUnknown(GossipAddress(sender)) }
   }
 
   /// Exchanges states with the sender of a packet if no live member has its address. Otherwise a node that has missed
@@ -170,7 +174,7 @@ public final class GossipPort {
       return
     }
     nextMeetingAt = loop.runningTime + Self.meetingInterval
-    withNode { node, now, output in node.join([sender], at: now, into: &output) }
+    withNode { node, now, output in node.meet(sender, at: now, into: &output) }
   }
 
   private func reportUndecryptable(_ failure: SealError, from sender: SocketAddress) {
@@ -192,24 +196,51 @@ public final class GossipPort {
     report(.undecryptableGossip, sender.anyPort, nil, "Dropped datagrams from \(sender). \(reason)")
   }
 
-  private func reportForeignCluster(_ sender: SocketAddress) {
-    report(
-      .foreignGossip, sender.anyPort, nil,
-      "\(sender) belongs to another cluster with the same secret. Give each cluster its own secret, and check --join on both nodes."
-    )
+  /// Returns whether the sender was refused for its cluster.
+  @discardableResult private func reportOtherCluster(_ refusal: GossipError?, from sender: SocketAddress) -> Bool {
+    guard let (kind, text) = explain(refusal) else { return false }
+    report(kind, sender.anyPort, nil, "\(sender) \(text)")
+    return true
+  }
+
+  private func explain(_ refusal: GossipError?) -> (kind: LinkIssue.Kind, text: String)? {
+    switch refusal {
+    case .foreignCluster:
+      let advice =
+        node.profile.role.ownsShards
+        ? "Give each cluster its own secret, and check --join on both nodes."
+        : "This edge joins it when all addresses in --join lead there. If it has not replaced the cluster of this edge, check --join."
+      return (.foreignGossip, "belongs to another cluster with the same secret. \(advice)")
+    case .otherClusterName(let name):
+      return (
+        .otherClusterName,
+        "belongs to \(ClusterName.describe(name)), but this node to \(ClusterName.describe(node.profile.clusterName))."
+          + " Nothing was changed. Check --join and --cluster-name on both nodes."
+      )
+    case .uninvited:
+      return (
+        .uninvited,
+        "calls from a cluster that --join has not led to so far. If this node shall enter it, name one of its brokers there."
+      )
+    default: return nil
+    }
   }
 
   // MARK: Output of the gossip node
 
   /// Changes the gossip node and then carries out its output. The host may call this again in the meantime.
-  private func withNode(isJoin: Bool = false, _ body: (inout GossipNode, RunningInstant, inout GossipOutput) -> Void) {
-    guard !isClosed else { return }
+  @discardableResult
+  private func withNode(isJoin: Bool = false, _ body: (inout GossipNode, RunningInstant, inout GossipOutput) -> Void)
+    -> GossipError?
+  {
+    guard !isClosed else { return nil }
     var wanted = GossipOutput()
     swap(&wanted, &output)
     wanted.removeAll()
     body(&node, loop.runningTime, &wanted)
     applyOutput(wanted, isJoin: isJoin)
     swap(&wanted, &output)
+    return output.refusal
   }
 
   private func applyOutput(_ wanted: GossipOutput, isJoin: Bool) {
@@ -271,13 +302,12 @@ extension GossipPort: GossipRequestHandler {
       )
       return nil
     }
-    let before = node.counters.refusedCluster
     var reply: Bytes?
-    withNode { node, now, output in
+    let refusal = withNode { node, now, output in
       node.receive(request: request.bytes, from: GossipAddress(address), at: now, into: &output)
       reply = output.streamReply
     }
-    if node.counters.refusedCluster != before { reportForeignCluster(address) }
+    reportOtherCluster(refusal, from: address)
     return reply
   }
 
@@ -286,9 +316,11 @@ extension GossipPort: GossipRequestHandler {
     guard let request = pendingRequests.removeValue(forKey: token) else { return }
     switch answer {
     case .success(let reply):
-      let before = node.counters.refusedCluster
-      withNode { node, now, output in node.receive(reply: reply.bytes, of: token, at: now, into: &output) }
-      if node.counters.refusedCluster != before { reportForeignCluster(request.address) }
+      let refusal = withNode { node, now, output in node.receive(reply: reply.bytes, of: token, at: now, into: &output)
+      }
+      guard request.isJoin, let (_, text) = explain(refusal) else { return }
+      seeds[GossipAddress(request.address)]? = refusal == .foreignCluster
+      report(.joinRefused, request.address, nil, "The --join address \(request.address) \(text)")
     case .failure(let problem):
       withNode { node, _, _ in node.streamFailed(token) }
       if request.isJoin {

@@ -31,10 +31,16 @@ public struct LinkIssue: Hashable, Sendable, CustomStringConvertible {
     case undecryptableGossip
     /// A node of another cluster has the same secret.
     case foreignGossip
+    /// A node with another `--cluster-name` has the same secret.
+    case otherClusterName
+    /// A cluster calls a node that has not asked to join it.
+    case uninvited
     /// An address in `--join` belongs to the node itself.
     case ownJoinAddress
     /// No node answers at an address in `--join`.
     case joinFailed
+    /// The node at an address in `--join` belongs to another cluster.
+    case joinRefused
   }
 
   public let kind: Kind

@@ -80,9 +80,6 @@ public final class LinkPort {
   /// Sets the nodes that are refused permanently.
   public func setRemoved(_ nodes: [NodeID]) { admission.setRemoved(nodes) }
 
-  /// Sets the newest known incarnation of a node.
-  public func learn(_ node: NodeID, incarnation: UInt64) { admission.learn(node, incarnation: incarnation) }
-
   public var counters: LinkCounters {
     var counters = counts
     counters.wire = admission.counters

@@ -202,8 +202,9 @@ struct HealthAssessment {
   }
 
   private func describe(_ voter: NodeID, _ reason: Unfitness) -> String {
-    guard states[voter] != nil else {
-      return "broker \(voter) (not running; if its disk is lost, remove it with 'tidings leave \(voter)')"
+    guard states[voter]?.wasSeen == true else {
+      let broker = states[voter]?.name ?? "broker \(voter)"
+      return "\(broker) (not running; if its disk is lost, remove it with 'tidings leave \(name(voter))')"
     }
     return switch reason {
     // Another reason says what has happened to the broker.

@@ -99,10 +99,12 @@ public struct NodeView: Sendable, Hashable {
   /// Brokers that it has a link to, but over a path that fails now or has failed repeatedly. See `PathWatch`.
   public var unsteady: [NodeID]
   public var fitness: BrokerFitness
+  /// False for a broker that has not run since the viewer started, but that a shard still lists.
+  public var wasSeen: Bool
 
   public init(
     id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [],
-    unsteady: [NodeID] = [], fitness: BrokerFitness = BrokerFitness()
+    unsteady: [NodeID] = [], fitness: BrokerFitness = BrokerFitness(), wasSeen: Bool = true
   ) {
     self.id = id
     self.name = name
@@ -111,6 +113,7 @@ public struct NodeView: Sendable, Hashable {
     self.unreachable = unreachable
     self.unsteady = unsteady
     self.fitness = fitness
+    self.wasSeen = wasSeen
   }
 }
 

@@ -16,30 +16,17 @@ public struct LinkAdmission: Sendable {
   public var isDraining = false
   public private(set) var counters = WireCounters()
 
-  private struct KnownNode: Sendable {
-    let node: NodeID
-    var incarnation: UInt64
-    var links: Int
-    var usedAt: UInt64
-  }
-
-  /// Sorted by identity.
-  private var knownNodes: [KnownNode] = []
+  /// The process that is linked under each identity. It is forgotten with its last link: otherwise a copy of a node
+  /// would keep its original out for good, because it has started later.
+  private var linked: [NodeID: (incarnation: UInt64, links: Int)] = [:]
   /// Sorted.
   private var removed: [NodeID] = []
-  private var uses: UInt64 = 0
 
   public init(own: NodeHello) { self.own = own }
 
   /// Sets the identities that are never accepted again. Only the last `WireLimits.removed` of them are stored.
   public mutating func setRemoved(_ nodes: [NodeID]) {
     removed = nodes.suffix(WireLimits.removed).sorted()
-  }
-
-  /// Reports an incarnation of a node that is known from elsewhere. Older incarnations are refused from now on.
-  public mutating func learn(_ node: NodeID, incarnation: UInt64) {
-    guard node != own.node, let index = findOrAdd(node) else { return }
-    knownNodes[index].incarnation = max(knownNodes[index].incarnation, incarnation)
   }
 
   /// Decides on the first message of a link. After an accepted link has ended, call `linkClosed(_:)`.
@@ -56,10 +43,8 @@ public struct LinkAdmission: Sendable {
 
   /// Reports that an accepted link has ended.
   public mutating func linkClosed(_ hello: NodeHello) {
-    guard let index = index(of: hello.node), knownNodes[index].incarnation == hello.incarnation,
-      knownNodes[index].links > 0
-    else { return }
-    knownNodes[index].links -= 1
+    guard let (incarnation, links) = linked[hello.node], incarnation == hello.incarnation else { return }
+    linked[hello.node] = links > 1 ? (incarnation, links - 1) : nil
   }
 
   /// Counts a link that ended for a reason found elsewhere.
@@ -85,10 +70,19 @@ public struct LinkAdmission: Sendable {
       )
     }
     if hello.node == own.node { throw ownIdentity(hello) }
-    if let theirs = hello.cluster, let ours = own.cluster, theirs != ours {
+    guard hello.clusterName == own.clusterName else {
       throw NodeDisconnect(
         .wrongCluster,
-        "\(name) belongs to cluster \(theirs), \(own.name) to \(ours): check the join addresses, or start the broker with an empty data directory"
+        "\(name) belongs to \(ClusterName.describe(hello.clusterName)), \(own.name) to \(ClusterName.describe(own.clusterName)):"
+          + " check --join and --cluster-name")
+    }
+    if let theirs = hello.cluster, let ours = own.cluster, theirs != ours {
+      let remedy =
+        hello.roles.intersection(own.roles).contains(.broker)
+        ? "start the broker with an empty data directory" : "restart the edge if its cluster was replaced"
+      throw NodeDisconnect(
+        .wrongCluster,
+        "\(name) belongs to cluster \(theirs), \(own.name) to \(ours): check the join addresses, or \(remedy)"
       )
     }
     if hello.knowsItIsRemoved || isRemoved(hello.node) {
@@ -116,58 +110,29 @@ public struct LinkAdmission: Sendable {
   }
 
   private mutating func registerLink(_ hello: NodeHello, _ name: String) throws(NodeDisconnect) {
-    guard let index = findOrAdd(hello.node) else {
+    guard linked[hello.node] != nil || linked.count < WireLimits.nodes else {
       throw NodeDisconnect(
         .crowded,
         "\(own.name) has links to \(WireLimits.nodes) other nodes and cannot accept \(name): the cluster is too large")
     }
-    let before = knownNodes[index]
+    let before = linked[hello.node] ?? (incarnation: hello.incarnation, links: 0)
     if hello.incarnation < before.incarnation {
       throw NodeDisconnect(
         .oldIncarnation,
         "\(name) has restarted since it sent this; if this message is repeated, two processes use the same data directory or a copy of it: stop one"
       )
     }
-    if hello.incarnation > before.incarnation, before.links > 0 {
+    if hello.incarnation > before.incarnation {
       throw NodeDisconnect(
         .sameIdentity,
         "another process with \(name)'s identity is still linked: if this continues, a data directory was copied; start the copy with an empty one"
       )
     }
-    knownNodes[index].incarnation = hello.incarnation
-    knownNodes[index].links += 1
+    linked[hello.node] = (hello.incarnation, before.links + 1)
   }
 
   private func isRemoved(_ node: NodeID) -> Bool {
     let index = removed.lowerBound { $0 < node }
     return index < removed.count && removed[index] == node
-  }
-
-  private func index(of node: NodeID) -> Int? {
-    let index = knownNodes.lowerBound { $0.node < node }
-    return index < knownNodes.count && knownNodes[index].node == node ? index : nil
-  }
-
-  /// The index of the entry for `node`, which is added if necessary. If there are too many entries, the new one
-  /// replaces the least recently used entry without links. Nil if all nodes have links.
-  private mutating func findOrAdd(_ node: NodeID) -> Int? {
-    uses += 1
-    if let index = index(of: node) {
-      knownNodes[index].usedAt = uses
-      return index
-    }
-    if knownNodes.count >= WireLimits.nodes {
-      guard
-        let oldest = knownNodes.indices.filter({ knownNodes[$0].links == 0 }).min(by: {
-          knownNodes[$0].usedAt < knownNodes[$1].usedAt
-        })
-      else {
-        return nil
-      }
-      knownNodes.remove(at: oldest)
-    }
-    let index = knownNodes.lowerBound { $0.node < node }
-    knownNodes.insert(KnownNode(node: node, incarnation: 0, links: 0, usedAt: uses), at: index)
-    return index
   }
 }

@@ -18,6 +18,10 @@ public struct NodeHello: Hashable, Sendable {
   public var settings: ClusterSettings?
   /// The display name.
   public var name: String
+  /// The `--cluster-name` of the node.
+  public var clusterName: String?
+  /// The brokers that the node has heard of, also those that have not run since.
+  public var brokers: BrokerNames?
 
   public init(
     levels: ClosedRange<FormatLevel> = FormatLevel.supported, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
@@ -33,6 +37,13 @@ public struct NodeHello: Hashable, Sendable {
     self.shards = shards
     self.settings = settings
     self.name = name
+  }
+}
+
+public enum ClusterName {
+  /// For messages. Nil stands for a cluster that was formed without `--cluster-name`.
+  public static func describe(_ name: String?) -> String {
+    name.map { "the cluster '\($0)'" } ?? "a cluster without a name"
   }
 }
 
@@ -61,7 +72,7 @@ public struct NodeDisconnect: Error, Hashable, Sendable {
     case ownAddress = 4
     /// Another process with this identity is running.
     case sameIdentity = 5
-    /// The hello is older than a known restart of the node.
+    /// A process with this identity that has started later is linked.
     case oldIncarnation = 6
     /// There are more nodes than can be remembered.
     case crowded = 7
@@ -100,11 +111,13 @@ extension NodeHello: Coded {
     let lowest = c.value(levels.lowerBound)
     let highest = c.value(levels.upperBound)
     c.require(lowest <= highest, .invalid("the range of levels is empty"))
-    let hello = Self(
+    var hello = Self(
       levels: lowest...max(lowest, highest), cluster: c.optional(cluster), node: c.value(node),
       incarnation: c.number(incarnation), roles: NodeRoles(rawValue: c.number(roles.rawValue)),
       knowsItIsRemoved: c.flag(knowsItIsRemoved), shards: c.optional(shards), settings: c.optional(settings),
       name: c.text(name, atMost: WireLimits.nodeName))
+    hello.clusterName = c.added(1, clusterName, blank: "") { c.text($0, atMost: WireLimits.nodeName) }
+    hello.brokers = c.added(2, brokers)
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
     return hello
   }

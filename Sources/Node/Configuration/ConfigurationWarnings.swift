@@ -186,7 +186,7 @@ struct ConfigurationWarnings {
     if !configuration.isClustered {
       found.append(
         unused(
-          ["advertise", "replicas", "replace-after", "rack", "cluster-secret-file"],
+          ["advertise", "replicas", "replace-after", "rack", "cluster-name", "cluster-secret-file"],
           "the node is standalone; for a cluster, use --join, --role or --bootstrap-expect"))
     }
     if configuration.role == .edge {

@@ -33,6 +33,8 @@ extension NodeConfiguration {
       isClusterOff = text == "off"
       cluster = isClusterOff ? nil : try OptionValue.endpoint(text, of: location)
     case "join": join = try NodeConfiguration.endpoints(text, at: location)
+    case "cluster-name":
+      clusterName = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.clusterName)
     case "bootstrap-expect":
       bootstrapExpect = try OptionValue.number(text, in: ServeOption.Bounds.brokers, of: location)
     case "rack": rack = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.rack)

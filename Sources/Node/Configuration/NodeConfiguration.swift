@@ -37,6 +37,7 @@ public struct NodeConfiguration: Sendable {
   public var cluster: Endpoint?
   public var isClusterOff = false
   public var join: [Endpoint] = []
+  public var clusterName: String?
   /// The number of brokers that a new cluster waits for, if it was set.
   public var bootstrapExpect: Int?
   public var rack = ""

@@ -18,6 +18,7 @@ public enum ServeOption {
     static let replaceAfter = TimeSpan.seconds(1)...TimeSpan.seconds(7 * 24 * 3600)
     /// In bytes. Gossip carries at most this much.
     static let rack = 64
+    static let clusterName = 64
     static let drainWindow = TimeSpan.zero...TimeSpan.seconds(3600)
   }
 
@@ -83,6 +84,9 @@ public enum ServeOption {
     Option(
       "join", "ADDRESS,…", .endpoints, default: "none",
       "other nodes of the cluster; names are resolved again at every attempt"),
+    Option(
+      "cluster-name", "NAME", .text, default: "none",
+      "name of the cluster, fixed when it is formed; nodes and data directories with another name are refused"),
     Option(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),

@@ -14,6 +14,7 @@ internal import Placement
 internal import Sealing
 internal import Security
 internal import ShardAPI
+internal import Wire
 
 /// Why a node cannot start, in the form of a log line.
 struct NodeStartError: Error {
@@ -88,6 +89,7 @@ final class NodeBootstrap {
     stateOfEdge = NodeState(
       node: NodeID(machine.randomNumber()), cluster: isAlone ? ClusterID(machine.randomNumber()) : nil,
       shardMap: configuration.shardMap)
+    stateOfEdge.access = access == nil ? nil : .onThisNode
     guard configuration.role != .edge else {
       store = nil
       return
@@ -182,6 +184,7 @@ final class NodeBootstrap {
     } catch {
       throw NodeStartError(event: "join", message: "The node does not join, because the cluster \(error).")
     }
+    if let broker = cluster.securedBroker, access == nil { throw NodeStartError(lacksAccessControlOf: broker) }
     if store != nil { compareOptions(with: cluster.shards, of: "cluster") }
     settings = StoredSettings(cluster.settings)
     // A broker that joins an existing cluster stores no shards until it is assigned some.
@@ -192,6 +195,7 @@ final class NodeBootstrap {
     }
     try changeState { [settings] state in
       state.cluster = cluster.cluster
+      state.clusterName = configuration.clusterName
       state.shardMap = cluster.shards
       state.shards.held = held
       settings.store(in: &state)
@@ -211,6 +215,8 @@ final class NodeBootstrap {
 
   /// `mailboxes` are those of the event loops.
   func plan(mailboxes: [Mailbox<ReactorMessage>]) throws(NodeStartError) -> NodePlan {
+    try state.check(configuration)
+    if access != nil { try changeState { $0.access = .onThisNode } }
     let record = try formationRecord()
     // If the last run ended between these two writes, the cluster was formed, but the node has not joined it yet.
     if case .formed(let certificate) = record, state.cluster == nil {
@@ -370,19 +376,26 @@ final class NodeBootstrap {
     }
     let bound = listener.boundAddress
     clusterEndpoint = Endpoint(host: clusterEndpoint.host, port: bound.port)
+    let address = try advertised(bound)
+    let time = UInt64(max(0, machine.systemTime().milliseconds))
+    try changeState { state in
+      // It rises even if the clock was set back, so that other nodes can tell which run is the later one.
+      state.incarnation = max(time, state.incarnation + 1)
+      state.clusterName = configuration.clusterName
+      state.move(to: address, joining: configuration.join)
+    }
     return ClusterPort.Plan(
       secret: secret, join: configuration.join, listener: listener, datagrams: datagrams, resolver: resolver,
-      advertisedAddress: try advertised(bound),
-      earlierBrokers: state.brokerAddresses.compactMap { SocketAddress(text: $0) },
-      incarnation: try incarnation())
+      advertisedAddress: address, earlierBrokers: state.brokerAddresses.compactMap { SocketAddress(text: $0) },
+      brokerNames: brokerNames(), incarnation: state.incarnation)
   }
 
-  /// Higher than in all earlier runs, even if the clock was set back. Other nodes refuse a node that looks like an
-  /// older copy of one that they know.
-  private func incarnation() throws(NodeStartError) -> UInt64 {
-    let time = UInt64(max(0, machine.systemTime().milliseconds))
-    try changeState { $0.incarnation = max(time, $0.incarnation + 1) }
-    return state.incarnation
+  private func brokerNames() -> BrokerNames {
+    guard let stored = state.brokerNames else { return BrokerNames() }
+    do throws(CodingError) { return try BrokerNames(decoding: stored) } catch {
+      log.warning("state", "The stored names of the brokers cannot be read: \(error). The node learns them again.")
+      return BrokerNames()
+    }
   }
 
   /// The address that other nodes connect to: the configured one, or the bound one. If the node listens on all

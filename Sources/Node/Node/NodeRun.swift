@@ -19,6 +19,8 @@ final class NodeRun {
     case ended(Int32)
     /// The node has found or formed a cluster. Its event loops start again as part of it.
     case joinedCluster(ClusterDescription)
+    /// The brokers of this edge were replaced. It starts again like a new process.
+    case lostCluster
     /// The process must end while its threads are still running.
     case abandoned
   }
@@ -80,6 +82,14 @@ final class NodeRun {
     if !plan.hasCluster, drainEnds == nil, closeEnds == nil, let cluster = state.joinedCluster {
       stopLoops()
       return .joinedCluster(cluster)
+    }
+    if state.isClusterReplaced, drainEnds == nil, closeEnds == nil {
+      log.warning(
+        "join",
+        "The brokers of this edge are gone, and --join leads to a new cluster. The edge disconnects its clients and joins it."
+      )
+      stopLoops()
+      return .lostCluster
     }
     let now = plan.machine.monotonicTime()
     if signal == .hangup || now - filesCheckedAt >= Self.fileCheckInterval {

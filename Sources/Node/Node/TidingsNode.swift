@@ -44,6 +44,11 @@ public final class TidingsNode {
         self.run = nil
         try bootstrap.join(cluster)
         return step(signal)
+      case .lostCluster:
+        self.run = nil
+        self.bootstrap = nil
+        bootstrap.close()
+        return step(signal)
       case .ended(let result): code = result
       case .abandoned:
         log.finish()

@@ -13,9 +13,9 @@ enum AccessCommand {
   static let description = CommandDescription(
     name: "tidings access",
     synopsis:
-      "explain [OPTION…] USER publish|manage|subscribe TOPIC, explain USER status|server|admin, or convert FILE",
+      "explain [OPTION…] USER publish|manage|subscribe TOPIC, explain USER status|server|admin, convert FILE, or open --data DIR",
     summary:
-      "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules.",
+      "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules. Or let a node that has had access control start without it.",
     options: [
       OptionDescription(
         "access", "FILE", default: "TIDINGS_ACCESS",
@@ -25,6 +25,7 @@ enum AccessCommand {
         "jwt", "TOKEN", "use the user, claims and permissions of this token; needs --jwt-secret-file or --jwt-keys"),
       OptionDescription("jwt-secret-file", "FILE", "as on the node"),
       OptionDescription("jwt-keys", "FILE", "as on the node"),
+      OptionDescription("data", "DIR", "for 'open': the data directory of a stopped node"),
     ] + NodeConnection.options,
     operands: 1...4,
     notes: [
@@ -40,6 +41,7 @@ enum AccessCommand {
     var operands = arguments.operands[...]
     switch operands.popFirst() {
     case "explain": return try explain(arguments, operands)
+    case "open" where operands.isEmpty: return try OpenCommand.run(arguments)
     case "convert" where operands.count == 1:
       let rules = try AccessOptions.rules(fromMosquitto: operands[operands.startIndex])
       Output.result(rules, arguments) { $0.member("rules", rules) }
@@ -50,7 +52,10 @@ enum AccessCommand {
       return ExitCode.failed
     default:
       throw UsageError(
-        "unknown action", hint: "write 'tidings access explain USER subscribe TOPIC' or 'tidings access convert FILE'")
+        "unknown action",
+        hint:
+          "write 'tidings access explain USER subscribe TOPIC', 'tidings access convert FILE' or 'tidings access open --data DIR'"
+      )
     }
   }
 

@@ -21,7 +21,7 @@ private let commands = CommandTable(
   access: [
     Command(TokenCommand.description, "--user NAME", "create a token for a client", TokenCommand.run),
     Command(
-      AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert"],
+      AccessCommand.description, "explain", "explain who may do what", words: ["explain", "convert", "open"],
       AccessCommand.run),
   ])
 

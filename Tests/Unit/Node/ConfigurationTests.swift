@@ -65,7 +65,7 @@ struct ConfigurationTests {
       "access-url": "http://app", "postgres-file": "u", "postgres-topics": "a/#,b", "applications": "ap",
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
-      "diagnostics": "on", "log-format": "json", "log-level": "debug",
+      "diagnostics": "on", "log-format": "json", "log-level": "debug", "cluster-name": "staging",
     ]
     let defaults = "\(NodeConfiguration(name: "here", reactors: 2))"
     for option in ServeOption.table {

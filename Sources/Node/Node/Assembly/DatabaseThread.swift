@@ -3,7 +3,7 @@ internal import Disks
 internal import EdgeKit
 internal import Hosting
 
-/// The thread starts with the first statement, and lasts as long as the process.
+/// The thread starts with the first statement, and lasts as long as its event loop.
 final class DatabaseThread: Database {
   private static let longestURL = 16 << 10
 
@@ -33,6 +33,8 @@ final class DatabaseThread: Database {
     }
   }
 
+  func close() { queue.take()?.finish() }
+
   private func start() throws(SystemError) -> WorkQueue<Job> {
     let queue = WorkQueue<Job>(for: reactor.plan.machine.makeThread(named: "database"))
     let (mailbox, host, urlFile) = (reactor.loop.mailbox, reactor.plan.host, urlFile)
@@ -40,7 +42,7 @@ final class DatabaseThread: Database {
       var connection: (any DatabaseConnection)?
       return {
         var jobs: [Job] = []
-        _ = queue.dequeueAll(into: &jobs)
+        if queue.dequeueAll(into: &jobs) == .closed { return .ended }
         for job in jobs {
           do throws(Problem) {
             // After any error it connects again, because another server may be the primary now.

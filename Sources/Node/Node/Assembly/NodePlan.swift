@@ -317,6 +317,7 @@ final class NodeSharedState: Sendable {
     var peers = PeerView()
     var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
     var hasMetBrokers = false
+    var isClusterReplaced = false
     var awaitsEvidence = true
     var clockProblem: String?
     var isClockSettled = false
@@ -340,6 +341,10 @@ final class NodeSharedState: Sendable {
     state.withLock { if $0.joinedCluster == nil { $0.joinedCluster = cluster } }
   }
   var joinedCluster: ClusterDescription? { state.withLock { $0.joinedCluster } }
+
+  /// The `--join` of this edge leads to another cluster now, and its own is gone.
+  func clusterWasReplaced() { state.withLock { $0.isClusterReplaced = true } }
+  var isClusterReplaced: Bool { state.withLock { $0.isClusterReplaced } }
 
   /// The name of a node, or its identifier if the name is unknown.
   func name(of node: NodeID) -> String { peers.member(node)?.name ?? "node \(node)" }

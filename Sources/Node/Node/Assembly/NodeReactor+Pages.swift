@@ -86,7 +86,12 @@ extension NodeReactor: NodeServices {
   }
 
   func webPoster(to url: String) -> any WebPoster { PostingThread(to: url, for: self) }
-  func database(urlFile: String) -> any Database { DatabaseThread(urlFile: urlFile, for: self) }
+
+  func database(urlFile: String) -> any Database {
+    let database = DatabaseThread(urlFile: urlFile, for: self)
+    databases.append(database)
+    return database
+  }
 
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
     let mailbox = loop.mailbox
@@ -179,8 +184,7 @@ extension NodeReactor: NodeServices {
     if !plan.hasCluster { return plan.sharedState.formationStatus }
     if let missing = plan.missingBrokers { return missing + "." }
     if !routing.hasReachableBroker {
-      return
-        "The node cannot reach any broker. Start a broker, or check the network. If the brokers were restored from a backup, restart this node."
+      return "The node cannot reach any broker. Start a broker, or check the network and --join."
     }
     if edge.accessControl?.policy.stored.isComplete == false {
       return

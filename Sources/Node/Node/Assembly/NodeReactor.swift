@@ -56,6 +56,7 @@ final class NodeReactor: EventLoopApplication {
   private var hasClosedClients = false
   var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
   var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
+  var databases: [DatabaseThread] = []
   var pendingQuestions: [PendingQuestion] = []
   /// Updated once a second.
   var rateMeter = RateMeter()
@@ -169,6 +170,7 @@ final class NodeReactor: EventLoopApplication {
     for (box, _) in acceptors { box.close() }
     // If the node restarts its reactors as a member of its cluster, the old connections would lead nowhere.
     edge.closeAll()
+    for database in databases { database.close() }
     clusterService?.port?.close()
     plan.sharedState.reactorEnded()
   }

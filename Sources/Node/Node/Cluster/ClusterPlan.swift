@@ -59,6 +59,8 @@ struct ClusterDescription: Sendable {
   let cluster: ClusterID
   let shards: ShardMap
   let settings: ClusterSettings
+  /// A broker that demands access control of this node.
+  var securedBroker: MemberProfile?
 }
 
 extension ClusterDescription {

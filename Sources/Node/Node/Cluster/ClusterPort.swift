@@ -23,6 +23,7 @@ final class ClusterPort {
     let advertisedAddress: SocketAddress
     /// Where other brokers were in earlier runs.
     let earlierBrokers: [SocketAddress]
+    let brokerNames: BrokerNames
     /// Increases with every start.
     let incarnation: UInt64
   }
@@ -44,6 +45,7 @@ final class ClusterPort {
   /// Nil unless the resolver has work.
   private var resolvingSince: RunningInstant?
   private var hasReportedResolver = false
+  private var areAllSeedsResolved = false
   private static let resolverPatience = TimeSpan.seconds(3)
 
   init(_ plan: Plan, of node: NodePlan, loop: EventLoop<NodeReactor>, host: any LinkHost) {
@@ -51,12 +53,14 @@ final class ClusterPort {
     self.node = node
     self.loop = loop
     network = node.connections.linkNetwork(on: loop)
-    let hello = NodeHello(
+    var hello = NodeHello(
       levels: node.configuration.levels, cluster: node.hasCluster ? node.cluster : nil, node: node.node,
       incarnation: plan.incarnation,
       roles: node.clusterPlan.roles, shards: node.hasCluster ? node.shardMap : nil,
       settings: node.hasCluster ? node.settings.current : nil,
       name: node.configuration.name)
+    hello.clusterName = node.configuration.clusterName
+    hello.brokers = plan.brokerNames
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
     links = LinkPort(
@@ -127,6 +131,8 @@ final class ClusterPort {
 
   // MARK: Other nodes
 
+  var leadsOnlyToOtherCluster: Bool { areAllSeedsResolved && gossip?.areAllSeedsForeign == true }
+
   func answer(_ replies: [ShardReply], to edge: EdgeReactorID) {
     guard let address = remoteEdges.address(of: edge) else { return }
     for reply in replies {
@@ -160,6 +166,7 @@ final class ClusterPort {
   func tick() {
     guard let since = resolvingSince, loop.runningTime - since >= Self.resolverPatience else { return }
     resolvingSince = loop.runningTime
+    areAllSeedsResolved = false
     if !exchange(&hasReportedResolver, with: true) {
       node.log.warning(
         "join",
@@ -173,6 +180,7 @@ final class ClusterPort {
     resolvingSince = nil
     if problems.isEmpty { hasReportedResolver = false }
     for problem in problems { node.log.debug("join", "Cannot resolve an address in --join: \(problem)") }
+    areAllSeedsResolved = problems.isEmpty
     gossip?.join(addresses.isEmpty ? plan.earlierBrokers : addresses)
   }
 }

@@ -91,6 +91,8 @@ final class ClusterService: LinkHost, GossipHost {
     knowledge.remember(
       brokers: members.filter { $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && $0.status.isLive }
         .map { SocketAddress($0.address).description })
+    knowledge.brokerNames = peers.brokerNames?.encodedWithinLimits()
+    knowledge.access = peers.accessHistory
     saver.saveIfDue(knowledge, at: peers.now)
   }
 
@@ -131,6 +133,7 @@ final class ClusterService: LinkHost, GossipHost {
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
     guard hello.cluster == plan.cluster else { return }
+    if let names = hello.brokers { port?.links.own.brokers?.complete(with: names) }
     timekeeper.linked(to: hello)
     peers.postToAll(.brokerLink(hello.node, isUp: true))
     peers.reconnectToUnreachable()
@@ -219,13 +222,19 @@ final class ClusterService: LinkHost, GossipHost {
   func reportIssue(_ fact: LinkIssue) {
     let peer = LogValue(fact.address.map { "\($0)" } ?? "")
     switch fact.kind {
-    case .unreachable, .linkTimeout, .replaced, .disconnectedByPeer(.draining), .disconnectedByThisNode(.draining):
+    case .unreachable, .linkTimeout, .replaced, .uninvited, .disconnectedByPeer(.draining),
+      .disconnectedByThisNode(.draining):
       plan.log.info("link", fact.text, ["peer": peer])
     case .foreignGossip where plan.missingBrokers != nil:
       plan.sharedState.failed(
         "This data directory was restored or standalone, so it begins a new cluster, but a node of another cluster runs at \(fact.address?.description ?? "")."
           + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory."
       )
+    case .joinRefused:
+      plan.log.error("join", fact.text, ["peer": peer])
+      if !plan.clusterPlan.isBroker {
+        plan.sharedState.setFormationStatus("This node is not in a cluster yet. " + fact.text)
+      }
     default: plan.log.warning("link", fact.text, ["peer": peer])
     }
   }
@@ -237,6 +246,7 @@ final class ClusterService: LinkHost, GossipHost {
     plan.sharedState.statusChanged()
     switch fact {
     case .joined(let member), .updated(let member):
+      peers.remember(member)
       if case .joined = fact {
         if member.profile.cluster == nil { newcomers.insert(member.id) } else { newcomers.remove(member.id) }
         if member.profile.role.ownsShards { peers.watchPath(to: member.id) }

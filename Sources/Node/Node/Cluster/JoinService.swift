@@ -32,14 +32,31 @@ final class JoinService {
   func tick() {
     tickFormation()
     awaitBrokers()
+    followReplacedBrokers()
   }
 
   /// This node, which has no cluster, has opened a link to a broker.
   func linked(to hello: NodeHello) {
     guard let found = hello.cluster, let shards = hello.shards, let settings = hello.settings else { return }
-    let existing = ClusterDescription(cluster: found, shards: shards, settings: settings)
+    let secured = peers.members.first { ($0.status.isLive || $0.id == hello.node) && demandsAccessControl($0.profile) }
+    let existing = ClusterDescription(
+      cluster: found, shards: shards, settings: settings, securedBroker: secured?.profile)
     // A broker may be about to form this cluster itself. The formation decides when it can join.
     if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
+  }
+
+  /// Where only the edges have rules, a new broker needs none, like the others.
+  private func demandsAccessControl(_ other: MemberProfile) -> Bool {
+    other.role.ownsShards && (cluster.isBroker ? other.accessControl == .onThisNode : other.accessControl != nil)
+  }
+
+  /// An edge has nothing to lose, so it follows its `--join` to brokers that were restored or created again. While one
+  /// of these addresses is silent, its own cluster may only be cut off.
+  private func followReplacedBrokers() {
+    guard !cluster.isBroker, plan.hasCluster, peers.port?.leadsOnlyToOtherCluster == true,
+      !peers.members.contains(where: { $0.profile.role.ownsShards && $0.status.isLive })
+    else { return }
+    plan.sharedState.clusterWasReplaced()
   }
 
   private func tickFormation() {

@@ -10,13 +10,16 @@ struct ClusterKnowledge: Equatable, Sendable {
   var shardMap: ShardMap
   var brokerCount: Int
   var brokerAddresses: [String]
+  var brokerNames: Bytes?
+  var access: NodeState.AccessHistory?
 }
 
 extension ClusterKnowledge {
   init(_ state: NodeState) {
     self.init(
       settings: StoredSettings(state) ?? StoredSettings(.unknown), shardMap: state.shardMap,
-      brokerCount: state.brokerCount, brokerAddresses: state.brokerAddresses)
+      brokerCount: state.brokerCount, brokerAddresses: state.brokerAddresses, brokerNames: state.brokerNames,
+      access: state.access)
   }
 
   /// The addresses of brokers that have stopped stay while there is room, because they may return first.
@@ -31,6 +34,8 @@ extension ClusterKnowledge {
     state.learn(shardMap)
     state.brokerCount = brokerCount
     state.brokerAddresses = brokerAddresses
+    state.brokerNames = brokerNames
+    state.access = access
   }
 }
 

@@ -138,11 +138,7 @@ final class MembershipService {
         known.append((report.node, description.name, description.isBroker, true))
       }
     }
-    // A shard can still list a broker that was lost before this node started, and whose name it has never heard.
-    let nameless = Set(peers.reports.fresh(at: peers.now).flatMap { $0.shards.flatMap(\.voters) }).subtracting(
-      known.map(\.id)
-    ).sorted()
-    known += nameless.map { ($0, $0.description, true, false) }
+    known += peers.absentVoters.map { ($0.id, $0.name ?? $0.id.description, true, false) }
     var matches = known.filter { $0.id.description == name }
     if matches.isEmpty {
       matches = known.filter { $0.name == name }

@@ -2,6 +2,7 @@ internal import Broker
 internal import Clocks
 internal import Configuration
 internal import Core
+internal import Disks
 internal import Gossip
 internal import Hosting
 internal import Links
@@ -19,6 +20,8 @@ final class Peers {
   var reports = PeerReports()
   /// The newest map that this node has sent to the others.
   var shardMap: ShardMap
+  /// What the data directory has, or will have soon. Nil on an edge.
+  private(set) var accessHistory: NodeState.AccessHistory?
   private let loop: EventLoop<NodeReactor>
   /// How often this edge has requested the reports.
   private var statusRequests = 0
@@ -31,6 +34,7 @@ final class Peers {
     self.loop = loop
     self.post = post
     shardMap = plan.broker.shardMap
+    accessHistory = plan.store?.directory.state.access
   }
 
   var now: Instant { loop.now }
@@ -47,12 +51,46 @@ final class Peers {
     profile.clientAddress = plan.httpAddress
     profile.rack = plan.configuration.rack
     profile.cluster = plan.hasCluster ? plan.cluster : nil
+    profile.clusterName = plan.configuration.clusterName
+    profile.accessControl = plan.access != nil ? .onThisNode : accessHistory == .onEdges ? .onEdges : nil
     profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
     profile.isDraining = plan.sharedState.isDraining
     return profile
   }
 
   func announceProfile() { port?.gossip?.update(profile: profile) }
+
+  var brokerNames: BrokerNames? { port?.links.own.brokers }
+
+  private var voters: Set<NodeID> { Set(reports.fresh(at: now).flatMap { $0.shards.flatMap(\.voters) }) }
+
+  /// Keeps what must be known about a member even when gossip has forgotten it.
+  func remember(_ member: Member) {
+    guard plan.hasCluster, member.profile.cluster == plan.cluster else { return }
+    if member.profile.role.ownsShards {
+      let voters = voters
+      port?.links.own.brokers?.record(member.profile.name, of: member.id, voters: voters)
+    } else if cluster.isBroker, accessHistory == nil, member.profile.accessControl != nil {
+      accessHistory = .onEdges
+      announceProfile()
+    }
+  }
+
+  /// The voters that have not run since this node started. One has no name if that is unknown, or if it would also
+  /// mean another node.
+  var absentVoters: [(id: NodeID, name: String?)] {
+    let members = members
+    let reports = reports.fresh(at: now)
+    let absent = voters.subtracting(members.map(\.id) + reports.map(\.node) + [plan.node]).sorted()
+    guard !absent.isEmpty else { return [] }
+    let stored = absent.map { brokerNames?[$0] }
+    let others = Set(
+      members.map(\.profile.name) + reports.compactMap { $0.description?.name } + [plan.configuration.name])
+    return zip(absent, stored).map { id, name in
+      guard let name, !others.contains(name), stored.count(where: { $0 == name }) == 1 else { return (id, nil) }
+      return (id, name)
+    }
+  }
 
   func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
 
@@ -136,9 +174,16 @@ final class Peers {
 
   /// What the status shows. An operator has removed the nodes in `removed`.
   func view(removed: some Collection<NodeID>) -> PeerView {
-    PeerView(
+    let absent = absentVoters.compactMap { id, name in
+      name.map {
+        PeerView.Member(
+          node: id, name: $0, role: "broker", status: removed.contains(id) ? .left : .dead, httpAddress: "",
+          clusterAddress: "", version: "", wasSeen: false)
+      }
+    }
+    return PeerView(
       reports: reports.fresh(at: now),
-      members: members.filter(isListed).map { view($0, isRemoved: removed.contains($0.id)) })
+      members: members.filter(isListed).map { view($0, isRemoved: removed.contains($0.id)) } + absent)
   }
 
   /// Whether the status lists the member. An edge that has ended never returns, because it has a new identity after

@@ -88,7 +88,7 @@ struct StatusPage {
         unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
     }
     let silent = membersWithoutReport.map {
-      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status)
+      NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status, wasSeen: $0.wasSeen)
     }
     return views + silent
   }
@@ -161,6 +161,8 @@ struct PeerView: Sendable {
     var clusterAddress: String
     var version: String
     var isDraining = false
+    /// See `NodeView.wasSeen`.
+    var wasSeen = true
 
     var isBroker: Bool { role != "edge" }
     var servesClients: Bool { role != "broker" }

@@ -111,11 +111,14 @@ struct GossipPortTests {
     let cluster = TestCluster(one, two, foreign)
     cluster.extraWork = { relay.turn() }
     #expect(
-      cluster.turn { one.hasReported(.ownJoinAddress) && foreign.hasReported(.foreignGossip) && alive(one) == [two.id] }
+      cluster.turn {
+        one.hasReported(.ownJoinAddress) && foreign.hasReported(.foreignGossip) && one.hasReported(.joinRefused)
+          && alive(one) == [two.id]
+      }
     )
     #expect(one.issue(.ownJoinAddress)?.address == relay.address)
     let failed = one.issues.filter { $0.kind == .joinFailed }.compactMap(\.address)
-    #expect(failed.contains(gone) && failed.contains(foreign.address))
+    #expect(failed.contains(gone) && one.issue(.joinRefused)?.address == foreign.address)
     #expect(alive(foreign).isEmpty)
   }
 

@@ -92,13 +92,33 @@ struct AdmissionTests {
     #expect(reason(Self.hello(incarnation: 12)) == .sameIdentity)
   }
 
-  @Test("A hello from before a restart that is known from gossip is refused")
-  mutating func replay() {
-    admission.learn(NodeID(2), incarnation: 50)
-    #expect(reason(Self.hello(incarnation: 49)) == .oldIncarnation)
+  @Test("An original is accepted again when its copy, which has started later, is gone")
+  mutating func original() {
     #expect(reason(Self.hello(incarnation: 50)) == nil)
-    admission.learn(NodeID(2), incarnation: 3)
     #expect(reason(Self.hello(incarnation: 49)) == .oldIncarnation)
+    admission.linkClosed(Self.hello(incarnation: 50))
+    #expect(reason(Self.hello(incarnation: 49)) == nil)
+  }
+
+  @Test("A node with another name for its cluster is refused, also before it has joined one")
+  mutating func clusterName() {
+    admission.own.clusterName = "production"
+    var hello = Self.hello(cluster: nil)
+    for name in [nil, "staging", "production"] {
+      hello.clusterName = name
+      #expect(reason(hello) == (name == "production" ? nil : .wrongCluster))
+    }
+  }
+
+  @Test("A full list of brokers keeps the names of voters, and takes no more from other nodes")
+  func brokerNames() {
+    var names = BrokerNames()
+    let last = UInt64(BrokerNames.maximumCount + 1)
+    for number in 1...last { names.record("b\(number)", of: NodeID(number), voters: [NodeID(1)]) }
+    var other = BrokerNames()
+    other.record("b2", of: NodeID(2), voters: [])
+    names.complete(with: other)
+    #expect([1, 2, last].map { names[NodeID($0)] } == ["b1", nil, "b\(last)"])
   }
 
   @Test("A node that is about to shut down accepts no new links")
@@ -107,10 +127,9 @@ struct AdmissionTests {
     #expect(reason(Self.hello()) == .draining)
   }
 
-  @Test("The number of remembered nodes is limited, and nodes with links are never forgotten")
+  @Test("The number of linked nodes is limited")
   mutating func crowded() {
     #expect(reason(Self.hello(2, incarnation: 10)) == nil)
-    for node in 0..<WireLimits.nodes + 50 { admission.learn(NodeID(UInt64(1000 + node)), incarnation: 7) }
     #expect(reason(Self.hello(2, incarnation: 9)) == .oldIncarnation)
     for node in 1..<WireLimits.nodes {
       #expect(

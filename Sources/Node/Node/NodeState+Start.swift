@@ -1,0 +1,54 @@
+internal import Configuration
+internal import Core
+internal import Disks
+internal import Gossip
+internal import Hosting
+internal import Logging
+internal import Wire
+
+/// What a data directory demands of the options, so that neither a copy nor a forgotten option does harm.
+extension NodeState {
+  func check(_ configuration: NodeConfiguration) throws(NodeStartError) {
+    let path = configuration.dataDirectory
+    // A name never changes, because a node cannot tell a cluster that is being renamed from a copy of it. Standalone and
+    // restored directories have no other members yet.
+    if cluster != nil, origin == .cluster, configuration.isClustered, clusterName != configuration.clusterName {
+      throw NodeStartError(
+        event: "data-directory",
+        message:
+          "This data directory belongs to \(ClusterName.describe(clusterName)), but the node was started for"
+          + " \(ClusterName.describe(configuration.clusterName)). Nothing was changed. Start it"
+          + " \(clusterName.map { "with --cluster-name \($0)" } ?? "without --cluster-name"), or make a separate cluster"
+          + " from its data: 'tidings restore --data NEW \(path)'.",
+        fields: ["path": LogValue(path)], isConfiguration: true)
+    }
+    if access == .onThisNode, configuration.access.isEmpty {
+      throw NodeStartError(
+        event: "access",
+        message:
+          "This data directory has had access control, but the node was started without it. Nothing was changed. Give"
+          + " --access or the keys for tokens as before. To let everyone read and change everything, first run"
+          + " 'tidings access open --data \(path)'.",
+        fields: ["path": LogValue(path)], isConfiguration: true)
+    }
+  }
+
+  /// Forgets where the other brokers were if this one is somewhere else now. It may be a copy, and would call the
+  /// original cluster. The own address counts too, because the same name in `--join` means other brokers in another
+  /// namespace or project.
+  mutating func move(to address: SocketAddress, joining join: [Endpoint]) {
+    let digest = StableHash.of(text: ([address.description] + join.map(\.description).sorted()).joined(separator: " "))
+    if exchange(&placeDigest, with: digest) != digest { brokerAddresses = [] }
+  }
+}
+
+extension NodeStartError {
+  init(lacksAccessControlOf broker: MemberProfile) {
+    self.init(
+      event: "access",
+      message:
+        "The cluster of \(broker.name) has access control, but this node was started without it, so it does not join."
+        + " Give it --access or the keys for tokens, like the others. To let everyone read and change everything, stop"
+        + " each broker, run 'tidings access open --data DIR' there, and start it without them.", isConfiguration: true)
+  }
+}

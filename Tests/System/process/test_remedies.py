@@ -1,0 +1,164 @@
+"""Each test provokes a piece of advice, takes the command from its text, and follows it."""
+
+import contextlib
+import pathlib
+import re
+import shlex
+import shutil
+
+import pytest
+
+from harness import mqtt_packets
+from harness.cluster import Cluster, run_to_exit
+from harness.node import BINARY, Node, until
+
+SMALL = ("--event-loops", "1", "--drain-window", "0s")
+
+
+def advice(text, verb):
+    found = re.search(rf"'tidings ({verb}[^']*)'", text)
+    return found and shlex.split(found[1])
+
+
+def follow(text, verb, *more, **placeholders):
+    words = advice(text, verb)
+    assert words, text
+    code, output = run_to_exit([BINARY, *(placeholders.get(word, word) for word in words), *more], 120)
+    assert code == 0, output
+
+
+def refusal(node):
+    code, output = run_to_exit(node.command(), 30)
+    assert code == 2, output
+    return output
+
+
+def state(node):
+    return pathlib.Path(node.data, "state.a").read_bytes()
+
+
+@pytest.fixture
+def rules(tmp_path):
+    (tmp_path / "rules").write_text("anyone status, publish #\n")
+    return ("--access", str(tmp_path / "rules"))
+
+
+def test_a_node_opens_only_after_the_command(rules):
+    with Node() as node:
+        node.publish("private", "secret", method="PUT")
+        # The command counts only until the node is secured again.
+        for forgetful in ((), ("--auth", "none")):
+            node.kill()
+            node.options = rules
+            assert node.start().get("/v1/topics/private")[0] == 401
+            code, output = run_to_exit([BINARY, "access", "open", "--data", node.data])
+            assert code == 1 and "is in use" in output
+            node.kill()
+            node.options, before = forgetful, state(node)
+            error = refusal(node)
+            assert state(node) == before
+            follow(error, "access")
+            assert node.start().get("/v1/topics/private")[2] == b"secret"
+
+
+def test_opening_needs_a_data_directory(tmp_path):
+    (tmp_path / "photo").touch()
+    for words, expected in ([], 2), (["--data", tmp_path], 1), (["--data", tmp_path / "missing"], 1):
+        assert run_to_exit([BINARY, "access", "open", *words])[0] == expected
+    assert [path.name for path in tmp_path.iterdir()] == ["photo"]
+
+
+@pytest.mark.parametrize("has_broker_rules", [True, False])
+def test_a_cluster_admits_open_nodes_only_after_the_command(rules, has_broker_rules):
+    with Cluster(
+        brokers=1, edges=1, options=SMALL, edge_options=rules, broker_options=rules * has_broker_rules
+    ) as cluster:
+        [broker], forgetful = cluster.brokers, cluster.add("forgetful", "edge", None, "--auth", "none")
+        error = refusal(forgetful)
+        assert broker.name in error
+        if has_broker_rules:
+            assert "has access control" in refusal(cluster.add("empty", "broker"))
+        broker.kill()
+        follow(error, "access", DIR=broker.data)
+        broker.options = [word for word in broker.options if word not in rules]
+        broker.start()
+        forgetful.start().publish("public", "1")
+
+
+def test_a_directory_that_belongs_elsewhere(tmp_path):
+    with Cluster(brokers=1, edges=1, options=(*SMALL, "--cluster-name", "production")) as cluster:
+        [broker] = cluster.brokers
+        cluster.edges[0].publish("kept", "1", method="PUT")
+        broker.terminate()
+        copy = cluster.add_copy_of(broker)
+        broker.start()
+        copy.options, before = (), state(copy)
+        assert "with --cluster-name production" in refusal(copy)
+        copy.options = ("--cluster-name", "staging", "--bootstrap-expect", "1")
+        error = refusal(copy)
+        assert "'production'" in error and "'staging'" in error and state(copy) == before
+
+        alone = Node(data=copy.data)
+        assert advice(refusal(alone), "restore") == advice(error, "restore")
+        alone.stop()
+
+        copy.data = str(tmp_path / "new")
+        follow(error, "restore", NEW=copy.data)
+        assert copy.start().get("/v1/topics/kept")[2] == b"1"
+        # Its --join still names production.
+        until(lambda: "belongs to the cluster 'production'" in copy.whole_log(), 30, "the refusal")
+        assert copy.name not in broker.get("/v1/cluster")[2].decode()
+
+
+def test_a_broker_that_was_lost_before_all_others_restarted():
+    with Cluster(edges=1, shards=1, options=SMALL) as cluster:
+        [edge], (*others, lost) = cluster.edges, cluster.brokers
+        until(lambda: all(lost.name.encode() in state(each) for each in others), 30, "the brokers to store the name")
+        for node in cluster.nodes:
+            node.kill()
+        shutil.rmtree(lost.data)
+        for broker in others:
+            broker.start(wait=False)
+        edge.start()
+
+        def status():
+            text = run_to_exit([BINARY, "status", "--url", edge.url])[1]
+            return advice(text, "leave") == ["leave", lost.name] and text
+
+        text = until(status, 30, "the status to name the lost broker")
+        assert {node["name"]: node["state"] for node in edge.status()["nodes"]}[lost.name] == "dead"
+        code, output = run_to_exit([BINARY, *advice(text, "leave"), "--url", edge.url], 30)
+        assert code == 1
+        follow(text, "leave", "--url", edge.url, re.search(r"accept this with (\S+)", output)[1])
+        until(lambda: any("add 1" in reason for reason in edge.status()["cluster"]["why"]), 30, "the next step")
+        cluster.add("broker-4", "broker", None, *SMALL).start()
+        cluster.wait_healthy(60)
+
+        drained = run_to_exit([BINARY, "drain", edge.name, "--url", others[0].url], 60)[1]
+        follow(drained, "drain", "--url", others[0].url)
+        edge.wait_ready()
+
+
+def test_an_option_that_comes_too_late():
+    with Node("--shards", "1") as node:
+        node.kill()
+        node.options = ("--shards", "2")
+        node.start()
+        until(lambda: advice(node.whole_log(), "shards"), 10, "the warning")
+        follow(node.whole_log(), "shards", "--url", node.url, "--yes")
+        assert node.json("/v1/cluster")["cluster"]["shards"] == 2
+
+
+def test_an_edge_needs_no_remedy_when_its_brokers_are_created_again():
+    cluster = Cluster(brokers=1, edges=1, options=SMALL)
+    [broker], [edge], [port] = cluster.brokers, cluster.edges, cluster.serve_mqtt()
+    with cluster, contextlib.closing(mqtt_packets.Client(port, "device", timeout=20)) as device:
+        device.subscribe(("#", 1))
+        broker.terminate()
+        shutil.rmtree(broker.data)
+        broker.start()
+        cluster.wait_healthy(60)
+        device.read_to_end()
+        edge.publish("new", "1", method="PUT")
+        assert broker.get("/v1/topics/new")[2] == b"1"
+        assert "empty data directory" not in edge.whole_log()
