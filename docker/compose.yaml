@@ -23,6 +23,10 @@ x-guard: &guard |
     echo "To let everyone read and change everything, run: docker compose run --rm setup touch open-to-everyone"
     exit 2
   fi >&2
+  # The data directory of a broker remembers it too.
+  if [ "$$TIDINGS_AUTH $$TIDINGS_ROLE" = "none broker" ] && [ -e /secrets/open-to-everyone ]; then
+    tidings access open --data /var/lib/tidings || exit
+  fi
   exec "$$@"
 
 x-node: &node

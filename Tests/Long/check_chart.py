@@ -30,6 +30,7 @@ EVERYTHING = {
     "extraVolumeMounts": [MOUNT],
 }
 MISTAKES = {
+    "a later mistake": {"access": {"confirmOpening": True}},
     "access.enabled": {"access": {"enabled": False, "applications": True}},
     "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
     "backup.to": {"backup": {"schedule": "@daily"}},

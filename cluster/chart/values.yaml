@@ -14,6 +14,8 @@ clusterSecret: tidings-cluster
 access:
   # If this is false, everybody who can connect may do everything.
   enabled: true
+  # A cluster that has had access control runs without it only if this is true.
+  confirmOpening: false
   # Keys: rules, token-secret.
   secret: tidings-access
   # Whether the Secret also has the key 'passwords', as 'tidings passwd' writes it.

@@ -479,7 +479,9 @@ def uninstall(follow_page):
     """The messages are still there after another installation, here without access control."""
     follow_page()
     until(lambda: not get("pods")["items"], "all pods to end")
-    shell("helm install tidings cluster/chart -n tidings -f my-values.yaml --set access.enabled=false --wait")
+    shell(
+        "helm install tidings cluster/chart -n tidings -f my-values.yaml --set access.enabled=false,access.confirmOpening=true --wait"
+    )
     assert (
         shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null")
         == "It works\n"

@@ -45,6 +45,12 @@ spec:
           env:
             - {name: TIDINGS_DATA, value: /var/lib/tidings}
           resources: {{ toJson .Values.brokers.resources }}
+        {{- if .Values.access.confirmOpening }}
+        - name: open
+          {{- include "tidings.container" $brokers | nindent 10 }}
+          command: [tidings, access, open, --data, /var/lib/tidings]
+          resources: {{ toJson .Values.brokers.resources }}
+        {{- end }}
         {{- /* Only at the installation: a volume that is lost later must stay empty. */}}
         {{- if and .Release.IsInstall .Values.restore.from }}
         - name: restore

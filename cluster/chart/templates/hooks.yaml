@@ -60,7 +60,7 @@ spec:
   (dict "name" "hand-over" "script" "hand-over" "events" $before "env" $leave)
   (dict "name" "finish" "script" "settings" "events" "post-install,post-upgrade,post-rollback" "env" (merge (dict "STAGE" "after") $apply)) }}
 {{- if not .Values.access.enabled }}
-{{- $jobs = prepend $jobs (dict "name" "access" "script" "keep-access" "events" "pre-rollback" "env" (dict "URLS" $apply.URLS)) }}
+{{- $jobs = prepend $jobs (dict "name" "access" "script" "keep-access" "events" (ternary $before "pre-rollback" (not .Values.access.confirmOpening)) "env" (dict "URLS" $apply.URLS)) }}
 {{- end }}
 {{- if gt (int .Values.shards.count) 1 }}
 {{- $split := dict "URLS" $apply.URLS "COUNT" .Values.shards.count "TOGETHER" (join "," .Values.shards.together) }}

@@ -33,6 +33,9 @@
 {{- if and .Values.prometheusRule.enabled (not .Values.serviceMonitor.enabled) }}
 {{- fail "The alerts need the metrics. Set serviceMonitor.enabled too." }}
 {{- end }}
+{{- if and .Values.access.confirmOpening .Values.access.enabled }}
+{{- fail "access.confirmOpening would let a later mistake open the cluster. Remove it, or set access.enabled=false." }}
+{{- end }}
 {{- if and .Values.access.applications (not .Values.access.enabled) }}
 {{- fail "Applications need access control. Set access.enabled." }}
 {{- end }}
