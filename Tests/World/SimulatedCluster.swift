@@ -34,6 +34,12 @@ public final class SimulatedCluster {
   var ledger: Ledger
   /// Brokers first, then edges.
   private(set) var machines: [SimulatedMachine] = []
+  /// Nodes in another namespace, where the name of the brokers means their own.
+  var strangers: [SimulatedMachine] = []
+  var resolvesStrangers = true
+  /// Whether a scenario has told a stranger to join this cluster.
+  var expectsStranger = false
+  var hasMetStranger = false
   let operatorFiles = OperatorFiles()
   let simulatedOperator = SimulatedOperator()
   var administrator: SimulatedAdministrator?
@@ -141,7 +147,7 @@ public final class SimulatedCluster {
   }
 
   func machine(at address: SocketAddress) -> SimulatedMachine? {
-    machines.first { $0.address.v6Bits == address.v6Bits }
+    strangers.first { $0.address.v6Bits == address.v6Bits } ?? machines.first { $0.address.v6Bits == address.v6Bits }
   }
 
   func nextAddress() -> SocketAddress {
@@ -160,6 +166,7 @@ public final class SimulatedCluster {
     try run {
       if plan.hasOperator { after(.seconds(3)) { self.simulatedOperator.begin(self) } }
       after(.milliseconds(random.below(4000)), injectRandomFault)
+      scheduleCopies()
       try wait(plan.duration)
       try splitter?.waitForEnoughSplits(self)
       if let lasting = plan.lasting { try requireService(during: lasting) }
@@ -169,7 +176,7 @@ public final class SimulatedCluster {
   /// Starts the nodes and the clients, runs `script`, and checks that the cluster recovers after it.
   func run(checkingRecovery: Bool = true, _ script: () throws -> Void) throws(Violation) {
     defer {
-      for machine in machines { machine.process.take()?.end() }
+      for machine in machines + strangers { machine.process.take()?.end() }
       events = PriorityQueue()
       report.simulatedTime = now - .zero
       report.acknowledged = ledger.acknowledgedCount

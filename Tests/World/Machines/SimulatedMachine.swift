@@ -18,6 +18,10 @@ final class SimulatedMachine {
   var disk: SimulatedDisk
   var process: SimulatedProcess?
   var hasPower = true
+  /// It is on the same network and has the same secret, but the checks do not count it as a part of the cluster.
+  var isStranger = false
+  /// The last error of a stranger that has stopped by itself.
+  var refusal: String?
   /// Whether the next start runs `NextRelease`.
   var hasNextRelease = false
   /// They override those of the plan at the next start.
@@ -161,6 +165,10 @@ extension SimulatedCluster {
   func exited(_ process: SimulatedProcess, code: Int32) {
     let machine = process.computer
     log("\(machine.name) exits with \(code)")
+    guard !machine.isStranger else {
+      machine.refusal = process.lastError
+      return end(machine, cuttingPower: false)
+    }
     // A node that cannot read its directory at the start, or cannot save that it has joined, stops and says why.
     let namesError = ["too many open files", "input/output error", "no space left"].contains(
       where: process.lastError.contains)

@@ -80,7 +80,8 @@ final class SimulatedProcess: @unchecked Sendable {
       return mqtt
     }
     if let bytes = cluster.plan.sizes.logBytes { configuration.settings.retention.bytes = bytes * cluster.plan.shards }
-    if computer.isBroker {
+    let checker: BrokerChecker? = computer.isStranger ? nil : self.checker
+    if computer.isBroker, let checker {
       checker.check(configuration.shardMap)
       cluster.retentionCheck.begin(with: configuration.settings)
     }
@@ -168,6 +169,14 @@ extension SimulatedProcess: Host, LogOutput, Connections {
     if text.contains("The node accepts clients") { hasServed = true }
     if cluster.isLogging { logLines.append(text) }
     cluster.log("\(computer.name):\(text)")
+    // Both sides are watched, because a log leaves out lines that come too often.
+    if text.hasPrefix(" INFO  node-joined:"), text.contains(" is up."),
+      text.contains(SimulatedCluster.strangerPrefix) != computer.isStranger
+    {
+      cluster.hasMetStranger = true
+      if !cluster.expectsStranger { cluster.fail("a stranger has entered the cluster: \(computer.name) logs:\(text)") }
+    }
+    guard !computer.isStranger else { return true }
     if text.hasPrefix(" ERROR clock:"), !cluster.machines.contains(where: \.hasHadWrongClock) {
       cluster.fail("all clocks are correct, but \(computer.name) logs:\(text)")
     }
@@ -201,6 +210,10 @@ extension SimulatedProcess: Machine {
 
   /// One name stands for all brokers, as a headless service does in Kubernetes.
   func resolve(_ address: Address) throws(SystemError) -> [SocketAddress] {
+    if computer.isStranger, address.host == SimulationPlan.brokersName {
+      guard cluster.resolvesStrangers else { throw .unresolved(address.host, reason: "the name is not known yet") }
+      return cluster.strangers.filter(\.isBroker).map { $0.address(.cluster) }
+    }
     if address.host == SimulationPlan.brokersName { return cluster.brokers.map { $0.address(.cluster) } }
     guard var found = SocketAddress(numericHost: address.host) else {
       throw .unresolved(address.host, reason: "the name is unknown")
