@@ -23,9 +23,9 @@ x-guard: &guard |
     echo "To let everyone read and change everything, run: docker compose run --rm setup touch open-to-everyone"
     exit 2
   fi >&2
-  # The data directory of a broker remembers it too.
-  if [ "$$TIDINGS_AUTH $$TIDINGS_ROLE" = "none broker" ] && [ -e /secrets/open-to-everyone ]; then
-    tidings access open --data /var/lib/tidings || exit
+  # The data directory of a broker remembers it too. If this fails, the node refuses to start, or is of 0.3.0 and needs nothing.
+  if [ "$$TIDINGS_AUTH $$TIDINGS_ROLE $$2" = "none broker serve" ] && [ -e /secrets/open-to-everyone ]; then
+    tidings access open --data /var/lib/tidings
   fi
   exec "$$@"
 

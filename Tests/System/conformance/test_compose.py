@@ -35,11 +35,11 @@ class Project:
     def services(self, options=""):
         return yaml.safe_load(self.shell(f"docker-compose {options} config"))["services"]
 
-    def start(self, service):
-        """Runs what a container runs. `tidings` only prints its version, and /setup is empty."""
+    def start(self, service, program=f'exec "{BINARY}" --version'):
+        """Runs what a container runs. `tidings` is the script `program`, and /setup is empty."""
         programs = self.folder / "bin"
         programs.mkdir(exist_ok=True)
-        (programs / "tidings").write_text(f'#!/bin/sh\nexec "{BINARY}" --version\n')
+        (programs / "tidings").write_text(f"#!/bin/sh\n{program}\n")
         (programs / "tidings").chmod(0o755)
         words = json.dumps(service.get("entrypoint", ["tidings"]) + service.get("command", ["serve"]))
         words = words.replace("$$", "$").replace("/secrets", str(self.secrets)).replace('"/setup"', '"/dev/null"')
@@ -119,3 +119,12 @@ def test_forgetting(project):
         assert "cat secure/env >>.env" in message and compose.OPEN in message
     subprocess.run(compose.OPEN.partition(" setup ")[2], shell=True, cwd=project.secrets, check=True)
     assert refusals(forgetful) == []
+
+
+def test_an_opened_cluster_can_change_its_image(project):
+    """`upgrade` runs check-config beside a broker that has locked its directory, and 0.3.0 has no `access open`"""
+    (project.secrets / "open-to-everyone").touch()
+    broker = project.services()["broker-1"]
+    for command, calls in ("check-config", ["check-config"]), ("serve", ["access", "serve"]):
+        done = project.start(broker | {"command": [command]}, 'echo "$1"; [ "$1" != access ]')
+        assert (done.returncode, done.stdout.split()) == (0, calls)
