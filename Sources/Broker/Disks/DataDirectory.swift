@@ -112,12 +112,17 @@ public final class DataDirectory: Sendable {
   /// Returns why a node could not use the existing directory at `path`, or nil if it could. Changes nothing.
   public static func problem(at path: String, in files: any FileSystem) -> DataDirectoryError? {
     do throws(DataDirectoryError) {
-      _ = try readState(
-        in: try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) })
+      _ = try storedState(at: path, in: files)
       return nil
     } catch {
       return error
     }
+  }
+
+  /// The state in the existing directory at `path`, whose node may be running. Nil if it is new. Changes nothing.
+  public static func storedState(at path: String, in files: any FileSystem) throws(DataDirectoryError) -> NodeState? {
+    let root = try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) }
+    return try readState(in: root).newest?.state
   }
 
   /// Whether a node has used the directory at `path`, which need not exist. Changes nothing.

@@ -1,6 +1,6 @@
-internal import Configuration
+package import Configuration
 internal import Core
-internal import Disks
+package import Disks
 internal import Gossip
 internal import Hosting
 internal import Logging
@@ -8,6 +8,12 @@ internal import Wire
 
 /// What a data directory demands of the options, so that neither a copy nor a forgotten option does harm.
 extension NodeState {
+  /// Why a node with this state would not start, for `tidings check-config`.
+  package func objection(to configuration: NodeConfiguration) -> String? {
+    do throws(NodeStartError) { try check(configuration) } catch { return error.message }
+    return nil
+  }
+
   func check(_ configuration: NodeConfiguration) throws(NodeStartError) {
     let path = configuration.dataDirectory
     // A name never changes, because a node cannot tell a cluster that is being renamed from a copy of it. Standalone and

@@ -50,6 +50,15 @@ enum CheckConfigCommand {
     }
     reading.configuration.clusterSecret = secret
     let facts = MachineFacts.collect(for: reading.configuration, processors: processors)
+    // An invalid option counts as missing, which would cause a follow-up error here.
+    if case .usable = facts.folder, reading.configuration.role != .edge, mistakes.isEmpty, reading.mistakes.isEmpty {
+      do throws(DataDirectoryError) {
+        let state = try DataDirectory.storedState(at: reading.configuration.dataDirectory, in: LinuxFiles())
+        if let objection = state?.objection(to: reading.configuration) { mistakes.append(UsageError(objection)) }
+      } catch {
+        mistakes.append(UsageError(error.description))
+      }
+    }
     let check = ConfigurationCheck(reading, earlier: mistakes, machine: facts)
     if arguments.has("json") {
       Console.print(json(check))

@@ -232,7 +232,7 @@ def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
     assert files(tmp_path / "used") == before
 
 
-def test_only_administrators_take_backups(tmp_path):
+def test_only_administrators_take_backups(store, tmp_path):
     secret = secrets.token_hex(32).encode()
     (tmp_path / "secret").write_bytes(secret)
     (tmp_path / "rules").write_text("user ann status, publish #, subscribe #\nuser root admin\n")
@@ -247,8 +247,8 @@ def test_only_administrators_take_backups(tmp_path):
         refuse("401", "backup", tmp_path / "backup", "--url", node.url)
         refuse("403", "backup", tmp_path / "backup", "--url", node.url, "--token", ann)
         assert not (tmp_path / "backup").exists()
-        succeed("backup", tmp_path / "backup", "--url", node.url, "--token", root)
-    succeed("restore", "--data", tmp_path / "data", "--shards", 5, tmp_path / "backup")
+        succeed("backup", "s3://bucket/a", "--url", node.url, "--token", root, **store.variables)
+    succeed("restore", "--data", tmp_path / "data", "--shards", 5, "s3://bucket/a", **store.variables)
     with Node(*options[2:], data=str(tmp_path / "data")) as node:
         assert [event["data"] for event in node.json("/v1/events?consumer=own", signed_in)["events"]] == ["unread"]
 

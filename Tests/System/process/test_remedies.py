@@ -11,6 +11,7 @@ import pytest
 from harness import mqtt_packets
 from harness.cluster import Cluster, run_to_exit
 from harness.node import BINARY, Node, until
+from harness.stored import succeed
 
 SMALL = ("--event-loops", "1", "--drain-window", "0s")
 
@@ -57,8 +58,24 @@ def test_a_node_opens_only_after_the_command(rules):
             node.options, before = forgetful, state(node)
             error = refusal(node)
             assert state(node) == before
+            code, report = run_to_exit([BINARY, "check-config", *node.command()[2:]])
+            assert code == 1 and advice(report, "access") == advice(error, "access")
             follow(error, "access")
+            assert run_to_exit([BINARY, "check-config", *node.command()[2:]])[0] == 0
             assert node.start().get("/v1/topics/private")[2] == b"secret"
+
+
+@pytest.mark.parametrize("source", ["backup", "directory"])
+def test_a_restore_opens_only_after_the_command(tmp_path, source):
+    (tmp_path / "rules").write_text("anyone admin, publish #\n")
+    with Node("--access", str(tmp_path / "rules"), data=str(tmp_path / "directory")) as node:
+        node.publish("private", "secret", method="PUT")
+        succeed("backup", tmp_path / "backup", "--url", node.url)
+    succeed("restore", "--data", tmp_path / "new", tmp_path / source)
+    restored = Node(data=str(tmp_path / "new"))
+    follow(refusal(restored), "access")
+    with restored:
+        assert restored.get("/v1/topics/private")[2] == b"secret"
 
 
 def test_opening_needs_a_data_directory(tmp_path):

@@ -45,12 +45,6 @@ spec:
           env:
             - {name: TIDINGS_DATA, value: /var/lib/tidings}
           resources: {{ toJson .Values.brokers.resources }}
-        {{- if .Values.access.confirmOpening }}
-        - name: open
-          {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [tidings, access, open, --data, /var/lib/tidings]
-          resources: {{ toJson .Values.brokers.resources }}
-        {{- end }}
         {{- /* Only at the installation: a volume that is lost later must stay empty. */}}
         {{- if and .Release.IsInstall .Values.restore.from }}
         - name: restore
@@ -68,6 +62,13 @@ spec:
             {{- include "tidings.items" .Values.extraEnv | trim | nindent 12 }}
           envFrom:
             - secretRef: {name: {{ quote .Values.restore.secret }}}
+          resources: {{ toJson .Values.brokers.resources }}
+        {{- end }}
+        {{- /* After the restore, because a backup remembers access control too. */}}
+        {{- if .Values.access.confirmOpening }}
+        - name: open
+          {{- include "tidings.container" $brokers | nindent 10 }}
+          command: [tidings, access, open, --data, /var/lib/tidings]
           resources: {{ toJson .Values.brokers.resources }}
         {{- end }}
   volumeClaimTemplates:

@@ -123,6 +123,9 @@ private final class BackupWriter {
       ends.append(end)
     }
     for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
+    if try retrying(for: timeout, hasAccessControl) {
+      manifest.shards[0].state.append(try write(Bytes(), named: id + BackupManifest.securedSuffix))
+    }
     if let cluster { manifest.shardMap = cluster.shardMap }
     manifest.level = level
     let encoded = manifest.encoded
@@ -130,6 +133,13 @@ private final class BackupWriter {
     written.append(BackupManifest.name)
     try store.write(BackupManifest.name, encoded, checksum: BackupManifest.checksum(of: encoded))
     return manifest
+  }
+
+  private func hasAccessControl() throws -> Bool {
+    guard let isEnforced = try client.send(.get, "/v1/access").document()["enforced"]?.boolean else {
+      throw ClientError.malformedResponse("it does not say whether the node has access control")
+    }
+    return isEnforced
   }
 
   /// Removes the files, newest first, except for the first `count`.
@@ -205,10 +215,14 @@ private final class BackupWriter {
     pending = []
     pendingBytes = 0
     guard !joined.isEmpty else { return }
-    let part = BackupManifest.Part(name: "\(id)-\(kind)-\(parts.count)", checksum: BackupManifest.checksum(of: joined))
-    written.append(part.name)
-    try store.write(part.name, joined, checksum: part.checksum)
-    parts.append(part)
-    bytes += joined.count
+    parts.append(try write(joined, named: "\(id)-\(kind)-\(parts.count)"))
+  }
+
+  private func write(_ content: Bytes, named name: String) throws(BackupError) -> BackupManifest.Part {
+    let part = BackupManifest.Part(name: name, checksum: BackupManifest.checksum(of: content))
+    written.append(name)
+    try store.write(name, content, checksum: part.checksum)
+    bytes += content.count
+    return part
   }
 }

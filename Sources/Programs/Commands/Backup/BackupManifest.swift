@@ -35,11 +35,16 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
+  /// Ends the name of an empty part of the first state if the cluster had access control. Release 0.3.0 would refuse a
+  /// new kind of line, and must still restore the backups of a cluster that can go back.
+  static let securedSuffix = "-secured"
 
   var level: FormatLevel
   var time: String
   var shardMap = ShardMap.blank
   var shards: [Shard] = []
+
+  var hadAccessControl: Bool { shards.first?.state.contains { $0.name.hasSuffix(Self.securedSuffix) } == true }
 
   static func checksum(of bytes: Bytes) -> String {
     var digest = [UInt8](repeating: 0, count: 32)

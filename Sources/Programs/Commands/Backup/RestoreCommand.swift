@@ -12,6 +12,7 @@ struct RestoreSource {
   let shards: [ShardBackup]
   let shardMap: ShardMap
   let time: String
+  let hadAccessControl: Bool
   /// The copies in data directories.
   var savedSettings: [ClusterSettings] = []
   /// That of a backup. If an upgrade was finished after shard 0 was copied, its settings have a lower one.
@@ -110,6 +111,8 @@ enum RestoreCommand {
     var state = NodeState(
       node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: cluster, shardMap: restoration.newShards)
     state.settings = settings
+    // Also if only edges had the rules: the first node of the new cluster can serve clients itself.
+    if source.hadAccessControl { state.access = .onThisNode }
     state.hasCreatedShards = true
 
     let unfinished = "\(path)/\(unfinishedName)"
@@ -177,7 +180,9 @@ enum RestoreCommand {
         try parts.popFirst().map(read)
       }
     }
-    return RestoreSource(shards: shards, shardMap: manifest.shardMap, time: manifest.time, level: manifest.level)
+    return RestoreSource(
+      shards: shards, shardMap: manifest.shardMap, time: manifest.time, hadAccessControl: manifest.hadAccessControl,
+      level: manifest.level)
   }
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of

@@ -106,7 +106,10 @@ struct SurvivingDirectories {
     }
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
     let copies = directories.compactMap(\.state.settings)
-    return RestoreSource(shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp, savedSettings: copies)
+    return RestoreSource(
+      shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
+      hadAccessControl: directories.contains { $0.state.access == .onThisNode || $0.state.access == .onEdges },
+      savedSettings: copies)
   }
 
   /// Prints each loss once, with all shards that it concerns. Returns whether there are any.
