@@ -19,8 +19,8 @@ class ShortFailureTests(unittest.TestCase):
     def test_clients_before_joining(self):
         """Clients that connected before a node joined its cluster are disconnected when it joins, so that they can reconnect"""
         with Cluster(brokers=1, edges=0) as cluster:
-            waiting = cluster.add("waits", "edge", [])
-            waiting.join = [f"127.0.0.1:{waiting.cluster_port - 1}"]
+            late = cluster.add("late", "edge")
+            waiting = cluster.add("waits", "edge", [late.cluster_address])
             waiting.start(wait=False)
             until(
                 lambda: "refuses clients until it has joined" in waiting.whole_log(),
@@ -32,7 +32,7 @@ class ShortFailureTests(unittest.TestCase):
                 each.sendall(b"GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
                 self.assertIn(b" 503 ", each.recv(4096))
             # Another node connects it to the cluster.
-            cluster.add("finds", "edge", [cluster.brokers[0].cluster_address, waiting.cluster_address]).start()
+            late.start()
             until(lambda: "The node accepts clients" in waiting.whole_log(), 20, "the node to join the cluster")
             for each in early:
                 with each:
