@@ -126,11 +126,19 @@ private struct LossSearch {
   }
 
   private mutating func hasLost(wildcard filter: Filter) -> Bool {
-    let topics = state.topics
-    steps += topics.count / Self.signaturesPerStep
     guard state.forgottenTopics.lastMessage(matching: filter) <= page.cursor else { return true }
+    guard let candidates = state.topics.candidates(for: [filter]) else {
+      steps += state.topics.count / Self.signaturesPerStep
+      return hasLost(wildcard: filter, among: 0..<state.topics.count)
+    }
+    steps += candidates.count
+    return hasLost(wildcard: filter, among: candidates)
+  }
+
+  private mutating func hasLost(wildcard filter: Filter, among indices: some Sequence<Int>) -> Bool {
+    let topics = state.topics
     let pattern = filter.bytes.withUnsafeBytes(TopicSignature.Pattern.init)
-    for index in 0..<topics.count where pattern.mayMatch(topics.signatures[index]) {
+    for index in indices where pattern.mayMatch(topics.signatures[index]) {
       steps += 1
       guard steps < Self.mostSteps else { return true }
       let head = topics.head(at: index)

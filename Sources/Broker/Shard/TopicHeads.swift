@@ -73,6 +73,9 @@ public struct TopicHeads {
   private var table = PagedTable<Head>()
   /// In the order of `table`.
   private(set) var signatures = PagedArray<TopicSignature>()
+  private var byPrefix = TopicsByPrefix()
+  /// Changes whenever topics get other indices.
+  private(set) var moves: UInt64 = 0
   /// Complete records. An empty one marks a free index.
   private var retained = PagedArray<Bytes>()
   private var freeRetained: [UInt32] = []
@@ -197,6 +200,7 @@ public struct TopicHeads {
 
   private mutating func register(_ topic: UnsafeRawBufferPointer, at index: Int, creator: UnsafeRawBufferPointer) {
     signatures.append(TopicSignature(topic))
+    byPrefix.insert(topic, at: index)
     nameBytes += topic.count
     table[at: index].creator = accounts.charge(Self.memory(ofTopic: topic), to: creator)
   }
@@ -205,6 +209,14 @@ public struct TopicHeads {
   private mutating func remove(_ topic: UnsafeRawBufferPointer, at index: Int) {
     let head = table.remove(at: index)
     signatures.removeUnordered(at: index)
+    byPrefix.remove(topic, at: index)
+    moves += 1
+    if index < table.count {
+      table.key(at: index).withUnsafeBytes { moved in
+        byPrefix.remove(moved, at: table.count)
+        byPrefix.insert(moved, at: index)
+      }
+    }
     release(topic, head)
   }
 
@@ -227,7 +239,14 @@ public struct TopicHeads {
     kept.keep(half) { release($0, $1) }
     table = kept
     signatures = PagedArray()
-    for index in 0..<kept.count { signatures.append(kept.withKey(at: index) { TopicSignature($0) }) }
+    byPrefix = TopicsByPrefix()
+    moves += 1
+    for index in 0..<kept.count {
+      kept.withKey(at: index) { topic in
+        signatures.append(TopicSignature(topic))
+        byPrefix.insert(topic, at: index)
+      }
+    }
   }
 
   mutating func dropValue(of topic: UnsafeRawBufferPointer) {
@@ -322,6 +341,26 @@ extension Filter {
 }
 
 extension TopicHeads {
+  /// Finding and sorting more would make a turn long. Beside so many matches, passing all signatures costs little.
+  static let mostCandidates = 1 << 13
+
+  /// The indices of the topics that these filters may match, in ascending order; nil if they are too many. An index can
+  /// be repeated.
+  func candidates(for filters: [Filter]) -> [Int]? {
+    guard filters.count <= Self.mostCandidates else { return nil }
+    var indices: [Int] = []
+    for filter in filters {
+      let fits = filter.bytes.withUnsafeBytes { name in
+        if filter.hasWildcard { return byPrefix.appendIndices(under: name, to: &indices, limit: Self.mostCandidates) }
+        if let index = table.index(of: name) { indices.append(index) }
+        return true
+      }
+      guard fits else { return nil }
+    }
+    // Sorting most of the topics would cost more than passing the others.
+    return indices.count <= count / 4 ? indices.sorted() : nil
+  }
+
   /// The two searches below run within one turn, and their callers can do without an answer. So they give up after this
   /// much work, instead of stalling the event loop of a shard with millions of topics.
   private static let stepsPerGuess = 1 << 17

@@ -33,6 +33,8 @@ public struct TopicSearch {
   /// The same for the rows of the `TopicTable`.
   private var remainingRows = Int.max
   private var ownSteps = 0
+  /// The only topics that can match, and `TopicHeads.moves` at that time. Without indices, all topics are visited.
+  private var candidates: (indices: [Int]?, moves: UInt64)?
 
   /// Only for values or newest messages after one offset and up to another.
   public init(for goal: Goal, matching filters: [Filter], after: Offset = .zero, upTo: Offset = Offset(.max)) {
@@ -64,12 +66,24 @@ public struct TopicSearch {
 
   /// Continues for about this many steps. Returns whether the search is complete.
   public mutating func advance(in topics: TopicHeads, by allowed: Int = .max) -> Bool {
-    remaining = visit(below: min(remaining, filters.isExact ? filters.filters.count : topics.count), by: allowed) {
-      search, part in
-      if search.filters.isExact { search.lookUp(part, in: topics) } else { search.visit(part, in: topics) }
+    if filters.isExact {
+      remaining = visit(below: min(remaining, filters.filters.count), by: allowed) { $0.lookUp($1, in: topics) }
+    } else if let indices = candidates(in: topics) {
+      let end = indices.lowerBound { [remaining] in $0 < remaining }
+      let left = visit(below: end, by: allowed) { $0.visit(indices[$1], in: topics) }
+      remaining = left == 0 ? 0 : indices[left]
+    } else {
+      remaining = visit(below: min(remaining, topics.count), by: allowed) { $0.visit($1, in: topics) }
     }
     if remaining == 0 { page.trim() }
     return remaining == 0
+  }
+
+  private mutating func candidates(in topics: TopicHeads) -> [Int]? {
+    if let candidates, candidates.indices == nil || candidates.moves == topics.moves { return candidates.indices }
+    let indices = topics.candidates(for: filters.filters)
+    candidates = (indices, topics.moves)
+    return indices
   }
 
   /// Continues with the topics that have no messages, and that only a feature keeps.
@@ -107,7 +121,7 @@ public struct TopicSearch {
     }
   }
 
-  private mutating func visit(_ indices: Range<Int>, in topics: TopicHeads) {
+  private mutating func visit(_ indices: some Collection<Int>, in topics: TopicHeads) {
     ownSteps += indices.count * patterns.count / Self.signaturesPerStep
     for index in indices {
       let signature = topics.signatures[index]

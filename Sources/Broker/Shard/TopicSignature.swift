@@ -2,9 +2,8 @@ internal import Core
 
 /// Ten bits of the hash of each of a topic's first six levels.
 ///
-/// A search with wildcards compares these numbers, which are next to each other in memory, and examines only the few
-/// topics that can match. A tree of all topics would cost memory for each level and time for each new topic, and would
-/// not help if a filter begins with `+`.
+/// Where `TopicsByPrefix` leaves many topics, as for a filter that begins with `+`, a search compares these numbers. They
+/// are next to each other in memory, and it examines only the few topics that can match.
 struct TopicSignature {
   private static var bitsPerLevel: Int { 10 }
   private static var levelCount: Int { 6 }
