@@ -6,8 +6,8 @@ public struct SegmentSummary: Sendable {
   public let last: Offset
   public let bytes: Int
   public let firstTime: WallTime
-  /// Whether it has entries that nobody needs once a snapshot contains their result.
-  public let hasBookkeeping: Bool
+  /// The size of the entries that nobody needs once a snapshot contains their result.
+  public let bookkeepingBytes: Int
 }
 
 extension JournalLog {
@@ -59,6 +59,6 @@ extension JournalLog {
 
 extension Segment {
   fileprivate var summary: SegmentSummary {
-    SegmentSummary(first: first, last: last, bytes: end, firstTime: firstTime, hasBookkeeping: sizes.bookkeeping > 0)
+    SegmentSummary(first: first, last: last, bytes: end, firstTime: firstTime, bookkeepingBytes: sizes.bookkeeping)
   }
 }

@@ -26,7 +26,7 @@ struct TopicIndexError: Error {
 /// ```
 struct TopicIndexHeader {
   static var size: Int { ChecksummedFile.headerSize + 44 }
-  private static var magic: StaticString { "TIDETOPX" }
+  private static var magic: StaticString { "TIDETOPC" }
 
   /// See `TopicIndexPart.identity`.
   var identity: UInt64

@@ -66,11 +66,12 @@ public struct IndexingStep: Sendable {
     var rows: [IndexRow] = []
     var runs: [IndexRow] = []
     var end = start
+    let commands = TopicHasher.commands.bytes.withUnsafeBytes(hasher.key)
     entries.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) where entry.lastOffset <= limit {
-        if entry.kind == .record {
-          rows.append(
-            IndexRow(key: hasher.key(of: entry.topic), offset: entry.offset, position: end, length: entry.length))
+        if entry.kind == .record || entry.kind == .command {
+          let key = entry.kind == .record ? hasher.key(of: entry.topic) : commands
+          rows.append(IndexRow(key: key, offset: entry.offset, position: end, length: entry.length))
         }
         if runs.isEmpty || runs[runs.count - 1].length + entry.length > nodeBytes {
           runs.append(IndexRow(key: .runs, position: end))

@@ -75,6 +75,9 @@ public struct TopicHasher: Hashable, Sendable {
       })
   }
 
+  /// The index lists commands as if they were the records of this topic, on which nobody can publish.
+  public static let commands = Filter(Topic(trusting: Bytes("$commands")))
+
   /// Whether an index can exclude any topic for these filters.
   public static func canNarrow(_ filters: [Filter]) -> Bool {
     !filters.isEmpty && !filters.contains { $0.hasWildcard && $0.bytes.withUnsafeBytes { isWildcard(in: $0, at: 0) } }

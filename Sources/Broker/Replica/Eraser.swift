@@ -11,8 +11,8 @@ internal import Shard
 /// ```
 ///
 /// A replica that knows what was deleted asks the index by topic, and leaves the segments alone that have none of it.
-/// But a command can have the name of a deleted topic too, in the filter of a consumer or in a will. So a segment with
-/// bookkeeping is written again once.
+/// But a command can have the name of a deleted topic too, in the filter of a consumer or in a will. So it reads the
+/// commands as well. If they are many, it writes their segment again, and later deletions find none there.
 ///
 /// Expired messages and bookkeeping only waste space, so each replica cleans by itself, and only where it pays. It
 /// writes a segment again if that frees half of it. So it writes no more than it frees, and the log is at most twice
@@ -27,8 +27,8 @@ final class Eraser {
   private static var mostBookkeeping: Int { 128 << 20 }
   /// The pace of erasing deleted messages, so that the disk has time for publishes.
   private static var bytesPerSecond: Int { 16 << 20 }
-  /// One record of a deleted topic decides. The others are for names whose hashes collide.
-  private static var recordsPerSearch: Int { 16 }
+  /// One record of a deleted topic decides. The others are commands, or have names whose hashes collide.
+  private static var recordsPerSearch: Int { 64 }
 
   private enum Purpose { case searching, erasing, cleaning, surveying }
 
@@ -128,7 +128,8 @@ final class Eraser {
     }
     if pass?.purpose == .searching, let deleted {
       plan = store.log.narrow(
-        plan, to: deleted.topics, committed: store.committed, maximumBytes: settings.readChunkBytes,
+        plan, to: deleted.topics + [TopicHasher.commands], committed: store.committed,
+        maximumBytes: settings.readChunkBytes,
         maximumRecords: Self.recordsPerSearch)
     }
     reading = transfers.read(plan, for: .erasure, into: &output)
@@ -180,12 +181,13 @@ final class Eraser {
     }
     for segment in store.log.closedSegments(before: Offset(.max)) where range.overlaps(segment.first...segment.last) {
       let offsets = segment.first...segment.last
-      guard let deleted, !segment.hasBookkeeping, !deleted.hasOthers(in: offsets),
-        deleted.topics.isEmpty || store.log.isIndexed(segment.last)
-      else { return _ = begin(.erasing, offsets) }
-      guard deleted.topics.isEmpty else {
-        return pass = Pass(purpose: .searching, first: segment.first, last: segment.last, next: segment.first)
+      guard let deleted, !deleted.hasOthers(in: offsets) else { return _ = begin(.erasing, offsets) }
+      let comparedBytes = segment.bookkeepingBytes * deleted.names.count
+      if deleted.topics.isEmpty, comparedBytes == 0 { continue }
+      guard comparedBytes <= settings.examinedBytesPerErasure, store.log.isIndexed(segment.last) else {
+        return _ = begin(.erasing, offsets)
       }
+      return pass = Pass(purpose: .searching, first: segment.first, last: segment.last, next: segment.first)
     }
     self.range = nil
   }
@@ -194,12 +196,15 @@ final class Eraser {
     if let range { self.range = last < range.upperBound ? last.next...range.upperBound : nil }
   }
 
-  /// The entries have all records of the deleted topics from their part of the segment, with or without an index.
+  /// The entries have all commands and all records of the deleted topics from their part of the segment, with or without an index.
   private func search(_ entries: ReadEntries, in pass: Pass) {
     var names = deleted.map { FilterSet($0.topics) } ?? FilterSet.everything
     let isFound = entries.bytes.withUnsafeBytes { memory in
-      for entry in RecordSequence(trusting: memory) where entry.kind == .record && names.matches(entry.topic) {
-        return true
+      for entry in RecordSequence(trusting: memory) {
+        if entry.kind == .record, names.matches(entry.topic) { return true }
+        if entry.kind == .command, deleted?.names.contains(where: { $0.occurs(in: entry.body) }) != false {
+          return true
+        }
       }
       return false
     }

@@ -4,15 +4,23 @@ public import Core
 public struct DeletedRecords {
   /// Each names one deleted topic.
   public private(set) var topics: [Filter] = []
+  /// Those, and the topics of the removed messages. A command that has one of these names must go too.
+  public private(set) var names: [Bytes] = []
   private var ranges: [ClosedRange<Offset>] = []
 
   var count: Int { topics.count + ranges.count }
 
   init() {}
 
-  init(topic: UnsafeRawBufferPointer) { topics = [Filter(Topic(trusting: Bytes(copying: topic)))] }
+  init(topic: UnsafeRawBufferPointer) {
+    names = [Bytes(copying: topic)]
+    topics = [Filter(Topic(trusting: names[0]))]
+  }
 
-  init(offsets: ClosedRange<Offset>) { ranges = [offsets] }
+  init(offsets: ClosedRange<Offset>, of topic: UnsafeRawBufferPointer? = nil) {
+    ranges = [offsets]
+    if let topic { names = [Bytes(copying: topic)] }
+  }
 
   /// Whether records between these offsets must go, besides those of `topics`.
   public func hasOthers(in offsets: ClosedRange<Offset>) -> Bool { ranges.contains { $0.overlaps(offsets) } }
@@ -28,6 +36,7 @@ public struct DeletedRecords {
   mutating func add(_ other: DeletedRecords) {
     topics += other.topics
     ranges += other.ranges
+    names += other.names
   }
 }
 

@@ -48,10 +48,36 @@ struct HousekeepingTests {
     for topic in ["secret/1", "secret/2"] { harness.delete(topic) }
     harness.run(seconds: 60)
     #expect(!has("secret", harness) && harness.replica.state.deletions.commands == 1)
-    // The first segment and the last ones have bookkeeping.
+    // The last ones have the deletions themselves.
     #expect(rewrittenSegments(harness) <= 5)
     if hashMask == .max { #expect(harness.readBytes < 8 * Self.segmentBytes) }
     #expect(try harness.read(["#"], after: .zero).messages.count == 600)
+  }
+
+  @Test(
+    "The first deletion leaves the segments alone whose commands lack its name, unless these are too many to compare",
+    arguments: [false, true])
+  func firstDeletion(areMany: Bool) throws {
+    let harness = try filled(count: 0) { if areMany { $0.examinedBytesPerErasure = 50 } }
+    for round in 0..<10 {
+      try harness.use(["other": .init(age: .seconds(1000 + round))])
+      harness.publish((0..<16).map { _ in Draft("room", String(repeating: ".", count: 450)) })
+      harness.settle()
+    }
+    harness.publish([Draft("secret")])
+    harness.settle()
+    harness.index()
+    harness.delete("secret")
+    harness.run(seconds: 60)
+    #expect(!has("secret", harness) && (rewrittenSegments(harness) > 2) == areMany)
+  }
+
+  @Test("Two passes of erasing together know no more names than one")
+  func manyNames() {
+    let one = DeletedRecords(offsets: Offset(1)...Offset(1))
+    var many = DeletedRecords()
+    for _ in 1..<RecentDeletions.maximumCount { many.add(one) }
+    #expect(many.adding(one) != nil && many.adding(one)?.adding(one) == nil)
   }
 
   enum Doubt: CaseIterable { case noIndex, damagedIndex, restart, manyDeletions }
@@ -176,11 +202,14 @@ struct HousekeepingTests {
     #expect(Set(after).count == harness.replica.store.log.segmentCount)
   }
 
-  @Test("A quiet shard writes a large state rarely", arguments: [(1 << 20, 10), (20 << 20, 200)])
+  @Test("A quiet shard writes a large state rarely", arguments: [(1 << 20, 10), (20 << 20, 200), (150 << 20, 1440)])
   func quietSnapshots(bytes: Int, minutes: Int) {
     let settings = ReplicaSettings(shard: ShardID(0), node: NodeID(1))
     var snapshots = SnapshotScheduler(settings, lastOffset: .zero, applied: .zero, at: .zero)
-    let work = Computation { Snapshot(offset: Offset(1), body: Bytes([UInt8](repeating: 0, count: bytes))) }
+    let mebibyte = Bytes([UInt8](repeating: 0, count: 1 << 20))
+    let work = Computation {
+      Snapshot(offset: Offset(1), body: Bytes(joining: Array(repeating: mebibyte, count: bytes >> 20)))
+    }
     work.run()
     work.markDone()
     snapshots.begin(work, of: Offset(1), at: .zero)
