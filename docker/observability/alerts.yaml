@@ -177,12 +177,12 @@ groups:
           description: If 64 MiB are waiting in one shard, its publishes are refused with 503.
 
       - alert: TidingsReadersWait
-        expr: max by (job, instance) (max_over_time(tidings_journal_read_wait_seconds[1m])) >= 2
+        expr: max by (job, instance) (max_over_time(tidings_journal_read_wait_seconds[1m])) >= 2 or max by (job, instance) (max_over_time(tidings_reader_wait_seconds[1m])) >= 10
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Readers wait for the disk of {{ $labels.instance }}: see with `tidings status` whether its log lacks an index, or give it a faster disk"
-          description: Subscribers catch up slowly. A read that has waited for 8 s is refused with 503.
+          summary: "Readers wait at {{ $labels.instance }}: see with `tidings status` whether a log lacks its index, or give the brokers faster disks"
+          description: Subscribers catch up slowly. If a shard returns no page for 8 s, they get 503.
 
       - alert: TidingsSubscribersBehind
         expr: sum by (job, instance) (tidings_subscribers_behind) > 0.1 * sum by (job, instance) (tidings_connections) and sum by (job, instance) (tidings_subscribers_behind) > 10

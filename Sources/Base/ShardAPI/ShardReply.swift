@@ -123,6 +123,8 @@ public struct ReadReply: Sendable {
   public var shard: ShardID
   public var ticket: Ticket
   public var result: Result<Page, ShardError>
+  /// For `last`. Only the router sees it, and joins the pages.
+  public var progress: BackwardProgress?
 
   public struct Page: Sendable {
     /// The matching records in order. Each piece contains complete records.
@@ -238,6 +240,8 @@ public struct HistoryReply: Sendable {
   public var result: Result<[Bytes], ShardError>
   /// See `ReadReply.Page.isBehind`.
   public var isBehind: Bool
+  /// Only the router sees it, and joins the pages.
+  public var progress: BackwardProgress?
 
   public init(shard: ShardID, ticket: Ticket, result: Result<[Bytes], ShardError>, isBehind: Bool = false) {
     self.isBehind = isBehind

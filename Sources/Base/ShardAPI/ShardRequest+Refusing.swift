@@ -9,7 +9,7 @@ extension ShardRequest {
       let waiting = batch.entries.filter(\.wantsAnswer)
       return .published(shard, waiting.map { PublishResult(ticket: $0.ticket, outcome: .refused(refusal)) })
     case .unstored, .awaitsEndOfEpoch: return .unstoredAnswer(shard, refusal)
-    case .read: return .read(ReadReply(shard: shard, ticket: ticket, result: .failure(refusal)))
+    case .read, .withdrawal: return .read(ReadReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .history: return .history(HistoryReply(shard: shard, ticket: ticket, result: .failure(refusal)))
     case .interest: return .feedEnded(shard, refusal)
     case .owned: return .owned(OwnedReply(shard: shard, ticket: ticket, result: .failure(refusal)))

@@ -34,6 +34,9 @@ public struct ShardRequest: Sendable {
     indirect case feature(FeatureRequest)
     /// The router has heard of a split from its node, and asks for `ShardReply.epochEnded`.
     case awaitsEndOfEpoch
+    /// Nobody waits for the read or the history with this ticket. The shard ends it, and confirms that with a refusal.
+    /// Only the router sends it.
+    case withdrawal
   }
 
   public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node, _ operation: Operation) {
@@ -154,6 +157,8 @@ public struct ReadRequest: Sendable {
   public var known: Offset
   /// Only edges of 0.3.0 set this, and only brokers of 0.3.0 use it.
   package var due = Offset.zero
+  /// For `last`. The router sets it.
+  public var progress: BackwardProgress?
 
   public init(filters: [Filter], start: ReadStart, maximumBytes: Int, known: Offset = .zero) {
     self.known = known
@@ -178,6 +183,8 @@ public struct HistoryRequest: Sendable {
   /// Only messages before this offset. Nil means from the newest one on.
   public var before: Offset?
   public var limit: Int
+  /// The router sets it.
+  public var progress: BackwardProgress?
 
   public init(topic: Topic, before: Offset?, limit: Int) {
     self.topic = topic

@@ -7,10 +7,12 @@ struct Selection: Hashable, Sendable {
     case topics([Filter])
     /// All entries up to this one, and a few around them.
     case entries(upTo: Offset)
+    /// The first entry of the plan, and the records of its topic before it.
+    case backwards(Filter)
   }
 
   let wanted: Wanted
-  /// They follow each other. The first one covers the first offset of the plan.
+  /// They follow each other. The first one covers the first offset of the plan, unless it goes backwards.
   let parts: [TopicIndexPart]
   let topicsFile: JournalFileName
   /// The first row is read even if it is larger.
@@ -35,6 +37,12 @@ extension JournalLog {
     return narrow(plan, to: .entries(upTo: last), upTo: durable, maximumBytes: maximumBytes, maximumRows: maximumBytes)
   }
 
+  /// Lets a plan for one record of this topic read the earlier ones of its segment too, so that a history needs few ways
+  /// to the disk.
+  public func narrow(_ plan: ReadPlan, backwardsTo topic: Filter, maximumBytes: Int, maximumRecords: Int) -> ReadPlan {
+    narrow(plan, to: .backwards(topic), upTo: durable, maximumBytes: maximumBytes, maximumRows: maximumRecords)
+  }
+
   /// Whether the index by topic covers this entry.
   public func isIndexed(_ offset: Offset) -> Bool {
     let number = segments.lowerBound { $0.first <= offset } - 1
@@ -45,7 +53,8 @@ extension JournalLog {
     _ plan: ReadPlan, to wanted: Selection.Wanted, upTo limit: Offset, maximumBytes: Int, maximumRows: Int
   ) -> ReadPlan {
     guard let number = number(of: plan.file) else { return plan }
-    let parts = segments[number].topics.parts.filter { $0.last >= plan.from && $0.last <= limit }
+    let first = if case .backwards = wanted { Offset.zero } else { plan.from }
+    let parts = segments[number].topics.parts.filter { $0.last >= first && $0.last <= limit }
     guard !parts.isEmpty else { return plan }
     var plan = plan
     plan.selection = Selection(
@@ -124,25 +133,58 @@ extension ReadPlan {
   private func select(_ selection: Selection, with read: ReadBytes, _ cost: inout ReadCost) throws(TopicIndexError)
     -> ReadEntries?
   {
+    if case .backwards(let topic) = selection.wanted { return try select(selection, of: topic, with: read, &cost) }
     var search = TopicIndexSearch(selection, from: from)
     if case .topics(let filters) = selection.wanted { cost.bytesInMemory += filters.reduce(0) { $0 + $1.bytes.count } }
     var searched: TopicIndexPart?
     for part in selection.parts where search.omitted == nil {
       let isWorthIt = try search.search(part) { position, count throws(TopicIndexError) in
-        guard let bytes = part.bytes else {
-          return try Self.readWhole(selection.topicsFile, position..<position + count, with: read, &cost)
-        }
-        cost.bytesInMemory += count
-        return bytes.slice(position..<position + count)
+        try Self.readIndex(part, of: selection, position..<position + count, with: read, &cost)
       }
       guard isWorthIt else { break }
       searched = part
     }
     guard let searched else { return nil }
     let rows = search.rows
-    guard rows.allSatisfy({ $0.position + $0.length <= searched.positions.upperBound }) else { throw TopicIndexError() }
+    var entries = ByteBuffer()
+    var count = try append(rows, upTo: searched, to: &entries, with: read, &cost)
+    var next = ReadPosition(offset: searched.last.next, file: file, position: searched.positions.upperBound)
+    if let omitted = search.omitted, let last = rows.last {
+      next = ReadPosition(
+        offset: last.key == .runs ? last.offset.next : omitted.offset, file: file, position: omitted.position)
+    }
+    let passed = rows.last?.offset.next ?? from
+    if passed < next.offset {
+      entries.append(erased: passed...Offset(next.offset.value - 1), time: .distantPast, term: 0)
+      count += 1
+    }
+    return ReadEntries(bytes: entries.freeze(), first: from, count: count, next: next)
+  }
 
-    var entries = ByteBuffer(capacity: rows.reduce(RecordLayout.entryHeaderSize) { $0 + $1.length })
+  /// Returns nil if the first entry of the plan is no record of this topic.
+  private func select(_ selection: Selection, of topic: Filter, with read: ReadBytes, _ cost: inout ReadCost)
+    throws(TopicIndexError) -> ReadEntries?
+  {
+    var search = BackwardIndexSearch(selection, of: topic, from: from)
+    for part in selection.parts.reversed() where !search.isFull {
+      try search.search(part) { position, count throws(TopicIndexError) in
+        try Self.readIndex(part, of: selection, position..<position + count, with: read, &cost)
+      }
+    }
+    guard let newest = search.rows.first, newest.offset == from, let last = selection.parts.last else { return nil }
+    var entries = ByteBuffer()
+    let count = try append(search.rows.reversed(), upTo: last, to: &entries, with: read, &cost)
+    let next = ReadPosition(offset: from.next, file: file, position: newest.end)
+    return ReadEntries(bytes: entries.freeze(), first: from, count: count, next: next)
+  }
+
+  /// Reads and checks the entries of these rows, and returns their number.
+  private func append(
+    _ rows: [IndexRow], upTo searched: TopicIndexPart, to entries: inout ByteBuffer, with read: ReadBytes,
+    _ cost: inout ReadCost
+  ) throws(TopicIndexError) -> Int {
+    guard rows.allSatisfy({ $0.position + $0.length <= searched.positions.upperBound }) else { throw TopicIndexError() }
+    _ = entries.reserve(rows.reduce(RecordLayout.entryHeaderSize) { $0 + $1.length })
     var count = 0
     var first = 0
     while first < rows.count {
@@ -161,18 +203,15 @@ extension ReadPlan {
       }
       first = last + 1
     }
+    return count
+  }
 
-    var next = ReadPosition(offset: searched.last.next, file: file, position: searched.positions.upperBound)
-    if let omitted = search.omitted, let last = rows.last {
-      next = ReadPosition(
-        offset: last.key == .runs ? last.offset.next : omitted.offset, file: file, position: omitted.position)
-    }
-    let passed = rows.last?.offset.next ?? from
-    if passed < next.offset {
-      entries.append(erased: passed...Offset(next.offset.value - 1), time: .distantPast, term: 0)
-      count += 1
-    }
-    return ReadEntries(bytes: entries.freeze(), first: from, count: count, next: next)
+  private static func readIndex(
+    _ part: TopicIndexPart, of selection: Selection, _ range: Range<Int>, with read: ReadBytes, _ cost: inout ReadCost
+  ) throws(TopicIndexError) -> Bytes {
+    guard let bytes = part.bytes else { return try readWhole(selection.topicsFile, range, with: read, &cost) }
+    cost.bytesInMemory += range.count
+    return bytes.slice(range)
   }
 
   private static func readWhole(

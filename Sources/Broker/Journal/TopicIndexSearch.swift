@@ -31,8 +31,7 @@ struct TopicIndexSearch {
 
   /// Adds the rows of the next part. Returns false if so many match that a scan costs less.
   mutating func search(_ part: TopicIndexPart, _ read: Read) throws(TopicIndexError) -> Bool {
-    let header = try read(0, TopicIndexHeader.size).withUnsafeBytes(TopicIndexHeader.decode)
-    guard header.identity == part.identity, header.depth <= Self.greatestDepth else { throw TopicIndexError() }
+    let header = try Self.header(of: part, read)
     let keys = keys(for: header.hasher)
     var level = [Subtree(node: header.root)]
     for _ in 0..<header.depth { level = try children(of: level, with: keys, header, read) }
@@ -57,6 +56,7 @@ struct TopicIndexSearch {
     let keys =
       switch selection.wanted {
       case .topics(let filters): hasher.keys(of: filters)
+      case .backwards: preconditionFailure("`BackwardIndexSearch` finds these")
       case .entries: KeyRanges([TopicKey.runs...TopicKey.runs])
       }
     known = (hasher, keys)
@@ -136,8 +136,14 @@ struct TopicIndexSearch {
     return count < selection.maximumRows && bytes + row.length <= selection.maximumBytes
   }
 
+  static func header(of part: TopicIndexPart, _ read: Read) throws(TopicIndexError) -> TopicIndexHeader {
+    let header = try read(0, TopicIndexHeader.size).withUnsafeBytes(TopicIndexHeader.decode)
+    guard header.identity == part.identity, header.depth <= Self.greatestDepth else { throw TopicIndexError() }
+    return header
+  }
+
   /// `body` returns whether it wants more.
-  private static func forEachRow(
+  static func forEachRow(
     of node: IndexRow, _ header: TopicIndexHeader, _ read: Read, _ body: (IndexRow) -> Bool
   )
     throws(TopicIndexError)

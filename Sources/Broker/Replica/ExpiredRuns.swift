@@ -2,11 +2,11 @@ internal import Core
 
 /// Long runs of messages of one topic whose own time to live has passed, as backward reads have found them.
 ///
-/// A history or the last messages can lie behind any number of those. Their replies cannot say how far a read has come, so
-/// the replica remembers that, and no read passes the same run again. Forgetting a run costs only time.
+/// A history or the last messages can lie behind any number of those. The replica remembers them, so that only the first
+/// reader pays for passing them. Forgetting a run costs only time.
 struct ExpiredRuns {
   static var shortestRun: Int { 64 }
-  private static var mostRuns: Int { 4096 }
+  static var mostRuns: Int { 4096 }
 
   /// By the newest message of a run, the message of its topic before it. For lookups only.
   private var runs: [Offset: Offset] = [:]

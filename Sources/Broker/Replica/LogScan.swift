@@ -37,8 +37,8 @@ struct LogScan {
   private(set) var examined = 0
   /// What the disk has done for this page.
   var cost = ReadCost()
-  /// When it first had to wait for the disk.
-  var waitsSince: Instant?
+  /// When it first had to wait for the disk, and its position then.
+  var firstWait: (time: Instant, position: Offset)?
   /// Whether the next match would exceed `maximumBytes`.
   private(set) var isFull = false
 
@@ -51,6 +51,9 @@ struct LogScan {
 
   /// An edge's own reads are for its feeds, on which all its subscribers depend.
   var purpose: ReadPurpose { requester.payer == .node ? .interactive(.node) : .catchingUp(requester.payer) }
+
+  /// Whether the disk has brought it further, so that its page would be of use.
+  var hasAdvanced: Bool { firstWait.map { position > $0.position } ?? false }
 
   /// Each page prepares the filters again, so a page with very many does at least as much work as that.
   var isExhausted: Bool { filters.steps - filters.setupSteps >= max(LogScan.stepsPerPage, filters.setupSteps) }

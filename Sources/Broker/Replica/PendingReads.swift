@@ -18,6 +18,8 @@ struct PendingReads {
       }
     }
 
+    var isCatchingUp: Bool { if case .chain = self { false } else { requester.ticket.owner != .feed } }
+
     var purpose: ReadPurpose {
       switch self {
       case .scan(let scan), .time(let scan): scan.purpose

@@ -12,12 +12,14 @@ extension ReplicaReader {
     case refused(ShardError)
   }
 
+  /// In a crowd, each read of a page waits for those of all others. The page must arrive before its edge asks again, or
+  /// all that it has found would be read twice.
   private static var longestPage: TimeSpan { .seconds(2) }
 
   /// Continues a scan to the end of its page, or to the next read from the disk.
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
-      if scan.isFull || scan.isExhausted || hasUsedBudget(scan) || isLate(scan, at: context.now) { return .done }
+      if scan.isFull || scan.isExhausted || hasUsedBudget(scan, at: context.now) { return .done }
       let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
       if end > scan.position {
         scan.position = end
@@ -46,22 +48,21 @@ extension ReplicaReader {
       // A small page usually needs only a small part of the log. If it does not, few messages match, and larger parts
       // follow.
       let size = scan.examined == 0 ? min(settings.readChunkBytes, 2 * scan.maximumBytes) : settings.readChunkBytes
-      if scan.waitsSince == nil { scan.waitsSince = context.now }
+      if scan.firstWait == nil { scan.firstWait = (context.now, scan.position) }
       return step(plan(for: scan, scanning: size, finding: scan.maximumBytes - scan.bytes), context)
     }
     return .done
   }
 
-  private func hasUsedBudget(_ scan: LogScan) -> Bool {
-    let bytes = max(scan.examined, scan.cost.bytes + scan.cost.bytesInMemory)
-    return bytes >= settings.examinedBytesPerRead || scan.cost.calls >= settings.callsPerRead
+  private func hasUsedBudget(_ scan: LogScan, at now: Instant) -> Bool {
+    scan.examined >= settings.examinedBytesPerRead
+      || isOverBudget(scan.cost, since: scan.hasAdvanced ? scan.firstWait?.time : nil, at: now)
   }
 
-  /// In a crowd, each read of a page waits for those of all others. The page must arrive before its edge gives up, or the
-  /// subscriber would lose its stream and all that was found.
-  private func isLate(_ scan: LogScan, at now: Instant) -> Bool {
-    guard let since = scan.waitsSince, let cursor = scan.cursor, scan.position > cursor else { return false }
-    return now - since >= Self.longestPage
+  /// The budget of a page, forwards and backwards.
+  private func isOverBudget(_ cost: ReadCost, since: Instant?, at now: Instant) -> Bool {
+    cost.bytes + cost.bytesInMemory >= settings.examinedBytesPerRead || cost.calls >= settings.callsPerRead
+      || since.map { now - $0 >= Self.longestPage } == true
   }
 
   /// Whether the scan has found so little in memory that the way through another thread costs less than going on.
@@ -108,14 +109,22 @@ extension ReplicaReader {
         continue
       }
       if let stretch = chain.stretch, offset < stretch.next.offset, process(in: stretch.bytes) { continue }
-      // Its edge no longer waits. The next attempt skips the expired messages that this one has passed.
-      guard context.now - chain.since < Self.longestWait else { return .refused(.overloaded) }
+      if chain.canEndPage, isOverBudget(chain.cost, since: chain.since, at: context.now) { return .done }
+      // An edge of 0.3.0 cannot ask for a further page, and no longer waits. Release 0.5.0 may delete this.
+      guard chain.isPaged || context.now - chain.since < Self.longestWait else { return .refused(.overloaded) }
       return step(plan(for: offset, &chain), context)
     }
   }
 
   private func plan(for offset: Offset, _ chain: inout TopicChainRead) -> ReadPlan? {
     guard offset <= store.log.durable else { return nil }
+    if let topic = chain.onlyTopic, store.log.isIndexed(offset) {
+      let count = min(chain.recordsToRead, settings.callsPerRead)
+      let size = min(settings.readChunkBytes, max(chain.maximumBytes, settings.readChunkBytes / 64))
+      return store.log.plan(from: offset, maximumBytes: 0).map {
+        store.log.narrow($0, backwardsTo: topic, maximumBytes: size, maximumRecords: count)
+      }
+    }
     let inSegment = offset.value - store.log.extent(holding: offset).offsets.lowerBound.value
     let back = min(chain.entriesToRead(before: offset), inSegment)
     let size = back == 0 ? 0 : settings.readChunkBytes

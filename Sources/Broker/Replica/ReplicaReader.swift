@@ -50,7 +50,7 @@ final class ReplicaReader {
   var waitingCount: Int { pendingReads.waitingCount }
   var oldestWaitingSince: Instant? { pendingReads.oldestWaitingSince }
 
-  private func hasRoom(for requester: Requester) -> Bool {
+  func hasRoom(for requester: Requester) -> Bool {
     Payer.hasRoom(
       used: waitingCount, own: pendingReads.waitingCount(of: requester.payer), limit: settings.maximumWaitingReads)
   }
@@ -97,13 +97,7 @@ final class ReplicaReader {
     case .time(let time):
       var scan = LogScan(request, for: requester, position: store.beforeFirst, committed: store.committed)
       scan.notBefore = time
-      switch store.log.search(time: time) {
-      case .found(let offset):
-        scan.position = min(store.committed, Offset(offset.value - 1))
-        continueRead(.scan(scan), context, into: &output)
-      case .read(let plan):
-        wait(.time(scan), for: plan, at: context.now, into: &output)
-      }
+      continueRead(.time(scan), context, into: &output)
     case .last(let count): findLastMessages(request, count, for: requester, context, into: &output)
     case .current:
       // A current value does not say how its topic has ended. So a reader that comes too late starts just before the
@@ -152,55 +146,6 @@ final class ReplicaReader {
     }
   }
 
-  private func findLastMessages(
-    _ request: ReadRequest, _ count: Int, for requester: Requester, _ context: ReadContext,
-    into output: inout ReplicaOutput
-  ) {
-    let limit = settings.maximumChainRecords
-    var chain = TopicChainRead(
-      requester: requester, purpose: .last(upTo: store.committed), maximumRecords: limit,
-      maximumBytes: request.maximumBytes, since: context.now)
-    chain.isLast = store.state.topics.areClosed(request.filters)
-    // Topics can get newer messages during the search.
-    chain.before = store.committed.next
-    guard count > 0 else { return continueRead(.chain(chain), context, into: &output) }
-    // The newest messages of all topics are on the chains with the newest heads.
-    let search = TopicSearch(for: .heads(atMost: limit), matching: request.filters, after: store.beforeFirst)
-    run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
-      for head in found.heads { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
-      continueRead(.chain(chain), context, into: &output)
-    }
-  }
-
-  func begin(
-    _ request: HistoryRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput
-  ) {
-    guard context.canRead else { return answer(requester, history: .failure(context.refusal), into: &output) }
-    guard hasRoom(for: requester) else { return answer(requester, history: .failure(.overloaded), into: &output) }
-    let limit = min(request.limit, settings.maximumChainRecords)
-    var chain = TopicChainRead(
-      requester: requester, purpose: .history, maximumRecords: limit,
-      maximumBytes: HistoryRequest.pageBytes, since: context.now)
-    let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
-    chain.after = request.topic.bytes.withUnsafeBytes { store.state.floor(of: $0) }
-    let gone = request.topic.bytes.withUnsafeBytes {
-      max(store.state.visibility.start(of: $0), store.state.expiry.start(of: $0))
-    }
-    if let before = request.before, before > .zero, before <= max(gone, store.beforeFirst) {
-      return answer(requester, history: .failure(.positionGone), into: &output)
-    }
-    if head > chain.after, limit > 0 {
-      if let before = request.before { chain.before = before }
-      if chain.before <= head, chain.before >= store.log.first, !store.state.visibility.isIncomplete(chain.before) {
-        chain.probe = (request.topic, head)
-        chain.push(TopicChainRead.Step(offset: chain.before, remaining: limit))
-      } else if chain.before > store.log.first {
-        chain.push(TopicChainRead.Step(offset: head, remaining: limit))
-      }
-    }
-    continueRead(.chain(chain), context, into: &output)
-  }
-
   /// Begins a read for a feature.
   func read(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
     if hasRoom(for: scan.requester) {
@@ -222,9 +167,10 @@ final class ReplicaReader {
       switch finished.outcome {
       case .entries(let entries) where slice.isUsedUp:
         let payer = waiting.requester.payer
-        guard holders > 0 || Payer.hasRoom(used: heldReads, own: queue.count(of: payer), limit: Self.mostHeldReads)
-        else {
-          refuse(waiting, .overloaded, into: &output)
+        // A crowd that catches up leaves room for the others.
+        let limit = waiting.isCatchingUp ? Self.mostHeldReads : 2 * Self.mostHeldReads
+        guard holders > 0 || Payer.hasRoom(used: heldReads, own: queue.count(of: payer), limit: limit) else {
+          endEarly(waiting, context, into: &output)
           continue
         }
         if holders == 0 { heldReads += 1 }
@@ -245,12 +191,29 @@ final class ReplicaReader {
     }
   }
 
-  /// Refuses the operations of a read that the disk had no time for. An edge that still wants one repeats it.
-  func drop(_ ticket: ReadTicket, into output: inout ReplicaOutput) {
+  /// Ends the operations of a read that the disk had no time for.
+  func drop(_ ticket: ReadTicket, _ context: ReadContext, into output: inout ReplicaOutput) {
     guard let read = pendingReads.complete(ticket) else { return }
     store.counters.droppedReads += 1
     finishReadAhead(read, nil)
-    for waiting in read.operations { refuse(waiting, .overloaded, into: &output) }
+    for waiting in read.operations { endEarly(waiting, context, into: &output) }
+  }
+
+  /// Returns what a page has found so far. If it has not come further, its edge must ask again.
+  private func endEarly(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
+    switch waiting {
+    case .scan(let scan) where scan.hasAdvanced && context.canRead: finish(scan, context, into: &output)
+    case .chain(let chain) where chain.canEndPage && context.canRead: answer(chain, context, into: &output)
+    // The router asks again after this one, and sends fewer at a time.
+    case .chain: refuse(waiting, .tooManyReads, into: &output)
+    case .scan, .time: refuse(waiting, .overloaded, into: &output)
+    }
+  }
+
+  /// The reply frees the place of the read in its router.
+  func withdraw(_ requester: Requester, into output: inout ReplicaOutput) {
+    withdrawn.insert(requester)
+    answer(requester, .failure(.tooManyReads), into: &output)
   }
 
   /// Spares the disk the reads whose clients have left.
@@ -299,34 +262,32 @@ final class ReplicaReader {
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .chain(var chain):
+      chain.cost.add(cost)
       chain.stretch = entries
       continueRead(.chain(chain), context, into: &output)
     }
   }
 
   /// Continues as far as memory allows: to the reply, or to the next read from the disk.
-  private func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput)
-  {
+  func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
     guard !withdrawn.contains(waiting.requester) else { return }
     guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
     switch waiting {
     case .scan(var scan):
       switch advance(&scan, context) {
       case .read(let plan): wait(.scan(scan), for: plan, at: context.now, into: &output)
-      case .done:
-        store.counters.returnedBytes += UInt64(scan.bytes)
-        guard let completion = scan.completion else { return answer(scan, context, into: &output) }
-        let page = page(of: scan)
-        completion(
-          .success(
-            LogPage(
-              pieces: page.pieces, upTo: page.upTo, gap: page.gap, known: page.known ?? .zero,
-              newestLoss: max(store.state.newestLoss, scan.trimmedUpTo))))
+      case .done: finish(scan, context, into: &output)
       case .refused(let refusal): refuse(.scan(scan), refusal, into: &output)
       }
     case .time(var scan):
-      scan.position = store.beforeFirst
-      continueRead(.scan(scan), context, into: &output)
+      switch store.log.search(time: scan.notBefore) {
+      case .found(let offset):
+        scan.position = min(store.committed, Offset(offset.value - 1))
+        continueRead(.scan(scan), context, into: &output)
+      case .read(let plan):
+        if scan.firstWait == nil { scan.firstWait = (context.now, scan.position) }
+        wait(.time(scan), for: plan, at: context.now, into: &output)
+      }
     case .chain(var chain):
       switch advance(&chain, context) {
       case .read(let plan): wait(.chain(chain), for: plan, at: context.now, into: &output)
@@ -334,6 +295,17 @@ final class ReplicaReader {
       case .refused(let refusal): refuse(.chain(chain), refusal, into: &output)
       }
     }
+  }
+
+  private func finish(_ scan: LogScan, _ context: ReadContext, into output: inout ReplicaOutput) {
+    store.counters.returnedBytes += UInt64(scan.bytes)
+    guard let completion = scan.completion else { return answer(scan, context, into: &output) }
+    let page = page(of: scan)
+    completion(
+      .success(
+        LogPage(
+          pieces: page.pieces, upTo: page.upTo, gap: page.gap, known: page.known ?? .zero,
+          newestLoss: max(store.state.newestLoss, scan.trimmedUpTo))))
   }
 
   private func wait(
@@ -356,16 +328,21 @@ final class ReplicaReader {
     return true
   }
 
-  func answer(_ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, into output: inout ReplicaOutput) {
-    let reply = ReadReply(shard: settings.shard, ticket: requester.ticket, result: result)
+  func answer(
+    _ requester: Requester, _ result: Result<ReadReply.Page, ShardError>, progress: BackwardProgress? = nil,
+    into output: inout ReplicaOutput
+  ) {
+    var reply = ReadReply(shard: settings.shard, ticket: requester.ticket, result: result)
+    reply.progress = progress
     output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
   }
 
-  private func answer(
+  func answer(
     _ requester: Requester, history result: Result<[Bytes], ShardError>, isBehind: Bool = false,
-    into output: inout ReplicaOutput
+    progress: BackwardProgress? = nil, into output: inout ReplicaOutput
   ) {
-    let reply = HistoryReply(shard: settings.shard, ticket: requester.ticket, result: result, isBehind: isBehind)
+    var reply = HistoryReply(shard: settings.shard, ticket: requester.ticket, result: result, isBehind: isBehind)
+    reply.progress = progress
     output.replies.append(AddressedReply(edge: requester.edge, reply: .history(reply)))
   }
 
@@ -380,21 +357,7 @@ final class ReplicaReader {
     answer(scan.requester, .success(page), into: &output)
   }
 
-  private func answer(_ chain: TopicChainRead, _ context: ReadContext, into output: inout ReplicaOutput) {
-    store.counters.returnedBytes += UInt64(chain.found.reduce(0) { $0 + $1.count })
-    switch chain.purpose {
-    case .history: answer(chain.requester, history: .success(chain.found), isBehind: context.isBehind, into: &output)
-    case .last(let upTo):
-      var whole = ByteBuffer(capacity: chain.bytes)
-      for record in chain.found.reversed() { whole.append(record) }
-      let pieces = whole.isEmpty ? [] : [whole.freeze()]
-      let page = ReadReply.Page(
-        pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)
-      answer(chain.requester, .success(page), into: &output)
-    }
-  }
-
-  private func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
+  func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
     if case .scan(let scan) = waiting, let completion = scan.completion { return completion(.failure(refusal)) }
     if case .chain(let chain) = waiting, case .history = chain.purpose {
       return answer(chain.requester, history: .failure(refusal), into: &output)

@@ -204,7 +204,7 @@ public final class ShardReplica {
   /// Handles a read for subscribers that is unwanted, or has waited too long for the disk; see `ReadSchedule`.
   public func readDropped(_ ticket: ReadTicket, into output: inout ReplicaOutput) {
     store.forgetRead(ticket)
-    service.reader.drop(ticket, into: &output)
+    service.reader.drop(ticket, role.readContext, into: &output)
     replicator.processEvents(into: &output)
   }
 

@@ -54,6 +54,7 @@ final class ShardService {
       writer.publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, into: &output)
     case .unstored(let records): return feeds.push(unstored: records, from: request.edge, into: &output)
     case .read, .history: reader.receive(request, role.readContext, into: &output)
+    case .withdrawal: reader.withdraw(requester, into: &output)
     case .interest(let change): feeds.changeInterest(change, for: requester, into: &output)
     case .feature(let feature) where feature.feature == SettingsRequest.feature:
       cluster.handle(feature, from: requester, into: &output)

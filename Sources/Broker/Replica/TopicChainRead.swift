@@ -33,6 +33,11 @@ struct TopicChainRead {
   let maximumRecords: Int
   let maximumBytes: Int
   let since: Instant
+  private var filters: FilterSet
+  /// What the earlier pages have done. Nil if the edge cannot ask for further ones.
+  private let earlier: BackwardProgress?
+  /// What the disk has done for this page.
+  var cost = ReadCost()
   /// Whether the topics were closed when the read began, so that nothing can follow what it finds.
   var isLast = false
   /// Only messages after this offset.
@@ -43,6 +48,7 @@ struct TopicChainRead {
   var probe: (topic: Topic, fallback: Offset)?
   private(set) var steps = PriorityQueue<Step>()
   private(set) var found: [Bytes] = []
+  /// With those of the earlier pages.
   private(set) var bytes = 0
   private var examined: UInt64 = 0
   private var lastExamined: Offset?
@@ -52,17 +58,48 @@ struct TopicChainRead {
   private var lastRead: (offset: Offset, entries: UInt64)?
   private var mostEntriesToRead: UInt64 = 1024
 
-  init(requester: Requester, purpose: Purpose, maximumRecords: Int, maximumBytes: Int, since: Instant) {
+  init(
+    of filters: [Filter], after earlier: BackwardProgress?, requester: Requester, purpose: Purpose, maximumRecords: Int,
+    maximumBytes: Int, since: Instant
+  ) {
+    self.filters = FilterSet(filters)
+    self.earlier = earlier
     self.requester = requester
     self.purpose = purpose
     self.maximumRecords = maximumRecords
     self.maximumBytes = maximumBytes
     self.since = since
+    guard let earlier, isResumed else { return }
+    (before, bytes) = (earlier.before, earlier.bytes)
+    for step in earlier.steps { push(Step(offset: step.offset, remaining: step.remaining)) }
+  }
+
+  var isPaged: Bool { earlier != nil }
+  var isResumed: Bool { earlier?.steps.isEmpty == false }
+  /// Whether the next page would begin further back than this one.
+  var canEndPage: Bool { isPaged && examined > 0 }
+  var onlyTopic: Filter? { filters.isExact && filters.filters.count == 1 ? filters.filters[0] : nil }
+  private var records: Int { (earlier?.records ?? 0) + found.count }
+
+  /// How many records of the only topic are read together: those that are wanted, and as many as were of no use.
+  var recordsToRead: Int { (steps.first?.remaining ?? 0) + (probe == nil ? 0 : 1) + Int(examined) - found.count }
+
+  /// Where the next page begins.
+  var progress: BackwardProgress? {
+    guard var progress = earlier else { return nil }
+    progress.pages &+= 1
+    (progress.records, progress.bytes, progress.before, progress.steps) = (records, bytes, before, [])
+    var rest = isDone ? PriorityQueue() : steps
+    while !rest.isEmpty {
+      let step = rest.removeFirst()
+      progress.steps.append(BackwardProgress.Step(offset: step.offset, remaining: step.remaining))
+    }
+    return progress
   }
 
   /// The last record of a history may exceed the maximum. That shows the edge that the page is full.
   private var isHistory: Bool { if case .history = purpose { true } else { false } }
-  var isDone: Bool { steps.isEmpty || found.count >= maximumRecords || bytes >= maximumBytes }
+  var isDone: Bool { steps.isEmpty || records >= maximumRecords || bytes >= maximumBytes }
 
   mutating func push(_ step: Step) { steps.add(step) }
 
@@ -92,12 +129,14 @@ struct TopicChainRead {
     } else {
       // The topic was deleted and erased while the read waited.
       guard record.kind == .record else { return }
+      // If an operator has forced a recovery between two pages, the offset can name a message of somebody else.
+      guard !isResumed || filters.matches(record.topic) else { return }
       if record.previous <= store.state.hiddenUpTo { floor = max(floor, store.state.floor(of: record.topic)) }
       guard record.offset > floor else { return }
       let isExpired = record.isExpired(at: wall)
       if isExpired { step.passExpired(1, to: record.previous, &runs) } else { step.expired = nil }
       if step.offset < before, !isExpired {
-        guard found.isEmpty || isHistory || bytes + record.length <= maximumBytes else {
+        guard records == 0 || isHistory || bytes + record.length <= maximumBytes else {
           bytes = maximumBytes
           return
         }

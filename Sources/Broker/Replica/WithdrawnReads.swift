@@ -3,9 +3,6 @@ internal import FeatureKit
 internal import ShardAPI
 
 /// The reads whose clients have left. They end at their next step, without a reply.
-///
-/// An edge withdraws a read with a second one that has the same ticket and asks for nothing. To release 0.3.0 that is an
-/// ordinary request, so it needs no format level.
 struct WithdrawnReads {
   private struct Key: Hashable {
     let edge: EdgeReactorID
@@ -13,7 +10,7 @@ struct WithdrawnReads {
   }
 
   /// An edge has far fewer reads in progress. A read that is forgotten here only runs to the end of its page.
-  private static var generation: Int { 8192 }
+  static var generation: Int { 8192 }
 
   // For lookups only.
   private var newer: Set<Key> = []
@@ -22,18 +19,18 @@ struct WithdrawnReads {
   /// Whether a read that waits for the disk may have been withdrawn.
   var hasNew = false
 
-  /// Pass every request for a page or a history.
+  mutating func insert(_ requester: Requester) {
+    if newer.count == Self.generation { age() }
+    newer.insert(Key(edge: requester.edge, ticket: requester.ticket))
+    hasNew = true
+  }
+
+  /// Pass every request for a page or a history, because an edge that has started again uses its tickets again.
   mutating func note(_ request: ShardRequest) {
+    guard !newer.isEmpty || !older.isEmpty else { return }
     let key = Key(edge: request.edge, ticket: request.ticket)
-    if case .read(let read) = request.operation, read.start == .latest, read.filters.isEmpty, request.ticket != .none {
-      if newer.count == Self.generation { age() }
-      newer.insert(key)
-      hasNew = true
-    } else if !newer.isEmpty || !older.isEmpty {
-      // An edge that has started again uses its tickets again.
-      newer.remove(key)
-      older.remove(key)
-    }
+    newer.remove(key)
+    older.remove(key)
   }
 
   func contains(_ requester: Requester) -> Bool {

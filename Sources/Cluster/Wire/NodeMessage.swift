@@ -61,7 +61,8 @@ public enum NodeMessage: Sendable {
   /// A link does not send the message unless both of its ends support this level.
   @inlinable public var level: FormatLevel {
     switch self {
-    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .request, .reply, .gossipRequest, .gossipReply,
+    case .request(_, let request): if case .withdrawal = request.operation { .second } else { .first }
+    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .reply, .gossipRequest, .gossipReply,
       .formation, .statusRequest, .statusReply, .order, .question, .settings, .shardMap:
       .first
     }
@@ -87,7 +88,7 @@ public enum NodeMessage: Sendable {
       switch request.operation {
       case .publish, .unstored, .interest, .awaitsEndOfEpoch: .live
       case .feature(let request): request.isBulk ? .bulk : .live
-      case .read, .history, .owned: .bulk
+      case .read, .history, .withdrawal, .owned: .bulk
       }
     case .reply(_, let reply):
       switch reply {

@@ -40,23 +40,25 @@ private struct ReplyHead: Coded {
 
   private func codedReply(by c: Coder) -> ShardReply {
     func ticket(_ ticket: Ticket) -> Ticket { Ticket(c.number(ticket.value)) }
-    switch reply {
-    case .read(let reply):
-      return c.kind(
-        0,
-        .read(
-          ReadReply(shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))
-        ))
-    case .history(let reply):
+    func fields(of reply: ReadReply) -> ReadReply {
+      var coded = ReadReply(
+        shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))
+      coded.progress = c.added(1, reply.progress)
+      return coded
+    }
+    func fields(of reply: HistoryReply) -> HistoryReply {
       if case .success(let records) = reply.result {
         c.require(records.count <= WireLimits.historyRecords, .tooMany(limit: WireLimits.historyRecords))
       }
-      return c.kind(
-        1,
-        .history(
-          HistoryReply(
-            shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: []) { $0 },
-            isBehind: c.flag(reply.isBehind))))
+      var coded = HistoryReply(
+        shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: []) { $0 },
+        isBehind: c.flag(reply.isBehind))
+      coded.progress = c.added(1, reply.progress)
+      return coded
+    }
+    switch reply {
+    case .read(let reply): return c.kind(0, .read(fields(of: reply)))
+    case .history(let reply): return c.kind(1, .history(fields(of: reply)))
     case .interest(let reply):
       return c.kind(
         2,
@@ -104,20 +106,20 @@ private struct ReplyHead: Coded {
     }
     let whole: ShardReply
     switch reply {
-    case .read(let reply):
-      var result = reply.result
-      if case .success(var page) = result {
+    case .read(var reply):
+      if case .success(var page) = reply.result {
         page.pieces = try pieces(isAscending: false)
-        result = .success(page)
+        reply.result = .success(page)
       }
-      whole = .read(ReadReply(shard: shard, ticket: reply.ticket, result: result))
-    case .history(let reply):
-      var result = reply.result
-      if case .success = result {
-        result = .success(try RecordValidator.split(records))
+      reply.shard = shard
+      whole = .read(reply)
+    case .history(var reply):
+      if case .success = reply.result {
+        reply.result = .success(try RecordValidator.split(records))
         rest = Bytes()
       }
-      whole = .history(HistoryReply(shard: shard, ticket: reply.ticket, result: result, isBehind: reply.isBehind))
+      reply.shard = shard
+      whole = .history(reply)
     case .feature(var reply):
       if case .push(let message, _) = reply.content {
         reply.content = .push(message, pieces: try pieces(isAscending: true))

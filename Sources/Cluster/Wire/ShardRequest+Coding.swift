@@ -43,20 +43,14 @@ extension ShardRequest.Operation: Coded {
     .read(ReadRequest(filters: [], start: .blank, maximumBytes: 0)),
     .history(HistoryRequest(topic: .blank, before: nil, limit: 0)),
     .interest(InterestChange(add: [], remove: [])), .owned(.blank),
-    .feature(FeatureRequest(feature: .blank, message: .blank)), .awaitsEndOfEpoch,
+    .feature(FeatureRequest(feature: .blank, message: .blank)), .awaitsEndOfEpoch, .withdrawal,
   ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
     case .read(let read):
       c.kind(0, .read(c.fields(of: read)))
-    case .history(let history):
-      c.kind(
-        1,
-        .history(
-          HistoryRequest(
-            topic: c.value(history.topic), before: c.optional(history.before, blank: .zero, c.clientOffset),
-            limit: c.number(history.limit, atMost: WireLimits.historyRecords))))
+    case .history(let history): c.kind(1, .history(c.fields(of: history)))
     case .interest(let change):
       c.kind(
         2,
@@ -74,6 +68,7 @@ extension ShardRequest.Operation: Coded {
             feature: c.value(request.feature), message: c.value(request.message), isBulk: c.flag(request.isBulk),
             stamp: c.optional(request.stamp))))
     case .awaitsEndOfEpoch: c.kind(5, self)
+    case .withdrawal: c.kind(6, self)
     case .publish, .unstored: preconditionFailure("records have their own encoder")
     }
   }
@@ -102,6 +97,22 @@ extension ReadStart: Coded {
   }
 }
 
+extension BackwardProgress: Coded {
+  public static let blanks = [Self()]
+
+  public func coded(by c: Coder) -> Self {
+    var progress = Self()
+    progress.pages = c.number(pages)
+    progress.records = c.number(records, atMost: WireLimits.historyRecords)
+    progress.bytes = c.number(bytes, atMost: WireLimits.pageBytes + WireLimits.frame)
+    progress.before = c.clientOffset(before)
+    progress.steps = c.list(steps, atMost: WireLimits.historyRecords, blank: Step(offset: .zero, remaining: 0)) {
+      Step(offset: c.value($0.offset), remaining: c.number($0.remaining, atMost: WireLimits.historyRecords))
+    }
+    return progress
+  }
+}
+
 extension Coder {
   /// It is not checked, because a client can send any value.
   func clientOffset(_ offset: Offset) -> Offset { Offset(number(offset.value)) }
@@ -112,6 +123,15 @@ extension Coder {
       filters: list(read.filters, atMost: WireLimits.elements), start: value(read.start),
       maximumBytes: number(read.maximumBytes, atMost: WireLimits.pageBytes), known: clientOffset(read.known))
     request.due = clientOffset(read.due)
+    request.progress = added(1, read.progress)
+    return request
+  }
+
+  fileprivate func fields(of history: HistoryRequest) -> HistoryRequest {
+    var request = HistoryRequest(
+      topic: value(history.topic), before: optional(history.before, blank: .zero, clientOffset),
+      limit: number(history.limit, atMost: WireLimits.historyRecords))
+    request.progress = added(1, history.progress)
     return request
   }
 }

@@ -30,14 +30,26 @@ public struct ReadWindow: Sendable {
 struct ReadAdmission {
   /// The answer that a request asks for.
   enum Kind {
-    case pageOfReader, pageOfFeed, history, list, small
+    /// A page of the log, for a reader that catches up.
+    case pageOfReader
+    /// Any other page of a reader, such as its last messages or current values.
+    case start
+    case pageOfFeed, history, list, small
+
+    /// Whether it reads messages for a client, which would rather wait than be refused.
+    var isOfReader: Bool { self == .pageOfReader || self == .start || self == .history }
 
     init(_ request: ShardRequest) {
       switch request.operation {
-      case .read: self = request.ticket.owner == .feed ? .pageOfFeed : .pageOfReader
+      case .read where request.ticket.owner == .feed: self = .pageOfFeed
+      case .read(let read):
+        switch read.start {
+        case .after, .earliest, .time: self = .pageOfReader
+        case .latest, .last, .current, .values, .topics, .state, .expiry: self = .start
+        }
       case .history: self = .history
       case .feature(let feature): self = feature.isBulk ? .list : .small
-      case .publish, .unstored, .interest, .owned, .awaitsEndOfEpoch: self = .small
+      case .publish, .unstored, .interest, .owned, .awaitsEndOfEpoch, .withdrawal: self = .small
       }
     }
   }
@@ -72,11 +84,15 @@ struct ReadAdmission {
   }
 
   private var pages: Places
+  /// For the starts that would otherwise wait for readers that catch up.
+  private var overtaking: Places
+  private var isBehindCatchingUp = false
   private var histories: Places
   private var lists: Places
 
   init(_ window: ReadWindow, requests: Int) {
     pages = Places(window.pages, spare: window.spare, requests: requests)
+    overtaking = Places(max(1, window.pages / 8), spare: window.spare, requests: requests)
     histories = Places(window.histories, spare: window.spare, requests: requests)
     lists = Places(window.lists, spare: window.spare, requests: requests)
   }
@@ -88,11 +104,15 @@ struct ReadAdmission {
   /// Takes a place for a request, if it needs one. Returns false if none is left.
   mutating func admit(_ kind: Kind, of payer: Payer) -> Bool {
     switch kind {
-    case .pageOfReader: admitsPagesOfReaders && pages.take(for: payer)
-    case .pageOfFeed: pages.take(for: payer)
-    case .history: histories.take(for: payer)
-    case .list: lists.take(for: payer)
-    case .small: true
+    case .pageOfReader:
+      isBehindCatchingUp = true
+      return admitsPagesOfReaders && pages.take(for: payer)
+    case .start:
+      return admitsPagesOfReaders && (pages.take(for: payer) || isBehindCatchingUp && overtaking.take(for: payer))
+    case .history: return histories.take(for: payer)
+    case .list: return lists.take(for: payer)
+    // A feed has one read at a time.
+    case .pageOfFeed, .small: return true
     }
   }
 }

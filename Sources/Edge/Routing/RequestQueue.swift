@@ -38,6 +38,9 @@ struct RequestQueue {
     slots.indices.contains { hasRequest(at: $0) && self[$0].sentTo == broker }
   }
 
+  /// Since when the oldest request of a reader has been waiting.
+  var oldestRead: Instant? { slots.first { $0.routed?.kind.isOfReader == true }?.routed?.requestedAt }
+
   func firstIndex(awaiting ticket: Ticket) -> Int? {
     numbers[ticket]?.first.map { number in slots.lowerBound { $0.number < number } }
   }
@@ -63,9 +66,19 @@ struct RequestQueue {
     slots.append(Slot(number: lastNumber, routed: routed))
   }
 
-  /// Marks requests to be sent again.
+  /// Marks requests to be sent again, or removes them if they were withdrawn.
   mutating func requeue(where matches: (RoutedRequest) -> Bool) {
-    for index in slots.indices where hasRequest(at: index) && matches(self[index]) { self[index].sentTo = nil }
+    update { routed in
+      guard matches(routed) else { return true }
+      routed.sentTo = nil
+      return !routed.isWithdrawn
+    }
+  }
+
+  /// Removes the requests for which `change` returns false.
+  mutating func update(_ change: (inout RoutedRequest) -> Bool) {
+    for index in slots.indices where hasRequest(at: index) && !change(&self[index]) { _ = release(at: index) }
+    compactIfSparse()
   }
 
   mutating func remove(at index: Int) -> RoutedRequest {
@@ -73,10 +86,7 @@ struct RequestQueue {
     return release(at: index)
   }
 
-  mutating func removeAll(where matches: (RoutedRequest) -> Bool) {
-    for index in slots.indices where hasRequest(at: index) && matches(self[index]) { _ = release(at: index) }
-    compactIfSparse()
-  }
+  mutating func removeAll(where matches: (RoutedRequest) -> Bool) { update { !matches($0) } }
 
   private mutating func release(at index: Int) -> RoutedRequest {
     let number = slots[index].number

@@ -43,6 +43,8 @@ struct ShardRoute {
   var publishes = PublishQueue()
   var requests = RequestQueue()
   var reads = ReadState.sent
+  /// When the shard last returned a page to a reader. While it does, the other readers wait for their turn.
+  var lastPageAt = Instant.zero
   var unstored = UnstoredRoute()
   var isScheduled = false
   /// When a publish was last refused after the whole `requestTimeout`.
@@ -132,14 +134,19 @@ struct ShardRoute {
     }
     publishes.dropAnswered()
     let hasLeader = leaderlessSince == nil
-    requests.removeAll { pending in
-      guard now - pending.requestedAt >= timeout, !pending.isSignal else { return false }
+    requests.removeAll { [lastPageAt] pending in
+      guard !pending.isWithdrawn else { return now - pending.sentAt >= settings.requestTimeout }
+      let since =
+        pending.kind.isOfReader ? max(pending.requestedAt, pending.failsSince ?? lastPageAt) : pending.requestedAt
+      guard now - since >= timeout, !pending.isSignal else { return false }
       let isBehindOthers = hasLeader && pending.hasWaited && pending.failure != .unknownOutcome
       refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
       return true
     }
     // Attached requests are numbered. If one is missing, the attachment ends, and all are sent again in order.
-    if resends { requests.requeue { $0.sentTo != nil && now - $0.sentAt >= settings.brokerTimeout && !$0.isAttached } }
+    // Only a reader outlasts `requestTimeout`, and its broker has given it up by then.
+    let silence = resends ? settings.brokerTimeout : settings.requestTimeout
+    requests.requeue { $0.sentTo != nil && now - $0.sentAt >= silence && !$0.isAttached && !$0.isWithdrawn }
     return refused
   }
 
@@ -328,7 +335,7 @@ extension PublishBatch {
 /// An unanswered request that is not a publish.
 struct RoutedRequest {
   /// Neither a publish nor an interest change. Those are stored separately.
-  let request: ShardRequest
+  private(set) var request: ShardRequest
   /// Each flush needs this of all requests. To look into their operations would cost a cache miss for each.
   let kind: ReadAdmission.Kind
   var requestedAt: Instant
@@ -338,11 +345,32 @@ struct RoutedRequest {
   var openAttempts = 0
   /// Whether other reads have delayed it.
   var hasWaited = false
+  /// `ShardRoute.lastPageAt` when a broker first failed to serve it. The pages of others then give it no more time, because
+  /// its part of the log may be unreadable.
+  var failsSince: Instant?
+  /// Nobody waits for it. It keeps its place until its broker has stopped working on it.
+  var isWithdrawn = false
+  /// What the pages of a backward read have returned so far.
+  private var earlierPages: ShardReply?
 
   init(request: ShardRequest, requestedAt: Instant) {
     self.request = request
     self.requestedAt = requestedAt
     kind = ReadAdmission.Kind(request)
+    self.request.operation.progress = BackwardProgress()
+  }
+
+  /// Returns the whole reply, or nil if a backward read needs another page.
+  mutating func complete(with reply: ShardReply) -> ShardReply? {
+    guard let progress = reply.progress else { return reply }
+    guard progress.pages &- 1 == request.operation.progress?.pages else { return nil }
+    let whole = earlierPages?.followed(by: reply) ?? reply
+    guard !progress.steps.isEmpty else { return whole }
+    earlierPages = whole
+    failsSince = nil
+    request.operation.progress = progress
+    sentTo = nil
+    return nil
   }
 
   var isAttached: Bool { request.feature?.routing == .attached }
@@ -356,6 +384,25 @@ struct RoutedRequest {
     case .feature(let request) where request.routing != .forClient: .noQuorum
     case .feature, .owned: openAttempts > 0 ? .unknownOutcome : .noQuorum
     default: .noQuorum
+    }
+  }
+}
+
+extension ShardReply {
+  /// Joins two pages of a backward read. The next one has the older messages.
+  fileprivate func followed(by next: ShardReply) -> ShardReply {
+    switch (self, next) {
+    case (.history(let newer), .history(var older)):
+      older.result = newer.result.flatMap { records in older.result.map { records + $0 } }
+      older.isBehind = older.isBehind || newer.isBehind
+      return .history(older)
+    case (.read(let newer), .read(var older)):
+      guard case .success(var page) = newer.result, case .success(let rest) = older.result else { return next }
+      // The first page says where the subscription goes on.
+      page.pieces = rest.pieces + page.pieces
+      older.result = .success(page)
+      return .read(older)
+    default: return next
     }
   }
 }

@@ -134,23 +134,34 @@ extension ShardRouter {
       // No request waits for this reply.
       return
     }
+    let kind = routes[index].requests[position].kind
+    if refusal == nil, kind.isOfReader { routes[index].lastPageAt = now }
+    guard !routes[index].requests[position].isWithdrawn else {
+      _ = routes[index].requests.remove(at: position)
+      return schedule(index)
+    }
     if let refusal, isWorthRetrying(refusal) {
       guard routes[index].requests[position].sentTo == broker else { return }
       routes[index].requests[position].sentTo = nil
       assert(routes[index].requests[position].openAttempts > 0, "a request that was sent has an open attempt")
       if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
+      let failsSince = routes[index].requests[position].failsSince ?? routes[index].lastPageAt
+      routes[index].requests[position].failsSince = failsSince
       // Attached requests must keep their order, and this one would now follow later ones. A new attachment repeats all.
       if routes[index].requests[position].isAttached { detach(index, into: &output) }
       return redirect(index, refusal, from: broker, at: now, into: &output)
     }
-    if refusal == .tooManyReads {
+    // A refusal would end a subscriber's stream, and it would only come back with the same read.
+    if refusal == .tooManyReads || (refusal == .overloaded && kind == .pageOfReader) {
       guard routes[index].requests[position].sentTo == broker else { return }
       // The next answer or tick sends it again.
       routes[index].requests[position].sentTo = nil
       routes[index].requests[position].hasWaited = true
+      routes[index].requests[position].failsSince = nil
       routes[index].reads = .paced
       return
     }
+    guard let reply = routes[index].requests[position].complete(with: reply) else { return schedule(index) }
     let pending = routes[index].requests.remove(at: position)
     if routes[index].reads != .sent { schedule(index) }
     if !reply.isFromNonLeader {

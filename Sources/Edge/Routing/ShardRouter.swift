@@ -11,7 +11,7 @@ public import ShardAPI
 ///
 /// Each request gets exactly one reply, unless it is withdrawn. A publish that is sent again does not change: its record has a key by which the
 /// shard recognises the duplicate. Waiting requests are limited in size, number and time, and refused beyond these
-/// limits.
+/// limits. Only readers wait longer, as long as their shard returns pages.
 ///
 /// The router belongs to its edge's reactor and uses no clock and no socket.
 public struct ShardRouter: ~Copyable {
@@ -109,7 +109,7 @@ public struct ShardRouter: ~Copyable {
     schedule(index)
     switch request.operation {
     case .publish(let batch): enqueue(batch, of: request, index, at: now, into: &output)
-    case .unstored, .awaitsEndOfEpoch: preconditionFailure("only the router creates these")
+    case .unstored, .awaitsEndOfEpoch, .withdrawal: preconditionFailure("only the router creates these")
     case .interest(let change):
       if change.restarts { routes[index].changes.removeAll() }
       routes[index].changes.append(request)
@@ -173,16 +173,17 @@ public struct ShardRouter: ~Copyable {
     routes[index].requests.append(RoutedRequest(request: request, requestedAt: now))
   }
 
-  /// Forgets the reads of pages for which `abandon` returns true, and lets the brokers stop working on them.
+  /// Ends the reads for which `abandon` returns true. A link to release 0.3.0 drops the withdrawal, so there the place of
+  /// a read is free only when its page has come.
   public mutating func withdrawReads(into output: inout RouterOutput, abandon: (Ticket) -> Bool) {
     for index in routes.indices where !routes[index].requests.isEmpty {
       let (epoch, maySend) = (routes[index].epoch, routes[index].outdatedSince == nil)
-      routes[index].requests.removeAll { pending in
-        guard pending.kind == .pageOfReader, abandon(pending.request.ticket) else { return false }
-        guard maySend, let broker = pending.sentTo else { return true }
-        // A read that asks for nothing replaces the earlier one with its ticket.
+      routes[index].requests.update { pending in
+        guard pending.kind.isOfReader, !pending.isWithdrawn, abandon(pending.request.ticket) else { return true }
+        guard maySend, let broker = pending.sentTo else { return false }
+        pending.isWithdrawn = true
         var request = pending.request
-        request.operation = .read(ReadRequest(filters: [], start: .latest, maximumBytes: 0))
+        request.operation = .withdrawal
         request.epoch = epoch
         output.sends.append(RoutedSend(to: broker, shard: ShardID(index), request: request))
         return true
@@ -294,6 +295,11 @@ public struct ShardRouter: ~Copyable {
   /// The shards for which a publish has been waiting for this time, or has just timed out.
   public func shards(stalledFor span: TimeSpan, at now: Instant) -> [ShardID] {
     routes.indices.filter { routes[$0].isStalled(for: span, at: now) }.map { ShardID($0) }
+  }
+
+  /// How long the oldest read of a reader has been waiting, for its turn or for its shard.
+  public func readerWait(at now: Instant) -> TimeSpan {
+    routes.compactMap(\.requests.oldestRead).min().map { now - $0 } ?? .zero
   }
 
   /// Handles timeouts. Call this every 20 to 100 ms.

@@ -149,7 +149,9 @@ extension EdgeReactor {
       return
     }
     if connection.audience != nil { reading.resumeMember(connection) }
-    if connection.reader != nil { reading.scheduleReader(of: connection) }
+    if connection.reader != nil || connection.extras?.questions.isEmpty == false {
+      reading.scheduleReader(of: connection)
+    }
     connection.notify(.outputSent)
     resumeReading(connection)
   }

@@ -54,7 +54,7 @@ extension Connection {
     case .history(let request): try requireAccess(to: [Filter(request.topic)])
     case .owned: try require(.admin)
     case .feature: try require(operation.featureValue?.requiredAccess ?? .node)
-    case .publish, .unstored, .interest, .awaitsEndOfEpoch:
+    case .publish, .unstored, .interest, .awaitsEndOfEpoch, .withdrawal:
       throw Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
     }
   }

@@ -27,6 +27,10 @@ final class MemoryPressure: EdgeService {
   /// For one step.
   private static let mostExamined = 16_384
   private static let mostClosed = 256
+  /// An event loop with this many reads in one interval has served a crowd. The interval is longer than the audiences
+  /// of that crowd linger.
+  static let readsOfCrowd = 1000
+  static let crowdInterval = TimeSpan.seconds(40)
 
   unowned let edge: EdgeReactor
   private(set) var isHigh = false
@@ -34,6 +38,7 @@ final class MemoryPressure: EdgeService {
   private var closedCount = 0
   private var nextCheckAt = Instant.zero
   private var nextSlot = 0
+  private var lastInterval = (end: Instant.zero, reads: 0, hadCrowd: false)
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
@@ -48,6 +53,7 @@ final class MemoryPressure: EdgeService {
   private func check() {
     nextCheckAt = now + Self.checkInterval
     edge.trimConnections()
+    if now - lastInterval.end >= Self.crowdInterval { releaseAfterCrowd() }
     isHigh = host.residentBytes() > high
     guard isHigh else { return }
     lastHighAt = now
@@ -60,6 +66,14 @@ final class MemoryPressure: EdgeService {
     if isHigh { closeClients(holding: size - target, isCritical: size > critical) }
     // The loop must have most of its time for the clients that remain.
     nextCheckAt = max(nextCheckAt, began + TimeSpan(nanoseconds: 3 * (host.readClock() - began).nanoseconds))
+  }
+
+  /// The allocator would keep the memory of a crowd's pages for ever. Asking for it takes some milliseconds, so that
+  /// happens only once, when the crowd has been served.
+  private func releaseAfterCrowd() {
+    let hadCrowd = edge.counters.reads - lastInterval.reads >= Self.readsOfCrowd
+    if lastInterval.hadCrowd, !hadCrowd { host.releaseFreeMemory() }
+    lastInterval = (now, edge.counters.reads, hadCrowd)
   }
 
   private func emptyCaches() {

@@ -21,7 +21,8 @@ extension NodeReactor {
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
-      routing: routing.counters, clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
+      routing: routing.counters, readerWait: routing.readerWait(at: loop.now),
+      clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
       mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now) + stalled, turnTimes: loop.turnTimes)
   }
 

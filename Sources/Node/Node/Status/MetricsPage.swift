@@ -344,6 +344,10 @@ struct MetricsPage {
   }
 
   private func cluster(_ writer: inout MetricsWriter) {
+    writer.write(
+      .gauge(
+        "tidings_reader_wait_seconds", "How long the oldest read of a client has waited for its turn and its page."),
+      Int((reports.map(\.readerWait).max() ?? .zero).milliseconds / 1000))
     guard let report = reports.compactMap(\.clusterPort).first else { return }
     func sum(_ value: (RouterCounters) -> UInt64) -> Int { Int(reports.reduce(0) { $0 + value($1.routing) }) }
     writer.write(

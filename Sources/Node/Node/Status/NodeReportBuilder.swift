@@ -14,8 +14,10 @@ internal import ShardAPI
 
 /// Creates this node's report from the reports of its reactors.
 struct NodeReportBuilder {
-  /// The alert `TidingsReadersWait` has the same limit.
+  /// The alert `TidingsReadersWait` has the same limits.
   private static let longReaderWait = TimeSpan.seconds(2)
+  /// It is longer than a read waits for a shard that does not answer, which has a message of its own.
+  private static let longQueueWait = TimeSpan.seconds(10)
   /// A reader scans less in a moment. And under load, the index is always somewhat behind.
   private static let muchUnindexed = (withObstacle: 1 << 20, otherwise: 128 << 20)
 
@@ -58,7 +60,7 @@ struct NodeReportBuilder {
     report.newestLevel = plan.configuration.levels.upperBound
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
-    report.notices = [displacementNotice, memoryNotice, readerNotice, indexNotice].compactMap { $0 }
+    report.notices = [displacementNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
     report.notices += fitness.setAsideFolders.map(setAsideNotice)
     report.notices += reports.compactMap(\.busyShard?.notice)
     report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
@@ -162,6 +164,12 @@ struct NodeReportBuilder {
     return
       "\(Self.name(worst.shard, among: affected.count)): readers have been waiting for the disk of \(plan.configuration.name)"
       + " for \(worst.readerWait.milliseconds / 1000) s; see 'Slow reads' in docs/operate/operations.md"
+  }
+
+  private var queueNotice: String? {
+    guard let wait = reports.map(\.readerWait).max(), wait >= Self.longQueueWait else { return nil }
+    return "\(plan.configuration.name): readers have been waiting for their turn for \(wait.milliseconds / 1000) s;"
+      + " see 'Slow reads' in docs/operate/operations.md"
   }
 
   private var indexNotice: String? {

@@ -19,6 +19,8 @@ struct ReactorReport: Sendable {
   var latencies: [LatencyHistogram]
   /// Only in a cluster.
   var routing = RouterCounters()
+  /// See `ShardRouter.readerWait`.
+  var readerWait = TimeSpan.zero
   /// Only from the reactor that has the cluster port.
   var clusterPort: ClusterPortReport?
   var busyShard: BusyShard?

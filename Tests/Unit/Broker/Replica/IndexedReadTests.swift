@@ -193,7 +193,7 @@ import Testing
     #expect(readsAhead > 0)
   }
 
-  @Test("No number of expired messages hides a topic, and a later read does not pass them again")
+  @Test("No number of expired messages hides a topic from an edge of 0.3.0, and a later read does not pass them again")
   func expired() throws {
     let harness = try Harness { $0.recentTailBytes = 0 }
     harness.publish([Draft("room", "hello")])
@@ -219,6 +219,98 @@ import Testing
     #expect(refusals > 0 && found.map(\.payload) == ["hello"])
     let (again, bytes) = try bytesRead(by: harness) { try Seen.all(harness.history("room")) }
     #expect(again == found && bytes < 2000)
+  }
+
+  /// Asks for one page after the other, as a router does. Each has its newest message first.
+  private func pages(of operation: ShardRequest.Operation, from harness: Harness, readTime: TimeSpan = .zero) throws
+    -> [[Seen]]
+  {
+    var request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), operation)
+    request.operation.progress = BackwardProgress()
+    var pages: [[Seen]] = []
+    repeat {
+      harness.replica.service.reader.expiredRuns = ExpiredRuns()
+      harness.receive(request)
+      while !harness.reads.isEmpty {
+        harness.now = harness.now + readTime
+        harness.read()
+      }
+      let reply = try #require(harness.replies.last).reply
+      harness.replies = []
+      if case .history(let history) = reply { pages.append(Seen.all(try history.result.get())) }
+      if case .read(let read) = reply { pages.append(Seen.all(try read.result.get().pieces).reversed()) }
+      request.operation.progress = reply.progress
+    } while request.operation.progress?.steps.isEmpty == false && pages.count < 1000
+    return pages
+  }
+
+  enum Budget: CaseIterable { case bytes, calls, time }
+
+  @Test(
+    "A backward page ends at its budget and says where, also if it is empty", arguments: Budget.allCases, [false, true])
+  func backwardPages(budget: Budget, isIndexed: Bool) throws {
+    let (harness, log) = try filled(400, seed: 6) {
+      if budget == .bytes { $0.examinedBytesPerRead = 2000 }
+      if budget == .calls { $0.callsPerRead = 3 }
+    }
+    for _ in 0..<10 {
+      harness.publish((0..<30).map { _ in Draft("busy", "", timeToLive: 1) })
+      harness.settle()
+    }
+    harness.wall.milliseconds += 1
+    if isIndexed { harness.index() }
+    func last(_ filter: String, bytes: Int = 1 << 20) throws -> ShardRequest.Operation {
+      .read(ReadRequest(filters: [try Filter(filter)], start: .last(90), maximumBytes: bytes))
+    }
+    let busy = Array(try matches(of: ["busy"], in: log).suffix(90))
+    let cases: [(ShardRequest.Operation, [Seen])] = try [
+      (.history(HistoryRequest(topic: Topic("busy"), before: nil, limit: 90)), busy), (last("busy"), busy),
+      (last("#"), log.filter { $0.topic != "busy" || busy.contains($0) }),
+      (last("#", bytes: 4000), Seen.all(harness.page(.last(90), ["#"], maximumBytes: 4000).pieces)),
+    ]
+    for (operation, expected) in cases {
+      let pages = try pages(of: operation, from: harness, readTime: budget == .time ? .seconds(1) : .zero)
+      #expect(pages[0].isEmpty && pages.count { !$0.isEmpty } > 1)
+      #expect(Array(pages.joined()) == expected.reversed())
+    }
+  }
+
+  @Test("The last messages of a topic take one way to the disk for each segment")
+  func fewWays() throws {
+    let harness = try Harness { $0.recentTailBytes = 0 }
+    for _ in 0..<60 {
+      harness.publish([Draft("room")] + (0..<20).map { _ in Draft("other") })
+      harness.settle()
+    }
+    harness.index()
+    let before = harness.replica.counters.diskReads
+    #expect(try harness.history("room").count == 60)
+    #expect(Int(harness.replica.counters.diskReads - before) <= harness.replica.store.log.segmentCount + 1)
+  }
+
+  @Test("Records that lie close together are read in one call, and others alone", arguments: [900, 1100])
+  func holes(distance: Int) throws {
+    let harness = try Harness { $0.recentTailBytes = 0 }
+    let other = Draft("other", String(repeating: ".", count: distance))
+    harness.publish([Draft("room"), other, Draft("room"), other])
+    harness.settle()
+    harness.index()
+    let (found, bytes) = try bytesRead(by: harness) { try harness.history("room").flatMap { Seen.all([$0]) } }
+    #expect(found.count == 2 && (bytes > distance) == (distance < 1024))
+  }
+
+  @Test(
+    "Several topics are followed in growing reads only while their records are close together", arguments: [15, 16])
+  func hops(between: Int) throws {
+    let harness = try Harness { $0.recentTailBytes = 0 }
+    for _ in 0..<30 {
+      harness.publish([Draft("room/1")] + (0..<between).map { _ in Draft("other") })
+      harness.settle()
+    }
+    harness.index()
+    let before = harness.replica.counters.diskReads
+    #expect(Seen.all(try harness.page(.last(30), ["room/+"]).pieces).count == 30)
+    #expect((harness.replica.counters.diskReads - before < 20) == (between == 15))
   }
 
   @Test("A subscriber that replays a busy topic needs about one read from the disk for each page")

@@ -1,4 +1,5 @@
 import Core
+import FeatureKit
 import ShardAPI
 import Testing
 
@@ -51,7 +52,8 @@ import Testing
     let tickets = [try harness.ask(.after(.zero), ["a"]), try harness.ask(.after(.zero), ["a"])]
     var unwanted: [[ReadTicket]] = []
     for ticket in tickets {
-      send(ticket, .latest, [])
+      harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .withdrawal))
+      #expect(harness.takeRead(ticket) != nil, "the router waits for this")
       var output = ReplicaOutput()
       harness.replica.endTurn(at: harness.now, wall: harness.wall, into: &output)
       unwanted.append(output.unwantedReads)
@@ -77,17 +79,41 @@ import Testing
     #expect(harness.replica.status.readerWait == .zero)
   }
 
-  @Test("A page that has waited long for the disk ends with what it has")
-  func latePage() throws {
+  @Test(
+    "A page that has waited long for the disk ends with what it has, also if its next read is dropped",
+    arguments: [ReadStart.after(.zero), .earliest, .time(WallTime(milliseconds: 1))], [false, true])
+  func latePage(start: ReadStart, isDropped: Bool) throws {
     let harness = try Harness { ($0.recentTailBytes, $0.readChunkBytes) = (0, 1000) }
     harness.publish((0..<100).map { Draft("a", "\($0)") })
     harness.settle()
-    let ticket = try harness.ask(.after(.zero), ["a"])
-    harness.tick(after: 2000)
+    let ticket = try harness.ask(start, ["a"])
+    if isDropped {
+      harness.read()
+      var output = ReplicaOutput()
+      harness.replica.readDropped(harness.reads.removeFirst().ticket, into: &output)
+      harness.replies += output.replies
+    } else {
+      harness.tick(after: 2000)
+    }
     harness.settle()
     let page = try #require(harness.takeRead(ticket)).result.get()
     let messages = Seen.all(page.pieces)
     #expect((1..<100).contains(messages.count) && messages.last?.offset == page.upTo.value)
+  }
+
+  @Test("A replica forgets old withdrawals and runs of expired messages when they are too many")
+  func forgetting() {
+    var withdrawn = WithdrawnReads()
+    let readers = (0...2 * WithdrawnReads.generation).map {
+      Requester(edge: EdgeReactorID(1), ticket: Ticket(UInt64($0)), payer: .node)
+    }
+    for reader in readers { withdrawn.insert(reader) }
+    #expect(readers.firstIndex(where: withdrawn.contains) == WithdrawnReads.generation)
+
+    var runs = ExpiredRuns()
+    let offsets = (0...ExpiredRuns.mostRuns).map { Offset(UInt64($0 + 2)) }
+    for offset in offsets { runs.note(from: offset, previous: Offset(1)) }
+    #expect(offsets.filter { runs.previous(ofRunFrom: $0) != nil } == offsets.suffix(1))
   }
 
   @Test("A dropped read is refused as overloaded, and can be repeated")

@@ -76,6 +76,7 @@ struct NodeMessageTests {
     switch operation {
     case .publish(let batch): "\(batch.entries) \(batch.records.withUnsafeBytes { [UInt8]($0) })"
     case .awaitsEndOfEpoch: "awaitsEnd"
+    case .withdrawal: "withdrawal"
     case .unstored(let records): "\(records.array)"
     case .interest(let change): "\(change.add.map(\.description)) \(change.remove.map(\.description)) \(change.seen)"
     case .read(let read): "\(read.filters.map(\.description)) \(read.start) \(read.maximumBytes)"
@@ -117,6 +118,15 @@ struct NodeMessageTests {
       }
     }
     #expect(kinds == Set(WireKind.allCases))
+  }
+
+  @Test("A withdrawal stays behind its read, and is not sent to release 0.3.0")
+  func withdrawal() {
+    let read = ShardRequest.Operation.read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))
+    let messages = [read, .withdrawal].map {
+      NodeMessage.request(ShardID(0), ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), $0))
+    }
+    #expect(messages.map(\.level) == [.first, .second] && messages[0].lane == messages[1].lane)
   }
 
   @Test("The frames of all releases keep their meaning")

@@ -31,7 +31,8 @@ final class FakeLoop: EdgeHost, SocketHost {
   var residentSize = 0
 
   func residentBytes() -> Int { residentSize }
-  func releaseFreeMemory() {}
+  private(set) var memoryReleases = 0
+  func releaseFreeMemory() { memoryReleases += 1 }
 
   private var generator = SeededGenerator(seed: 7)
 

@@ -89,6 +89,17 @@ struct FullNodeTests {
     #expect(!isServed(large) && isServed(small))
   }
 
+  @Test("A node gives its free memory back once, when it has served a crowd")
+  func afterCrowd() {
+    let crowd = MemoryPressure.readsOfCrowd
+    let releases = [crowd - 1, 0, crowd, crowd, 0, 0].map { reads in
+      harness.edge.counters.reads += reads
+      harness.advance(by: MemoryPressure.crowdInterval)
+      return harness.loop.memoryReleases
+    }
+    #expect(releases == [0, 0, 0, 0, 1, 1])
+  }
+
   @Test("Near its memory a node closes strangers first and users later, and still serves servers")
   func memory() throws {
     let visitors = try (0..<100).map { _ in try read() }

@@ -70,7 +70,7 @@ final class ModelShard {
     let ticket = request.ticket
     switch request.operation {
     case .publish(let batch): publish(batch, at: wall)
-    case .unstored, .awaitsEndOfEpoch: preconditionFailure("only a router sends this")
+    case .unstored, .awaitsEndOfEpoch, .withdrawal: preconditionFailure("only a router sends this")
     case .read(let read):
       reads += 1
       filtersRead += read.filters.count

@@ -59,7 +59,8 @@ extension ReadingService {
     guard case .success(let page) = reply.result, !page.pieces.isEmpty else { return deliverReadReply(reply) }
     guard page.upTo >= page.committed, !edge.turns.isUsedUp else {
       let ownBytes = isShared ? 0 : page.byteCount
-      oldPages.append((reply, ownBytes))
+      guard let connection = edge.connection(of: reply.ticket) else { return }
+      oldPages.append((reply, ownBytes), for: connection.payer, isFirst: connection.reader?.isResolved != true)
       oldPageBytes += ownBytes
       return edge.jobs.start(for: self) { [self] in
         edge.measured(deliverPartOfOldPage)
@@ -70,14 +71,15 @@ extension ReadingService {
   }
 
   private func deliverPartOfOldPage() {
-    let reply = oldPages[0].reply
+    guard case (var reply, let ownBytes)? = oldPages.popFirst() else { return }
     let limit = settings.reading.pageBytes / Self.partsPerPage
     if let connection = edge.connection(of: reply.ticket), case .success(var page) = reply.result,
       connection.reader?.receivePart(of: &page, limit: limit, forRead: reply.ticket.number, connection) == true
     {
-      return oldPages[0].reply.result = .success(page)
+      reply.result = .success(page)
+      return oldPages.begun = (reply, ownBytes)
     }
-    oldPageBytes -= oldPages.removeFirst().ownBytes
+    oldPageBytes -= ownBytes
     deliverReadReply(reply)
   }
 

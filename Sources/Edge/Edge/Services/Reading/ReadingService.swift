@@ -24,7 +24,7 @@ final class ReadingService: EdgeService {
   var cachedReplies: [ReadReply] = []
   /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client
   /// reads no further meanwhile.
-  var oldPages = Queue<(reply: ReadReply, ownBytes: Int)>()
+  var oldPages = OldPages()
   /// Their size, without the pages that readers share. Beyond `EdgeSettings.waitingPageBytes`, the shards are asked for
   /// no more.
   var oldPageBytes = 0 {

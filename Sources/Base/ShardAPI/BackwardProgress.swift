@@ -1,0 +1,64 @@
+public import Core
+
+/// How far a history, or a read of the last messages, has come. Any number of expired messages can lie before those that
+/// it wants, so it can take many pages. Each reply has this, and the router sends it back for the next page. The broker
+/// keeps nothing in between, so another replica can continue.
+///
+/// Release 0.3.0 skips it in both directions, and reads everything in one page.
+public struct BackwardProgress: Sendable, Equatable {
+  /// The next record of one topic, and how many of its messages are still wanted.
+  public struct Step: Sendable, Equatable {
+    public let offset: Offset
+    public let remaining: Int
+
+    public init(offset: Offset, remaining: Int) {
+      self.offset = offset
+      self.remaining = remaining
+    }
+  }
+
+  /// The number of pages so far. A request can be sent twice, and only one of its replies may count.
+  public var pages: UInt32 = 0
+  /// What these pages have returned.
+  public var records = 0
+  public var bytes = 0
+  /// Only messages before this offset are wanted.
+  public var before = Offset.zero
+  /// Empty before the first page, and after the last one.
+  public var steps: [Step] = []
+
+  public init() {}
+}
+
+extension ShardRequest.Operation {
+  /// Nil unless it reads backwards, and its sender can ask for further pages. Other operations ignore a new value.
+  public var progress: BackwardProgress? {
+    get {
+      switch self {
+      case .read(let read): read.progress
+      case .history(let history): history.progress
+      default: nil
+      }
+    }
+    set {
+      if case .read(var read) = self, case .last = read.start {
+        read.progress = newValue
+        self = .read(read)
+      } else if case .history(var history) = self {
+        history.progress = newValue
+        self = .history(history)
+      }
+    }
+  }
+}
+
+extension ShardReply {
+  /// Nil unless this is one page of a backward read.
+  public var progress: BackwardProgress? {
+    switch self {
+    case .read(let reply): reply.progress
+    case .history(let reply): reply.progress
+    default: nil
+    }
+  }
+}
