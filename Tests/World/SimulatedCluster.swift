@@ -211,6 +211,7 @@ public final class SimulatedCluster {
       soon { HostileClient(random: SeededGenerator(seed: self.clientRandom.next())).performNextAction(self) }
       moderator = SimulatedModerator(seed: plan.seed)
       soon { self.moderator?.performNextAction(self) }
+      after(.seconds(1)) { SimulatedLatecomer(seed: self.plan.seed).performNextAction(self) }
     }
     if plan.workers > 0, plan.hasHTTPWorker { soon { SimulatedWorker(index: self.clients.count).poll(self) } }
     if plan.managesClients { soon(disconnectRandomStream) }

@@ -24,6 +24,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   /// Replicas that have a reason to be damaged.
   private var excused: Set<ShardID> = []
   private var reads: [Request: PageCheck] = [:]
+  private var backwardReads: [Request: BackwardPageCheck] = [:]
   private var logEndRecordedAt: [ShardID: Instant] = [:]
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
@@ -47,6 +48,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   func received(_ request: ShardRequest, for shard: ShardID) {
     if case .read(let read) = request.operation {
       reads[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = PageCheck(read)
+    }
+    if let check = BackwardPageCheck(request.operation) {
+      backwardReads[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = check
     }
     guard case .feature(let feature) = request.operation, feature.feature == SessionOperation.feature else { return }
     do throws(CodingError) {
@@ -78,6 +82,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
         if case .read(let reply) = addressed.reply { try check(reply, for: addressed.edge, of: shard) }
+        if addressed.reply.progress != nil { try check(backwardPage: addressed.reply, for: addressed.edge) }
         guard let reply = SessionReply(addressed.reply) else { continue }
         try check(
           reply,
@@ -98,6 +103,22 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       let first = status(of: shard.index)?.first
     else { return }
     try read.check(page, of: shard, state, first: first, cluster.retentionCheck)
+  }
+
+  private func check(backwardPage reply: ShardReply, for edge: EdgeReactorID) throws(CheckError) {
+    let ticket =
+      switch reply {
+      case .read(let read): read.ticket
+      case .history(let history): history.ticket
+      default: Ticket.none
+      }
+    let request = Request(shard: reply.shard, edge: edge, ticket: ticket)
+    guard let read = backwardReads[request], read.isAnswered(by: reply),
+      let state = brokers.lazy.compactMap({ $0()?.state(of: reply.shard) }).first,
+      let first = status(of: reply.shard.index)?.first
+    else { return }
+    backwardReads[request] = nil
+    try read.check(reply, state, first: first, cluster.retentionCheck)
   }
 
   /// A status after every event would slow the simulation down, and a second is exact enough.

@@ -1,5 +1,6 @@
 internal import Core
 internal import Shard
+internal import ShardAPI
 
 /// Follows which messages the replicas hide, and compares that with the committed entries and settings. No message may
 /// go before rules that were in force allowed it, none may come back, and all replicas must hide the same.
@@ -10,6 +11,8 @@ struct RetentionCheck {
     let topic: Bytes
     let bytes: Int
     let hasTimeToLive: Bool
+    /// Whether further messages of its request follow. Readers see it only with the last one.
+    let isPart: Bool
     var isGone = false
   }
 
@@ -53,7 +56,7 @@ struct RetentionCheck {
     if entry.kind == .record, !entry.isSilent {
       let message = Message(
         offset: entry.offset, time: entry.time, topic: Bytes(copying: entry.topic), bytes: entry.length,
-        hasTimeToLive: entry.timeToLiveMilliseconds != 0)
+        hasTimeToLive: entry.timeToLiveMilliseconds != 0, isPart: TopicChange(entry)?.effect == .part)
       logs[shard]?.messages.append(message)
     }
     guard entry.kind == .command else { return }
