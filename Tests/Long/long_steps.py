@@ -149,6 +149,12 @@ CHECKS = {
         nightly="",
         gate="'current values' consumers",
     ),
+    "returning": Step(
+        "lets a crowd return to a long log, while its leader is killed",
+        "Tests/Long/measure_returning.py",
+        nightly="--days 70 --away 1 --members 10000 --cluster --kill-leader --without-postgres",
+        gate="--days 2 --away 1 --members 2000 --cluster --kill-leader --without-postgres --rest 0",
+    ),
     "crowd": Step(
         "times the turns of a crowded cluster, during each event",
         "Tests/Long/check_crowd.py",

@@ -2,11 +2,13 @@
 """Measures what it costs when clients come back to a long log, and checks every message that they get. PostgreSQL does the same reads in the same run.
 
   Tests/Long/measure_returning.py                                          single clients and 200 members, after a week
-  Tests/Long/measure_returning.py --days 365 --away 1 --members 10000 --keep year --without-postgres
-  Tests/Long/measure_returning.py --cluster --kill-leader
+  Tests/Long/measure_returning.py --days 365 --away 1 --members 10000 --keep year
+  Tests/Long/measure_returning.py --days 365 --away 1 --members 10000 --keep year --cold --slow-disk 1
+  Tests/Long/measure_returning.py --days 365 --away 1 --members 10000 --coarse --cluster --kill-leader
+  Tests/Long/measure_returning.py --topics 1000000
   Tests/Long/measure_returning.py --plot docs/images/returning.svg --beside PATH_OF_AN_EARLIER_RELEASE
 
-Tests/System/harness/traffic.py describes the log.
+Tests/System/harness/traffic.py describes the log. The exit code is 1 if a stream has ended, a client was not served, or too much was read.
 """
 
 import argparse
@@ -18,18 +20,53 @@ import pathlib
 import statistics
 import subprocess
 import sys
+import tempfile
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
 from harness import traffic
 from harness.cluster import Cluster
-from harness.node import BINARY, Node
+from harness.node import BINARY, Node, until
 from harness.postgres import Postgres
-from harness.returning import Bystander, Crowd, Meter, is_quiet, processor_seconds, wait_until_alone
+from harness.returning import (
+    BYTES_AFTER_LEAVING,
+    Bystander,
+    Crowd,
+    Meter,
+    allowed,
+    is_quiet,
+    processor_seconds,
+    wait_until_alone,
+)
 
-# Enough for the check of the files of two weeks, which a node begins at its start.
-SETTLING_SECONDS = 120
+# The days that no client has missed repeat one week, whose requests are made only once. Their messages have numbers of their own.
+OLD_DAYS, FIRST_OLD_NUMBER = 7, 900_000_000
+# With --coarse, they have this many messages of this size, which take as many bytes.
+COARSE_MESSAGES, COARSE_SIZE = 4000, 7760
+# A node waits for this much before it indexes the end of its log.
+UNINDEXED_END = 16 << 10
+# The check of the disk reads the bytes of at most this time at once.
+CHECK_STEP_SECONDS = 0.2
+# PostgreSQL serves one client after the other, so more would show nothing new.
+CLIENTS_OF_POSTGRES = 500
+
+
+class PrefixedNode(Node):
+    prefix = ()
+
+    def command(self):
+        return [*self.prefix, *super().command()]
+
+
+def slow_disk(stack, milliseconds):
+    """Returns the words before a node's command that give it such a disk."""
+    library = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()), "slow_reads.so")
+    source = pathlib.Path(__file__).with_name("slow_reads.c")
+    subprocess.run(
+        ["clang", "-shared", "-fPIC", f"-DMICROSECONDS={round(1000 * milliseconds)}", "-o", library, source], check=True
+    )
+    return "env", f"LD_PRELOAD={library}"
 
 
 class KeptCluster(Cluster):
@@ -39,59 +76,53 @@ class KeptCluster(Cluster):
 
 
 class Site:
-    """One node or a cluster, with some days of traffic. `starts` has the cursor at the beginning of each day."""
+    """One node or a cluster, with some days of traffic. Clients return to `cursor`, and `log` has what follows it."""
 
     def __init__(self, stack, options, program=BINARY):
-        self.options, self.log, self.starts = options, traffic.Log(), []
-        self.record = options.keep and options.keep / "days.json"
-        if options.keep:
-            if self.record.exists():
-                self.starts = json.loads(self.record.read_text())
-            elif options.keep.exists() and any(options.keep.iterdir()):
-                sys.exit(f"{options.keep} is not empty, and has no complete log. Delete it, or choose another folder.")
-            options.keep.mkdir(exist_ok=True)
+        self.options, self.log = options, traffic.Log()
+        # What the nodes read each second without any client.
+        self.background = 0
+        prefix = slow_disk(stack, options.slow_disk) if options.slow_disk else ()
         if options.cluster:
             kind = KeptCluster if options.keep else Cluster
             self.cluster = kind(broker_options=traffic.OPTIONS, edge_options=("--memory", "2GiB"), folder=options.keep)
-            stack.enter_context(self.cluster)
             self.nodes, self.edges = self.cluster.nodes, self.cluster.edges
         else:
-            node = Node(*traffic.OPTIONS, data=options.keep and str(options.keep / "node"))
-            node.program = program
-            self.nodes = self.edges = [stack.enter_context(node)]
-        while self.days < len(self.starts):
-            self.log.add(traffic.day(self.days))
-
-    @property
-    def days(self):
-        return self.log.count // traffic.MESSAGES_PER_DAY
+            self.nodes = self.edges = [PrefixedNode(*traffic.OPTIONS, data=options.keep and str(options.keep / "node"))]
+        for node in self.nodes:
+            node.program, node.prefix = program, prefix
+        stack.enter_context(self.cluster if options.cluster else self.nodes[0])
+        self.cursor = traffic.cursor_at_end(self.edges[0])
 
     @property
     def size(self):
         return self.nodes[0].metric("tidings_journal_bytes")
 
-    def write(self, days):
-        """Adds traffic until the log has this many days."""
-        while self.days < days:
-            # A day that is interrupted would be stored twice.
-            if self.record:
-                self.record.unlink(missing_ok=True)
-            self.starts.append(traffic.cursor_at_end(self.edges[0]))
-            traffic.publish(self.edges[0], self.log.add(traffic.day(self.days)))
-            if self.record:
-                self.record.write_text(json.dumps(self.starts))
+    def write_old(self, days):
+        """Adds traffic that the clients have not missed."""
+        count, size = (COARSE_MESSAGES, COARSE_SIZE) if self.options.coarse else (traffic.MESSAGES_PER_DAY, 100)
+        week = [
+            list(traffic.requests(list(enumerate(traffic.day(-1 - day)[:count], FIRST_OLD_NUMBER)), size=size))
+            for day in range(min(days, OLD_DAYS))
+        ]
+        for day in range(days):
+            traffic.send(self.edges[0], week[day % OLD_DAYS])
+        self.cursor = traffic.cursor_at_end(self.edges[0])
+
+    def write(self, days, is_stored=False):
+        """Adds traffic until the clients have missed this many days."""
+        for day in range(self.log.count // traffic.MESSAGES_PER_DAY, days):
+            messages = self.log.add(traffic.day(day))
+            if not is_stored:
+                traffic.publish(self.edges[0], messages)
 
     def settle(self):
-        """Waits for the end of background work, because the kernel counts its bytes too."""
-        began = time.monotonic()
-        while not is_quiet(*self.nodes):
-            if time.monotonic() - began > SETTLING_SECONDS:
-                meter = Meter(*self.nodes)
-                time.sleep(5)
-                print(
-                    f"The figures below include background work, which reads {meter.bytes / meter.seconds / 1e6:.1f} MB a second."
-                )
-                return
+        """Waits for the index, and measures the paced check of the disk, which takes half an hour for a year."""
+        while any(node.metric("tidings_journal_unindexed_bytes") >= UNINDEXED_END for node in self.nodes):
+            time.sleep(1)
+        meter = Meter(*self.nodes)
+        time.sleep(3)
+        self.background = meter.bytes / meter.seconds
 
     def start_meter(self):
         if self.options.cold:
@@ -101,29 +132,25 @@ class Site:
                     os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)
         return Meter(*self.nodes)
 
-    def missed(self, filters, away):
-        return self.log.matching(filters, (self.days - away) * traffic.MESSAGES_PER_DAY)
+    def crowd(self, clients):
+        return Crowd(self.edges, self.cursor, clients)
 
-    def crowd(self, clients, away):
-        return Crowd(self.edges, self.starts[-away], clients)
-
-    def return_alone(self, filters, away):
+    def return_alone(self, filters):
         """Returns the number of missed messages, and the bytes and processor seconds for them."""
-        missed, meter = self.missed(filters, away), self.start_meter()
-        with self.crowd([(filters, missed)], away) as crowd:
+        missed, meter = self.log.matching(filters), self.start_meter()
+        with self.crowd([(filters, missed)]) as crowd:
             crowd.catch_up(lambda: meter.seconds > self.options.patience)
         assert crowd.current, f"{filters[:3]} got only {crowd.received} of {crowd.missed} messages"
         return len(missed), meter.bytes, meter.processor_seconds
 
 
 class Table:
-    """What users would take instead: the same messages in one table of PostgreSQL, with an index by topic."""
+    """What users would take instead: one table of PostgreSQL, with an index by topic. To its advantage, it has only the missed days."""
 
     EXACT = "SELECT id, topic, data FROM messages WHERE topic = ANY(%s) AND id >= %s ORDER BY id"
     PREFIX = "SELECT id, topic, data FROM messages WHERE topic >= %s AND topic < %s AND id >= %s ORDER BY id"
 
     def __init__(self, stack, days):
-        self.days = days
         postgres = stack.enter_context(
             Postgres("shared_buffers=512MB", "max_parallel_workers_per_gather=0", "jit=off", "fsync=off")
         )
@@ -136,31 +163,32 @@ class Table:
         self.connection.execute("CREATE INDEX ON messages (topic, id)")
         self.connection.execute("VACUUM ANALYZE messages")
 
-    def _read(self, filters, away):
-        first = (self.days - away) * traffic.MESSAGES_PER_DAY
+    def _read(self, filters):
         if filters[0].endswith("/#"):
             # "0" is the character after "/".
-            query, values = self.PREFIX, (filters[0][:-1], filters[0][:-2] + "0", first)
+            query, values = self.PREFIX, (filters[0][:-1], filters[0][:-2] + "0", 0)
         else:
-            query, values = self.EXACT, (filters, first)
+            query, values = self.EXACT, (filters, 0)
         return [row[0] for row in self.connection.execute(query, values, prepare=True)]
 
-    def cost(self, clients, away):
-        """Returns the processor seconds for these clients, one after the other. A first round fills the cache and prepares the query."""
+    def cost(self, clients):
+        """Returns the processor seconds for each message of these clients. A first round fills the cache and prepares the query."""
         for _ in range(2):
             before = processor_seconds(self.connection.info.backend_pid)
             for filters, missed in clients:
-                assert self._read(filters, away) == missed
-        return processor_seconds(self.connection.info.backend_pid) - before
+                assert self._read(filters) == missed
+        return (processor_seconds(self.connection.info.backend_pid) - before) / sum(
+            len(missed) for _, missed in clients
+        )
 
 
 def print_row(*cells):
     print(f"{cells[0]:<30}" + "".join(f"{cell:>14}" for cell in cells[1:]), flush=True)
 
 
-def print_costs(name, messages, read, seconds, seconds_in_postgres):
+def print_costs(name, messages, read, seconds, each_in_postgres):
     count = max(messages, 1)
-    postgres = "" if seconds_in_postgres is None else f"{1e6 * seconds_in_postgres / count:,.1f}"
+    postgres = "" if each_in_postgres is None else f"{1e6 * each_in_postgres:,.1f}"
     print_row(
         name, f"{messages:,}", f"{read / 1e6:,.2f}", f"{read / count:,.0f}", f"{1e6 * seconds / count:,.1f}", postgres
     )
@@ -173,13 +201,15 @@ def describe(bystander):
 
 
 def measure_crowd(site, table, options):
-    """Returns whether all members and the bystander were served."""
-    members = [(filters, site.missed(filters, options.away)) for filters in map(traffic.member, range(options.members))]
+    """Yields what has gone wrong."""
+    members = [(filters, site.log.matching(filters)) for filters in map(traffic.member, range(options.members))]
+    site.start_meter()
     with Bystander(site.edges[0], site.log) as usual:
         time.sleep(3)
     leader = options.kill_leader and site.cluster.leader_of(0)
+    memory_before = largest(site, Node.memory)
     meter = site.start_meter()
-    with Bystander(site.edges[0], site.log) as bystander, site.crowd(members, options.away) as crowd:
+    with Bystander(site.edges[0], site.log) as bystander, site.crowd(members) as crowd:
         if leader:
             crowd.catch_up(lambda: crowd.received > crowd.missed / 10 or meter.seconds > options.patience)
             print(f"{leader.name} is killed after {crowd.received:,} messages and {meter.bytes / 1e6:,.0f} MB.")
@@ -187,58 +217,111 @@ def measure_crowd(site, table, options):
         crowd.catch_up(lambda: meter.seconds > options.patience)
         seconds, read, processor = meter.seconds, meter.bytes, meter.processor_seconds
         state = site.edges[0].json("/v1/cluster")["cluster"]["state"]
-    afterwards = read_after_leaving(site)
-    in_postgres = table and table.cost(members, options.away) * crowd.received / crowd.missed
+    in_postgres = table and table.cost(members[:CLIENTS_OF_POSTGRES])
     print_costs(f"{options.members:,} members", crowd.received, read, processor, in_postgres)
     print(
         f"\nAfter {seconds:.1f} s, {crowd.current:,} members were current, and {crowd.ended:,} streams had ended. They had missed {crowd.missed:,} messages."
     )
-    print(
-        f"The status was {state}. The largest node had at most {max(node.peak_memory() for node in running(site)) >> 20:,} MiB."
-    )
     print(f"A bystander's last={Bystander.LAST}, usually: {describe(usual)}")
-    print(f"The same during the return, whose figures include it: {describe(bystander)}")
-    print(f"Read after the last member had left: {afterwards}", flush=True)
-    if not crowd.waiting:
-        with site.crowd(members, options.away) as impatient:
-            impatient.catch_up(lambda: impatient.received > 0)
-        print(f"The same if all leave at the first message: {read_after_leaving(site)}")
-    return crowd.current == options.members and not crowd.ended and not bystander.failures
+    print(f"The same during the return, whose figures include it: {describe(bystander)}", flush=True)
+    afterwards = read_after_leaving(site, members)
+    print(f"If all leave at their first message, {afterwards / 1e6:,.1f} MB are read afterwards.")
+    time.sleep(options.rest)
+    print(
+        f"The status was {state}. The largest node had {memory_before} MiB before, at most {largest(site, Node.peak_memory)}, and {largest(site, Node.memory)} after a rest."
+    )
+    if crowd.current < options.members or crowd.ended or bystander.failures:
+        yield "Not everybody was served."
+    if read > allowed(crowd.missed, options.members) or afterwards > BYTES_AFTER_LEAVING:
+        yield "Too much was read for the crowd."
 
 
-def running(site):
-    return [node for node in site.nodes if node.process.poll() is None]
+def largest(site, measure):
+    return f"{max(measure(node) for node in site.nodes if node.process.poll() is None) >> 20:,}"
 
 
-def read_after_leaving(site):
+def read_after_leaving(site, members):
+    wait_until_alone(*site.edges)
+    site.nodes = [node for node in site.nodes if node.process.poll() is None]
+    site.settle()
+    began = time.monotonic()
+    with site.crowd(members) as impatient:
+        impatient.catch_up(lambda: impatient.received > 0 or time.monotonic() - began > site.options.patience)
     wait_until_alone(*site.edges)
     meter = Meter(*site.nodes)
-    while not is_quiet(*site.nodes):
-        if meter.seconds > site.options.patience:
-            return f"{meter.bytes / 1e6:,.1f} MB in {meter.seconds:.0f} s, and the reading went on"
-    return f"{meter.bytes / 1e6:,.1f} MB"
+    time.sleep(3)
+    return max(0, meter.bytes - site.background * meter.seconds)
+
+
+def open_site(stack, options):
+    """Writes the log, unless the folder of --keep has it."""
+    shape = {name: getattr(options, name) for name in ("days", "away", "coarse", "cluster")}
+    record = options.keep and options.keep / "log.json"
+    kept = json.loads(record.read_text()) if record and record.exists() else {}
+    if options.keep:
+        options.keep.mkdir(exist_ok=True)
+        if kept.get("shape") != shape and any(options.keep.iterdir()):
+            sys.exit(
+                f"{options.keep} is not empty, and has no complete log with {shape}. Delete it, or choose another folder."
+            )
+    site = Site(stack, options)
+    if kept:
+        site.cursor = kept["cursor"]
+    else:
+        site.write_old(options.days - options.away)
+    site.write(options.away, is_stored=bool(kept))
+    if record:
+        record.write_text(json.dumps({"shape": shape, "cursor": site.cursor}))
+    site.settle()
+    return site
 
 
 def measure(options):
+    failures = []
     with contextlib.ExitStack() as stack:
-        site = Site(stack, options)
-        site.write(options.days)
-        options.away = min(options.away or site.days, site.days)
-        table = None if options.without_postgres else Table(stack, site.days)
+        table = None if options.without_postgres else Table(stack, options.away)
+        site = open_site(stack, options)
+        index = sum(path.stat().st_size for path in pathlib.Path(site.nodes[0].data).rglob("*.topics"))
         print(
-            f"The log has {site.days} days in {site.size / 1e6:,.0f} MB. Clients return after {options.away} days.",
-            flush=True,
+            f"The log has {options.days} days in {site.size / 1e6:,.0f} MB, and {index / 1e6:,.0f} MB of index files. Clients return after {options.away} days."
         )
-        site.settle()
+        print(f"The figures include the check of the disk, which reads {site.background / 1e6:.1f} MB a second.")
         print_row("", "messages", "MB read", "bytes read", "µs of CPU", "in PostgreSQL")
         print_row("", "", "", "for each", "for each", "")
         for name, filters in traffic.CLIENTS.items():
-            costs = site.return_alone(filters, options.away)
-            print_costs(
-                name, *costs, table and table.cost([(filters, site.missed(filters, options.away))], options.away)
+            began = time.monotonic()
+            messages, read, seconds = site.return_alone(filters)
+            if read > allowed(messages) + site.background * (time.monotonic() - began + CHECK_STEP_SECONDS):
+                failures.append(f"Too much was read for {name}.")
+            print_costs(name, messages, read, seconds, table and table.cost([(filters, site.log.matching(filters))]))
+        if options.members:
+            failures += measure_crowd(site, table, options)
+    sys.exit("\n".join(failures) or None)
+
+
+def measure_wildcards(options):
+    """Shows what `users/N/#` costs among few topics and among many."""
+    users, clients = 1000, 300
+    with contextlib.ExitStack() as stack:
+        site = Site(stack, options)
+        node, starts = (
+            site.nodes[0],
+            {"current values": "retained=true", "last=1": "last=1", "resume": f"cursor={site.cursor}"},
+        )
+        print_row("µs of CPU for users/N/#", *starts)
+        for first, end in ((0, 2 * users), (2 * users, options.topics)):
+            traffic.publish(
+                node, [(number, f"users/{number // 2}/{number % 2}") for number in range(first, end)], "PUT"
             )
-        if options.members and not measure_crowd(site, table, options):
-            sys.exit("Not everybody was served.")
+            site.settle()
+            costs = []
+            for start in starts.values():
+                meter = Meter(node)
+                for user in range(clients):
+                    body = node.get(f"/v1/events?topic=users/{user}/%23&{start}")[2]
+                    assert traffic.numbers_in(body) == [2 * user, 2 * user + 1], body
+                costs.append(f"{1e6 * meter.processor_seconds / clients:,.0f}")
+            print_row(f"among {end:,} topics", *costs)
 
 
 def measure_growth(options, program):
@@ -248,10 +331,10 @@ def measure_growth(options, program):
         site = Site(stack, options, program)
         for days in sorted({options.days, *(2**power for power in range(options.days.bit_length()))}):
             site.write(days)
-            site.settle()
+            until(lambda: is_quiet(*site.nodes), 600, "the check of the disk to end")
             print(f"{program}, {days} days in {site.size / 1e6:,.0f} MB")
             for name, filters in traffic.CLIENTS.items():
-                messages, read, seconds = site.return_alone(filters, days)
+                messages, read, seconds = site.return_alone(filters)
                 print_costs(name, messages, read, seconds, None)
                 curves[name].append((site.size, read))
     return curves
@@ -344,6 +427,15 @@ def parse_options():
     parser.add_argument("--kill-leader", action="store_true", help="while the crowd returns to a cluster")
     parser.add_argument("--cold", action="store_true", help="remove the log from the page cache before each return")
     parser.add_argument(
+        "--slow-disk", type=float, metavar="MS", help="add this time to each read that misses the page cache"
+    )
+    parser.add_argument(
+        "--coarse",
+        action="store_true",
+        help="fill the days that nobody has missed with few large messages, which is much faster",
+    )
+    parser.add_argument("--rest", type=int, default=90, help="the seconds after which the memory is measured again")
+    parser.add_argument(
         "--keep", type=pathlib.Path, metavar="FOLDER", help="write the log there, or use the one that is there"
     )
     parser.add_argument("--without-postgres", action="store_true", help="PostgreSQL loads its table again in each run")
@@ -351,7 +443,11 @@ def parse_options():
         "--plot", type=pathlib.Path, metavar="FILE", help="only draw the bytes read against the size of the log"
     )
     parser.add_argument("--beside", type=pathlib.Path, metavar="PROGRAM", help="add an earlier release to the plot")
+    parser.add_argument("--topics", type=int, help="only measure a wildcard among this many topics")
     options = parser.parse_args()
+    options.away = options.away or options.days
+    if not 1 <= options.away <= options.days:
+        parser.error("--away must be between 1 and --days")
     if options.kill_leader and not options.cluster:
         parser.error("--kill-leader needs --cluster")
     if options.plot and (options.keep or options.cluster or options.days < 2):
@@ -361,4 +457,4 @@ def parse_options():
 
 if __name__ == "__main__":
     chosen = parse_options()
-    (plot if chosen.plot else measure)(chosen)
+    (plot if chosen.plot else measure_wildcards if chosen.topics else measure)(chosen)

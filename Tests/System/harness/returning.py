@@ -15,6 +15,13 @@ from .wire import fetch, request
 
 # A node without work still reads a little, from /proc and from the descriptors that wake its threads.
 QUIET_BYTES_PER_SECOND = 50_000
+# One page for each reading thread.
+BYTES_AFTER_LEAVING = 4 * (4 << 20)
+
+
+def allowed(messages, resumes=1):
+    """The bytes that a node may read for clients that return. This says what users need: do not raise it."""
+    return 4_000 * messages + 1_000_000 * resumes
 
 
 def bytes_read(pid):
@@ -69,10 +76,12 @@ def wait_until_alone(*nodes):
 class Subscriber:
     """An SSE client that compares each message with the one that it expects."""
 
-    def __init__(self, port, filters, cursor, expected):
+    def __init__(self, port, filters, cursor, expected, number):
         self.filters, self.expected = filters, expected
         self.received, self.rest = 0, b""
-        self.socket = socket.create_connection(("127.0.0.1", port))
+        # A node lets the addresses take turns. With only one, a whole crowd would count as one user.
+        address = f"127.1.{number // 250}.{1 + number % 250}"
+        self.socket = socket.create_connection(("127.0.0.1", port), source_address=(address, 0))
         # An answer in HTTP/1.0 has no chunks, which could divide a message.
         body = json.dumps({"topics": filters, "cursor": cursor})
         self.socket.sendall(
@@ -112,7 +121,7 @@ class Crowd:
         resource.setrlimit(resource.RLIMIT_NOFILE, (most_files, most_files))
         self.selector = selectors.DefaultSelector()
         self.subscribers = [
-            Subscriber(nodes[index % len(nodes)].port, filters, cursor, missed)
+            Subscriber(nodes[index % len(nodes)].port, filters, cursor, missed, index)
             for index, (filters, missed) in enumerate(clients)
         ]
         for subscriber in self.subscribers:

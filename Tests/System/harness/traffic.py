@@ -102,18 +102,30 @@ class Log:
         return sorted(number for topic in topics for number in self.by_topic[topic] if number >= first)
 
 
-def publish(node, messages, method="POST"):
-    """Stores what `Log.add` has returned, in order. Pipelined requests cost less than a batch, which the node must parse."""
-    rest = "HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: 100\r\n\r\n"
+def requests(messages, method="POST", size=100):
+    """Yields pipelined requests for what `Log.add` has returned, each part with their number. They cost less than a batch, which the node must parse."""
+    rest = f"HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {size}\r\n\r\n"
+    end = "x" * (size - 100) + '"'
+    for start in range(0, len(messages), MESSAGES_IN_FLIGHT):
+        part = messages[start : start + MESSAGES_IN_FLIGHT]
+        text = "".join([f'{method} /v1/topics/{topic} {rest}"{payload(number)}{end}' for number, topic in part])
+        yield text.encode(), len(part)
+
+
+def send(node, parts):
+    """Stores the messages of `requests`, in order."""
     with Wire(node.port, timeout=60) as wire:
-        for start in range(0, len(messages), MESSAGES_IN_FLIGHT):
-            part = messages[start : start + MESSAGES_IN_FLIGHT]
-            wire.send("".join([f'{method} /v1/topics/{topic} {rest}"{payload(number)}"' for number, topic in part]))
+        for data, count in parts:
+            wire.send(data)
             # Each answer ends with the only brace in it.
-            while wire.buffer.count(b"}") < len(part):
+            while wire.buffer.count(b"}") < count:
                 assert wire.receive_more(), "the node has closed the connection"
             answers, wire.buffer = wire.buffer, b""
-            assert answers.count(b"HTTP/1.1 200 ") == len(part), answers[answers.find(b"problem+json") :][:500]
+            assert answers.count(b"HTTP/1.1 200 ") == count, answers[answers.find(b"problem+json") :][:500]
+
+
+def publish(node, messages, method="POST"):
+    send(node, requests(messages, method))
 
 
 def cursor_at_end(node):

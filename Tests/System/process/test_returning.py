@@ -14,15 +14,21 @@ import pytest
 from harness import mercure, traffic
 from harness.clock import SkippingClock
 from harness.node import ROOT, Node, free_port, until
-from harness.returning import Bystander, Crowd, Meter, is_quiet, wait_until_alone
+from harness.returning import (
+    BYTES_AFTER_LEAVING,
+    Bystander,
+    Crowd,
+    Meter,
+    Subscriber,
+    allowed,
+    is_quiet,
+    wait_until_alone,
+)
 from harness.ways_to_read import LAST, TIMEOUT, TOKEN_SECRET, WAYS, Visit
 from harness.websocket import WebSocket
 from process.test_access_matrix import REQUESTS, TRANSPORTS
 
 DAYS = 7
-BYTES_PER_MESSAGE, BYTES_PER_RESUME = 4_000, 1_000_000
-# One page for each reading thread.
-BYTES_AFTER_LEAVING = 4 * (4 << 20)
 SEGMENT_BYTES = 64 << 20
 BYTES_FOR_NO_CHANGE = 100_000_000
 CHECKED_BYTES_PER_SECOND = 5 << 20
@@ -37,10 +43,6 @@ CLIENTS = traffic.CLIENTS | {
     "a thousand prefixes": [f"users/{user}/#" for user in range(1000)],
     "a room in which nothing was said": ["chat/silent"],
 }
-
-
-def allowed(messages, resumes=1):
-    return BYTES_PER_MESSAGE * messages + BYTES_PER_RESUME * resumes
 
 
 class ClockedNode(Node):
@@ -172,6 +174,24 @@ def test_crowd_leaves(week):
     meter = Meter(week.node)
     until(lambda: is_quiet(week.node) or meter.bytes > BYTES_AFTER_LEAVING, TIMEOUT, "the node to stop reading")
     assert meter.bytes <= BYTES_AFTER_LEAVING
+
+
+def test_greedy_client(week):
+    """A client that asks for most of the log with a thousand filters, comes again and again, and never reads, stops nobody, and costs far less than it asks for"""
+    meter, attempts = Meter(week.node), 20
+    with Bystander(week.node, week.log) as bystander, contextlib.ExitStack() as stack:
+        for attempt in range(attempts):
+            greedy = Subscriber(week.node.port, traffic.rooms(1, 1000 - attempt), week.cursor, [], number=1000)
+            stack.enter_context(greedy.socket)
+            with week.crowd([traffic.member(attempt)]) as other:
+                other.catch_up(lambda: meter.seconds > 3 * TIMEOUT)
+            assert other.current == 1
+            if attempt % 4:
+                greedy.socket.close()
+    week.settle()
+    assert bystander.failures == []
+    # Each attempt can fill the buffers of its socket.
+    assert meter.bytes <= attempts * week.node.metric("tidings_journal_bytes") / 10
 
 
 def test_rule_for_no_topic(week):
