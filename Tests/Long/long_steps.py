@@ -151,9 +151,9 @@ CHECKS = {
     ),
     "returning": Step(
         "lets a crowd return to a long log, while its leader is killed",
-        "Tests/Long/measure_returning.py",
-        nightly="--days 70 --away 1 --members 10000 --cluster --kill-leader --without-postgres",
-        gate="--days 2 --away 1 --members 2000 --cluster --kill-leader --without-postgres --rest 0",
+        "Tests/Long/check_returning.py",
+        nightly="--days 70 --members 10000",
+        gate="--days 2 --members 2000",
     ),
     "crowd": Step(
         "times the turns of a crowded cluster, during each event",

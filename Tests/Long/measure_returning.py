@@ -415,7 +415,7 @@ def plot(options):
     options.plot.write_text(draw(curves, earlier_curves, earlier_name))
 
 
-def parse_options():
+def parse_options(arguments=None):
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--days", type=int, default=7, help="the length of the log; a day has 32 MB")
     parser.add_argument("--away", type=int, help="the days that the clients have missed; by default all")
@@ -444,7 +444,7 @@ def parse_options():
     )
     parser.add_argument("--beside", type=pathlib.Path, metavar="PROGRAM", help="add an earlier release to the plot")
     parser.add_argument("--topics", type=int, help="only measure a wildcard among this many topics")
-    options = parser.parse_args()
+    options = parser.parse_args(arguments)
     options.away = options.away or options.days
     if not 1 <= options.away <= options.days:
         parser.error("--away must be between 1 and --days")
