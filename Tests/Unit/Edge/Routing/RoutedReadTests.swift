@@ -70,6 +70,17 @@ struct RoutedReadTests {
     #expect(answered == [2, 3, 4, 5, 6, 7, 1, 8, 9])
   }
 
+  @Test("A crowd sends few of its reads to brokers that elect a leader")
+  func election() {
+    var fixture = fixture(pages: 16)
+    for number in UInt64(1)...100 { fixture.submit(read(.earliest, Ticket(number))) }
+    fixture.flush()
+    for send in fixture.removeSends() { fixture.receive(Self.a, send.request.refused(.notLeader(nil), by: ShardID(0))) }
+    fixture.advance(.milliseconds(100))
+    let repeated = fixture.removeSends().count
+    #expect(repeated == 2)
+  }
+
   @Test("Feeds and the last messages overtake a crowd that catches up")
   func overtaking() {
     var fixture = fixture(pages: 8)
