@@ -149,6 +149,12 @@ CHECKS = {
         nightly="",
         gate="'current values' consumers",
     ),
+    "returning": Step(
+        "lets a crowd return to a long log, while its leader is killed",
+        "Tests/Long/check_returning.py",
+        nightly="--days 70 --members 10000",
+        gate="--days 2 --members 2000",
+    ),
     "crowd": Step(
         "times the turns of a crowded cluster, during each event",
         "Tests/Long/check_crowd.py",
