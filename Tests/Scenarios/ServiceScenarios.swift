@@ -77,6 +77,14 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("A node says when it cannot check its data directory")
+  func failedStateCheck() {
+    scenario(with: { $0.makeStandalone() }) { cluster in
+      cluster.brokers[0].disk.faults = [DiskFault(operation: .list, cause: .inputOutput)]
+      try cluster.wait(until: cluster.brokers[0], logs: "cannot check its data directory")
+    }
+  }
+
   @Test("A node is not alive while any thread is stuck that does not wait for other servers")
   func stuckThreads() {
     scenario(with: {
@@ -84,9 +92,13 @@ struct ServiceScenarios {
       $0.eventLoops = 2
     }) { cluster in
       let node = cluster.brokers[0]
-      for thread in node.process?.threads ?? [] where !["resolver", "journal-folders"].contains(thread.name) {
+      for thread in node.process?.threads ?? [] where thread.name != "resolver" {
         thread.isStuck = true
         try cluster.wait(.seconds(12))
+        if thread.name == "journal-folders" {
+          #expect(try cluster.ask(node, "GET", "/healthz").status == 200)
+          try cluster.wait(.seconds(115))
+        }
         // A stuck event loop answers none of the requests that it gets.
         var answers: [Int] = []
         for _ in 0..<12 {

@@ -17,6 +17,8 @@ public final class DiskProbe: Sendable {
     public var failure: DiskError?
     /// What was wrong with a copy of the state, if the last check has repaired one.
     public var repairedProblem: String?
+    /// Why the last check could not read or repair the state, or list the folders.
+    public var checkFailure: DataDirectoryError?
     /// See `DataDirectory.setAsideFolders`.
     public var setAsideFolders: [String] = []
     fileprivate var hasJustFailed = false
@@ -77,13 +79,15 @@ public final class DiskProbe: Sendable {
   private func checkState() {
     do throws(DataDirectoryError) {
       let problem = try directory.checkState()
+      latest.withLock { $0.repairedProblem = problem }
       let folders = try directory.setAsideFolders()
       latest.withLock { findings in
-        findings.repairedProblem = problem
+        findings.checkFailure = nil
         findings.setAsideFolders = folders
       }
     } catch {
-      // The next check tries again, and the tries in between report a disk that keeps failing.
+      // The file of the probe can work while these fail, so nothing else would report it.
+      latest.withLock { $0.checkFailure = error }
     }
   }
 

@@ -65,7 +65,8 @@ extension Problem {
     case .diskFull:
       self.init(
         .insufficientStorage,
-        "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space.")
+        "The disk is full, or has no free inodes; 'tidings status' says which. Nothing was stored."
+          + " Publishing resumes automatically when there is free space.")
     case .memoryFull:
       self.init(
         .insufficientStorage,

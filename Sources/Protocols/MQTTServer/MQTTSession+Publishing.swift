@@ -111,7 +111,7 @@ extension MQTTPublishOutcome {
     case .accepted, .duplicate: self = .accepted
     case .refused(let refusal):
       switch refusal {
-      case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full.")
+      case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full, or has no free inodes.")
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
       case .memoryFull:
         self = .refused(

@@ -147,6 +147,7 @@ private final class LinuxFile: File {
   }
 
   func read(at position: Int, count: Int, into start: UnsafeMutableRawPointer) throws(DiskError) -> Int {
+    StepCounter.noteProgress()
     var done = 0
     while done < count {
       let length = pread(descriptor, start + done, count - done, off_t(position + done))
@@ -185,6 +186,7 @@ private final class LinuxFile: File {
   }
 
   func sync(withMetadata: Bool) throws(DiskError) {
+    StepCounter.noteProgress()
     guard (withMetadata ? fsync(descriptor) : fdatasync(descriptor)) == 0 else {
       throw failure("sync", errno).afterSync
     }
@@ -261,6 +263,7 @@ private func isShortage(_ code: Int32) -> Bool { [EMFILE, ENFILE, ENOMEM, ENOBUF
 /// Such a call is one step of an operation that cannot be undone or begun again, so the thread waits here. To the node,
 /// the disk hangs meanwhile.
 private func outlastingShortage(_ call: () -> Int) -> Int {
+  StepCounter.noteProgress()
   var retry = RetrySchedule(first: .milliseconds(1), longest: .milliseconds(500))
   while true {
     let result = call()

@@ -143,6 +143,8 @@ def test_without_inodes_the_status_says_so():
             20,
             "the status to name the cause",
         )
+        status, _, body = node.request("POST", "/v1/topics/a", "x")
+        assert (status, b"inodes" in body) == (507, True), body
         for file in others:
             file.unlink()
         until(lambda: is_accepted(node), 20, "publishing to return")

@@ -13,6 +13,13 @@ extension Log {
     )
   }
 
+  func logFailedCheck(_ cause: DataDirectoryError) {
+    warning(
+      "state-check",
+      "The node cannot check its data directory, so its next start may fail; retrying. Check the disk and the permissions.",
+      ["error": LogValue("\(cause)")])
+  }
+
   func logDamage(in replay: GroupLogReplayResult) {
     for each in replay.damaged {
       let shards = each.shards.map { "\($0)" }.joined(separator: " ")

@@ -50,6 +50,7 @@ final class FitnessService {
   private var hasFailedLately = false
   private var isSlow = false
   private var repairedProblem: String?
+  private var hasCheckFailed = false
   private var unservedSince: Instant?
   private var probationEnd = Instant.zero
 
@@ -110,6 +111,8 @@ final class FitnessService {
   private func record(_ findings: DiskProbe.Findings) {
     if let problem = findings.repairedProblem, problem != repairedProblem { plan.log.logRepairedState(problem) }
     repairedProblem = findings.repairedProblem
+    if let error = findings.checkFailure, !hasCheckFailed { plan.log.logFailedCheck(error) }
+    hasCheckFailed = findings.checkFailure != nil
     for folder in findings.setAsideFolders where !own.setAsideFolders.contains(folder) {
       plan.log.error(
         "set-aside",

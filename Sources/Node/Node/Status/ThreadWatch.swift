@@ -6,11 +6,14 @@ internal import Hosting
 /// It watches every thread of the process, unless its name is among the exceptions. A thread that sleeps looks like one
 /// that is stuck, so it is woken, and must then complete a step.
 struct ThreadWatch {
-  /// These wait for other servers, hash passwords, or copy files of any size. Clients are served meanwhile.
-  private static let mayBlock = ["resolver", "post", "access-", "token-keys", "passwords", "journal-folders"]
+  /// These wait for other servers, or hash passwords. Clients are served meanwhile.
+  private static let mayBlock = ["resolver", "post", "access-", "token-keys", "passwords"]
   /// Counted in checks, one a second. Unlike a clock, they stop while the whole process is paused.
   private static let checksUntilWaking = 3
   private static let checksUntilStuck = 10
+  /// The thread that reopens replicas also encodes states of gigabytes, without a step. It can take hours for the files of
+  /// a large log, but each read, write and sync counts as a step.
+  private static let slowThread = (name: "journal-folders", checksUntilStuck: 120)
 
   private var progress: [ObjectIdentifier: (steps: Int, idleChecks: Int)] = [:]
   /// The names of the stuck threads.
@@ -26,7 +29,8 @@ struct ThreadWatch {
       let idleChecks = before[id].map { $0.steps == running.steps ? $0.idleChecks + 1 : 0 } ?? 0
       progress[id] = (running.steps, idleChecks)
       if idleChecks == Self.checksUntilWaking { running.thread.wake() }
-      if idleChecks >= Self.checksUntilStuck { stuck.append(running.name) }
+      let limit = running.name == Self.slowThread.name ? Self.slowThread.checksUntilStuck : Self.checksUntilStuck
+      if idleChecks >= limit { stuck.append(running.name) }
     }
   }
 }
