@@ -488,10 +488,21 @@ def test_a_standalone_node_obeys_the_options_that_have_changed():
         restart(node, *node.options)
         assert settings(node) == alone | {"retention": "2d,1GiB", "max-message": "4KiB", "unstored": "a"}
         restart(node, "--max-message", "8KiB", "--topic-retention", "b=1h")
-        assert settings(node) == alone | {"max-message": "8KiB", "unstored": "a", "topic-retention": "b=1h"}
+        assert settings(node) == alone | {
+            "retention": "2d,1GiB",
+            "max-message": "8KiB",
+            "unstored": "a",
+            "topic-retention": "b=1h",
+        }
         node.publish("large", "x" * 8000)
         apply(node, {})
         assert settings(node) == alone
+
+
+def test_removing_an_option_brings_back_a_default_that_deletes_nothing():
+    with Node("--shards", "1", "--retention", "1h,1GiB", "--max-message", "2KiB") as node:
+        restart(node)
+        assert settings(node) == DEFAULTS | {"replicas": "1"}
 
 
 def test_removing_an_overruled_option_keeps_the_setting():

@@ -31,9 +31,10 @@ struct StoredSettings: Equatable {
       let digest = isGiven ? StableHash.of(text: setting.text(in: configuration.settings)) : 0
       let earlier = exchange(&options[index], with: digest)
       guard earlier != digest else { continue }
-      // Only `none` removes rules, because a forgotten option would delete what they keep. The brokers of a cluster
-      // need no options, so there a missing one means nothing.
-      let canBeRemoved = setting != .topicRetention && !configuration.isClustered
+      // A forgotten option must not delete what it has kept. The brokers of a cluster need no options, so there a
+      // missing one means nothing.
+      let canBeRemoved =
+        !configuration.isClustered && !Self.mayDelete(setting, of: configuration.settings, replacing: old)
       let wasInForce = earlier == StableHash.of(text: setting.text(in: old))
       if isGiven || (canBeRemoved && wasInForce) { setting.copy(from: configuration.settings, to: &settings) }
     }
@@ -43,6 +44,12 @@ struct StoredSettings: Equatable {
       settings.replicas = configuration.settings.replicas
     }
     if settings != old { settings.version += 1 }
+  }
+
+  private static func mayDelete(_ setting: Setting, of new: ClusterSettings, replacing old: ClusterSettings) -> Bool {
+    guard setting == .retention else { return setting == .topicRetention }
+    let (forever, new, old) = (ClusterSettings.Limits.forever, new.retention, old.retention)
+    return (new.age ?? forever) < (old.age ?? forever) || (new.bytes ?? .max) < (old.bytes ?? .max)
   }
 }
 
