@@ -255,6 +255,7 @@ final class Eraser {
     if current.purpose == .erasing { pace.bytes += entries.bytes.count }
     var new = replacement.take()
     let (state, snapshot) = (store.state, store.snapshots.olderOffset)
+    current.survey.note(state.expiry.rules)
     entries.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) {
         // An opening replays the entries after the older snapshot.
@@ -272,7 +273,9 @@ final class Eraser {
       return
     }
     // The rules can have changed meanwhile.
-    if state.expiry.rules.hasSameLimits(as: surveyedRules), current.last <= snapshot {
+    if current.survey.isValid(under: state.expiry.rules), state.expiry.rules.hasSameLimits(as: surveyedRules),
+      current.last <= snapshot
+    {
       surveys[current.first] = current.survey
     }
     erasedFrom = current.purpose == .erasing ? current.first : nil

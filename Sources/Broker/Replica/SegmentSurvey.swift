@@ -9,6 +9,14 @@ struct SegmentSurvey {
   private var fixedBytes = 0
   private var previous: (rule: Int?, term: UInt64?) = (nil, nil)
 
+  /// The rules are named by their order, so all entries must have been added under the same ones.
+  private var versions: Set<UInt64> = []
+
+  /// Call this before each run of entries.
+  mutating func note(_ rules: RetentionRules) { versions.insert(rules.version) }
+
+  func isValid(under rules: RetentionRules) -> Bool { versions == [rules.version] }
+
   /// Pass all entries in order. Returns whether the entry must be kept.
   mutating func add(_ entry: RecordView, _ state: ShardState) -> Bool {
     let isNeeded = state.needsOnDisk(entry)
