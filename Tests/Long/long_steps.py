@@ -98,6 +98,12 @@ CHECKS = {
         nightly="40",
         gate="2 --seed 4",
     ),
+    "rules": Step(
+        "changes the retention rules as fast as it can, on a large log with slow syncs",
+        "Tests/Long/check_rules.py",
+        nightly="300 300",
+        gate="30 30",
+    ),
     "postgres": Step(
         "compares pages with their database, after failovers, recoveries, dumps and refused rows",
         "Tests/Long/check_postgres.py",
