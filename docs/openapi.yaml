@@ -502,8 +502,8 @@ paths:
       summary: Remove one message
       description: "It needs the permission `manage`. Unless the topic is closed, an event of type `tidings.removed` follows, with the position in its property `removed`."
       parameters:
-        - {name: topic, in: query, required: true, schema: {$ref: "#/components/schemas/Topic"}, example: orders/42}
-        - {name: position, in: query, required: true, description: The position of the message., schema: {$ref: "#/components/schemas/Position"}, example: "0.17"}
+        - {name: topic, in: query, required: true, description: "It can have wildcards only with `position=expired`.", schema: {$ref: "#/components/schemas/Filter"}, example: orders/42}
+        - {name: position, in: query, required: true, description: "The position of the message, or `expired` to erase all expired ones from the disks.", schema: {anyOf: [{$ref: "#/components/schemas/Position"}, {const: expired}]}, example: "0.17"}
       responses:
         "204": {description: "Nobody can read the message any more, over any protocol."}
         "400": {$ref: "#/components/responses/Malformed"}
@@ -2026,6 +2026,7 @@ paths:
       summary: Split shards while the cluster runs
       description: "Stores a plan. It needs `to` or `topics`, so a repeated request changes nothing."
       parameters:
+        - {name: confirm, in: query, description: "Without it, a split that deletes messages gets `412`.", schema: {type: boolean, default: false}}
         - {name: dryRun, in: query, description: Only show what would change., schema: {type: boolean, default: false}}
         - {name: version, in: query, description: "The request gets `409` unless this is the current version.", schema: {type: integer, minimum: 1}}
       requestBody:
@@ -2048,7 +2049,7 @@ paths:
             application/json:
               schema:
                 type: object
-                required: [version, applied, count, planned, splits, order]
+                required: [version, applied, count, planned, splits, order, deletes]
                 additionalProperties: false
                 properties:
                   version: {type: integer, description: The version of the settings after the request.}
@@ -2057,11 +2058,13 @@ paths:
                   planned: {type: integer}
                   splits: {type: array, items: {$ref: "#/components/schemas/ShardOrigin"}}
                   order: {type: array, items: {type: string}, description: Which order is given up.}
+                  deletes: {type: integer, minimum: 0, description: How many messages exceed the sizes of their new shards.}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "409": {$ref: "#/components/responses/Conflict"}
+        "412": {$ref: "#/components/responses/PreconditionFailed"}
         "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
@@ -2649,7 +2652,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
-          example: {type: about:blank, title: Insufficient Storage, status: 507, detail: "The disk is full. Nothing was stored. Publishing resumes automatically when there is free space."}
+          example: {type: about:blank, title: Insufficient Storage, status: 507, detail: "The disk is full, or has no free inodes; 'tidings status' says which. Nothing was stored. Publishing resumes automatically when there is free space."}
   schemas:
     Revocation:
       type: object

@@ -313,6 +313,16 @@ struct BrokerScenarios {
     }
   }
 
+  @Test(
+    "A message that is published after the machines have slept lives for its whole retention",
+    arguments: [(MachineSleep(), 3), (MachineSleep(restartsBrokers: true), 1), (MachineSleep(isReported: true), 1)])
+  func sleptMachines(sleep: MachineSleep, brokers: Int) {
+    scenario(with: { plan in
+      if brokers == 1 { plan.makeStandalone() }
+      (plan.shards, plan.eventLoops, plan.sleep) = (1, 1, sleep)
+    }) { _ in }
+  }
+
   @Test("A standalone node ignores a wrong clock for some seconds, and adopts one that stays changed after a minute")
   func standaloneClock() {
     scenario(with: { $0.makeStandalone() }) { cluster in

@@ -30,6 +30,46 @@ struct RemovalScenarios {
     }
   }
 
+  @Test("What has expired, or is still served as a current value, can be erased from the disk")
+  func expired() {
+    scenario(with: { plan in
+      plan.makeStandalone()
+      (plan.shards, plan.sizes.eraseAfter) = (1, .seconds(1))
+    }) { cluster in
+      func isOnDisk(_ text: String) -> Bool {
+        cluster.brokers[0].disk.folder(at: SimulationPlan.dataPath + "/shards/0")?.files.contains {
+          String(decoding: $0.file.writtenBytes, as: UTF8.self).contains(text)
+        } == true
+      }
+      try cluster.require(200, "POST", "/v1/settings", body: #"{"topic-retention":"b/+/#=1s"}"#)
+      let ways: [(topic: String, method: String, headers: [String], target: String?, status: Int)] = [
+        ("b/message", "POST", [], nil, 204), ("b/value", "PUT", [], nil, 204),
+        ("h/room", "POST", ["Tidings-TTL: 1s"], nil, 204),
+        ("b/topic", "POST", [], "/v1/streams/b/topic", 404),
+        ("b/ann/1", "POST", [], "/v1/history?topic=b/ann/%23&position=expired", 204),
+      ]
+      // With these around it, cleaning the file does not pay.
+      let kept = String(repeating: "k", count: 3000)
+      for way in ways {
+        try cluster.require(200, "POST", "/v1/topics/h/room", body: kept)
+        let answer = try cluster.require(
+          200, way.method, "/v1/topics/\(way.topic)", headers: way.headers, body: "a secret")
+        let position = try #require(ReceivedJSON.members(of: answer)["position"])
+        try cluster.require(200, "POST", "/v1/topics/h/room", body: kept)
+        try cluster.wait(.seconds(4))
+        #expect(isOnDisk("a secret"), "\(way.topic)")
+        try cluster.require(404, "DELETE", "/v1/history?topic=h/other&position=\(position)")
+        try cluster.require(way.status, "DELETE", way.target ?? "/v1/history?topic=\(way.topic)&position=\(position)")
+        try cluster.retry(until: "\(way.topic) is erased") {
+          try cluster.wait(.seconds(3))
+          return !isOnDisk("a secret")
+        }
+      }
+      let history = try cluster.require(200, "GET", "/v1/history?topic=h/room")
+      #expect(try SimulatedCluster.list("events", in: history.text).count { $0["data"] == kept } == 2 * ways.count)
+    }
+  }
+
   @Test("Removals hold while a leader is killed, a shard is split, and clients fill the memory of nodes")
   func removalsAmongFaults() {
     let report = scenario(with: {

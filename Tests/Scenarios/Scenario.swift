@@ -136,7 +136,7 @@ extension SimulatedCluster {
   func split(topics filter: String) throws { try split(#"{"topics":"\#(filter)"}"#) }
 
   private func split(_ body: String) throws {
-    let plan = try ReceivedJSON.members(of: require(200, "POST", SimulatedSplitter.path, body: body))
+    let plan = try ReceivedJSON.members(of: require(200, "POST", SimulatedSplitter.path + "?confirm=true", body: body))
     ledger.promisedShards = try #require(Int(plan["planned"] ?? ""))
     try waitForSplits(within: .seconds(30))
   }

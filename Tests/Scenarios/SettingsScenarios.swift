@@ -59,6 +59,34 @@ struct SettingsScenarios {
     }
   }
 
+  @Test("Rules that change while slow jobs count the log delete nothing that they all keep")
+  func quickChanges() {
+    let report = scenario(with: { plan in
+      plan.shortenRetention(to: "1h")
+      (plan.shards, plan.eventLoops, plan.sizes.tail) = (1, 1, 1 << 10)
+      (plan.hasSlowJobs, plan.editsRules) = (true, true)
+    }) { try $0.wait(.seconds(40)) }
+    #expect(report.ruleChanges >= 5)
+  }
+
+  @Test("A split that deletes messages needs a confirmation, and the model would notice if it did not say so")
+  func deletingSplit() {
+    scenario(with: { plan in
+      plan.makeStandalone()
+      (plan.shards, plan.sizes.logBytes, plan.payloadBytes, plan.thinkMilliseconds) = (1, 512 << 10, 4000, 50)
+    }) { cluster in
+      try cluster.wait(until: "the log is large") { cluster.ledger.committedCount >= 400 }
+      let (askedAt, map, body) = (cluster.now, cluster.ledger.map, #"{"to":32}"#)
+      #expect(try cluster.require(412, "POST", SimulatedSplitter.path, body: body).text.contains("it deletes "))
+      try cluster.require(200, "POST", SimulatedSplitter.path + "?confirm=true", body: body)
+      #expect(throws: CheckError.self) {
+        try cluster.retentionCheck.requireNoDeletion(by: 2, askedAt: askedAt, in: map, topics: cluster.plan.topics)
+      }
+      try cluster.require(200, "DELETE", SimulatedSplitter.path)
+      try cluster.waitForSplits()
+    }
+  }
+
   @Test("The replicas change from three to five and back")
   func replicas() {
     scenario(with: { $0.brokers = 5 }) { cluster in

@@ -39,6 +39,8 @@ public final class SimulatedCluster {
   var administrator: SimulatedAdministrator?
   let splitter: SimulatedSplitter?
   let upgrader: SimulatedUpgrader
+  private(set) var slowJobs: SlowJobs?
+  private(set) var ruleEditor: SimulatedRuleEditor?
   var retentionCheck = RetentionCheck()
   var publishers: [SimulatedPublisher] = []
   var subscribers: [SimulatedSubscriber] = []
@@ -183,6 +185,7 @@ public final class SimulatedCluster {
     do {
       try script()
       if checkingRecovery { try heal() }
+      if let sleep = plan.sleep { try requireWholeRetention(after: sleep) }
     } catch {
       let text = (error as? CheckError)?.text ?? "\(error)"
       throw Violation(text: ledger.earlierCursors.isEmpty ? text : "\(text) [shards: \(ledger.map.history)]", at: now)
@@ -217,6 +220,10 @@ public final class SimulatedCluster {
     if plan.managesClients { soon(traceEverything) }
     if let administrator { soon { administrator.performNextAction(self) } }
     if let splitter { soon { splitter.performNextAction(self) } }
+    if plan.hasSlowJobs { slowJobs = SlowJobs(seed: plan.seed) }
+    slowJobs?.performNextAction(self)
+    if plan.editsRules { ruleEditor = SimulatedRuleEditor(seed: plan.seed) }
+    ruleEditor?.rest(self)
     if plan.upgrades { after(.seconds(5)) { self.upgrader.performNextAction(self) } }
     if plan.hasPoller { soon { SimulatedPoller().poll(self) } }
     if plan.hasPipeliningProducer { soon { PipeliningProducer().begin(self) } }

@@ -115,6 +115,11 @@ public struct SimulationPlan: Sendable {
   var changesSettings = false
   /// In half of those runs, the retention changes between this and a year.
   static let changingAge = TimeSpan.seconds(8)
+  /// See `SlowJobs` and `SimulatedRuleEditor`.
+  var hasSlowJobs = false
+  var editsRules = false
+  /// How the machines sleep at the end of the run.
+  var sleep: MachineSleep?
   /// How far the system clocks of all brokers are ahead at the start, in milliseconds. They are corrected after 20 s.
   /// Stored messages then have times in the future.
   var clocksStartAhead: Int64 = 0
@@ -142,6 +147,7 @@ public struct SimulationPlan: Sendable {
     }
     // The new feature needs a shard that works, room on its disks, and a log that no backup replaces.
     upgrades = seed % 7 == 3 && !hasOperator && !damagesMajority && retentionAge == nil
+    drawSlowness()
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -156,6 +162,19 @@ public struct SimulationPlan: Sendable {
 
     mutating func callAsFunction<Choice>(_ choices: Choice...) -> Choice { choices[random.below(choices.count)] }
     mutating func one(in count: Int) -> Bool { random.below(count) == 0 }
+  }
+
+  private mutating func drawSlowness() {
+    var draw = Draw(random: SeededGenerator(seed: seed ^ 0x736c_6565_70))
+    // A rule that keeps messages for ever would leave small disks full.
+    editsRules = hasShortRetention && (splits || changesSettings) && diskBytes >= 1 << 30
+    hasSlowJobs = draw.one(in: 2) || editsRules
+    // The check needs shards that work, and whose time was right before.
+    guard draw.one(in: 6), !damagesMajority, diskBytes >= 1 << 30, clocksStartAhead == 0, !faults.contains(.clockJump)
+    else { return }
+    // Its message must not reach the subscribers of the ledger's topics.
+    guard wildcard == "+" else { return }
+    sleep = MachineSleep(isReported: draw.one(in: 3), restartsBrokers: draw.one(in: 2))
   }
 
   private mutating func drawNodes(_ draw: inout Draw) {

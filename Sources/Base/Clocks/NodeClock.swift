@@ -21,6 +21,8 @@ public struct NodeClock: Sendable {
   /// How long a majority must have jumped before its time is adopted. A standalone node is its own majority.
   /// Machines can share a host or an NTP server, so a majority can be wrong too, but rarely for this long.
   public static let jumpDelay = TimeSpan.seconds(60)
+  /// For how long after a suspension `doubtedSince` is set. The shards may have to elect their leaders first.
+  static let doubtAfterSuspension = TimeSpan.seconds(10)
   /// A small difference is corrected by at most one twentieth of the elapsed time.
   static let slewDivisor: Int64 = 20
   /// Differences up to this many milliseconds are ignored, because they come from the network latency between nodes.
@@ -61,6 +63,9 @@ public struct NodeClock: Sendable {
   /// minute, the time is used anyway.
   public private(set) var isUsable = false
   public private(set) var finding = Finding.agrees
+  /// The times since this one may have been far too early, because the machine has slept. Nil if there is no such doubt.
+  public private(set) var doubtedSince: WallTime?
+  private var resumedAt: Instant?
   /// Whether a majority has confirmed the time at least once.
   private var isConfirmed = false
   private var hasHeardPeer = false
@@ -97,7 +102,8 @@ public struct NodeClock: Sendable {
     system: WallTime, at now: Instant, slept: TimeSpan = .zero, peers: [Peer], brokers: Int, isBroker: Bool
   ) {
     let own = NodeClock.offset(of: system, at: now)
-    addSuspendedTime(slept)
+    let before = time(at: now)
+    addSuspendedTime(slept, at: now)
     if isSettled {
       // An edge that reaches no majority would drift away. It follows the time of the brokers that serve it.
       let middle =
@@ -123,14 +129,24 @@ public struct NodeClock: Sendable {
       isUsable = isUsable || isSettled || knowsEnough || now - startedAt >= NodeClock.jumpDelay
     }
     finding = currentFinding(own, peers)
+    updateDoubt(about: before, at: now)
+  }
+
+  /// The sleep of a virtual machine shows only as a jump ahead. NTP makes that jump some time after the machine has
+  /// woken, so the doubt reaches back.
+  private mutating func updateDoubt(about time: WallTime, at now: Instant) {
+    let hasResumed = resumedAt.map { now - $0 < NodeClock.doubtAfterSuspension } == true
+    guard hasResumed || pendingJump.map({ $0.offset > offset }) == true else { return doubtedSince = nil }
+    doubtedSince = doubtedSince ?? WallTime(milliseconds: time.milliseconds - Int64(NodeClock.jumpDelay.milliseconds))
   }
 
   /// Adds the time for which the machine was suspended. This time has passed everywhere, so it needs no majority.
-  private mutating func addSuspendedTime(_ slept: TimeSpan) {
+  private mutating func addSuspendedTime(_ slept: TimeSpan, at now: Instant) {
     let missed = (slept.nanoseconds - self.suspendedTime.nanoseconds) / 1_000_000
     guard missed >= 1000 else { return }
     self.suspendedTime = slept
     offset += missed
+    resumedAt = now
   }
 
   // MARK: - Initial time

@@ -7,6 +7,8 @@ public enum RequiredAccess: Sendable {
   case admin
   /// A client that may subscribe to all of these filters.
   case subscribe([Filter])
+  /// A client that may manage this topic, or all topics of this filter.
+  case manage(Bytes)
   /// A client with the permission `server` that may manage this topic.
   case server(managing: Bytes)
   /// An administrator, or the user whose `Owner` begins this stored name, if it may subscribe to the filters.

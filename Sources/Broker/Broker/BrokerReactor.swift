@@ -56,6 +56,8 @@ public final class BrokerReactor {
   var isClosing = false
   /// Whether entries may get the node's time.
   public var isTimeUsable = false
+  /// See `NodeClock.doubtedSince`.
+  public var timeDoubtedSince: WallTime?
   /// True until all reactors have opened their shards, and the node accepts connections.
   public var isNodeStarting = true
   private var isReachable = true
@@ -298,6 +300,7 @@ public final class BrokerReactor {
       shard.replica.allow(allowance)
       shard.replica.diskSpace = space
       shard.replica.isTimeUsable = isTimeUsable
+      shard.replica.timeDoubtedSince = timeDoubtedSince
       shard.replica.isReachable = isReachable && !isNodeStarting
       shard.replica.fitterBrokers = fitterBrokers
       shard.countDiskWait(elapsed)
@@ -414,13 +417,15 @@ public final class BrokerReactor {
   }
 
   private func submitReads(of shard: HostedShard) {
-    let post = postToSelf
+    let (post, observer) = (postToSelf, settings.observer)
     let id = shard.id
     let (directory, wanted) = (shard.directory, shard.wantedReads)
     for read in shard.reads {
       store.readers.perform(for: read.purpose) { isAwaited in
         let isWanted = wanted.remove(read.ticket) && isAwaited
-        post(.readCompleted(id, directory, read.ticket, isWanted ? directory.perform(read.plan) : nil))
+        let result = isWanted ? directory.perform(read.plan) : nil
+        let report: @Sendable () -> Void = { post(.readCompleted(id, directory, read.ticket, result)) }
+        if let observer { observer.finishedRead(of: id, report: report) } else { report() }
       }
     }
     shard.readsInProgress += shard.reads.count

@@ -40,4 +40,6 @@ package protocol BrokerObserver: AnyObject, Sendable {
   func started(_ broker: BrokerReactor)
   func received(_ request: ShardRequest, for shard: ShardID)
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed: Offset)
+  /// A reading thread has its result. The observer must call `report`, and can make the read slow by doing so later.
+  func finishedRead(of shard: ShardID, report: @escaping @Sendable () -> Void)
 }

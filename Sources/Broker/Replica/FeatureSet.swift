@@ -37,8 +37,11 @@ final class FeatureSet {
     graces = role.settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
     later = role.settings.features.filter { $0.level > .first }.map { ($0.tag, $0.level) }
     needsTick = all.map { _ in true }
+    let reserved: [FeatureTag] = [
+      .keys, .attachment, SettingsRequest.feature, ProofRequest.feature, ErasureRequest.feature,
+    ]
     precondition(
-      Set(all.map(\.tag) + [.keys, .attachment, SettingsRequest.feature, ProofRequest.feature]).count == all.count + 4,
+      Set(all.map(\.tag) + reserved).count == all.count + reserved.count,
       "two features have the same tag")
   }
 

@@ -24,6 +24,7 @@ final class ReplicaRole {
   var isServing = false
   var isReachable = true
   var isTimeUsable = false
+  var timeDoubtedSince: WallTime?
   /// The time of the current event.
   var now: Instant
   /// The time in this shard, which stamps entries and decides when data expires.

@@ -6,16 +6,19 @@ internal import ShardAPI
 
 /// What a leader does for the retention: proposes rules and expiry, and counts the log for them. See `Expiry`.
 final class RetentionController {
-  /// A count of what other rules would delete, for an operator.
+  /// A count of what other settings would delete, for an operator.
   private final class Preview {
-    let rules: RetentionRules
+    let settings: ClusterSettings
+    /// The last split that it has seen. After another one, the shard has other messages.
+    let sharedUpTo: Offset
     var result: Result<UInt64, ShardError>?
     var askedAt: Instant
     /// Gets nil if the count is not done, so that the request does not time out.
     var answer: ((Result<UInt64, ShardError>?) -> Void)?
 
-    init(_ rules: RetentionRules, at now: Instant) {
-      self.rules = rules
+    init(_ settings: ClusterSettings, sharedUpTo: Offset, at now: Instant) {
+      self.settings = settings
+      self.sharedUpTo = sharedUpTo
       askedAt = now
     }
   }
@@ -65,7 +68,7 @@ final class RetentionController {
     count(census, while: { [store] in census.isAwaited(by: store.state.expiry) }) { [unowned self] result in
       isCounting = false
       guard case .success(let census) = result else { return countsAt = role.now + .seconds(1) }
-      counted = (census, sharedUpTo)
+      counted = (census.finished(at: role.time), sharedUpTo)
     }
   }
 
@@ -77,6 +80,7 @@ final class RetentionController {
   func proposeDueCommand() {
     writer.use(store.rules)
     guard !isProposing else { return }
+    if let command = doubtCommand { return propose(command) }
     let (wanted, current) = (store.rules, store.state.expiry.rules)
     let isOutdated = wanted.version >= max(1, current.version) && !wanted.hasSameLimits(as: current)
     // A command takes an offset, which users see as a hole between the positions of their messages. So a shard with
@@ -94,6 +98,13 @@ final class RetentionController {
     }
   }
 
+  /// Tells the state whether the node doubts its time, if it does not know.
+  private var doubtCommand: ShardCommand? {
+    let isOpen = store.state.expiry.doubts.isOpen
+    guard let since = role.timeDoubtedSince else { return isOpen ? .trustTime : nil }
+    return isOpen || features.host.refusal(below: .second) != nil ? nil : .doubtTime(since: since)
+  }
+
   private func removeValidCensus() -> Census? {
     guard let (census, sharedUpTo) = counted.take() else { return nil }
     return sharedUpTo == store.state.visibility.sharedUpTo && census.isAwaited(by: store.state.expiry) ? census : nil
@@ -106,14 +117,14 @@ final class RetentionController {
   }
 
   /// Reads the census's topics page by page, in the turns of the node's own work.
-  private func count(
-    _ census: Census, after position: Offset? = nil, while isWanted: @escaping () -> Bool,
-    then: @escaping (Result<Census, ShardError>) -> Void
+  private func count<Count: LogCount>(
+    _ census: Count, after position: Offset? = nil, while isWanted: @escaping () -> Bool,
+    then: @escaping (Result<Count, ShardError>) -> Void
   ) {
     let start = position ?? Offset(census.range.lowerBound.value - 1)
     guard role.isServing, isWanted() else { return then(.failure(.electing)) }
     let filters = census.filters
-    guard start < census.range.upperBound, filters != [] else { return then(.success(census.finished(at: role.time))) }
+    guard start < census.range.upperBound, filters != [] else { return then(.success(census)) }
     let request = ReadRequest(
       filters: filters ?? [], start: .after(start), maximumBytes: Self.countedBytesPerPage, known: Offset(.max))
     var scan = LogScan(
@@ -136,32 +147,28 @@ final class RetentionController {
 
   // MARK: Previews
 
-  /// Counts the messages that these settings would delete now, in the way in which they would be deleted.
+  /// Counts the messages that these settings and their planned splits would delete now.
   func preview(_ settings: ClusterSettings, then answer: @escaping (Result<UInt64, ShardError>?) -> Void) {
-    let rules = RetentionRules(settings, for: store.shard, in: store.map)
-    guard rules.mayKeepLess(than: store.rules) else { return answer(.success(0)) }
-    if let running = previews.first(where: { $0.rules == rules }) {
+    let sharedUpTo = store.state.visibility.sharedUpTo
+    if let running = previews.first(where: { $0.settings == settings && $0.sharedUpTo == sharedUpTo }) {
       running.answer.take()?(nil)
       (running.answer, running.askedAt) = (answer, role.now)
       return
     }
-    // The rules of the last change are not in force yet.
-    guard !store.state.expiry.isChanging else { return answer(.failure(.electing)) }
+    let deletions = DeletionPreview(
+      of: settings, replacing: store.rules, in: ShardHalf(store.shard, in: store.map), store.state,
+      logBytes: store.log.retainedBytes, at: role.time)
+    guard let deletions else { return answer(.failure(.electing)) }
+    guard deletions.needsMessages else { return answer(.success(deletions.deletedMessages(at: role.time))) }
     guard previews.count < Self.mostPreviews else { return answer(.failure(.overloaded)) }
-    var expiry = store.state.expiry
-    expiry.use(rules, after: store.committed, at: role.time)
-    guard let census = Census(for: expiry) else {
-      return answer(.success(expiry.expire(at: role.time, store.committed)))
-    }
-    let preview = Preview(rules, at: role.now)
+    let preview = Preview(settings, sharedUpTo: sharedUpTo, at: role.now)
     preview.answer = answer
     previews.append(preview)
-    count(census, while: { [unowned self] in previews.contains { $0 === preview } }) {
-      [unowned self] result in
-      preview.result = result.map { census in
-        expiry.apply(census, at: store.committed)
-        return census.expiredMessages + expiry.expire(at: role.time, store.committed)
-      }
+    let isWanted = { [unowned self] in
+      sharedUpTo == store.state.visibility.sharedUpTo && previews.contains { $0 === preview }
+    }
+    count(deletions, while: isWanted) { [unowned self] result in
+      preview.result = result.map { $0.deletedMessages(at: role.time) }
       tickPreviews()
     }
   }

@@ -4,7 +4,7 @@ public import ShardAPI
 /// A request about the settings of the cluster, for the leader of a shard.
 public enum SettingsRequest: FeatureValue {
   case read
-  /// Counts the messages of the shard that these settings would delete.
+  /// Counts the messages of the shard that these settings and their planned splits would delete.
   case preview(ClusterSettings)
   /// Only for `shard`. It has no effect if this version is taken; the answer then has other settings.
   case change(ClusterSettings)

@@ -64,6 +64,12 @@ public final class ShardReplica {
     set { role.isTimeUsable = newValue }
   }
 
+  /// See `NodeClock.doubtedSince`.
+  public var timeDoubtedSince: WallTime? {
+    get { role.timeDoubtedSince }
+    set { role.timeDoubtedSince = newValue }
+  }
+
   /// False while the node accepts no connections yet, or is about to hand over because edges cannot reach it. No edge
   /// and no lease times out then.
   public var isReachable: Bool {

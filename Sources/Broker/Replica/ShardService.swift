@@ -58,6 +58,8 @@ final class ShardService {
     case .feature(let feature) where feature.feature == SettingsRequest.feature:
       cluster.handle(feature, from: requester, into: &output)
     case .feature(let feature) where feature.feature == ProofRequest.feature: proof.handleRequest(from: requester)
+    case .feature(let feature) where feature.feature == ErasureRequest.feature:
+      ErasureService(host: features.host, writer: writer, requester: requester).handle(feature)
     case .feature(let feature): features.host.handle(feature, from: requester)
     // The router has heard of a split that this replica has not received. Without an answer, it soon adopts the map.
     case .awaitsEndOfEpoch: break

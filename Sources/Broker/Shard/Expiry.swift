@@ -60,6 +60,7 @@ public struct Expiry: Equatable, Sendable {
   /// One for each rule.
   private(set) var accounts = [Account()]
   private(set) var formerLosses: [Loss] = []
+  public internal(set) var doubts = DoubtfulTimes()
   /// Whether the starts in `formerLosses` are not in the heads of the topics yet. The rules cannot change meanwhile.
   public private(set) var isChanging = false
   /// Whether a `Sweep` can find topics whose messages have all expired.
@@ -75,7 +76,7 @@ public struct Expiry: Equatable, Sendable {
   public init() {}
 
   public static func == (a: Expiry, b: Expiry) -> Bool {
-    a.rules == b.rules && a.accounts == b.accounts && a.formerLosses == b.formerLosses
+    a.rules == b.rules && a.accounts == b.accounts && a.formerLosses == b.formerLosses && a.doubts == b.doubts
   }
 
   // MARK: Entries
@@ -93,7 +94,8 @@ public struct Expiry: Equatable, Sendable {
   }
 
   private mutating func expire(_ index: Int, at time: WallTime, _ offset: Offset) {
-    guard accounts[index].uncounted == nil, let newest = accounts[index].tally.expire(by: rules.all[index], at: time)
+    guard accounts[index].uncounted == nil,
+      let newest = accounts[index].tally.expire(by: rules.all[index], at: time, doubts)
     else { return }
     let age = time.milliseconds &- newest.lastTime.milliseconds
     if age < rules.all[index].ageMilliseconds { displacement = (age, time) }
@@ -202,6 +204,15 @@ public struct Expiry: Equatable, Sendable {
     for index in accounts.indices {
       uncount(index, upTo: offset)
       accounts[index].uncounted = min(accounts[index].tally.start.next, offset)...offset
+    }
+  }
+
+  /// For the preview of a split. A rule that keeps all of the undivided messages also keeps any part of them.
+  mutating func uncountWhatIsDue(at time: WallTime, upTo offset: Offset) {
+    formerTallies = []
+    for (index, rule) in rules.all.enumerated()
+    where accounts[index].uncounted != nil || isDue(accounts[index], at: time, under: rule) {
+      uncount(index, upTo: offset)
     }
   }
 
@@ -317,9 +328,17 @@ public struct Expiry: Equatable, Sendable {
   /// Whether something would expire at this time under these rules.
   public func isDue(at time: WallTime, under other: RetentionRules) -> Bool {
     zip(other.all, accounts).contains { rule, account in
-      account.uncounted == nil
-        && (account.tally.exceeds(rule.bytes) || account.tally.end(at: rule.ageMilliseconds).map { $0 <= time } == true)
+      account.uncounted == nil && isDue(account, at: time, under: rule)
     }
+  }
+
+  private func isDue(_ account: Account, at time: WallTime, under rule: RetentionRules.Rule) -> Bool {
+    account.tally.exceeds(rule.bytes) || account.tally.end(at: rule.ageMilliseconds, doubts).map { $0 <= time } == true
+  }
+
+  /// Whether messages of these topics may have expired at this offset, or after it.
+  public func mayHaveExpired(_ filter: Filter, from offset: Offset) -> Bool {
+    losses.contains { $0.last >= offset && $0.topics.overlaps(filter) }
   }
 }
 
@@ -351,6 +370,8 @@ extension Expiry: Coded {
     expiry.isChanging = c.flag(isChanging)
     expiry.needsSweep = c.flag(needsSweep)
     expiry.expiredUpTo = c.value(expiredUpTo)
+    let none = DoubtfulTimes()
+    expiry.doubts = c.added(1, doubts.isEmpty ? nil : doubts, blank: none) { $0.coded(by: c) } ?? none
     c.require(expiry.accounts.count == expiry.rules.all.count, .outOfBounds)
     return expiry
   }

@@ -2,7 +2,7 @@ public import Core
 
 /// What some deletions have left in the log.
 public struct DeletedRecords {
-  /// Each names one deleted topic.
+  /// Each names one deleted topic, or topics whose expired messages must go.
   public private(set) var topics: [Filter] = []
   private var ranges: [ClosedRange<Offset>] = []
 
@@ -11,6 +11,8 @@ public struct DeletedRecords {
   init() {}
 
   init(topic: UnsafeRawBufferPointer) { topics = [Filter(Topic(trusting: Bytes(copying: topic)))] }
+
+  init(matching filter: Filter) { topics = [filter] }
 
   init(offsets: ClosedRange<Offset>) { ranges = [offsets] }
 

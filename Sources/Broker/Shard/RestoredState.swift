@@ -17,6 +17,9 @@ package struct RestoredState {
   /// Call this before the first message, so that it counts for its rule and its owner.
   package mutating func use(_ rules: RetentionRules) { state.expiry.use(rules, after: .zero, at: state.time) }
 
+  /// The messages keep their stamps, also those that are too early.
+  package mutating func keepDoubts(of source: ShardState) { state.expiry.doubts = source.expiry.doubts }
+
   /// Readers with an older cursor get a gap, whatever their topics.
   package mutating func loseEverything(upTo last: Offset) {
     state.expiry.restore(Expiry.Loss(topics: RetentionRules.Topics(), last: last, cause: last))

@@ -66,6 +66,18 @@ public struct RetentionRules: Equatable, Sendable {
   public var longestAgeMilliseconds: Int64 { all.reduce(0) { max($0, $1.ageMilliseconds) } }
   public var totalBytes: Int { all.reduce(0) { $0 > .max - $1.bytes ? .max : $0 + $1.bytes } }
 
+  var smallestSize: Int { all.reduce(.max) { min($0, $1.bytes) } }
+
+  var withoutAges: RetentionRules {
+    var rules = self
+    for index in all.indices { rules.all[index].ageMilliseconds = .max }
+    return rules
+  }
+
+  public func isTooOld(_ message: RecordView, at time: WallTime) -> Bool {
+    time.milliseconds &- message.time.milliseconds >= all[index(of: message.topic)].ageMilliseconds
+  }
+
   public func hasSameLimits(as other: RetentionRules) -> Bool { all == other.all }
 
   /// Whether these rules can delete a message that the others keep.

@@ -6,6 +6,7 @@ extension ShardCommand: Coded {
   public static let blanks: [Self] = [
     .forgetTopics(before: .zero), .eraseDeleted(upTo: .zero, bytes: 0), .removeOwned(.blank), .feature(.blank, .blank),
     .limitMemory(.blank), .useSettings(.blank), .split(.blank), .useRules(.blank), .count(.blank), .expire, .recount,
+    .doubtTime(since: .blank), .trustTime, .eraseExpired(.blank),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -22,6 +23,9 @@ extension ShardCommand: Coded {
     case .count(let census): c.kind(8, .count(c.value(census)))
     case .expire: c.kind(9, self)
     case .recount: c.kind(10, self)
+    case .doubtTime(let since): c.kind(11, .doubtTime(since: WallTime(milliseconds: c.number(since.milliseconds))))
+    case .trustTime: c.kind(12, self)
+    case .eraseExpired(let filter): c.kind(13, .eraseExpired(c.value(filter)))
     }
   }
 }
@@ -68,7 +72,7 @@ extension ShardCommand {
         throw ShardStateError(error)
       }
     case .forgetTopics, .eraseDeleted, .removeOwned, .limitMemory, .useSettings, .split, .useRules, .count, .expire,
-      .recount:
+      .recount, .doubtTime, .trustTime, .eraseExpired:
       return self
     }
   }

@@ -26,6 +26,12 @@ public enum ShardCommand: Sendable {
   indirect case count(Census)
   /// Gives some of the topics to a new shard.
   indirect case split(ShardSplit)
+  /// Begins one of the `DoubtfulTimes`. This and the following commands need `FormatLevel.second`.
+  case doubtTime(since: WallTime)
+  /// Ends it, at the time of the entry.
+  case trustTime
+  /// Lets the expired messages of these topics leave the disks like deleted ones.
+  indirect case eraseExpired(Filter)
 
   /// The work of one `forgetTopics` or `eraseDeleted`, as the number of topics that it could examine instead. See
   /// `ShardState.unfinishedCommand` for the rest.

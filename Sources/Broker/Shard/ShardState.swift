@@ -214,6 +214,16 @@ public struct ShardState {
     case .count(let census):
       expiry.apply(census, at: applied.next)
       return .success(())
+    case .doubtTime(let since):
+      expiry.doubts.begin(at: since)
+      return .success(())
+    case .trustTime:
+      expiry.doubts.end(at: time)
+      return .success(())
+    case .eraseExpired(let filter):
+      deletions.add(bytes: 0, after: .zero, at: applied.next, time)
+      recentDeletions.add(DeletedRecords(matching: filter), at: applied.next)
+      return .success(())
     case .split(let split):
       become(split.parent, of: split)
       return .success(())

@@ -53,16 +53,19 @@ public struct Tally: Equatable, Sendable {
   @inline(__always) func exceeds(_ size: Int) -> Bool { bytes >= size && bytes - stretches[0].bytes >= size }
 
   /// When the oldest stretch reaches this age; nil if never.
-  func end(at ageMilliseconds: Int64) -> WallTime? {
-    guard let (end, isNever) = stretches.first?.lastTime.milliseconds.addingReportingOverflow(ageMilliseconds), !isNever
-    else { return nil }
+  func end(at ageMilliseconds: Int64, _ doubts: DoubtfulTimes) -> WallTime? {
+    guard let oldest = stretches.first else { return nil }
+    let (end, isNever) = doubts.latestTime(of: oldest.lastTime).milliseconds.addingReportingOverflow(ageMilliseconds)
+    guard !isNever else { return nil }
     return WallTime(milliseconds: end)
   }
 
   /// Removes what the rule no longer keeps. Returns the newest of these stretches.
-  @discardableResult mutating func expire(by rule: RetentionRules.Rule, at time: WallTime) -> Stretch? {
+  @discardableResult mutating func expire(by rule: RetentionRules.Rule, at time: WallTime, _ doubts: DoubtfulTimes)
+    -> Stretch?
+  {
     var newest: Stretch?
-    while exceeds(rule.bytes) || end(at: rule.ageMilliseconds).map({ $0 <= time }) == true {
+    while exceeds(rule.bytes) || end(at: rule.ageMilliseconds, doubts).map({ $0 <= time }) == true {
       let oldest = stretches.removeFirst()
       bytes -= oldest.bytes
       start = oldest.last

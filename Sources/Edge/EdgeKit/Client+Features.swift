@@ -12,6 +12,7 @@ extension ClientCommands {
     case .admin:
       guard isAdministrator else { throw accessProblem("This requires the permission 'admin'.") }
     case .subscribe(let filters): try requireAccess(to: filters)
+    case .manage(let topics): try requireAccess(toTopic: topics.bytes, for: .manage)
     case .server(let topic):
       guard isServer, allows(.manage, topic) else {
         throw accessProblem("This requires the permissions 'server' and 'manage'.", topic: topic)

@@ -14,7 +14,7 @@ enum SettingsCommand {
   /// How often, and how many times, the command looks whether all nodes have a change.
   private static let poll = (interval: TimeSpan.milliseconds(100), count: 100)
   /// To count what a change deletes, the leaders may have to read their logs.
-  private static let longestCount = TimeSpan.seconds(1800)
+  static let longestCount = TimeSpan.seconds(1800)
 
   static var command: Command {
     let options = [

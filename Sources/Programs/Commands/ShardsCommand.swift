@@ -23,7 +23,7 @@ enum ShardsCommand {
         "leading levels that keep one order: with users/+, all of users/ann/# stays together; or 'none'"),
       OptionDescription("topics", "FILTER", "separate these topics from all others, instead of dividing by hash"),
       OptionDescription(switch: "dry-run", "only print what would happen"),
-      OptionDescription(switch: "yes", letter: "y", "do not ask; needs --to or --topics"),
+      OptionDescription(switch: "yes", letter: "y", "do not ask, even if messages are deleted; needs --to or --topics"),
     ]
     return Command(
       "shards", "show and split the shards", about: "Show the shards of the cluster, and split them while it runs.",
@@ -33,7 +33,8 @@ enum ShardsCommand {
         Action("cancel") { arguments, _ in try cancel(arguments) },
       ],
       notes: [
-        "Each topic keeps its messages and its order, and cursors stay valid. Only a restore merges shards again.",
+        "Each topic keeps its order, and cursors stay valid. Only a restore merges shards again.",
+        "The shards divide the sizes of the retention. If that deletes messages, the command says how many.",
         "The cluster finishes a split even if you interrupt the command. With --to or --topics, a repeated command only waits for that.",
         "'cancel' takes back the splits that have not begun.",
       ],
@@ -64,7 +65,8 @@ enum ShardsCommand {
   private static func split(_ arguments: Arguments) throws -> Int32 {
     let client = try NodeConnection.client(arguments)
     let body = try request(arguments, client)
-    var response = try client.send(.post, path, [("dryRun", "true")], json: body)
+    let counting = try NodeConnection(arguments).makeClient(timeout: SettingsCommand.longestCount)
+    var response = try counting.send(.post, path, [("dryRun", "true")], json: body)
     let preview = try response.document()
     let splits = preview["splits"]?.array ?? []
     let planned = preview["planned"]?.integer ?? 0
@@ -72,18 +74,28 @@ enum ShardsCommand {
       Console.print("shard \(ValueText.plain(shard["id"])): \(origin(of: shard))\n")
     }
     for sentence in preview["order"]?.array ?? [] { Console.printNotice(ValueText.plain(sentence)) }
+    let deleted = preview["deletes"]?.integer ?? 0
+    if deleted > 0 {
+      Console.show(
+        warning:
+          "this deletes \(ValueText.counted(deleted, "message")), because each shard gets only a part of each size",
+        hint: "to keep them, first raise the sizes of the retention with 'tidings settings'")
+    }
     guard !arguments.has("dry-run") else {
       return Output.done("nothing was changed, because this is a dry run", arguments, json: response.body)
     }
     if !splits.isEmpty {
-      guard arguments.has("yes") || (Console.isInteractive && Console.confirm("Split? Only a restore can undo this."))
+      let question =
+        deleted > 0 ? "Split, and delete the messages? You cannot undo this." : "Split? Only a restore can undo this."
+      guard arguments.has("yes") || (Console.isInteractive && Console.confirm(question))
       else {
         let goal = (arguments.text("to") ?? arguments.text("topics")) == nil ? "--to \(planned) " : ""
         Console.show(problem: "nothing was changed", hint: "accept this with \(goal)--yes")
         return ExitCode.failed
       }
       // The version makes sure that the plan is the one that was shown.
-      response = try client.send(.post, path, [("version", "\(preview["version"]?.integer ?? 0)")], json: body)
+      let version = preview["version"]?.integer ?? 0
+      response = try counting.send(.post, path, [("version", "\(version)"), ("confirm", "\(deleted > 0)")], json: body)
     }
     let count = try awaitSplits(of: response, client)
     guard count >= planned else {

@@ -41,6 +41,13 @@ extension TopicsCommand {
     }
     var count = 0
     for topic in topics { if try deletion.delete(topic) { count += 1 } }
+    for filter in filters {
+      do throws(ClientError) { try deletion.eraseExpired(matching: filter) } catch {
+        // The user may manage only some of the topics, or the upgrade from 0.3.0 is not finished.
+        guard case .rejected(let problem) = error, [400, 401, 403].contains(problem.status) else { throw error }
+        Console.show(warning: "expired messages of \(filter) can stay on the disks: \(error)".printable(), hint: "")
+      }
+    }
     return Output.done("\(ValueText.counted(count, "topic")) deleted", arguments) { $0.member("deleted", count) }
   }
 }

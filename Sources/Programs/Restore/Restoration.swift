@@ -26,6 +26,8 @@ public final class Restoration {
   var map: OffsetMap
   /// With other shards: an offset above all old ones, and before everything new. A cursor there gets a gap.
   let base: Offset
+  /// Set by `countDeletions`.
+  private var deletions: (preview: DeletionPreview, oldRules: RetentionRules, time: WallTime)?
 
   /// `sources` are all shards of the backup, in order.
   public init(
@@ -54,6 +56,8 @@ public final class Restoration {
       .newestWill(sources.map { $0.state.tables[SessionTable.self].newestWill }.max() ?? 0), to: SessionTable.self)
     targets = newShards.all.map { [newShards, keepsPositions] shard in
       var target = empty
+      // All shards of a cluster have had the same clocks.
+      target.keepDoubts(of: sources[keepsPositions ? shard.index : 0].state)
       if !settings.rules.isEmpty || !keepsPositions { target.use(RetentionRules(settings, for: shard, in: newShards)) }
       return target
     }
@@ -99,8 +103,15 @@ public final class Restoration {
     return targets.reduce(0) { $0 + $1.state.messages }
   }
 
-  /// How many of the written messages exceed the sizes of their new shards.
-  public var displacedMessages: UInt64 { targets.reduce(0) { $0 + $1.state.expiry.expiredMessages } }
+  /// Call this before `write`, to get `deletedMessages`.
+  public func countDeletions(by new: ClusterSettings, replacing old: ClusterSettings, at time: WallTime) {
+    guard !keepsPositions || new.rules != old.rules else { return }
+    let oldRules = RetentionRules(old, for: ShardID(0), in: ShardMap(1))
+    deletions = (DeletionPreview(of: new, restoringInto: newShards, at: time), oldRules, time)
+  }
+
+  /// How many of the written messages the new shards and rules do not keep, although the old ones would.
+  public var deletedMessages: UInt64 { deletions.map { $0.preview.deletedMessages(at: $0.time) } ?? 0 }
 
   private func shard(of topic: UnsafeRawBufferPointer, in source: ShardBackup) -> Int {
     keepsPositions ? source.id.index : newShards.shard(of: topic).index
@@ -181,6 +192,9 @@ public final class Restoration {
       let new = RecordView(trusting: copy.readPointer)
       targets[target].add(new, isCurrentValue: source.state.isCurrentValue(old))
       try logs[target].add(new)
+      if let now = deletions?.time, deletions?.oldRules.isTooOld(new, at: now) == false {
+        deletions?.preview.add(new, now: now)
+      }
       if let record = try source.next() { queue.add(NextMessage(record: record, source: next.source)) }
     }
     return sources.reduce(time) { max($0, $1.state.time) }

@@ -12,34 +12,69 @@ internal import ShardAPI
 /// ```
 ///
 /// The event is a message of its own, because a closed topic takes no more messages and must still allow a removal.
+///
+/// If the read finds nothing, the message may have expired, and the leader of the shard decides. `position=expired`
+/// erases all expired messages of a filter.
 struct Removals {
   let authority: any NodeAuthority
 
   func remove(_ request: Request) throws(Problem) {
     let client = request.client
-    let (topic, position) = try parameters(of: request)
+    let given = try parameters(of: request)
+    if given["position"] == "expired" { return try eraseExpired(given["topic"] ?? "", request) }
+    let (topic, position) = try request.message(topic: given["topic"], position: given["position"])
     try client.requireAccess(toTopic: topic.bytes.bytes, for: .manage)
-    let found = request.onSuccess { (record: Bytes) throws(Problem) in
-      let (removal, closesTopic) = record.withRecord {
-        (MessageRemoval(offset: $0.offset, previous: $0.previous), $0.flags.contains(.close))
-      }
-      guard let removal, !closesTopic else {
+    let proceed = request.onSuccess { (answer: ErasureAnswer) throws(Problem) in
+      try follow(answer, at: position, on: topic.bytes, request)
+    }
+    // The client learns nothing of the message, so it need not be allowed to read it.
+    authority.readMessage(at: position, of: topic, for: client) { result in
+      let shard = request.edge.shard(of: topic.bytes)
+      guard case .failure(let problem) = result, problem.kind == .notFound,
+        request.edge.shardMap.holds(position, in: shard)
+      else { return proceed(result.map { record in record.withRecord { ErasureAnswer(removing: $0) } }) }
+      let question = FeatureRequest(ErasureRequest.message(topic, position.offset), .forClient)
+      client.ask(shard, .feature(question), explaining: Self.explain, then: proceed)
+    }
+  }
+
+  /// Keeps the status of 0.3.0 until the upgrade is finished. A release without `FormatLevel.first` can delete this.
+  private static func explain(_ error: ShardError) -> Problem {
+    guard case .invalid(let reason) = error else { return Problem(error) }
+    return Problem(
+      .notFound, "This topic has no message at this position. An expired one cannot be erased yet: \(reason).")
+  }
+
+  private func follow(_ answer: ErasureAnswer, at position: Position, on topic: Bytes, _ request: Request)
+    throws(Problem)
+  {
+    switch answer {
+    case .nothing: throw Problem(.notFound, "This topic has no message at this position. It may have been removed.")
+    case .accepted: request.respond(.noContent)
+    case .needsRemoval(let previous, let closesTopic):
+      guard let removal = MessageRemoval(offset: position.offset, previous: previous), !closesTopic else {
         throw Problem(
           .conflict, "This message has closed its topic, and tells readers so. Delete the whole topic instead.")
       }
-      try write(removal, at: position, on: topic.bytes, request)
+      try write(removal, at: position, on: topic, request)
     }
-    // The client learns nothing of the message, so it need not be allowed to read it.
-    authority.readMessage(at: position, of: topic, for: client, then: found)
   }
 
-  private func parameters(of request: Request) throws(Problem) -> (Topic, Position) {
+  private func eraseExpired(_ text: String, _ request: Request) throws(Problem) {
+    let filter: Filter
+    do { filter = try Filter(text) } catch { throw Problem(.badRequest, "Invalid topic filter: \(error).") }
+    let question = FeatureRequest(ErasureRequest.expired(filter), .forClient)
+    let done = request.onSuccess { (_: [ErasureAnswer]) in request.respond(.noContent) }
+    request.client.gather(from: { $0.shards(of: filter) }, asking: { _ in .feature(question) }, then: done)
+  }
+
+  private func parameters(of request: Request) throws(Problem) -> [String: String] {
     var given: [String: String] = [:]
     try request.parameters { name, value throws(Problem) in
       given[name] = value
       guard name == "topic" || name == "position" else { throw Problem(unknownParameter: name) }
     }
-    return try request.message(topic: given["topic"], position: given["position"])
+    return given
   }
 
   private func write(_ removal: MessageRemoval, at position: Position, on topic: Bytes, _ request: Request)

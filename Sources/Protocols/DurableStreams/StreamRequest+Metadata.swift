@@ -53,7 +53,8 @@ extension StreamRequest {
   /// forced.
   func delete(isForced: Bool) {
     findStatusAsNode(of: topic) { [unowned self] status in
-      guard let status else { return respond(Problem(StreamRefusal.notFound)) }
+      // The protocol demands 404 for a stream that has expired, but its messages can still be on the disks.
+      guard let status else { return eraseExpired { [unowned self] in respond(Problem(StreamRefusal.notFound)) } }
       // Before the write, because a client that disconnects never sees the outcome.
       client.recordCommand("delete topic \(topic.text)")
       if status.isDeleted { return isForced ? freeName() : respondToDeleted(status) }

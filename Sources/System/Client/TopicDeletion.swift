@@ -38,6 +38,11 @@ public struct TopicDeletion {
     return (messages, bytes)
   }
 
+  /// Lets the brokers erase the expired messages that match, also of topics that they no longer list.
+  public func eraseExpired(matching filter: String) throws(ClientError) {
+    _ = try client.send(.delete, "/v1/history", [("topic", filter), ("position", "expired")])
+  }
+
   /// Deletes one topic. Returns false if there was nothing to delete.
   public func delete(_ topic: String) throws(ClientError) -> Bool {
     let response = try client.perform(ClientRequest(.delete, RequestTarget.topicPath(topic, under: "/v1/streams/")))

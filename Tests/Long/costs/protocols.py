@@ -86,7 +86,7 @@ HTTP = {
     ),
     "GET /v1/streams/": ({"path": STORED, "offset": "-1"}, {"live": OneOf(["sse", "long-poll"])}),
     "DELETE /v1/streams/": ({"path": TOPIC}, {}),
-    "DELETE /v1/history": ({"topic": STORED, "position": OneOf(["0.7", "0.45010"])}, {}),
+    "DELETE /v1/history": ({"topic": STORED, "position": OneOf(["0.7", "0.45010", "expired"])}, {}),
     "GET /": ({"path": OneOf(["readyz/cluster", "tidings.js", "v1/access", "metrics"])}, {}),
     # No role may do these, but each can ask.
     "POST /v1/revocations": ({"json": {"user": "ann", "topic": TOPIC}}, {}),

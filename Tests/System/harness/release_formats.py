@@ -9,7 +9,7 @@ import struct
 from .node import ROOT
 
 # The tags of features that have only requests.
-WITHOUT_TABLE = {0, 5, 22, 25, 30, 251, 254, 255}
+WITHOUT_TABLE = {0, 5, 22, 25, 30, 251, 252, 254, 255}
 
 # `UpkeepProgress` follows the mark in its file.
 AFTER_MARK = 80
@@ -23,6 +23,10 @@ EXCUSED = {
         "snapshots follow at once; the samples of coded types have its bytes",
     ),
     **dict.fromkeys(["file TIDEDIVG", "file TIDEDOUB"], "only a broken replica has it"),
+    **dict.fromkeys(
+        ["command doubtTime", "command trustTime"],
+        "it needs a clock that jumps; the samples of coded types have its bytes",
+    ),
     "snapshot item incomplete": "it needs a crash in the middle of one write",
     "snapshot item gapMarks": "it needs a database that loses rows; the samples of snapshots have its bytes",
     "snapshot item forgotten": "it needs an edge that has published for ten minutes",

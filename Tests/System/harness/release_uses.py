@@ -217,6 +217,7 @@ class Brief(Use):
         cursor = self.publish("seen")["cursor"]
         self.node.publish(self.topic, "value", method="PUT")
         until(lambda: not read(self.node, self.topic), PATIENCE, "the messages to expire")
+        self.node.call("DELETE", f"/v1/history?topic={self.topic}&position=expired")
         return cursor
 
     def verify(self, cursor):

@@ -173,7 +173,7 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
         succeed("backup", tmp_path / "backup", "--url", node.url)
     for source, shards in [("backup", 1), ("backup", 2), ("directory", 1)]:
         data = tmp_path / f"{source}-{shards}"
-        succeed("restore", "--data", data, "--shards", shards, tmp_path / source)
+        succeed("restore", "--data", data, "--shards", shards, "--yes", tmp_path / source)
         with Node(data=str(data)) as node:
             assert all(node.get(f"/v1/topics/{topic}")[2].decode() == value for topic, value in values.items())
             assert read(node, "values/#") == []

@@ -85,6 +85,7 @@ ACTIONS = {
     "delete-stream": ("DELETE", "/v1/streams/{topic}/stream", {}),
     "delete-topic": ("DELETE", "/v1/streams/{topic}?force=true", {}),
     "remove": ("DELETE", "/v1/history?topic={topic}&position={position}", {}),
+    "erase-expired": ("DELETE", "/v1/history?topic={topic}/%23&position=expired", {}),
 }
 
 

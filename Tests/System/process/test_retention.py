@@ -7,6 +7,7 @@ import threading
 import pytest
 
 from harness.access import create_token
+from harness.clock import SkippingClock
 from harness.cluster import Cluster, is_balanced
 from harness.node import Node, until
 from harness.splitting import set_rules, split
@@ -377,6 +378,21 @@ def test_another_rule_does_not_delete_an_empty_stream():
         node.publish("brief", "x")
         until(lambda: not node.json("/v1/topics?topic=brief")["topics"], 30, "the node to forget what has expired")
         assert node.request("HEAD", "/v1/streams/runs/1")[0] == 200
+
+
+def test_deleting_a_forgotten_topic_erases_its_expired_messages(tmp_path):
+    node, clock = Node("--shards", "1", "--topic-retention", "brief/#=1s"), SkippingClock(tmp_path)
+    command = node.command
+    node.command = lambda: [*clock.prefix, *command()]
+    with node:
+        node.publish("kept", "x" * 10_000)
+        node.publish("brief/ann/1", "a secret")
+        until(lambda: not node.json("/v1/topics?topic=brief/%23")["topics"], 30, "the node to forget the topic")
+        succeed("topics", "delete", "brief/ann/#", "--url", node.url)
+        # So small a deletion waits for an hour.
+        clock.set(2 * 3600)
+        until(lambda: not node.files_with(b"a secret") and not node.files_with(b"brief/ann"), 60, "the erasure")
+        assert len(read(node, "kept")) == 1
 
 
 def test_removed_messages_do_not_displace_others():

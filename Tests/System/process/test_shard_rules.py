@@ -1,15 +1,18 @@
 """Leading levels that choose the shard, the limits of shards, and the cursors of many shards."""
 
 import json
+import os
+import re
+import subprocess
 
 import pytest
 
 from harness.cluster import Cluster
-from harness.node import Node, free_port
+from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.proxies import Nginx
-from harness.splitting import split
+from harness.splitting import SHARDS, set_rules, split
 from harness.sse import SSEStream, offsets_of
-from harness.stored import JSON, by_topic, consume, read, succeed
+from harness.stored import JSON, by_topic, consume, read, run, succeed
 
 
 def publish_all(node, topics):
@@ -56,6 +59,56 @@ def test_a_split_halves_the_size_unless_a_rule_stays_whole():
             for topic in ("whole/1", "half/1"):
                 node.publish(topic, "x" * (1 << 18))
         assert [len(read(node, f"{level}/1")) for level in ("whole", "half")] == [32, 16]
+
+
+@pytest.fixture
+def audited():
+    """A node with 100 messages of one topic, which fill half of their rule."""
+    with Node("--shards", "1", "--topic-retention", "audit/#=forever:2MiB") as node:
+        for _ in range(100):
+            node.publish("audit/1", "x" * 10_000)
+        yield node
+
+
+def announced(output):
+    found = re.search(r"this deletes (\d+) messages", output)
+    return int(found[1]) if found else 0
+
+
+def test_a_split_says_what_it_deletes_and_asks(audited):
+    words = "shards", "split", "--url", audited.url, "--to"
+    assert announced(run(*words, 2, "--dry-run").stderr) == 0
+    assert announced(run(*words, 4, "--together", "audit", "--dry-run").stderr) == 0
+    count = announced(run(*words, 4, "--dry-run").stderr)
+    assert count > 0
+    assert audited.request("POST", SHARDS, '{"to":4}')[0] == 412
+    values = {"PATH": f"{BINARY.parent}:{os.environ['PATH']}", "URLS": audited.url, "COUNT": "4"}
+    chart = subprocess.run(["sh", ROOT / "cluster/chart/scripts/split.sh"], env=values, capture_output=True, text=True)
+    assert (chart.returncode, announced(chart.stdout), audited.json(SHARDS)["planned"]) == (1, count, 1)
+    succeed(*words, 4, "--yes")
+    until(lambda: len(read(audited, "audit/1")) == 100 - count, 90, "the announced messages to go")
+
+
+def test_a_split_needs_no_confirmation_after_its_advice_was_followed(audited):
+    set_rules(audited, "audit/#=forever:8MiB")
+    split(audited, to=4)
+    # The shards have only guessed what they hold, and the preview must not rely on that.
+    lowered = run("settings", "set", "topic-retention", "audit/#=forever:2MiB", "--dry-run", "--url", audited.url)
+    assert announced(lowered.stderr) > 0
+    assert len(read(audited, "audit/1")) == 100
+
+
+@pytest.mark.parametrize("options", [("--shards", 4), ("--topic-retention", "audit/#=1s")])
+def test_a_restore_says_what_it_deletes_and_asks(audited, tmp_path, options):
+    succeed("backup", "--url", audited.url, tmp_path / "backup")
+    set_rules(audited, "audit/#=1s")
+    until(lambda: not read(audited, "audit/1"), 30, "the messages to be a second old")
+    words = "restore", "--data", tmp_path / "data", *options, tmp_path / "backup"
+    refused = run(*words)
+    assert (refused.returncode, "--yes" in refused.stderr, (tmp_path / "data").exists()) == (1, True, False)
+    succeed(*words, "--yes")
+    with Node(data=str(tmp_path / "data")) as node:
+        until(lambda: len(read(node, "audit/1")) == 100 - announced(refused.stderr), 30, "the announced messages to go")
 
 
 def test_a_restore_adds_and_keeps_rules(tmp_path):

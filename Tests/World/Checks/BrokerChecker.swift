@@ -40,6 +40,11 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   func started(_ broker: BrokerReactor) { brokers.append { [weak broker] in broker } }
 
+  func finishedRead(of shard: ShardID, report: @escaping @Sendable () -> Void) {
+    guard let slowJobs = cluster.slowJobs, cluster.injectsFaults else { return report() }
+    slowJobs.delay(readOf: shard, cluster) { [process] in if process.isAlive { report() } }
+  }
+
   func check(_ map: ShardMap) {
     do { try cluster.ledger.learn(map, from: machine.name) } catch { cluster.fail(error.text) }
   }
@@ -89,6 +94,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       }
       recordLogEnd(of: shard)
     } catch { cluster.fail(error.text) }
+    cluster.slowJobs?.observe(output, of: shard, on: machine, cluster)
     if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
   }
 

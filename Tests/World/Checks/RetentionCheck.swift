@@ -2,7 +2,8 @@ internal import Core
 internal import Shard
 
 /// Follows which messages the replicas hide, and compares that with the committed entries and settings. No message may
-/// go before rules that were in force allowed it, none may come back, and all replicas must hide the same.
+/// go before rules that were in force allowed it, none may come back, and all replicas must hide the same. A change
+/// that deletes messages must have said so.
 struct RetentionCheck {
   struct Message {
     let offset: Offset
@@ -10,7 +11,11 @@ struct RetentionCheck {
     let topic: Bytes
     let bytes: Int
     let hasTimeToLive: Bool
-    var isGone = false
+    let committedAt: Instant
+    /// The newest version of the settings when it went.
+    var goneInVersion: UInt64?
+
+    var isGone: Bool { goneInVersion != nil }
   }
 
   private struct Log {
@@ -26,6 +31,9 @@ struct RetentionCheck {
 
   /// The error of synchronized clocks.
   private static let slackMilliseconds: Int64 = 1500
+
+  /// Messages expire in stretches, so only one that exceeds twice its limit and this much is certain to go.
+  private static let margin = (bytes: 8 << 10, milliseconds: Int64(10_000))
 
   private var versions: [ClusterSettings] = []
   private var logs: [Int: Log] = [:]
@@ -53,7 +61,7 @@ struct RetentionCheck {
     if entry.kind == .record, !entry.isSilent {
       let message = Message(
         offset: entry.offset, time: entry.time, topic: Bytes(copying: entry.topic), bytes: entry.length,
-        hasTimeToLive: entry.timeToLiveMilliseconds != 0)
+        hasTimeToLive: entry.timeToLiveMilliseconds != 0, committedAt: now)
       logs[shard]?.messages.append(message)
     }
     guard entry.kind == .command else { return }
@@ -119,7 +127,7 @@ struct RetentionCheck {
     defer { logs[shard.index] = log }
     var newest: [Int: Int] = [:]
     for index in log.messages.indices where !log.messages[index].isGone && isGone(log.messages[index]) {
-      log.messages[index].isGone = true
+      log.messages[index].goneInVersion = versions.last?.version ?? 0
       let name = log.messages[index].topic
       // Clients delete other topics too.
       if half?.has(topic: name) != false, let topic = ledger.topics.indices.first(where: { name == Bytes("t\($0)") }) {
@@ -152,6 +160,39 @@ struct RetentionCheck {
     return limits.bytes.map { newer.reduce(0) { $0 + $1.bytes } >= $0 >> splits } ?? false
   }
 
+  /// Call this for a change or a split that has announced no deletion. Its limits must keep the messages that were stored
+  /// when it was asked for, in the shards of `map`, unless earlier limits have given them up.
+  func requireNoDeletion(by version: UInt64, askedAt: Instant, in map: ShardMap, topics: Int) throws(CheckError) {
+    let earlier = versions.filter { $0.version < version }
+    // A split that is still under way has announced deletions of its own.
+    guard let settings = versions.last(where: { $0.version == version }),
+      earlier.allSatisfy({ $0.plannedMap.count <= map.count })
+    else { return }
+    let planned = settings.plannedMap.count > map.count ? settings.plannedMap : map
+    for topic in (0..<topics).map({ Bytes("t\($0)") }) {
+      let shard = map.shard(of: topic)
+      guard let log = logs[shard.index], let time = log.messages.last(where: { $0.committedAt < askedAt })?.time
+      else { continue }
+      let rule = settings.rule(of: topic)
+      let limits = settings.limits(of: rule)
+      let size = limits.bytes.map { $0 >> (rule == nil ? planned.halvings(of: planned.shard(of: topic)) : 0) }
+      var newerBytes = 0
+      let doomed = log.messages.lastIndex { message in
+        guard message.topic == topic, message.committedAt < askedAt, message.goneInVersion ?? version >= version
+        else { return false }
+        defer { newerBytes += message.bytes }
+        let age = time.milliseconds - message.time.milliseconds
+        return limits.age.map { (age - Self.margin.milliseconds) / 2 > $0.milliseconds } == true
+          || size.map { (newerBytes - Self.margin.bytes) / 2 > $0 } == true
+      }
+      guard let doomed, !earlier.contains(where: { allow($0, toDelete: doomed, of: log, shard, map, at: time) })
+      else { continue }
+      throw CheckError(
+        "version \(version) of the settings deletes offset \(log.messages[doomed].offset) of \(topic.text), but has not said so"
+      )
+    }
+  }
+
   /// Whether a message is gone after the cursor that has shared a rule with topics of these filters.
   func hasLoss(after cursor: [Position], for filters: [Filter], _ ledger: Ledger) -> Bool {
     logs.contains { shard, log in
@@ -167,6 +208,17 @@ struct RetentionCheck {
           }
       }
     }
+  }
+}
+
+extension ShardMap {
+  /// How many splits by hash have divided the topics that this shard has now.
+  fileprivate func halvings(of shard: ShardID) -> Int {
+    let line = ancestry(of: shard)
+    let children = zip(line, [ShardID(count - 1)] + line).flatMap { ancestor, heir in
+      self.children(of: ancestor).filter { $0 <= heir }
+    }
+    return children.count { if case .hash = origin(of: $0)?.test { true } else { false } }
   }
 }
 

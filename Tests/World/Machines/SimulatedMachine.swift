@@ -39,6 +39,8 @@ final class SimulatedMachine {
   var hasHadWrongClock = false
   /// The monotonic clock has stood still for this long.
   var suspendedTime = TimeSpan.zero
+  /// The same for the sleep of a virtual machine, of which its kernel knows nothing.
+  var unnoticedSleep = TimeSpan.zero
   private(set) var hasBeenDayAhead = false
   /// How long disk operations take, in tenths of the normal time.
   var diskTimeTenths = 10
@@ -83,7 +85,7 @@ final class SimulatedMachine {
 
   /// No two machines have been running for the same time.
   func monotonicTime(_ now: Instant) -> Instant {
-    let awake = now.nanoseconds - suspendedTime.nanoseconds
+    let awake = now.nanoseconds - suspendedTime.nanoseconds - unnoticedSleep.nanoseconds
     return Instant(nanoseconds: awake + awake * drift / 1_000_000) + .seconds(1000 * (index + 1))
   }
 

@@ -25,6 +25,8 @@ final class SimulatedThread: Poller, @unchecked Sendable {
   private var steps = 0
   /// It makes no step while this is set, as if it were in an endless loop.
   var isStuck = false
+  /// It makes no step before this time. See `SlowJobs`.
+  var heldUntil = Instant.zero
 
   init(named name: String, in process: SimulatedProcess) {
     self.name = name
@@ -105,6 +107,9 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     dueAt = nil
     guard process.isAlive else { return }
     guard !process.isPaused, cluster.now >= stepEndsAt else { return wake() }
+    if heldUntil > cluster.now, cluster.injectsFaults {
+      return schedule(after: min(heldUntil - cluster.now, .milliseconds(100)))
+    }
     let computer = process.computer
     if isStuck || (computer.isDiskHung && (usesDisk || isWaitingForHungDisk)) {
       return schedule(after: .milliseconds(200))

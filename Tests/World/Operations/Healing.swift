@@ -42,6 +42,7 @@ extension SimulatedCluster {
   func endFaults() throws {
     log("all faults end; the cluster must recover now")
     let wasInjecting = exchange(&injectsFaults, with: false)
+    slowJobs?.endReads { _ in true }
     ledger.toleratesExpired = plan.clocksStartAhead != 0
     network.partitions = []
     network.conditions.loss = 0
@@ -66,6 +67,7 @@ extension SimulatedCluster {
       machines.allSatisfy { $0.process.map { !$0.isAskedToStop && !$0.isPaused } ?? false }
     }
     if wasInjecting, report.faults[.drain] != nil { try resumeDrainedNodes() }
+    try wait(until: "the last edit of the rules has ended") { ruleEditor?.isWaiting != true }
     try splitter?.waitForPlans(self)
     try administrator.take()?.finish(self)
     if plan.upgrades { try upgrader.finish(self) }

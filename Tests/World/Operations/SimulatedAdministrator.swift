@@ -22,7 +22,7 @@ final class SimulatedAdministrator {
     guard let node = cluster.randomEdge else { return }
     let body = nextChange(cluster.plan)
     waitingRequests += 1
-    cluster.request("POST", "/v1/settings?confirm=true", body: body, to: node) { [self] response throws(CheckError) in
+    cluster.requestChange("/v1/settings", body: body, to: node) { [self] response throws(CheckError) in
       waitingRequests -= 1
       cluster.log("the change \(body) through \(node.name): \(response?.body.text ?? "no answer")")
       guard let response, response.status == 200 else { return }

@@ -52,7 +52,7 @@ final class SimulatedSplitter {
     cluster.after(.milliseconds(pause)) { self.performNextAction(cluster) }
     guard cluster.ledger.committedCount > 0, let node = cluster.randomEdge else { return }
     if random.below(3) == 0 {
-      send(cluster.plan.randomRules(&random), target: "/v1/settings?confirm=true", to: node, cluster)
+      send(cluster.plan.randomRules(&random), target: "/v1/settings", to: node, cluster)
     } else if cluster.ledger.promisedShards > cluster.shards.count, random.below(2) == 0 {
       (hasCancelled, cluster.ledger.promisedShards) = (true, 0)
       cluster.request("DELETE", Self.path, to: node)
@@ -80,7 +80,7 @@ final class SimulatedSplitter {
     for broker in cluster.brokers where random.below(100) < cluster.plan.interruptedStartPercent {
       broker.operationsAfterSplit = random.below(Self.operationsOfBirth)
     }
-    cluster.request("POST", target, body: body, to: node) { [self] response throws(CheckError) in
+    cluster.requestChange(target, body: body, to: node) { [self] response throws(CheckError) in
       waitingRequests -= 1
       cluster.log("the split \(body) through \(node.name): \(response?.body.text ?? "no answer")")
       // A restore takes back what was promised.

@@ -3,11 +3,20 @@ set -eu
 
 patience=600 # seconds for restarts, copies and other splits to end
 
+split() { tidings shards split --url "$url" --to "$COUNT" ${TOGETHER:+--together "$TOGETHER"} "$@" 2>&1; }
+
 deadline=$(($(date +%s) + patience))
 while [ "$(date +%s)" -lt $deadline ]; do
   for url in $URLS; do
     result=0
-    output=$(tidings shards split --url "$url" --to "$COUNT" ${TOGETHER:+--together "$TOGETHER"} --yes 2>&1) || result=$?
+    output=$(split --dry-run) || result=$?
+    case $result:$output in
+      0:*'this deletes'*)
+        printf '%s\n' "$output" "A value of the chart does not delete messages. Raise the retention, or run 'tidings shards split' yourself."
+        break 2
+        ;;
+      0:*) output=$(split --yes) || result=$? ;;
+    esac
     printf '%s\n' "$output"
     case $result:$output in
       0:* | *'only a restore can merge'*) exit 0 ;;

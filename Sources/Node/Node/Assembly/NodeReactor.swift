@@ -336,9 +336,10 @@ final class NodeReactor: EventLoopApplication {
     case .localReplies(let replies): localReplies.append(contentsOf: replies)
     case .brokerReplies(let replies, let node): routing.receive(replies, from: node, at: loop.now)
     case .brokerLink(let node, let isThere): handleBrokerLink(node, isThere)
-    case .setTime(let offset, let isUsable):
+    case .setTime(let offset, let isUsable, let doubtedSince):
       loop.setTime(offset: offset)
       broker?.isTimeUsable = isUsable
+      broker?.timeDoubtedSince = doubtedSince
       edge.setTimeUsable(isUsable)
     case .toPeer(let node, let messages): for message in messages { clusterService?.peers.send(message, to: node) }
     case .toRemoteEdge(let edge, let replies): clusterService?.port?.answer(replies, to: edge)

@@ -15,7 +15,7 @@ enum ReactorMessage: Sendable {
   /// The link to a broker has opened or closed.
   case brokerLink(NodeID, isUp: Bool)
   /// The offset between the cluster's time and monotonic time, in milliseconds, and whether entries may get this time.
-  case setTime(offset: Int64, isUsable: Bool)
+  case setTime(offset: Int64, isUsable: Bool, doubtedSince: WallTime?)
   /// For another node. The first reactor sends them.
   case toPeer(NodeID, [NodeMessage])
   /// For a reactor of another node. The first reactor sends them.

@@ -19,7 +19,7 @@ final class Timekeeper {
   private let peers: Peers
   private let membership: MembershipService
   private var clock: NodeClock
-  private var last: (offset: Int64, isUsable: Bool)?
+  private var last: (offset: Int64, isUsable: Bool, doubtedSince: WallTime?)?
   private var readings = ClockReadings()
   /// The brokers of this cluster to which this node has opened a link.
   private var links: [NodeID: (name: String, hasReading: Bool)] = [:]
@@ -82,10 +82,10 @@ final class Timekeeper {
     clock.compare(
       system: machine.systemTime(), at: machine.monotonicTime(), slept: slept, peers: others,
       brokers: brokers, isBroker: isBroker)
-    let current = (offset: clock.offset, isUsable: clock.isUsable)
+    let current = (offset: clock.offset, isUsable: clock.isUsable, doubtedSince: clock.doubtedSince)
     if last == nil || last! != current {
       last = current
-      peers.postToAll(.setTime(offset: clock.offset, isUsable: clock.isUsable))
+      peers.postToAll(.setTime(offset: clock.offset, isUsable: clock.isUsable, doubtedSince: clock.doubtedSince))
     }
     let name = plan.configuration.name
     let isAlone = brokers == 1 && isBroker

@@ -68,7 +68,6 @@ private final class SettingsChange {
   private var wanted: ClusterSettings
   private var affected: [Setting] = []
   private var new = ClusterSettings.unknown
-  private var deletedMessages: UInt64 = 0
   /// What the operator may not have meant.
   private var remarks: [String] = []
 
@@ -130,7 +129,7 @@ private final class SettingsChange {
 
   /// A typing error in a filter would otherwise show only when the messages are gone.
   private func findUnused(_ filters: ArraySlice<Filter>, after searched: Int = 0) throws(Problem) {
-    guard let filter = filters.first else { return try countDeletions(in: mayDelete ? transaction.map.all[...] : []) }
+    guard let filter = filters.first else { return try countDeletions() }
     let request = transaction.request
     guard let shard = request.edge.shardMap.shards(of: filter).dropFirst(searched).first else {
       remarks.append("no stored topic matches \(filter)")
@@ -165,28 +164,15 @@ private final class SettingsChange {
     )
   }
 
-  /// Asks one shard after the other, because its leader may have to read its log.
-  private func countDeletions(in shards: ArraySlice<ShardID>) throws(Problem) {
-    guard let next = shards.first else { return try store() }
-    // An event loop adopts a split a moment after its node has learned of it.
-    guard next.index < transaction.request.edge.shardMap.count else {
-      throw Problem(.unavailable, "Nothing was changed: shard \(next) is just being created. Try again.")
-    }
-    transaction.ask(.preview(new), of: next) { [self] answer throws(Problem) in
-      guard let count = answer.deletedMessages else { return try countDeletions(in: shards) }
-      deletedMessages &+= count
-      try countDeletions(in: shards.dropFirst())
+  private func countDeletions() throws(Problem) {
+    try transaction.countDeletions(by: new, in: mayDelete ? transaction.map.all : []) { [self] () throws(Problem) in
+      try store()
     }
   }
 
   private func store() throws(Problem) {
     guard !transaction.isDryRun else { return respond(isApplied: false) }
-    let costs = [deletedMessages > 0 ? "it deletes \(deletedMessages) messages" : nil, risk].compactMap { $0 }
-    guard costs.isEmpty || transaction.isConfirmed else {
-      throw Problem(
-        .preconditionFailed,
-        "This needs your confirmation: \(costs.joined(separator: "; ")). Repeat it with confirm=true.")
-    }
+    try transaction.requireConfirmation(risk: risk)
     transaction.store(new, as: "change the settings: " + Setting.describeChanges(from: old, to: new)) {
       self.respond(isApplied: true)
     }
@@ -205,7 +191,7 @@ private final class SettingsChange {
           }
         }
       }
-      json.member("deletes", Int(clamping: deletedMessages))
+      json.member("deletes", Int(clamping: transaction.deletedMessages))
       if let risk { json.member("risk", risk) }
       if !remarks.isEmpty { json.array("remarks", of: remarks) }
     })

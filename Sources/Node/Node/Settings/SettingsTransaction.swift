@@ -11,7 +11,9 @@ final class SettingsTransaction {
   let request: Request
   let plan: NodePlan
   private(set) var isDryRun = false
-  private(set) var isConfirmed = false
+  private var isConfirmed = false
+  /// The result of `countDeletions`.
+  private(set) var deletedMessages: UInt64 = 0
   /// These two are valid after `read`.
   private(set) var old = ClusterSettings.unknown
   private(set) var map = ShardMap(1)
@@ -77,6 +79,33 @@ final class SettingsTransaction {
   func readStatus(then: @escaping (StatusPage) throws(Problem) -> Void) {
     let proceed = request.onSuccess(then)
     status.collect { proceed(.success($0)) }
+  }
+
+  /// Asks one shard after the other, because its leader may have to read its log.
+  func countDeletions(by new: ClusterSettings, in shards: [ShardID], then: @escaping () throws(Problem) -> Void)
+    throws(Problem)
+  {
+    guard let next = shards.first else { return try then() }
+    // An event loop adopts a split a moment after its node has learned of it.
+    guard next.index < request.edge.shardMap.count else {
+      throw Problem(.unavailable, "Nothing was changed: shard \(next) is just being created. Try again.")
+    }
+    ask(.preview(new), of: next) { [self] answer throws(Problem) in
+      guard let count = answer.deletedMessages else { return try countDeletions(by: new, in: shards, then: then) }
+      deletedMessages &+= count
+      // A shard that has split meanwhile has counted only its own half.
+      let newChildren = plan.shardMap.children(of: next).filter { $0.index >= map.count }
+      try countDeletions(by: new, in: Array(shards.dropFirst()) + newChildren, then: then)
+    }
+  }
+
+  func requireConfirmation(risk: String? = nil) throws(Problem) {
+    let costs = [deletedMessages > 0 ? "it deletes \(deletedMessages) messages" : nil, risk].compactMap { $0 }
+    guard costs.isEmpty || isConfirmed else {
+      throw Problem(
+        .preconditionFailed,
+        "This needs your confirmation: \(costs.joined(separator: "; ")). Repeat it with confirm=true.")
+    }
   }
 
   func store(_ new: ClusterSettings, as command: String, then: @escaping () -> Void) {

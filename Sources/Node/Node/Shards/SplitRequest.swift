@@ -68,10 +68,17 @@ struct SplitRequest {
     guard new != transaction.old else { return respond(new, isApplied: false) }
     new.version += 1
     try transaction.checkSplits(of: new) { [new] () throws(Problem) in
-      guard !transaction.isDryRun else { return respond(new, isApplied: false) }
-      transaction.store(new, as: "split the shards: from \(before.count) to \(new.plannedMap.count)") {
-        respond(new, isApplied: true)
-      }
+      let splits = SplitPlan(from: transaction.map, to: new.plannedMap)
+      let parents = Set(splits.children.map(splits.source)).sorted()
+      try transaction.countDeletions(by: new, in: parents) { () throws(Problem) in try store(new) }
+    }
+  }
+
+  private func store(_ new: ClusterSettings) throws(Problem) {
+    guard !transaction.isDryRun else { return respond(new, isApplied: false) }
+    try transaction.requireConfirmation()
+    transaction.store(new, as: "split the shards: from \(before.count) to \(new.plannedMap.count)") {
+      respond(new, isApplied: true)
     }
   }
 
@@ -86,6 +93,7 @@ struct SplitRequest {
         for shard in splits.children { json.object { splits.after.write(shard, &$0) } }
       }
       json.array("order", of: splits.lostOrder)
+      json.member("deletes", Int(clamping: transaction.deletedMessages))
     })
   }
 }

@@ -1,3 +1,4 @@
+import Client
 import Configuration
 import Core
 import Disks
@@ -41,6 +42,7 @@ enum RestoreCommand {
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
+      OptionDescription(switch: "yes", letter: "y", "do not ask if --shards or --topic-retention delete messages"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
     notes: [
@@ -68,7 +70,7 @@ enum RestoreCommand {
       let survivors = isBackup ? nil : try SurvivingDirectories(places, target: path)
       // Their locks keep the brokers from starting until everything is read.
       defer { withExtendedLifetime(survivors) {} }
-      let (messages, shards, time) = try restore(to: path, options) {
+      let (messages, shards, time) = try restore(to: path, options, mayDelete: arguments.has("yes")) {
         try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
       }
       return Output.result(
@@ -84,7 +86,9 @@ enum RestoreCommand {
     }
   }
 
-  private static func restore(to path: String, _ options: RestoreOptions, from read: () throws -> RestoreSource) throws
+  private static func restore(
+    to path: String, _ options: RestoreOptions, mayDelete: Bool, from read: () throws -> RestoreSource
+  ) throws
     -> (
       messages: UInt64, shards: Int, time: String
     )
@@ -118,16 +122,11 @@ enum RestoreCommand {
     let messages: UInt64
     do {
       messages = try build(state, in: unfinished, with: restoration)
+      try confirm(deleting: restoration.deletedMessages, isAccepted: mayDelete)
     } catch {
       try Folder.remove(unfinished)
       if content == nil { rmdir(path) }
       throw error
-    }
-    if restoration.displacedMessages > 0 {
-      Console.show(
-        warning:
-          "\(restoration.displacedMessages) of the messages exceed the retention of their shards, and cannot be read",
-        hint: "each shard gets a part of each size; to keep them, restore with fewer --shards or larger sizes")
     }
     // Without the state, no node starts with a directory that has other files.
     let last = DataDirectory.stateNames
@@ -141,6 +140,18 @@ enum RestoreCommand {
     return (messages, state.shardMap.count, source.time)
   }
 
+  private static func confirm(deleting count: UInt64, isAccepted: Bool) throws(BackupError) {
+    guard count > 0 else { return }
+    Console.show(
+      warning:
+        "this deletes \(ValueText.counted(Int(clamping: count), "message")), which the new shards and rules do not keep",
+      hint:
+        "each shard gets a part of each size; to keep them, restore with fewer --shards or a higher --topic-retention")
+    guard isAccepted || (Console.isInteractive && Console.confirm("Restore without these messages?")) else {
+      throw BackupError("accept the deletion with --yes")
+    }
+  }
+
   /// Without `--shards`, the shards stay as they are, and the new cluster makes the splits that were still planned.
   private static func plan(_ cluster: ClusterID, from source: RestoreSource, _ options: RestoreOptions) throws
     -> (Restoration, ClusterSettings?)
@@ -151,6 +162,7 @@ enum RestoreCommand {
     options.setRules(in: &settings)
     let restoration = try Restoration(
       source.shards, from: old, to: options.map(replacing: old), cluster: cluster, settings)
+    restoration.countDeletions(by: settings, replacing: source.settings ?? .unknown, at: SystemClock.wall())
     if options.count != nil || !settings.isSplitting(old) { settings.plannedMap = restoration.newShards }
     return (restoration, source.settings == nil ? nil : settings)
   }

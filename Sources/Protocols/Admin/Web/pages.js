@@ -1235,14 +1235,18 @@ function origin({ parent, topics, together }) {
 /** Shows the plan, and then stores it unless another change has come first. */
 async function reviewSplit(json) {
   const post = (parameters) => request("POST", "/v1/cluster/shards", parameters, { json });
-  const { version, planned, splits, order } = await post({ dryRun: true });
+  const { version, planned, splits, order, deletes } = await post({ dryRun: true });
   if (splits.length === 0) throw new Error("This needs no further split.");
+  const warning =
+    deletes > 0
+      ? `This deletes ${many(deletes, "message")}, unless you first raise the sizes of the retention.`
+      : "Only a restore can undo this.";
   return () =>
-    ask(`Split into ${planned} shards?`, `${order.join(" ")} Only a restore can undo this.`, {
+    ask(`Split into ${planned} shards?`, `${order.join(" ")} ${warning}`, {
       fields: payload(splits.map((shard) => `shard ${shard.id}: ${origin(shard)}`).join("\n")),
-      verb: "Split now",
+      verb: deletes > 0 ? "Split and delete" : "Split now",
       isDangerous: true,
-      run: () => post({ version }),
+      run: () => post({ version, confirm: deletes > 0 || undefined }),
       done: "The split has begun.",
     });
 }
@@ -1250,7 +1254,7 @@ async function reviewSplit(json) {
 const halve = (shard) =>
   ask(
     shard === undefined ? "Split all shards" : `Halve shard ${shard}`,
-    "Each topic keeps its messages and its order, and clients stay connected.",
+    "Each topic keeps its order, and clients stay connected.",
     {
       fields: [
         shard === undefined && field("Number of shards afterwards", "to", { type: "number", min: 2, required: true }),

@@ -136,6 +136,7 @@ struct RuleTests {
       if !harness.reads.isEmpty { harness.read() }
     }
     try change(to: ["audit/#": forever, "typing/#": age(1)])
+    harness.tick(after: 250)
     // The count of the first rules ends while the disk is still writing the second.
     for _ in 0..<100 {
       harness.endTurn()
@@ -145,6 +146,27 @@ struct RuleTests {
     harness.run(seconds: 5)
     #expect(try harness.read(["audit/#"], after: .zero).messages.count == 40)
     #expect(try harness.read(["typing/#"], after: .zero).messages.isEmpty)
+  }
+
+  @Test("The age of a message with a doubtful time counts from the end of the doubt, also under a new rule")
+  func doubtfulTime() throws {
+    let harness = try makeHarness([:])
+    harness.settings.cluster.level = .second
+    try harness.use(["a/#": age(20)])
+    func stored() throws -> [String] { try harness.read(["#"], after: .zero).messages.map(\.topic) }
+    harness.publish([Draft("a/old")])
+    harness.run(seconds: 5)
+    harness.replica.timeDoubtedSince = harness.wall
+    harness.run(seconds: 1)
+    harness.publish([Draft("a/new")])
+    harness.run(seconds: 30)
+    try harness.reopen()
+    harness.finishWork()
+    try harness.use(["a/+": age(20)])
+    harness.run(seconds: 15)
+    #expect(try stored() == ["a/new"])
+    harness.run(seconds: 6)
+    #expect(try stored().isEmpty)
   }
 
   @Test(
