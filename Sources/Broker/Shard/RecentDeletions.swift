@@ -2,7 +2,7 @@ public import Core
 
 /// What some deletions have left in the log.
 public struct DeletedRecords {
-  /// Each names one deleted topic.
+  /// Each names one deleted topic, or topics whose expired messages must go.
   public private(set) var topics: [Filter] = []
   /// Those, and the topics of the removed messages. A command that has one of these names must go too.
   public private(set) var names: [Bytes] = []
@@ -15,6 +15,13 @@ public struct DeletedRecords {
   init(topic: UnsafeRawBufferPointer) {
     names = [Bytes(copying: topic)]
     topics = [Filter(Topic(trusting: names[0]))]
+  }
+
+  /// The names of the topics all begin with the levels before the first wildcard.
+  init(matching filter: Filter) {
+    topics = [filter]
+    let start = filter.bytes.array.prefix { $0 != UInt8(ascii: "+") && $0 != UInt8(ascii: "#") }
+    names = [filter.hasWildcard ? Bytes(Array(start.dropLast())) : filter.bytes]
   }
 
   init(offsets: ClosedRange<Offset>, of topic: UnsafeRawBufferPointer? = nil) {
