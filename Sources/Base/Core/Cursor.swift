@@ -8,8 +8,7 @@
 /// its own, so a client can advance a cursor without unpacking it.
 ///
 /// A cursor from a database can have a `DatabaseSnapshot` among its positions. A poll that has lost messages ahead of
-/// it adds `~known` with positions, and then `~65535.CHECKSUM` of its filters. Release 0.3.0 takes that for the
-/// position of a shard that it does not read.
+/// it adds `~known` with positions, and then the `FilterChecksum` of its filters.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
@@ -19,7 +18,6 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   private static let fewestPacked = 5
   /// The width is one decimal digit.
   private static let widestPacked = 9
-  private static let checksumMark = "65535."
 
   public var cluster: ClusterID
   /// The positions in ascending order of shard, at most one for each shard.
@@ -56,12 +54,12 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// Sets `known`, so that it hides no gap from a client that changes its filters.
   public mutating func setKnown(_ positions: [Position], for filters: [Filter]?) {
     known = positions
-    knownFilters = positions.isEmpty ? nil : filters.map(Cursor.checksum)
+    knownFilters = positions.isEmpty ? nil : filters.map(FilterChecksum.of)
   }
 
   /// `known`, unless it was made for other filters.
   public func known(for filters: [Filter]) -> [Position] {
-    knownFilters == nil || knownFilters == Cursor.checksum(of: filters) ? known : []
+    knownFilters == nil || knownFilters == FilterChecksum.of(filters) ? known : []
   }
 
   /// For the cursor with which a client begins to read. It chooses its filters, so notes without a checksum, which are
@@ -75,9 +73,8 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// What a stored cursor can keep of `known`. It has no room for the checksum.
   var storedKnown: [Position] { knownFilters == nil ? known : [] }
 
-  private static func checksum(of filters: [Filter]) -> UInt32 {
-    Set(filters).reduce(0) { $0 &+ UInt32(truncatingIfNeeded: $1.bytes.withUnsafeBytes { StableHash.of($0) }) }
-  }
+  /// The last shard in which the cursor has advanced.
+  public var newestShard: ShardID { positions.last { $0.offset > .zero }?.shard ?? ShardID(0) }
 
   /// Only the cluster and the positions.
   public var withoutNotes: Cursor { Cursor(cluster: cluster, positions: positions) }
@@ -111,7 +108,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     guard !known.isEmpty || !due.isEmpty else { return }
     buffer.append(text: "~known")
     Cursor.write(known, into: &buffer)
-    if let knownFilters { buffer.append(text: "~\(Cursor.checksumMark)\(knownFilters)") }
+    if let knownFilters { return buffer.append(text: FilterChecksum.text(of: knownFilters)) }
     guard !due.isEmpty else { return }
     buffer.append(text: "~due")
     Cursor.write(due, into: &buffer)
@@ -172,6 +169,30 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   }
 }
 
+/// Binds `Cursor.known` to filters. Its text is `~due~0-8HHHHHHHH~0.0`, with eight hexadecimal digits.
+///
+/// A client can bring any cursor to a node of 0.3.0, which refuses new parts and unknown shards. That node reads the
+/// digits as a packed position, replaces it with `0.0`, and so finds that no gap is due.
+private enum FilterChecksum {
+  private static let mark = "0-8"
+  private static let digits = 8
+
+  static func of(_ filters: [Filter]) -> UInt32 {
+    Set(filters).reduce(0) { $0 &+ UInt32(truncatingIfNeeded: $1.bytes.withUnsafeBytes { StableHash.of($0) }) }
+  }
+
+  static func text(of value: UInt32) -> String {
+    "~due~\(mark)\(String(UInt64(value) | 1 << 32, radix: 16).suffix(digits))~0.0"
+  }
+
+  static func find(in parts: ArraySlice<Substring>) -> (value: UInt32, parts: Range<Int>)? {
+    guard let first = parts.firstIndex(of: "due"), first + 2 < parts.endIndex, parts[first + 2] == "0.0",
+      parts[first + 1].dropLast(digits) == mark, let value = UInt32(parts[first + 1].suffix(digits), radix: 16)
+    else { return nil }
+    return (value, first..<first + 3)
+  }
+}
+
 /// The reason why a text is not a cursor.
 public struct CursorError: Error, Equatable, Sendable, CustomStringConvertible {
   public let description: String
@@ -218,15 +239,13 @@ extension Cursor {
 
   /// The manual tells clients to advance a cursor by appending positions. These land behind the notes.
   private mutating func readNotes(_ parts: ArraySlice<Substring>) throws(CursorError) {
-    let checksum = parts.firstIndex { $0.hasPrefix(Cursor.checksumMark) }
-    let end = checksum ?? endOfNotes(in: parts)
+    let checksum = FilterChecksum.find(in: parts)
+    let end = checksum?.parts.lowerBound ?? endOfNotes(in: parts)
     let dueMark = parts[..<end].firstIndex(of: "due") ?? end
     known = try Cursor.positions(in: parts[..<dueMark])
     due = try Cursor.positions(in: parts[dueMark..<end].dropFirst())
-    if let checksum {
-      knownFilters = UInt32(truncatingIfNeeded: try Position(parsing: parts[checksum]).offset.value)
-    }
-    for part in parts[(checksum.map { $0 + 1 } ?? end)...] {
+    knownFilters = known.isEmpty ? nil : checksum?.value
+    for part in parts[(checksum?.parts.upperBound ?? end)...] {
       let position = try Position(parsing: part)
       self[position.shard] = position.offset
     }

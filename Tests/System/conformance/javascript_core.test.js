@@ -54,7 +54,7 @@ test("a cursor returns to a log that has become shorter, or that is another one"
 test("the node gets its notes back, unless a reader or a filter has come since", () => {
   const dispatcher = new Dispatcher();
   const readers = [start(dispatcher, ["a"], at(0))];
-  const cursor = `${at(1)}~known~0.7~65535.12~anything`;
+  const cursor = `${at(1)}~known~0.7~due~0-80000000c~0.0~anything`;
   receivePoll(dispatcher, readers, { cursor });
   assert.equal(dispatcher.requestFor(readers).cursor, cursor);
   assert.equal(dispatcher.requestFor([...readers, start(dispatcher, ["a"], at(4))]).cursor, at(1));

@@ -29,10 +29,23 @@ struct CursorTests {
     #expect(try Cursor(decoding: read.encoded()).known.isEmpty)
   }
 
+  /// That release reads each note like the positions of a cursor, and a consumer accepts only shards that exist.
+  @Test("A node of 0.3.0 accepts the notes, and finds no gap due", arguments: [1, 7, Cursor.maximumPositions])
+  func notesForFirstRelease(shards: Int) throws {
+    let known = (0..<shards).map { Position(ShardID($0), Offset(9)) }
+    var noted = cursor((0, 7))
+    noted.setKnown(known, for: [try Filter("a")])
+    let notes = noted.description.split(separator: "~").split { $0 == "known" || $0 == "due" }.dropFirst()
+    let read = try notes.map { try Cursor(parsing: "v1~5f0c9a1be27d~" + $0.joined(separator: "~")).positions }
+    #expect(read == [known, [Position(ShardID(0), .zero)]])
+    #expect(try Cursor(parsing: noted.description) == noted)
+  }
+
   @Test(
     "A position that a client appends moves the cursor, whatever notes are before it",
     arguments: [
-      "~1.2~known~1.50~65535.1~0.7", "~0.3~1.2~known~0.50~1.50~65535.1~0.7", "~1.2~known~1.50~0.7",
+      "~1.2~known~1.50~due~0-800000001~0.0~0.7", "~0.3~1.2~known~0.50~1.50~due~0-800000001~0.0~0.7",
+      "~1.2~known~1.50~0.7",
       "~0.3~1.2~known~0.50~1.50~0.7", "~1.2~known~1.50~due~1.9~0.7",
       "~0-1ED~known~0-1zz~0.7",
     ])
