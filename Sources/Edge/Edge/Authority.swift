@@ -63,10 +63,10 @@ final class Authority: NodeAuthority {
   }
 
   func read(
-    _ request: ReadRequest, from shard: ShardID, for client: Client,
+    _ query: PageQuery, from shard: ShardID, for client: Client,
     then: @escaping (Result<ReadReply.Page, Problem>) -> Void
   ) {
-    client.connection.send(.read(request), to: shard) { then($0.page) }
+    client.connection.send(.read(client.connection.request(for: query)), to: shard) { then($0.page) }
   }
 
   func ask(_ shard: ShardID, _ request: some FeatureValue, for client: Client, then: @escaping (ShardReply) -> Void) {

@@ -159,6 +159,7 @@ public final class EdgeReactor: EdgeState {
     publishing.adopt(map)
     reading.shardSplit(parent, child)
     for notify in registry.shardSplit { notify(parent, child) }
+    reading.resumeSplitWaiters()
   }
 
   // MARK: Access

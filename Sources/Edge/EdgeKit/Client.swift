@@ -152,6 +152,9 @@ public protocol ClientCommands: ClientState {
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
   /// Finds out where a query starts and what it has lost, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void)
+  /// Waits briefly while the shard `isAwaited`. Call it before you interpret a position yourself; subscriptions and
+  /// `findStart` wait without it.
+  func awaitShard(_ shard: ShardID, then: @escaping (Result<Void, Problem>) -> Void)
   /// Throws unless the budgets cover a subscription to these filters alone.
   func checkBudget(for filters: [Filter]) throws(Problem)
 
@@ -172,9 +175,11 @@ public protocol ClientCommands: ClientState {
   /// `subscribe`, and what other clients own needs `admin`, also when the reply arrives. A request to a feature
   /// needs its `requiredAccess`. The user is charged, see `FeatureEffect`.
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
+  /// Reads one page. It needs the permission `subscribe`, also when the page arrives.
+  func read(_ query: PageQuery, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
   /// Reads any topic. It needs the permission `admin` instead of `subscribe`.
   func readAsAdministrator(
-    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
+    _ query: PageQuery, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
 }
 
 /// Shorter forms.
@@ -276,20 +281,14 @@ extension ClientCommands {
     return number
   }
 
-  public func read(
-    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
-  ) {
-    ask(shard, .read(request)) { (result: Result<ShardReply, Problem>) in then(result.flatMap(\.page)) }
-  }
-
   /// Reads from the selected shard. If that splits before it answers, the new map selects again.
   public func read(
-    _ request: ReadRequest, at select: @escaping (ShardMap) -> ShardID,
+    _ query: PageQuery, at select: @escaping (ShardMap) -> ShardID,
     then: @escaping (Result<ReadReply.Page, Problem>) -> Void
   ) {
-    read(request, from: select(context.shardMap)) { [unowned self] result in
+    read(query, from: select(context.shardMap)) { [unowned self] result in
       guard case .failure(let problem) = result, problem.cause == .split else { return then(result) }
-      read(request, at: select, then: then)
+      read(query, at: select, then: then)
     }
   }
 }

@@ -118,18 +118,14 @@ extension EdgeCommands {
     SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardMap: shardMap)
   }
 
-  /// Refuses a cursor from a node that has learned of a split earlier. Ignoring its newest shard would repeat messages.
+  /// Refuses a cursor with a shard that is not even planned. For a planned one, the reader waits.
   public func check(_ start: ReadQuery.Start) throws(Problem) {
-    switch start {
-    case .cursor(let cursor), .remainingValues(let cursor, _):
-      guard cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor) else { return }
-      var problem = Problem(
-        .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
-        cause: .electing)
-      problem.isAheadOfMap = isAwaited(ShardID(shardMap.count))
-      throw problem
-    case .latest, .earliest, .time, .last, .current: return
-    }
+    guard let cursor = start.cursor, cursor.cluster == settings.cluster, shardMap.isOlder(than: cursor),
+      !isAwaited(cursor.newestShard)
+    else { return }
+    throw Problem(
+      .unavailable, "The cursor names a shard that this node does not know yet. Try again in a moment.",
+      cause: .electing)
   }
 
   /// Whether the shard is planned, but not in `shardMap` yet. Another edge may have learned of its split first.

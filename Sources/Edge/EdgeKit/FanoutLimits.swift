@@ -29,6 +29,21 @@ public struct FanoutLimits: Sendable {
   /// Bytes of unstored messages that an event loop keeps for the subscribers that read the rest of a burst. A
   /// subscriber that is further behind misses some.
   public var recentUnstoredBytes = 16 << 20
+  /// The appends of a message with this many audiences cost no more than the message itself.
+  public var fewAudiences = 8
+  /// When the turn is used up, this many long-polls of an audience each collect their own response.
+  public var fewWaiters = 4
+  /// In a burst that is too large, each reader still gets this many unstored messages into its backlog, or fewer large ones. So
+  /// only the receivers of the burst must search it, and not those of other messages in the same turn.
+  public var messagesBesideBurst = 8
+  /// They get as many again after this many messages of the burst. If they did in each turn, filling the backlogs of 200
+  /// readers could take the whole turn. The burst would then advance by a few messages, and hold up all later ones.
+  public var messagesPerRound = 1024
+  /// A reader gets this many messages of its backlog even if the turn is used up.
+  public var leastBacklogSteps = 32
+  /// Abandoned audiences wait for returning subscribers. They may weigh this much more than the audiences that are in
+  /// use.
+  public var lingeringWeight = 8 << 20
 
   /// The minimum interval at which an idle SSE stream receives its cursor again. Some clients report each one as an
   /// event without data. If the cursor were never sent, it could expire although the subscriber has not missed

@@ -24,7 +24,7 @@ public protocol NodeAuthority: AnyObject {
 
   /// Reads any topic, at the client's cost. Check the client's permission for each message that you pass on.
   func read(
-    _ request: ReadRequest, from shard: ShardID, for client: Client,
+    _ query: PageQuery, from shard: ShardID, for client: Client,
     then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
   /// Asks a feature something that only reads, whatever its `requiredAccess`, at the client's cost.
   func ask(_ shard: ShardID, _ request: some FeatureValue, for client: Client, then: @escaping (ShardReply) -> Void)
@@ -41,10 +41,15 @@ extension NodeAuthority {
     let shard = edge.shard(of: topic.bytes)
     let notFound = Problem(
       .notFound, "This topic has no message at this position. It may have been removed, or have expired.")
-    if edge.isAwaited(position.shard) { return then(.failure(Problem(.split))) }
+    if edge.isAwaited(position.shard) {
+      return client.awaitShard(position.shard) { [self] result in
+        if case .failure(let problem) = result { return then(.failure(problem)) }
+        readMessage(at: position, of: topic, for: client, then: then)
+      }
+    }
     guard position.offset > .zero, edge.shardMap.holds(position, in: shard) else { return then(.failure(notFound)) }
     let start = Offset(position.offset.value - 1)
-    read(ReadRequest(filters: [Filter(topic)], start: .after(start), maximumBytes: 1), from: shard, for: client) {
+    read(.messages([Filter(topic)], after: start, maximumBytes: 1), from: shard, for: client) {
       then(
         $0.flatMap { page in
           guard let piece = page.pieces.first(where: { !$0.isEmpty }) else {

@@ -19,8 +19,6 @@ public struct Problem: Error {
   public var cause: ShardError?
   /// Whether the answer comes from a broker that is cut off.
   public var isBehind = false
-  /// Whether the request names a shard that is being split off, and can succeed when this loop has adopted the split.
-  public var isAheadOfMap = false
   /// Only for publishes.
   public var outcome: PublishOutcome?
   /// Only for subscriptions: the filters of the request that the client may not read.

@@ -161,7 +161,7 @@ struct Delivery {
   /// Delivers messages from before a split, until one shard needs more.
   func deliver(_ merge: inout InheritedMerge) -> Bool {
     while let (record, aligned, filters) = merge.next() {
-      guard !reader.isReplaced, offer(record, aligned, filters) else { return false }
+      guard !reader.isRetired, offer(record, aligned, filters) else { return false }
       merge.pass(&reader.cursors)
     }
     return true

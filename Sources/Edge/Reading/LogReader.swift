@@ -44,30 +44,56 @@ open class LogReader {
     case responseFull
     /// It continues when a page arrives, a feed advances, or the client has space.
     case waiting
+    /// It continues after `split`, or after `abandonReads` if the split does not come; see `cursorAheadOfMap`.
+    case awaitsSplit
+  }
+
+  /// Whether the reader may continue. How far each subscription has come is its `Phase`.
+  private enum State {
+    case reading
+    /// A cursor names a shard that this event loop has not adopted yet.
+    case awaitsSplit
+    /// The response has reached its limit of messages or bytes.
+    case atLimit
+    /// The next page begins with a gap that the client does not accept in this response.
+    case beforeGap
+    /// It delivers nothing more; see `retire`.
+    case retired
+  }
+
+  /// What the reader can expect of the feeds.
+  public enum FeedState {
+    /// A poll that does not wait asks the shards instead: its client may have just published a message that the feed has
+    /// not brought yet.
+    case unused
+    case opening
+    /// Every shard pushes all messages that the client wants.
+    case live
   }
 
   public final var cursors: [SubscriptionCursor]
-  /// Whether the reader uses the feeds. A poll that does not wait asks the shards instead: its client may have just
-  /// published a message that the feed has not brought yet.
-  public final var followsFeeds = false
-  /// Whether every shard pushes all messages that the client wants. Set it before `advance`.
-  public final var isFeedLive = false
+  /// Set it before `advance`.
+  public final var feedState = FeedState.unused
   /// How many times it has read from the recently pushed messages.
   public final var cacheReads = 0
-  /// Whether the response has reached its limit of messages or bytes. The client sets it.
-  public final var limitReached = false
-  /// Whether another reader has taken over its cursors. A client that is told a start can subscribe again within that
-  /// call. If this reader continued afterwards, both would deliver the same messages. `stopReading` sets it too, so
-  /// that a client that stops within a call gets nothing more.
-  public final var isReplaced = false
-  /// Whether the next page begins with a gap that the client does not accept in this response.
-  private var endsBeforeGap = false
+  private var state = State.reading
   private var pendingReads = PendingReads()
   private var inheritedPages = InheritedPages()
 
   public init(cursors: [SubscriptionCursor]) { self.cursors = cursors }
 
   // MARK: State
+
+  /// Whether the response must end here.
+  public final var limitReached: Bool { state == .atLimit || state == .beforeGap }
+  final var isRetired: Bool { state == .retired }
+  private var isFeedLive: Bool { feedState == .live }
+
+  /// A cursor of the client that names a shard which this event loop has not adopted yet.
+  public final var cursorAheadOfMap: Cursor? {
+    for index in cursors.indices { if let start = cursors[index].startAheadOfMap { return start.cursor } }
+    return nil
+  }
 
   public final var filters: [Filter] { cursors.flatMap(\.allFilters) }
 
@@ -150,6 +176,15 @@ open class LogReader {
 
   // MARK: Changes by the client
 
+  /// Says whether the response has room for the message that the client is offered.
+  public final func noteResponse(hasRoom: Bool) {
+    if state == .reading || state == .atLimit { state = hasRoom ? .reading : .atLimit }
+  }
+
+  /// Call this when the client has stopped, or another reader has taken over the cursors. A client that is told a start
+  /// can do both within that call. If this reader continued afterwards, the client would get messages twice.
+  public final func retire() { state = .retired }
+
   /// For a client that has written several records in one step; see `ReaderClient.deliverAll`.
   public final func move(_ aligned: AlignedCursors, to offset: Offset) { cursors.move(aligned, to: offset) }
 
@@ -172,7 +207,10 @@ open class LogReader {
   }
 
   /// A read has failed. The client decides whether the reader continues.
-  public final func abandonReads() { pendingReads = PendingReads() }
+  public final func abandonReads() {
+    pendingReads = PendingReads()
+    if state == .awaitsSplit { state = .reading }
+  }
 
   /// Continues with a newer map. The replies to earlier reads are ignored, so call `advance` afterwards.
   public final func split(from old: ShardMap, to new: ShardMap) {
@@ -187,7 +225,15 @@ open class LogReader {
   /// the client has space, or something that the reader waited for has happened.
   public final func advance(for client: any ReaderClient) -> Outcome {
     guard pendingReads.isEmpty, !client.isFull else { return .waiting }
-    if endsBeforeGap { return .responseFull }
+    switch state {
+    case .reading, .atLimit: break
+    case .beforeGap: return .responseFull
+    case .awaitsSplit, .retired: return .waiting
+    }
+    if cursorAheadOfMap != nil {
+      state = .awaitsSplit
+      return .awaitsSplit
+    }
     if let (slot, start) = cursors.firstUnknownStart {
       request(cursors.alone(slot), start, client)
       return .waiting
@@ -200,7 +246,7 @@ open class LogReader {
     _ = client.announceStart()
     var schedule = ReadSchedule(client.feeds, isFeedLive: isFeedLive)
     var result = Round.Result.advanced
-    while !isReplaced {
+    while !isRetired {
       let space = ReadSchedule.Space(isFull: client.isFull, limitReached: limitReached)
       switch schedule.next(after: result, space, &cursors) {
       case .run(let round): result = run(round, client)
@@ -225,7 +271,7 @@ open class LogReader {
   /// otherwise: the earliest message could be among those.
   private func run(_ round: Round, _ client: any ReaderClient) -> Round.Result {
     assert(pendingReads.isEmpty, "cursors must not move while a page for their offset is on its way")
-    let finder = SourceFinder(client.feeds, followsFeeds: followsFeeds, isFeedLive: isFeedLive)
+    let finder = SourceFinder(client.feeds, followsFeeds: feedState != .unused, isFeedLive: isFeedLive)
     var supply = Supply()
     for index in 0..<round.shardCount(cursors) {
       let aligned = round.aligned(index, cursors)
@@ -266,7 +312,7 @@ open class LogReader {
       return supply.count > 1 && delivery.deliverMerged(supply.all) ? .advanced : .waiting
     case (.single, nil), (.merged, _):
       _ = client.announceStart()
-      if isReplaced { return .stopped }
+      if isRetired { return .stopped }
       if supply.count > 1 || supply.page != nil { return delivery.deliverMerged(supply.all) ? .advanced : .stopped }
       // Usually a single shard has new messages. Then there is nothing to merge.
       return delivery.deliverPushes(first) ? supply.resultWhenDelivered : .stopped
@@ -324,7 +370,7 @@ open class LogReader {
     let delivery = Delivery(from: self, to: client)
     let start = cursors[slot].start
     guard page.gap == nil || client.acceptsGap else {
-      endsBeforeGap = true
+      state = .beforeGap
       return client.continueReading()
     }
     cursors[slot.cursor].update(slot.part, from: page)
@@ -334,7 +380,7 @@ open class LogReader {
       if cursors.postpone(page, from: start, at: slot) { return client.continueReading() }
     } else if purpose != .probe || page.gap?.reason == .future {
       if let gap = page.gap { delivery.report(gap, aligned, purpose) }
-      if isReplaced { return }
+      if isRetired { return }
       noteTold(of: page, aligned, purpose)
     }
     switch purpose {
@@ -342,7 +388,7 @@ open class LogReader {
     case .probe: cursors[slot].isAtEnd = true
     case .messages, .withoutIndex:
       _ = client.announceStart()
-      if isReplaced { return }
+      if isRetired { return }
       if purpose == .withoutIndex { return delivery.deliverAmongPushes(page, aligned) }
       guard cursors.mergeShards else { return delivery.deliver(page, aligned) }
       cursors[slot].heldPage = page

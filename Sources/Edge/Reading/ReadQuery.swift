@@ -21,6 +21,13 @@ public struct ReadQuery {
     /// A poll that ends among the current values appends this and the position of the last one to its cursor.
     public static let valuesMark = "~values~"
 
+    public var cursor: Cursor? {
+      switch self {
+      case .cursor(let cursor), .remainingValues(let cursor, _): cursor
+      case .latest, .earliest, .time, .last, .current: nil
+      }
+    }
+
     public var seen: DatabaseSnapshot? { if case .cursor(let cursor) = self { cursor.seen } else { nil } }
 
     /// Parses a cursor as a client has received it.

@@ -40,6 +40,13 @@ public protocol ReaderClient: AnyObject {
 public struct ReadingLimits: Sendable {
   /// Bytes that may be queued for a client that catches up before more is read for it.
   public var window = 128 << 10
+  /// The filters that a feed sends to its shard at once.
+  public var filtersPerChange = FeedClient.filtersPerChange
+  /// Bytes of pushes that a feed holds while it catches up. Beyond this, they are discarded and read again later.
+  public var heldPushBytes = 1 << 20
+  /// The pages that an event loop keeps for other readers with the same cursor, and their bytes.
+  public var sharedPages = 1024
+  public var sharedPageBytes = 4 << 20
   /// Bytes of one read from a shard. If several shards are read together, they share these bytes.
   public var pageBytes = 256 << 10
   /// Bytes that a shard may always return, however many shards are read together.

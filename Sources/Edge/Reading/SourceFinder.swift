@@ -38,6 +38,7 @@ struct SourceFinder {
     }
     let slot = aligned.first
     switch cursors[slot].phase {
+    case .awaitsSplit: return .waiting
     case .start(let start): return .shard(start)
     case .awaitsLive:
       assert(aligned.count == 1, "a cursor without an offset is level with no other")

@@ -73,7 +73,7 @@ enum Exchange {
     let lagMilliseconds: Int
     /// Only if the request has asked for them.
     let counts: (waiting: Int, refused: Int)?
-    /// The topics whose pages must load again, and which no message can tell. `#` stands for all topics of the database.
+    /// The topics whose pages must load again, and which no message can tell. What begins with `#` stands for all.
     var gaps: [String]
     /// Set if the server has started or changed since a node last compared the database with the log.
     let uncheckedRun: String?

@@ -106,11 +106,17 @@ final class Round {
     }
   }
 
-  private func read(_ shard: ShardID, upTo end: Offset?, mayStop: Bool, then: @escaping () -> Void) {
+  private func nextPage(of shard: ShardID) -> PageQuery {
+    guard let offset = offsets[shard.index] else { return .end(filters) }
     // Within one run, the database loses nothing, so it does not matter which messages are gone. The same holds for those
     // of this round, and its own marks are no loss.
-    let known = reply.uncheckedRun == nil || hasReadToEnd ? Offset(.max) : .zero
-    read(from: offsets[shard.index].map(ReadStart.after) ?? .latest, in: shard, known: known) { [self] page in
+    return reply.uncheckedRun == nil || hasReadToEnd
+      ? .keptMessages(filters, after: offset, maximumBytes: Self.pageBytes)
+      : .messages(filters, after: offset, maximumBytes: Self.pageBytes)
+  }
+
+  private func read(_ shard: ShardID, upTo end: Offset?, mayStop: Bool, then: @escaping () -> Void) {
+    read(nextPage(of: shard), in: shard) { [self] page in
       let end = min(end ?? page.committed, page.committed)
       // Before a split, a cursor cannot be at different offsets in the two halves.
       let earliestStop = mayStop ? map.lastSharedOffset(of: shard) : Offset(.max)
@@ -134,7 +140,7 @@ final class Round {
     func readMore(after start: Offset, besides found: [Bytes], count: Int) {
       guard start < page.upTo else { return then(found, page.upTo) }
       guard count < Self.mostFound || start < earliestStop else { return then(found, start) }
-      read(from: .values(after: start, upTo: page.upTo), in: shard) { values in
+      read(.values(filters, after: start, upTo: page.upTo), in: shard) { values in
         let offsets = values.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
         let next = values.hasMoreValues ? offsets.last ?? page.upTo : page.upTo
         readMore(after: next, besides: found + values.pieces, count: count + offsets.count)
@@ -143,11 +149,8 @@ final class Round {
     readMore(after: gap.from, besides: [], count: 0)
   }
 
-  private func read(
-    from start: ReadStart, in shard: ShardID, known: Offset = .zero, then: @escaping (ReadReply.Page) -> Void
-  ) {
-    let request = ReadRequest(filters: filters, start: start, maximumBytes: Self.pageBytes, known: known)
-    client.read(request, from: shard) { [self] result in
+  private func read(_ query: PageQuery, in shard: ShardID, then: @escaping (ReadReply.Page) -> Void) {
+    client.read(query, from: shard) { [self] result in
       guard self.then != nil else { return }
       switch result {
       case .failure(let problem): fail(problem)
@@ -175,13 +178,21 @@ final class Round {
   private func markGaps() {
     guard client.context.shardMap.count == map.count else { return fail(Problem(.split)) }
     for text in reply.gaps {
-      for filter in (try? Topic(text)).map({ [Filter($0)] }) ?? filters {
+      for filter in filters(ofGap: text) {
         for shard in map.shards(of: filter) {
           unansweredMarks.insert(authority.markGap(for: filter, in: shard, by: client))
         }
       }
     }
-    if unansweredMarks.isEmpty { publishRows() }
+    if unansweredMarks.isEmpty { finishMarking() }
+  }
+
+  /// A row can have been refused because its topic is not valid. Only a wildcard can have readers that wait for it.
+  private func filters(ofGap text: String) -> [Filter] {
+    if text.utf8.first == UInt8(ascii: "#") { return filters }
+    do throws(TopicError) { return [Filter(try Topic(text))] } catch {
+      return filters.filter { Bytes(text).withUnsafeBytes($0.matches) }
+    }
   }
 
   private func markFinished(_ shard: ShardID, _ outcome: PublishResult.Outcome) {
@@ -189,7 +200,10 @@ final class Round {
     case .refused(let error): return fail(Problem(error))
     case .accepted(let offset, _), .duplicate(let offset, _): newest.append(Position(shard, offset))
     }
-    guard unansweredMarks.isEmpty else { return }
+    if unansweredMarks.isEmpty { finishMarking() }
+  }
+
+  private func finishMarking() {
     markedGaps = reply.gaps
     publishRows()
   }

@@ -41,9 +41,7 @@ final class TopicReads {
         respond(with: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), in: value, page, shard, request)
       }
     }
-    let read = ReadRequest(
-      filters: [Filter(Topic(trusting: topic))], start: .current, maximumBytes: request.edge.settings.reading.pageBytes)
-    request.client.read(read, at: { $0.shard(of: topic) }, then: answer)
+    request.client.read(.currentValue(Topic(trusting: topic)), at: { $0.shard(of: topic) }, then: answer)
   }
 
   private func respond(
@@ -139,9 +137,8 @@ final class TopicReads {
         if let next { json.member("cursor", Cursor(cluster: cluster, positions: [next]).description) }
       })
     }
-    let read = ReadRequest(
-      filters: filters, start: .topics(after: start.offset), maximumBytes: edge.settings.reading.pageBytes)
-    request.client.read(read, at: { _ in start.shard }, then: answer)
+    let query = PageQuery.topics(filters, after: start.offset, maximumBytes: edge.settings.reading.pageBytes)
+    request.client.read(query, at: { _ in start.shard }, then: answer)
   }
 
   /// `GET /v1/history`: the messages of one topic, newest first.
@@ -157,9 +154,10 @@ final class TopicReads {
     let shard = edge.shard(of: filter.bytes)
     if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
       if edge.isAwaited(before.shard) {
-        var problem = Problem(.split)
-        problem.isAheadOfMap = true
-        throw problem
+        let again = request.onSuccess { [self] (_: Void) throws(Problem) in
+          if request.isWaiting { try readHistory(request) }
+        }
+        return request.client.awaitShard(before.shard, then: again)
       }
       throw Problem(
         .badRequest,

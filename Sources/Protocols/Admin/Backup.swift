@@ -37,9 +37,10 @@ enum Backup {
     if (position ?? offset.value) == 0, shard == 0, !isExpiry {
       request.client.recordCommand("backup of the \(position == nil ? "messages" : "state")")
     }
-    let start: ReadStart = position.map { .state(at: offset, position: $0) } ?? (isExpiry ? .expiry : .after(offset))
-    let read = ReadRequest(filters: filters, start: start, maximumBytes: BackupPage.contentBytes, known: Offset(.max))
-    request.client.readAsAdministrator(read, from: ShardID(Int(shard))) { result in
+    let query: PageQuery =
+      position.map { .state(at: offset, position: $0) }
+      ?? (isExpiry ? .expiry : .keptMessages(filters, after: offset, maximumBytes: BackupPage.contentBytes))
+    request.client.readAsAdministrator(query, from: ShardID(Int(shard))) { result in
       switch result {
       case .failure(let problem) where problem.cause == .overloaded && position != nil:
         request.respond(

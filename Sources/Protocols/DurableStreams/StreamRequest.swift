@@ -65,8 +65,7 @@ final class StreamRequest {
   }
 
   func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, then: @escaping (ReadReply.Page) -> Void) {
-    let request = ReadRequest(
-      filters: [Filter(Topic(trusting: topic))], start: .after(offset), maximumBytes: maximumBytes)
+    let request = PageQuery.messages([Filter(Topic(trusting: topic))], after: offset, maximumBytes: maximumBytes)
     client.read(request, at: { $0.shard(of: topic) }, then: waiting(then))
   }
 

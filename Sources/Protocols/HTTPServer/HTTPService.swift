@@ -59,7 +59,6 @@ public final class HTTPService {
   let authority: any NodeAuthority
   let settings: HTTPSettings
   let transport: Transport
-  let requestsAheadOfMap: RequestsAheadOfMap
   private(set) var router = Router()
   /// The headers that pages of other origins may send.
   public var allowedHeaders = [
@@ -86,7 +85,6 @@ public final class HTTPService {
     authority = registry.actAsNode()
     self.settings = settings
     transport = registry.transport("http")
-    requestsAheadOfMap = RequestsAheadOfMap(registry)
     renderer = registry.edge.renderer
   }
 

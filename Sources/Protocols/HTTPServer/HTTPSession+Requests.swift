@@ -224,15 +224,8 @@ extension HTTPSession {
     let request = Request(self, route, options, body: body, client)
     // The response ends the pause.
     if !route.traits.contains(.isPipelined) { isPaused = true }
-    callRoute(request, since: edge.now)
-  }
-
-  private func callRoute(_ request: Request, since start: Instant) {
     do throws(Problem) { try route.handler?(request) } catch {
-      if error.isAheadOfMap, !route.traits.contains(.isPipelined), edge.now - start < RequestsAheadOfMap.patience {
-        return http.requestsAheadOfMap.add(request) { self.callRoute(request, since: start) }
-      }
-      request.respond(record(error, topic: requestedTopic, request.client))
+      request.respond(record(error, topic: requestedTopic, client))
     }
     request.body = Bytes()
   }

@@ -27,11 +27,15 @@ struct Resumption {
 
   func find(_ id: Bytes) {
     if let cursor = EventID.cursor(in: id), cursor.cluster == client.context.settings.cluster {
-      let map = client.context.shardMap
-      guard !map.isOlder(than: cursor) else { return then(.failure(Problem(.split))) }
-      return then(.success(map.offset(of: topics.shard(in: map), in: cursor)))
+      return client.awaitShard(cursor.newestShard) { then($0.flatMap { offset(in: cursor) }) }
     }
     if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }
+  }
+
+  private func offset(in cursor: Cursor) -> Result<Offset?, Problem> {
+    let map = client.context.shardMap
+    guard !map.isOlder(than: cursor) else { return .failure(Problem(.split)) }
+    return .success(map.offset(of: topics.shard(in: map), in: cursor))
   }
 
   private struct Search {
@@ -107,8 +111,8 @@ struct Resumption {
   }
 
   private func read(after offset: Offset, _ use: @escaping (ReadReply.Page) -> Void) {
-    let request = ReadRequest(filters: interest.filters, start: .after(offset), maximumBytes: Self.pageBytes)
-    client.read(request, at: topics.shard) { result in
+    let query = PageQuery.messages(interest.filters, after: offset, maximumBytes: Self.pageBytes)
+    client.read(query, at: topics.shard) { result in
       switch result {
       case .success(let page): use(page)
       case .failure(let problem): then(.failure(problem))

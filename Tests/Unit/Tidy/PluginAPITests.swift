@@ -52,6 +52,19 @@ struct PluginAPITests {
     #expect(callers.map { URL(filePath: $0.path).lastPathComponent }.sorted() == Self.askingAsService.keys.sorted())
   }
 
+  @Test("No plug-in builds a read request, or drives a reader")
+  func oneDoor() {
+    let folders = ["Sources/Protocols/", "Sources/Features/", "Sources/Edge/EdgeKit/"]
+    let files = SourceTree.here.files.filter { folders.contains(where: $0.path.hasPrefix) }
+    #expect(!files.isEmpty)
+    for file in files {
+      let lines = file.codeLines.filter { line in
+        ["ReadRequest", "ReadStart", "LogReader(", "firstRead"].contains(where: line.code.hasWord)
+      }
+      #expect(lines.map(\.number) == [], "\(file.path) must subscribe, ask findStart, or read a PageQuery")
+    }
+  }
+
   @Test("No public declaration of EdgeKit has an unsafe type")
   func noPointers() {
     let files = SourceTree.here.files.filter { $0.path.hasPrefix("Sources/Edge/EdgeKit/") }

@@ -28,16 +28,6 @@ extension Connection {
     }
   }
 
-  func readAsAdministrator(
-    _ request: ReadRequest, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
-  ) {
-    do { try require(.admin) } catch { return then(.failure(error)) }
-    send(.read(request), to: shard) { [unowned self] reply in
-      do throws(Problem) { try require(.admin) } catch { return then(.failure(error)) }
-      then(reply.page)
-    }
-  }
-
   /// Charges the user, but checks nothing.
   func send(_ operation: ShardRequest.Operation, to shard: ShardID, then: @escaping (ShardReply) -> Void) {
     let question = Question(number: edge.requestNumbers.next(), then: then)
@@ -50,12 +40,11 @@ extension Connection {
 
   private func requireAccess(for operation: ShardRequest.Operation) throws(Problem) {
     switch operation {
-    case .read(let request): try requireAccess(to: request.filters)
     case .history(let request): try requireAccess(to: [Filter(request.topic)])
     case .owned: try require(.admin)
     case .feature: try require(operation.featureValue?.requiredAccess ?? .node)
-    case .publish, .unstored, .interest, .awaitsEndOfEpoch:
-      throw Problem(.internalError, "A protocol must use 'publish' or 'subscribe' for this.")
+    case .publish, .unstored, .read, .interest, .awaitsEndOfEpoch:
+      throw Problem(.internalError, "A protocol must use 'publish', 'subscribe' or 'read' for this.")
     }
   }
 

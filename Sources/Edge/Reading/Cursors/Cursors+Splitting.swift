@@ -10,6 +10,12 @@ extension [LogReader.SubscriptionCursor] {
 
 extension LogReader.SubscriptionCursor {
   fileprivate mutating func split(from old: ShardMap, to new: ShardMap) {
+    if let start = startAheadOfMap, let cluster = start.cursor?.cluster {
+      let placed = Self(ReadQuery(filters: filters, start: start), in: cluster, shardMap: new)
+      shardCursors = placed.shardCursors
+      startOffsets = placed.startOffsets
+      return
+    }
     index?.use(new)
     // While a client is in a live stream, its audience has the offsets, and this cursor has only the starts.
     let isReduced = shardCursors.isEmpty

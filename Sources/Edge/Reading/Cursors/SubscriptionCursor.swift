@@ -82,9 +82,23 @@ extension LogReader {
             after: shardCursors[index].shard == last.shard ? last.offset : .zero)
         }
       }
+      if let cursor = query.start.cursor, cursor.cluster == cluster, shardMap.isOlder(than: cursor) {
+        for index in shardCursors.indices { self.shardCursors[index].phase = .awaitsSplit(query.start) }
+      }
       guard case .cursor(let cursor) = query.start else { return }
       isResumed = cursor.cluster == cluster
       if !isResumed { foreignCursor = cursor.description }
+    }
+
+    var startAheadOfMap: ReadQuery.Start? {
+      if !shardCursors.isEmpty, case .awaitsSplit(let start) = shardCursors[0].phase { start } else { nil }
+    }
+
+    /// Continues in one shard where an earlier connection has stopped.
+    public mutating func resume(_ shardIndex: Int, at offset: Offset, startedAt start: Offset, valuesAfter: Offset?) {
+      self.start(shardIndex, at: start)
+      shardCursors[shardIndex].offset = offset
+      shardCursors[shardIndex].values = valuesAfter.map { PendingValues(after: $0) }
     }
 
     mutating func start(_ shardIndex: Int, at offset: Offset) {
@@ -193,7 +207,7 @@ extension LogReader {
       switch phase {
       case .start(let start): start
       case .awaitsLive: .latest
-      case .ready: nil
+      case .ready, .awaitsSplit: nil
       }
     }
 
@@ -268,6 +282,8 @@ extension LogReader {
   }
 
   public enum Phase: Equatable {
+    /// The cursor is from an event loop that has adopted a split earlier. Ignoring its newest shard would repeat messages.
+    indirect case awaitsSplit(ReadQuery.Start)
     /// A read must find out the start offset.
     case start(ReadStart)
     /// Starts at the end, as soon as the feeds are live.

@@ -11,9 +11,6 @@ struct FeedCatchUp {
   var heldPushes: [FeedPush] = []
   var heldBytes = 0
 
-  /// Above this size, held pushes are discarded and read again later.
-  static let maximumHeldBytes = 1 << 20
-
   mutating func extend(to offset: Offset) { target = max(target, offset) }
 }
 
@@ -39,12 +36,12 @@ extension FeedClient {
   }
 
   /// Returns whether a push can be delivered now. Otherwise the push is held, or read again later.
-  public mutating func acceptOrHold(_ push: FeedPush) -> Bool {
+  public mutating func acceptOrHold(_ push: FeedPush, _ limits: ReadingLimits = ReadingLimits()) -> Bool {
     // Without live filters, the push belongs to an earlier opening of the feed. Its messages will be read.
     guard catchUp != nil else { return liveFilterCount > 0 }
     catchUp!.heldPushes.append(FeedPush(shard: shard, pieces: push.pieces.compacted, upTo: push.upTo))
     for piece in push.pieces { catchUp!.heldBytes += piece.count }
-    if catchUp!.heldBytes > FeedCatchUp.maximumHeldBytes {
+    if catchUp!.heldBytes > limits.heldPushBytes {
       for each in catchUp!.heldPushes { catchUp!.extend(to: each.upTo) }
       catchUp!.heldPushes.removeAll()
       catchUp!.heldBytes = 0

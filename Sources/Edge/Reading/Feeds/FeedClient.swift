@@ -123,13 +123,13 @@ public struct FeedClient {
   private static let unansweredFilters = 4 * filtersPerChange
 
   /// The next change to send to the shard, if any. The reply has the same ticket.
-  public mutating func change(for edge: EdgeReactorID) -> ShardRequest? {
+  public mutating func change(for edge: EdgeReactorID, atMost limit: Int = filtersPerChange) -> ShardRequest? {
     guard hasChange else { return nil }
     let ticket = nextTicket()
     var change = InterestChange(add: [], remove: [], restarts: restarts, seen: upTo)
-    requestAgain(in: &change, ticket)
+    requestAgain(in: &change, ticket, limit)
     // `requestAgain` walks the table by index. A removal moves a row, so a filter could be requested twice.
-    if unrequested == 0 { addChanged(to: &change, ticket) }
+    if unrequested == 0 { addChanged(to: &change, ticket, limit) }
     guard !change.add.isEmpty || !change.remove.isEmpty else { return nil }
     restarts = false
     if !change.add.isEmpty { pendingChanges.append((ticket, change.add)) }
@@ -139,12 +139,12 @@ public struct FeedClient {
   /// A catch-up can end only after this pass, and the edge checks that when a reply arrives. If only filters of the other
   /// half were left for the last change, nothing would be sent, and no reply would come. So it stops only before a
   /// filter that it must request.
-  private mutating func requestAgain(in change: inout InterestChange, _ ticket: Ticket) {
+  private mutating func requestAgain(in change: inout InterestChange, _ ticket: Ticket, _ limit: Int) {
     while unrequested > 0 {
       let index = unrequested - 1
       let filter = filter(at: index)
       if isOwn(filter) {
-        guard change.add.count < Self.filtersPerChange else { return }
+        guard change.add.count < limit else { return }
         filterStates[at: index].request = ticket.number
         change.add.append(filter)
       } else {
@@ -156,8 +156,8 @@ public struct FeedClient {
     half = nil
   }
 
-  private mutating func addChanged(to change: inout InterestChange, _ ticket: Ticket) {
-    while change.add.count + change.remove.count < Self.filtersPerChange, !changed.isEmpty {
+  private mutating func addChanged(to change: inout InterestChange, _ ticket: Ticket, _ limit: Int) {
+    while change.add.count + change.remove.count < limit, !changed.isEmpty {
       let filter = changed.removeFirst()
       guard let index = index(of: filter) else { continue }
       let state = filterStates[at: index]

@@ -136,7 +136,7 @@ private final class SettingsChange {
       remarks.append("no stored topic matches \(filter)")
       return try findUnused(filters.dropFirst())
     }
-    let read = ReadRequest(filters: [filter], start: .topics(after: .zero), maximumBytes: 1)
+    let query = PageQuery.topics([filter], after: .zero, maximumBytes: 1)
     let proceed = request.onSuccess { [self] (page: ReadReply.Page) throws(Problem) in
       if page.byteCount > 0 {
         try findUnused(filters.dropFirst())
@@ -144,7 +144,7 @@ private final class SettingsChange {
         try findUnused(filters, after: searched + 1)
       }
     }
-    request.client.readAsAdministrator(read, from: shard) { proceed($0) }
+    request.client.readAsAdministrator(query, from: shard) { proceed($0) }
   }
 
   /// With fewer than three replicas, a majority is all of them.

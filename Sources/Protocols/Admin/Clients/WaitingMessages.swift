@@ -47,8 +47,8 @@ final class WaitingMessages {
       isIncomplete = isIncomplete || !reads.isEmpty || client.context.shardMap.count > map.count
       return then(self)
     }
-    let request = ReadRequest(filters: read.filters, start: .after(read.after), maximumBytes: Self.pageBytes)
-    client.readAsAdministrator(request, from: read.shard) { [self] result in
+    let query = PageQuery.messages(read.filters, after: read.after, maximumBytes: Self.pageBytes)
+    client.readAsAdministrator(query, from: read.shard) { [self] result in
       if case .success(let page) = result {
         add(page, of: read.shard)
         if page.upTo < page.committed { reads.append((read.shard, page.upTo, read.filters)) }

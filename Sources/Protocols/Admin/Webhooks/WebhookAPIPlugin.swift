@@ -157,8 +157,11 @@ extension Request {
     guard cursor.cluster == settings.cluster else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }
-    try edge.check(.cursor(cursor))
-    try then(progress(of: filters) { _ in cursor })
+    let place = onSuccess { [self] (_: Void) throws(Problem) in
+      try edge.check(.cursor(cursor))
+      try then(progress(of: filters) { _ in cursor })
+    }
+    client.awaitShard(cursor.newestShard, then: place)
   }
 
   /// Lists each shard of the filters, with the offset that the chosen cursor means for it.

@@ -296,10 +296,9 @@ extension MQTTSessionService {
       cursor.isAnnounced = true
       for index in cursor.shardCursors.indices {
         guard let saved = kept.cursor(of: cursor.shardCursors[index].shard, in: edge.shardMap) else { continue }
-        cursor.shardCursors[index].offset = Offset(saved.offset)
-        cursor.shardCursors[index].phase = .ready
-        cursor.shardCursors[index].values = saved.valuesAfter.map { LogReader.PendingValues(after: Offset($0)) }
-        cursor.startOffsets[index] = Offset(saved.start)
+        cursor.resume(
+          index, at: Offset(saved.offset), startedAt: Offset(saved.start),
+          valuesAfter: saved.valuesAfter.map { Offset($0) })
       }
       if !cursor.filters.isEmpty { cursors.append(cursor) }
     }

@@ -54,11 +54,11 @@ struct Redelivery {
       // Before a split, the next message is probably in another shard, so a whole page would be wasted.
       let isInherited = position.offset <= edge.shardMap.lastSharedOffset(of: position.shard)
       // A message that has been sent is sent again even if its subscription has ended.
-      let read = ReadRequest(
-        filters: Filter.allTopics, start: .after(Offset(position.offset.value - 1)),
+      let query = PageQuery.messages(
+        Filter.allTopics, after: Offset(position.offset.value - 1),
         maximumBytes: isInherited ? 1 : Self.redeliveryReadBytes)
       // The permission is checked for each message that is sent.
-      mqtt.authority.read(read, from: position.shard, for: client) { [self] in
+      mqtt.authority.read(query, from: position.shard, for: client) { [self] in
         redeliver(session, $0, of: position.shard, client, persistence)
       }
       return

@@ -209,9 +209,7 @@ extension PusherSession: Subscriber {
     let found = step(of: subscription, client) { [self] (page: ReadReply.Page) throws(Problem) in
       try startReading(subscription, roster, cached: Bytes(joining: page.pieces), client)
     }
-    let request = ReadRequest(
-      filters: [Filter(subscription.topic)], start: .current, maximumBytes: PusherLimits.messageBytes)
-    client.read(request, from: edge.shard(of: subscription.topic.bytes), then: found)
+    client.read(.currentValue(subscription.topic), from: edge.shard(of: subscription.topic.bytes), then: found)
   }
 
   private func send(cached: Bytes, of channel: Channel, upTo start: Offset, _ client: Client) {

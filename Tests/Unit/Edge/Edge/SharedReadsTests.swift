@@ -1,5 +1,6 @@
 import Core
 import EdgeKit
+import Reading
 import ShardAPI
 import Testing
 
@@ -78,7 +79,7 @@ struct SharedReadsTests {
 
   @Test("A page that is read again replaces the expired one at once")
   func expiredPage() {
-    var reads = SharedReads()
+    var reads = SharedReads(ReadingLimits())
     let key = SharedReads.Key(shard: ShardID(0), after: .zero, filters: [])
     let ticket = Ticket(.connection(0), 1)
     let page = ReadReply.Page(pieces: [], upTo: Offset(1), committed: Offset(1))

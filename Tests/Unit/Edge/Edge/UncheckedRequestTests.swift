@@ -194,11 +194,12 @@ struct UncheckedRequestTests {
       if case .failure(let problem) = result { refusals.append(problem.kind) }
     }
     _ = node.run { client in
-      client.read(read, from: ShardID(0), then: note)
-      client.readAsAdministrator(read, from: ShardID(0), then: note)
+      client.read(.end(read.filters), from: ShardID(0), then: note)
+      client.readAsAdministrator(.end(read.filters), from: ShardID(0), then: note)
+      client.ask(ShardID(0), .read(read), then: note)
       client.ask(ShardID(0), .publish(PublishBatch()), then: note)
     }
-    #expect(refusals == [.unauthorized, .unauthorized, .internalError])
+    #expect(refusals == [.unauthorized, .unauthorized, .internalError, .internalError])
   }
 
   @Test("Not even an administrator can send a request that does not say who may")

@@ -17,7 +17,7 @@ struct LogReaderTests {
         LogReader.SubscriptionCursor(
           ReadQuery(filters: filters, start: start), in: world.cluster, shardMap: ShardMap(shards))
       ])
-    reader.followsFeeds = true
+    reader.feedState = .opening
     return reader
   }
 
@@ -76,7 +76,7 @@ struct LogReaderTests {
         shardMap: ShardMap(starts.count))
     }
     let reader = LogReader(cursors: cursors)
-    reader.followsFeeds = true
+    reader.feedState = .opening
     #expect(world.run(reader))
     for shard in starts.indices {
       #expect(world.delivered.filter { $0.shard.index == shard }.map(\.offset.value) == [2, 3, 4])
@@ -138,7 +138,7 @@ struct LogReaderTests {
     let world = ReadingWorld(shards: shards, cacheBytes: chance.below(2) == 0 ? 400 : 1 << 20)
     for _ in 0..<chance.below(30) { world.publish("a", in: chance.below(shards)) }
     let reader = try reader(world, ["#"], from: .earliest, shards: shards)
-    reader.isFeedLive = true
+    reader.feedState = .live
     world.space = 0
     for _ in 0..<400 {
       switch chance.below(8) {

@@ -109,7 +109,7 @@ final class ReadingWorld: ReaderClient {
   /// Lets the reader continue until it has everything, or waits for the client. Returns whether it has everything.
   func run(_ reader: LogReader) -> Bool {
     self.reader = reader
-    reader.isFeedLive = true
+    if reader.feedState == .opening { reader.feedState = .live }
     for _ in 0..<100_000 {
       if case .caughtUp = reader.advance(for: self) { return true }
       if !answerRead(of: reader), isFull { return false }

@@ -79,8 +79,7 @@ final class SplittingWorld: ReaderClient {
         LogReader.SubscriptionCursor(
           queries[$0], subscriptionID: queries.count > 1 ? "\($0)" : "", in: cluster, shardMap: map)
       })
-    reader.followsFeeds = followsFeeds
-    reader.isFeedLive = followsFeeds
+    reader.feedState = followsFeeds ? .live : .unused
   }
 
   /// The cursor of a poll that ends now.

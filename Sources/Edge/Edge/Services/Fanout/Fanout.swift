@@ -50,8 +50,6 @@ final class Fanout {
   /// Audiences whose members may have received the last message of a subscription, or no longer need their selection.
   var audiencesToRecheck: [Audience] = []
   var burst: Burst
-  /// The appends of a message with this many audiences cost no more than the message itself.
-  private static let fewAudiences = 8
   /// Whether messages were deleted that the edge may have kept.
   var hasDeletions = false
   /// Audiences with readers that have not joined yet.
@@ -239,7 +237,7 @@ final class Fanout {
   }
 
   @inline(__always) private func measuredIfCrowded(_ work: () -> Void) {
-    if matched.count > Self.fewAudiences { burst.time.measure(work) } else { work() }
+    if matched.count > limits.fewAudiences { burst.time.measure(work) } else { work() }
   }
 
   private func append(
@@ -300,7 +298,7 @@ final class Fanout {
 
   @inline(never) private func cutOffAfterBurst(_ audience: Audience) {
     let subscribers = audience.members.count + audience.waiters.count
-    let appended = burst.add(messages: matched.count > Self.fewAudiences ? 1 : 0, to: audience)
+    let appended = burst.add(messages: matched.count > limits.fewAudiences ? 1 : 0, to: audience)
     if max(appended, audience.stream.markCount) >= limits.burstPerSubscriber * subscribers { burst.cutOff(audience) }
   }
 

@@ -27,6 +27,11 @@ extension Connection {
 
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void) {
     do { try edge.check(query.start) } catch { return then(.failure(error)) }
+    if let cursor = query.start.cursor, cursor.cluster == cluster, edge.isAwaited(cursor.newestShard) {
+      return awaitShard(cursor.newestShard) { [unowned self] result in
+        if case .failure(let problem) = result { then(.failure(problem)) } else { findStart(of: query, then: then) }
+      }
+    }
     let shardCount = edge.shardMap.count
     let parts = edge.makeCursor(for: query).shardCursors
     readFirstPages(of: parts[...], after: []) { [unowned self] result in
@@ -88,7 +93,7 @@ extension Connection {
     forgetWaiting()
     guard let reader = reader.take() else { return }
     edge.reading.release(reader, of: self)
-    reader.isReplaced = true
+    reader.retire()
   }
 
   func continueReading() { if reader?.isParked == false { edge.reading.scheduleReader(of: self) } }
@@ -98,6 +103,8 @@ extension Connection {
   func positions(onlyKnown: Bool) -> [Position] {
     guard let reader else { return [] }
     guard onlyKnown else {
+      // The reader's own positions lack the new shard, so a client that stored them would get its messages again.
+      if reader.cursors.count == 1, let cursor = reader.cursorAheadOfMap { return cursor.positions }
       guard reader.isParked, let audience = reader.audience else { return reader.positions }
       // The cursor of a parked reader does not follow the messages of other topics.
       let offsets = edge.reading.parkedOffsets(of: audience)

@@ -77,12 +77,10 @@ extension Connection {
   /// Counts one message. Returns true if the time is used up, and the reader continues in a later turn.
   private func yieldsReader(after steps: inout Int) -> Bool {
     steps += 1
-    guard steps > Self.leastSteps, edge.turns.isUsedUp else { return false }
+    guard steps > edge.settings.fanout.leastBacklogSteps, edge.turns.isUsedUp else { return false }
     edge.reading.scheduleReader(of: self)
     return true
   }
-
-  private static let leastSteps = 32
 
   /// Adds a message to the backlog, unless the client is too far behind.
   func keep(unstored record: RecordView, _ reader: Reader, as message: (_ isReplaceable: Bool) -> MessageQueue.Message)
@@ -165,8 +163,9 @@ extension Connection {
       let isTooLarge =
         count > 0
         && poll.result.events.count + newest.queue.byteCount + message.record.count > RequestLimits.bytesPerResponse
-      reader.limitReached = isTooLarge || (count >= poll.limit && !newest.queue.replaces(message))
-      guard !reader.limitReached else { return false }
+      let isFull = isTooLarge || (count >= poll.limit && !newest.queue.replaces(message))
+      reader.noteResponse(hasRoom: !isFull)
+      guard !isFull else { return false }
     }
     reader.newest = newest
     newest.queue.append(message)

@@ -83,8 +83,6 @@ private final class StreamExcerpt {
 /// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them
 /// all.
 final class PollService: EdgeService, PollCommands {
-  private static let fewWaiters = 4
-
   unowned let edge: EdgeReactor
 
   init(_ edge: EdgeReactor) { self.edge = edge }
@@ -112,8 +110,9 @@ final class PollService: EdgeService, PollCommands {
   ) -> Bool {
     let result = poll.result
     let isTooLarge = result.count > 0 && result.events.count + record.length > RequestLimits.bytesPerResponse
-    reader.limitReached = isTooLarge || (!isCurrent && result.count >= poll.limit)
-    guard !reader.limitReached else { return false }
+    let isFull = isTooLarge || (!isCurrent && result.count >= poll.limit)
+    reader.noteResponse(hasRoom: !isFull)
+    guard !isFull else { return false }
     append(record, shard, isCurrent: isCurrent, to: poll, connection)
     if let selection = poll.format.selection, !poll.shardsWithoutSelection.contains(shard), selection.endsAt(record) {
       poll.shardsWithoutSelection.append(shard)
@@ -193,7 +192,7 @@ final class PollService: EdgeService, PollCommands {
       audience.hasResponsesDue = false
       // Each audience needs a copy of its stream. With few polls, each can as well make its own in the turn of its
       // user.
-      if audience.waiters.count <= Self.fewWaiters, audience.stream.byteCount > SharedBody.minimumBytes,
+      if audience.waiters.count <= settings.fanout.fewWaiters, audience.stream.byteCount > SharedBody.minimumBytes,
         edge.turns.isUsedUp
       {
         readForWaiters(of: audience)

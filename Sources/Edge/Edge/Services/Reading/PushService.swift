@@ -103,7 +103,7 @@ final class PushService: EdgeService {
         fanout.feeds[push.shard.index].forgetPushes(upTo: push.expiredUpTo)
         fanout.hasDeletions = true
       }
-      if !fanout.feeds[push.shard.index].acceptOrHold(push) {
+      if !fanout.feeds[push.shard.index].acceptOrHold(push, settings.reading) {
         // The last filter can have gone while the selections were asked about its next record.
         fanout.endSelecting()
       } else if !deliver(&push) {
@@ -216,7 +216,9 @@ final class PushService: EdgeService {
   func flushFeeds() {
     guard fanout.feedClients.hasRequests else { return }
     for index in fanout.feeds.indices where !endingShards.contains(ShardID(index)) {
-      if let change = fanout.feeds[index].change(for: id) { ask(ShardID(index), change) }
+      if let change = fanout.feeds[index].change(for: id, atMost: settings.reading.filtersPerChange) {
+        ask(ShardID(index), change)
+      }
       if fanout.feeds[index].hasChange { host.requestImmediateTurn() }
       // The next page begins where this one ends.
       if case .missed(let push) = waiting.first?.arrival, push.shard.index == index { continue }

@@ -13,24 +13,38 @@ final class Reader: LogReader {
     case poll(Poll)
   }
 
+  /// How the reader relates to its audience, and so what wakes it.
+  ///
+  /// ```
+  ///   joining ─▶ catchingUp ─▶ parked ◀─▶ woken ─▶ wokenForFeed ─▶ parked
+  ///                  └─▶ the client joins the stream, or gets its response
+  /// ```
+  enum Place {
+    /// A poll that does not wait has no audience. Only its pages wake it.
+    case alone
+    /// It gets an audience with this format at the end of the turn.
+    case joining(EventFormat)
+    /// It is in `Audience.readers`, which are woken whenever a feed advances.
+    case catchingUp
+    /// It has everything, and its client is served individually. It is in `Audience.parkedReaders`, which only matching
+    /// messages wake. The audience keeps its offsets.
+    case parked
+    /// It reads such messages. It stays in that list, because it will be parked again in a moment.
+    case woken
+    /// The same, but it waits for a feed, so it is in both lists.
+    case wokenForFeed
+  }
+
   let goal: Goal
+  var place = Place.alone
   /// The audience that the reader will join; nil for a poll, which keeps no filters alive.
-  var audience: Audience? { didSet { followsFeeds = audience != nil } }
-  /// The format of its audience, until it has one.
-  var wantedFormat: EventFormat?
-  /// Whether the reader is in `readersWithPages`, and its progress when it was last checked there.
-  var isPageWatched = false
-  var watchedProgress: UInt64 = 0
+  var audience: Audience?
+  /// While the reader is in `readersWithPages`, its progress when it was last checked there.
+  var watchedProgress: UInt64?
   /// Its turn is over, although the client accepts more.
   var hasYielded = false
   /// Only for the only subscription of a client.
   @OnDemand var storedCursor: StoredCursor?
-  /// Whether the reader has everything and is served individually. Its audience then keeps its offsets.
-  var isParked = false
-  /// Whether the reader is in its audience's list of parked readers, which are woken by matching messages.
-  var isInParkedList = false
-  /// Whether the reader is in its audience's list of readers, which are notified whenever a feed advances.
-  var isInReaderList = false
   /// Whether the start cursor has been sent.
   var hasAnnouncedStart = false
   /// Whether the protocol has had the event `outputBegins`.
@@ -40,6 +54,17 @@ final class Reader: LogReader {
   init(goal: Goal, cursors: [SubscriptionCursor]) {
     self.goal = goal
     super.init(cursors: cursors)
+  }
+
+  var wantedFormat: EventFormat? { if case .joining(let format) = place { format } else { nil } }
+
+  var isParked: Bool { if case .parked = place { true } else { false } }
+
+  var isInParkedList: Bool {
+    switch place {
+    case .parked, .woken, .wokenForFeed: true
+    case .alone, .joining, .catchingUp: false
+    }
   }
 
   var format: EventFormat? { if case .subscribe(let format) = goal { format } else { nil } }

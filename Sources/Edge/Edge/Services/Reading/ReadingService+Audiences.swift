@@ -4,10 +4,6 @@ internal import Reading
 
 /// Creates and removes audiences. Their filters take memory here and in the shards, so they count against a budget.
 extension ReadingService {
-  /// Abandoned audiences wait for returning subscribers. They may weigh this much more than the audiences that are in
-  /// use.
-  static let lingeringWeight = 8 << 20
-
   /// Adds the reader to the audience of its filters. Returns false if that needs a new one, and the budget of the
   /// client's user is used up.
   func findAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Bool {
@@ -22,8 +18,7 @@ extension ReadingService {
     audience.emptySince = nil
     fanout.addReader(to: audience, connection.key)
     reader.audience = audience
-    reader.wantedFormat = nil
-    reader.isInReaderList = true
+    reader.place = .catchingUp
     return true
   }
 

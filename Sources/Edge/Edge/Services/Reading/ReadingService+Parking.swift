@@ -8,21 +8,18 @@ extension ReadingService {
   func park(_ reader: Reader, _ connection: Connection) {
     guard let audience = reader.audience, !reader.isParked else { return }
     if reader.cursors.count > 1 { reader.cursors = [SubscriptionCursor(merging: reader.cursors)] }
-    reader.isParked = true
-    if reader.isInReaderList {
-      audience.remove(reader: connection.key)
-      reader.isInReaderList = false
+    switch reader.place {
+    case .catchingUp, .wokenForFeed: audience.remove(reader: connection.key)
+    case .alone, .joining, .parked, .woken: break
     }
-    if !reader.isInParkedList {
-      audience.parkedReaders.append(connection.key)
-      reader.isInParkedList = true
-    }
+    if !reader.isInParkedList { audience.parkedReaders.append(connection.key) }
+    reader.place = .parked
   }
 
   /// Updates the reader's own cursor when it stops being parked.
   func unpark(_ reader: Reader) {
     guard reader.isParked, let audience = reader.audience else { return }
-    reader.isParked = false
+    reader.place = .woken
     reader.cursors[0].advance(toAtLeast: parkedOffsets(of: audience), of: audience)
   }
 
@@ -42,8 +39,8 @@ extension ReadingService {
 
   /// The reader waits for the feed, not for its client, so it must be notified when the feed advances.
   func waitForFeed(_ reader: Reader, _ connection: Connection) {
-    guard !reader.isInReaderList, !reader.isWaitingForPages, let audience = reader.audience else { return }
-    reader.isInReaderList = true
+    guard case .woken = reader.place, !reader.isWaitingForPages, let audience = reader.audience else { return }
+    reader.place = .wokenForFeed
     fanout.addReader(to: audience, connection.key)
   }
 }

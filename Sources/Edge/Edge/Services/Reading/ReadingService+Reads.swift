@@ -71,7 +71,7 @@ extension ReadingService {
 
   private func deliverPartOfOldPage() {
     let reply = oldPages[0].reply
-    let limit = settings.reading.pageBytes / Self.partsPerPage
+    let limit = max(1, settings.reading.pageBytes / Self.partsPerPage)
     if let connection = edge.connection(of: reply.ticket), case .success(var page) = reply.result,
       connection.reader?.receivePart(of: &page, limit: limit, forRead: reply.ticket.number, connection) == true
     {
@@ -105,8 +105,7 @@ extension ReadingService {
 
   /// A reader that holds pages is checked once a second.
   func watchPages(of reader: Reader, _ connection: Connection) {
-    guard !reader.isPageWatched else { return }
-    reader.isPageWatched = true
+    guard reader.watchedProgress == nil else { return }
     reader.watchedProgress = reader.progress
     readersWithPages.append(connection.key)
   }
@@ -115,7 +114,9 @@ extension ReadingService {
   /// continues.
   func dropUnusedPages() {
     readersWithPages.removeAll { key in
-      guard let connection = connections[key], let reader = connection.reader, reader.isPageWatched else { return true }
+      guard let connection = connections[key], let reader = connection.reader, reader.watchedProgress != nil else {
+        return true
+      }
       // This client waits for the node. If turns came less often than this check, it would never get its messages.
       if connection.isReaderScheduled, !connection.isBlocked { return false }
       let progress = reader.progress
@@ -125,7 +126,7 @@ extension ReadingService {
       }
       reader.dropPages()
       edge.memory.recount(connection)
-      reader.isPageWatched = false
+      reader.watchedProgress = nil
       return true
     }
   }

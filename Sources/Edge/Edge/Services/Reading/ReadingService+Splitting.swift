@@ -28,7 +28,7 @@ extension ReadingService {
     edge.renderer.shardMap = new
     fanout.split(parent, child, in: new)
     unstored.use(new)
-    sharedReads = SharedReads()
+    sharedReads = SharedReads(settings.reading)
     host.requestImmediateTurn()
   }
 }

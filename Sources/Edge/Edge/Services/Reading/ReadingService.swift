@@ -17,7 +17,7 @@ final class ReadingService: EdgeService {
   var readersWithPages: [SlotKey] = []
   /// Connections whose readers can continue at the end of this turn.
   var readersToAdvance: [SlotKey] = []
-  var sharedReads = SharedReads()
+  var sharedReads: SharedReads
   /// Whether a shard may be reading a page for a subscriber that has left.
   var hasReaderLeft = false
   /// Read replies that were served from `sharedReads`. They are handled in the next turn.
@@ -37,11 +37,13 @@ final class ReadingService: EdgeService {
   var audienceWeight = 0
   var usedAudienceWeight = 0
   var shapes = ShapeBudget()
+  var splitWaiters: [SplitWaiter] = []
   let pushes: PushService
   private(set) lazy var unstored = UnstoredService(edge)
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
+    sharedReads = SharedReads(edge.settings.reading)
     pushes = PushService(edge)
   }
 
@@ -56,7 +58,7 @@ extension ReadingService {
   /// create only one audience. Without a format, it keeps no filters alive.
   func start(_ reader: Reader, on connection: Connection, format: EventFormat?) {
     connection.reader = reader
-    reader.wantedFormat = format
+    reader.place = format.map(Reader.Place.joining) ?? .alone
     connection.requestVisit()
     scheduleReader(of: connection)
   }
@@ -81,7 +83,7 @@ extension ReadingService {
       if audience.parkedOffsets != nil { unpark(audience) }
     }
     if !readersToAdvance.isEmpty { edge.measured(advanceScheduledReaders) }
-    if audienceWeight > 2 * usedAudienceWeight + Self.lingeringWeight { beginRemovingAbandonedAudiences() }
+    if audienceWeight > 2 * usedAudienceWeight + settings.fanout.lingeringWeight { beginRemovingAbandonedAudiences() }
   }
 
   private func advanceScheduledReaders() {
@@ -139,8 +141,10 @@ extension ReadingService {
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
     if reader.hasSubscriptions, connection.subscriber?.canRead(connection) == false { return }
     let own = reader.audience?.own
-    reader.isFeedLive =
-      own != nil ? reader.areFiltersLive(in: fanout.feedClients) : reader.audience.map { fanout.isLive($0) } ?? false
+    if let audience = reader.audience {
+      let isLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : fanout.isLive(audience)
+      reader.feedState = isLive ? .live : .opening
+    }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     let outcome = reader.advance(for: connection)
     counters.cacheReads += reader.cacheReads
@@ -150,11 +154,12 @@ extension ReadingService {
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     switch outcome {
     case .waiting:
-      if reader.isInParkedList { waitForFeed(reader, connection) }
+      waitForFeed(reader, connection)
       // A feed can take long, and no newer message is at hand.
       if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled {
         connection.sendNewest(reader)
       }
+    case .awaitsSplit: awaitSplit(for: reader, connection)
     case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
       if connection.mayHaveWaiting, !connection.deliverWaiting(reader) {

@@ -1,4 +1,5 @@
 internal import Core
+internal import Reading
 internal import ShardAPI
 
 /// Combines identical reads of several subscribers into one request to the shard.
@@ -8,9 +9,6 @@ internal import ShardAPI
 /// change, so an older page is still correct for a reader that continues after it.
 struct SharedReads {
   static let lifetime = TimeSpan.seconds(2)
-  /// Limits for all cached pages together.
-  static let maximumBytes = 4 << 20
-  static let maximumPages = 1024
 
   struct Key: Hashable {
     var shard: ShardID
@@ -24,10 +22,13 @@ struct SharedReads {
     var since: Instant
   }
 
+  private let limits: ReadingLimits
   private var keys: [Ticket: Key] = [:]
   private var waiting: [Key: [Ticket]] = [:]
   private var pages: [Key: CachedPage] = [:]
   private(set) var byteCount = 0
+
+  init(_ limits: ReadingLimits) { self.limits = limits }
 
   enum Lookup {
     case page(ReadReply.Page)
@@ -70,7 +71,7 @@ struct SharedReads {
       return
     }
     let size = page.byteCount
-    guard byteCount + size <= Self.maximumBytes, pages.count < Self.maximumPages else { return }
+    guard byteCount + size <= limits.sharedPageBytes, pages.count < limits.sharedPages else { return }
     byteCount += size
     pages[key] = CachedPage(page: page, since: now)
   }

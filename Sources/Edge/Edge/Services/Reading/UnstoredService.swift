@@ -12,13 +12,8 @@ internal import ShardAPI
 ///                                              └─▶ the rest of a burst that is too large: RecentUnstored
 /// ```
 final class UnstoredService: EdgeService {
-  /// In a burst that is too large, each reader still gets this many messages into its backlog, or fewer large ones. So
-  /// only the receivers of the burst must search it, and not those of other messages in the same turn.
-  private static let messagesBesideBurst = 8
+  /// See `FanoutLimits.messagesBesideBurst`.
   private static let bytesPerMessageBesideBurst = 16 << 10
-  /// They get as many again after this many messages of the burst. If they did in each turn, filling the backlogs of 200
-  /// readers could take the whole turn. The burst would then advance by a few messages, and hold up all later ones.
-  private static let messagesPerRound: UInt64 = 1024
 
   private enum Way { case atOnce, backlog, cursor }
 
@@ -60,7 +55,7 @@ final class UnstoredService: EdgeService {
     guard fanout.burst.time.isUsedUp else { return .atOnce }
     let count = besideBurst[audience.index, default: 0] + 1 + record.length / Self.bytesPerMessageBesideBurst
     besideBurst[audience.index] = count
-    return count <= Self.messagesBesideBurst ? .backlog : .cursor
+    return count <= settings.fanout.messagesBesideBurst ? .backlog : .cursor
   }
 
   private func message(_ record: RecordView, _ shard: ShardID, _ copy: inout Bytes?, isReplaceable: Bool)
@@ -108,7 +103,7 @@ final class UnstoredService: EdgeService {
 
   /// Call this before other work. It frees the messages that all cursors have passed, and those beyond the limit.
   func pause() {
-    if !fanout.burst.time.isUsedUp || lastNumber - roundStart >= Self.messagesPerRound {
+    if !fanout.burst.time.isUsedUp || lastNumber - roundStart >= settings.fanout.messagesPerRound {
       roundStart = lastNumber
       if !besideBurst.isEmpty { besideBurst.removeAll() }
     }

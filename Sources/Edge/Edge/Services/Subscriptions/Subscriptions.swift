@@ -234,7 +234,7 @@ struct Subscriptions: SubscriptionCommands {
     edge.reading.leaveAudience(connection)
     if let reader {
       edge.reading.release(reader, of: connection)
-      reader.isReplaced = true
+      reader.retire()
       connection.reader = nil
     }
     return cursors

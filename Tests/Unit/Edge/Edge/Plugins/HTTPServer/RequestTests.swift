@@ -269,17 +269,4 @@ struct RequestTests {
     #expect(harness.edge.connectionCount == 0)
     #expect(harness.loop.watchedCount == 0)
   }
-
-  @Test("A cursor from a loop that has adopted a split waits for this one, but not for ever", arguments: [true, false])
-  func cursorAheadOfMap(isAdopted: Bool) throws {
-    let harness = try EdgeHarness(shards: 1)
-    harness.edge.clusterSettings.plannedMap = ShardMap(2)
-    let cursor = Cursor(cluster: EdgeHarness.cluster, positions: [Position(ShardID(1), Offset(1))])
-    let client = try harness.connect(sending: request("/v1/events?topic=%23&cursor=\(cursor)"))
-    harness.advance(by: .seconds(1))
-    #expect(client.responses().isEmpty)
-    if isAdopted { try harness.split(harness.shards[0]) }
-    harness.advance(by: .seconds(4))
-    #expect(client.responses().map { $0.status < 300 } == [isAdopted])
-  }
 }
