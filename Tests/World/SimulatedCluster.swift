@@ -49,6 +49,7 @@ public final class SimulatedCluster {
   var pusherClients: [SimulatedPusherClient] = []
   var streamWriters: [SimulatedStreamWriter] = []
   var streamReaders: [SimulatedStreamReader] = []
+  private(set) var auditor: SimulatedAuditor?
   private(set) var ticker: SimulatedTicker?
   private(set) var mercure: SimulatedMercureClients?
   private(set) var outcasts: SimulatedOutcasts?
@@ -179,6 +180,7 @@ public final class SimulatedCluster {
     }
     for machine in machines { after(.milliseconds(random.below(1000))) { self.start(machine) } }
     if plan.clocksStartAhead != 0 { after(.seconds(20)) { for broker in self.brokers { broker.clockError = 0 } } }
+    log("these limits are 1: \(plan.sizes.least.names)")
     startClients()
     do {
       try script()
@@ -231,6 +233,10 @@ public final class SimulatedCluster {
     if let receiver { soon { receiver.performNextAction(self) } }
     if let database { soon { database.performNextAction(self) } }
     soon(checkMemory)
+    if plan.hasAuditor {
+      auditor = SimulatedAuditor()
+      after(.seconds(2)) { self.auditor?.stayConnected(self) }
+    }
   }
 
   // MARK: Time

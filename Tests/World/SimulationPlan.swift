@@ -30,7 +30,9 @@ public struct SimulationPlan: Sendable {
   var keepsFirstLevelTogether = false
   /// After this time, the others copy the shards of a broker that is down.
   var replaceAfterSeconds = 600
-  var diskBytes = 1 << 30
+  var diskBytes = SimulationPlan.ampleDiskBytes
+  static let ampleDiskBytes = 1 << 30
+  var hasSmallDisks: Bool { diskBytes < Self.ampleDiskBytes }
   /// Further options of the brokers, for a scenario.
   var brokerOptions = ""
 
@@ -57,6 +59,8 @@ public struct SimulationPlan: Sendable {
   var hasPoller = false
   /// An operator lists, traces and disconnects clients, and the nodes store the events of clients.
   var managesClients = false
+  /// Whether a client reads these events.
+  var hasAuditor = false
   var hasWebhook = false
   var hasDatabase = false
   var hasPipeliningProducer = false
@@ -142,6 +146,10 @@ public struct SimulationPlan: Sendable {
     }
     // The new feature needs a shard that works, room on its disks, and a log that no backup replaces.
     upgrades = seed % 7 == 3 && !hasOperator && !damagesMajority && retentionAge == nil
+    // Lasting faults and small disks come with bounds in time, which hold only for sizes that a node really has.
+    if lasting == nil, !hasSmallDisks { sizes.least = .drawn(seed: seed) }
+    // It needs all messages when it reconnects.
+    hasAuditor = managesClients && !hasShortRetention && !hasOperator && !damagesMajority
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -432,6 +440,7 @@ struct NodeSizes {
   var topicHashMask = UInt32.max
   var indexNode = 100
   var callsPerRead = 1024
+  var least = LeastLimits.none
 
   /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of
   /// syncs. No real broker does that.
@@ -460,6 +469,7 @@ struct NodeSizes {
       settings.fanout.burstTime = .seconds(-1)
       settings.fanout.burstPerSubscriber = 2
     }
+    least.apply(LeastLimits.edge, to: &settings)
   }
 
   func adjust(_ settings: inout BrokerSettings) {
@@ -491,6 +501,8 @@ struct NodeSizes {
       settings.raft.entryCacheBytes = tail
       settings.raft.maximumAppendBytes = append
       settings.raft.snapshotChunkBytes = 2 << 10
+      least.apply(LeastLimits.replica, to: &settings)
     }
+    least.apply(LeastLimits.broker, to: &settings)
   }
 }

@@ -412,8 +412,10 @@ struct Ledger {
   }
 
   /// Checks a topic of which a subscriber has received no current value.
-  func checkNoCurrentValue(of topic: Int, at start: Offset, to name: String) throws(CheckError) {
+  func checkNoCurrentValue(of topic: Int, at start: Offset, inPages: Bool, to name: String) throws(CheckError) {
     guard let missing = currentValue(of: topic, at: start), missing.expiresAt == nil else { return }
+    // The guarantees allow a later page to leave out a value that was replaced before its turn.
+    if inPages, topics[topic].records(after: start).contains(where: \.isRetained) { return }
     throw CheckError("\(name) starts at offset \(start), but did not receive the current value, \(missing)")
   }
 

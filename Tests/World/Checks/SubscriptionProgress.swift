@@ -176,7 +176,8 @@ struct SubscriptionProgress {
       for value in progress[index].currentValues { try cluster.ledger.checkCurrentValue(value, at: offset, to: name) }
       // Over a WebSocket, the current values follow the start.
       if start == .currentValues, !isFollowedByValues, progress[index].currentValues.isEmpty {
-        try cluster.ledger.checkNoCurrentValue(of: topic, at: offset, to: name)
+        try cluster.ledger.checkNoCurrentValue(
+          of: topic, at: offset, inPages: cluster.plan.sizes.least.contains("firstValuesPageBytes"), to: name)
       }
     }
     resume = cursor

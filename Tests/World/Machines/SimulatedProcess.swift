@@ -89,6 +89,8 @@ final class SimulatedProcess: @unchecked Sendable {
       configuration.router.reads.lists = 4
       configuration.links.pageBytes = cluster.plan.sizes.page
     }
+    cluster.plan.sizes.least.apply(LeastLimits.router, to: &configuration.router)
+    cluster.plan.sizes.least.apply(LeastLimits.links, to: &configuration.links)
     configuration.adjustEdge = { [sizes = cluster.plan.sizes] in sizes.adjust(&$0) }
     configuration.adjustBroker = { [sizes = cluster.plan.sizes, checker] settings in
       sizes.adjust(&settings)

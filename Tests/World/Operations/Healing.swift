@@ -30,6 +30,7 @@ extension SimulatedCluster {
     try checkLags()
     try ticker?.checkLastMessages(self)
     try mercure?.finish(self)
+    try auditor?.finish(self)
     try outcasts?.checkAllAreOut(self)
     try lodgers?.checkAllAreOut(self)
     try moderator?.checkHistory(self)
