@@ -186,7 +186,7 @@ let modules: [Module] = [
       "GroupLogs",
       "Disks", "Shard", "ShardAPI", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
       "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL", "FeatureKit", "HTTPServer",
-      "Security",
+      "Security", "Wire",
     ]),
   Module(
     path: "Sources/System/Linux", kind: .shell, heat: .hot, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),

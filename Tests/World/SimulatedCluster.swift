@@ -91,10 +91,13 @@ public final class SimulatedCluster {
     if plan.changesSettings { administrator = SimulatedAdministrator(seed: plan.seed) }
     for index in 0..<plan.brokers + plan.edges {
       let isBroker = index < plan.brokers
+      let isLastEdge = !isBroker && index == plan.brokers + plan.edges - 1
+      let loops = plan.eventLoops ?? 1 + random.below(3)
       let machine = SimulatedMachine(
         index: index, name: isBroker ? "broker-\(index + 1)" : "edge-\(index - plan.brokers + 1)", isBroker: isBroker,
-        loops: plan.eventLoops ?? 1 + random.below(3),
+        loops: isLastEdge ? plan.lastEdge.loops ?? loops : loops,
         address: nextAddress(), disk: SimulatedDisk(capacity: plan.diskBytes))
+      if isLastEdge { machine.distance = plan.lastEdge.distance }
       machine.drift = Int64(random.below(2000)) - 1000
       if isBroker { machine.clockError = plan.clocksStartAhead }
       if plan.splits { machine.disk.hasHardLinks = random.below(8) > 0 }

@@ -88,6 +88,10 @@ public struct SimulationPlan: Sendable {
   var network = NetworkConditions()
   /// The event loops of each node; nil if each has its own random number.
   var eventLoops: Int?
+  /// The last edge can have more event loops than the other nodes, and be far from them.
+  var lastEdge: (loops: Int?, distance: TimeSpan) = (nil, .zero)
+  /// Whether the nodes use only the formats of 0.3.0.
+  var hasOnlyFirstLevel = false
   /// How often a thread of a node has to wait some milliseconds for a processor.
   var lateThreadsPerThousand = 0
   /// Each fault is drawn from this list, in which a kind can occur several times.
@@ -142,6 +146,7 @@ public struct SimulationPlan: Sendable {
     }
     // The new feature needs a shard that works, room on its disks, and a log that no backup replaces.
     upgrades = seed % 7 == 3 && !hasOperator && !damagesMajority && retentionAge == nil
+    drawEdges()
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -189,6 +194,12 @@ public struct SimulationPlan: Sendable {
       loss: draw(0, 0, 10, 100, 1000), duplication: draw(0, 0, 50, 500), stragglers: draw(0, 0, 20, 200),
       delayMicroseconds: draw(100, 500, 5000), jitterMicroseconds: draw(100, 1000, 20_000))
     lateThreadsPerThousand = draw(0, 2, 50)
+  }
+
+  private mutating func drawEdges() {
+    var draw = Draw(random: SeededGenerator(seed: seed ^ 0x65_6467_6573))
+    if draw.one(in: 6) { lastEdge.loops = 8 }
+    if draw.one(in: 6) { lastEdge.distance = .milliseconds(40) }
   }
 
   mutating func setRules(_ filters: [String]) {

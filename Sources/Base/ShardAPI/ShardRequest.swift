@@ -4,6 +4,10 @@ public import Core
 public struct EdgeReactorID: Hashable, Sendable {
   public var value: UInt32
   public init(_ value: UInt32) { self.value = value }
+
+  /// A broker numbers the reactors of other nodes from here on. Lower numbers are its own.
+  @inlinable public static var firstRemote: UInt32 { 1 << 16 }
+  @inlinable public var isRemote: Bool { value >= Self.firstRemote }
 }
 
 /// A request of an edge to a shard. The same values are passed within a process and sent between nodes.

@@ -25,6 +25,7 @@ public final class BrokerReactor {
   let postToSelf: @Sendable (BrokerMessage) -> Void
   let postToSlot: @Sendable (Int, BrokerMessage) -> Void
   private let postToEdge: (EdgeReactorID, [ShardReply]) -> Void
+  private let postToRemoteEdges: ([AddressedReply]) -> Void
   private let postToPeer: (NodeID, ShardID, ReplicaMessage) -> Void
   let postOrder: (NodeID, ShardID, PlacementOrder) -> Void
   let onFact: (ShardID, ReplicaFact) -> Void
@@ -33,9 +34,10 @@ public final class BrokerReactor {
   var shardsByNumber: [HostedShard?] = []
   /// The shards with work in this turn.
   var changedShards: [HostedShard] = []
-  /// The replies of this turn, for the edge on this reactor and for the others.
+  /// The replies of this turn, for the edge on this reactor, for this node's others, and for those of other nodes.
   private var ownReplies: [ShardReply] = []
   private var outbox: [(edge: EdgeReactorID, replies: [ShardReply])] = []
+  private var remoteReplies: [AddressedReply] = []
   var output = ReplicaOutput()
   let journals: JournalGroup
   /// The batches for the journals from this turn.
@@ -79,7 +81,8 @@ public final class BrokerReactor {
   ///   - shards: The shards of this reactor.
   ///   - postToSelf: Adds a message to this reactor's mailbox. Called on disk threads.
   ///   - postToSlot: The same for the reactor that has the shards of a slot.
-  ///   - postToEdge: Called on this reactor's thread, at most once per edge and turn.
+  ///   - postToEdge: Called on this reactor's thread, at most once per edge of this node and turn.
+  ///   - postToRemoteEdges: The same for the edges of all other nodes together, in the order of the replies.
   ///   - postToPeer: Called on this reactor's thread, in order for each peer.
   ///   - postOrder: Sends a placement order to another node. Called on this reactor's thread.
   ///   - onFact: Called on this reactor's thread.
@@ -88,6 +91,7 @@ public final class BrokerReactor {
     postToSelf: @escaping @Sendable (BrokerMessage) -> Void,
     postToSlot: @escaping @Sendable (Int, BrokerMessage) -> Void,
     postToEdge: @escaping (EdgeReactorID, [ShardReply]) -> Void,
+    postToRemoteEdges: @escaping ([AddressedReply]) -> Void,
     postToPeer: @escaping (NodeID, ShardID, ReplicaMessage) -> Void,
     postOrder: @escaping (NodeID, ShardID, PlacementOrder) -> Void,
     onFact: @escaping (ShardID, ReplicaFact) -> Void
@@ -100,6 +104,7 @@ public final class BrokerReactor {
     self.postToSelf = postToSelf
     self.postToSlot = postToSlot
     self.postToEdge = postToEdge
+    self.postToRemoteEdges = postToRemoteEdges
     self.postToPeer = postToPeer
     self.postOrder = postOrder
     self.onFact = onFact
@@ -274,6 +279,8 @@ public final class BrokerReactor {
     ownReplies.clear()
     for (edge, replies) in outbox { postToEdge(edge, replies) }
     outbox.clear()
+    // Sending can close a link, and the shards can answer that with further replies.
+    while !remoteReplies.isEmpty { postToRemoteEdges(exchange(&remoteReplies, with: [])) }
   }
 
   /// Call this every 50 ms. `finishTurn` must follow in the same turn.
@@ -380,8 +387,8 @@ public final class BrokerReactor {
     if !output.reads.isEmpty { shard.reads += output.reads }
     for read in output.reads { shard.wantedReads.insert(read.ticket) }
     for ticket in output.unwantedReads { shard.wantedReads.remove(ticket) }
-    for addressed in output.replies { add(addressed.reply, for: addressed.edge) }
-    for notice in output.notices { add(notice, for: settings.ownEdge) }
+    for addressed in output.replies { add(addressed) }
+    for notice in output.notices { ownReplies.append(notice) }
     for addressed in output.messages { postToPeer(addressed.to, shard.id, addressed.message) }
     for fact in output.facts {
       if fact == .closed { shard.hasClosed = true }
@@ -392,12 +399,15 @@ public final class BrokerReactor {
 
   /// Refuses a request for a shard that this node does not have. A node that has the shard can name its leader.
   private func refuse(_ request: ShardRequest, of id: ShardID) {
-    add(request.refused(.notLeader(nil), by: id), for: request.edge)
+    add(AddressedReply(edge: request.edge, reply: request.refused(.notLeader(nil), by: id)))
   }
 
-  private func add(_ reply: ShardReply, for edge: EdgeReactorID) {
+  private func add(_ addressed: AddressedReply) {
+    let (edge, reply) = (addressed.edge, addressed.reply)
     if edge == settings.ownEdge {
       ownReplies.append(reply)
+    } else if edge.isRemote {
+      remoteReplies.append(addressed)
     } else if let index = outbox.firstIndex(where: { $0.edge == edge }) {
       outbox[index].replies.append(reply)
     } else {

@@ -34,6 +34,8 @@ struct FeedTable {
   private var running: [UInt32] = []
   private var pushing: [UInt32] = []
   private var lastTopic = UnsafeRawBufferPointer(start: nil, count: 0)
+  /// See `AddressedReply.pushNumber`.
+  private var pushNumber: UInt32 = 0
 
   var count: Int { byEdge.count }
   var isEmpty: Bool { byEdge.isEmpty }
@@ -149,6 +151,7 @@ struct FeedTable {
     _ shard: ShardID, upTo committed: Offset, expired: Offset, counting counters: inout ReplicaCounters,
     into output: inout ReplicaOutput
   ) {
+    pushNumber &+= 1
     // A feed can have ended since its records were offered.
     for number in pushing where feeds[Int(number)].filters > 0 {
       let index = Int(number)
@@ -160,7 +163,8 @@ struct FeedTable {
       output.replies.append(
         AddressedReply(
           edge: feeds[index].edge,
-          reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed, expiredUpTo: expired))))
+          reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed, expiredUpTo: expired)),
+          pushNumber: pushNumber))
     }
     pushing.clear()
   }
@@ -179,9 +183,11 @@ struct FeedTable {
       }
     }
     endBatch(records)
+    pushNumber &+= 1
     for number in pushing {
       let push = FeedPush(shard: shard, pieces: exchange(&feeds[Int(number)].pieces, with: []), upTo: committed)
-      output.replies.append(AddressedReply(edge: feeds[Int(number)].edge, reply: .unstored(push)))
+      output.replies.append(
+        AddressedReply(edge: feeds[Int(number)].edge, reply: .unstored(push), pushNumber: pushNumber))
     }
     pushing.clear()
   }
@@ -190,13 +196,15 @@ struct FeedTable {
   mutating func pushProgress(
     _ shard: ShardID, upTo committed: Offset, expired: Offset, into output: inout ReplicaOutput
   ) {
+    pushNumber &+= 1
     for index in feeds.indices {
       guard feeds[index].filters > 0, feeds[index].pushedUpTo < committed else { continue }
       feeds[index].pushedUpTo = committed
       output.replies.append(
         AddressedReply(
           edge: feeds[index].edge,
-          reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed, expiredUpTo: expired))))
+          reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed, expiredUpTo: expired)),
+          pushNumber: pushNumber))
     }
   }
 }

@@ -50,8 +50,11 @@ public struct ReplicaOutput: Sendable {
 public struct AddressedReply: Sendable {
   public var edge: EdgeReactorID
   public var reply: ShardReply
+  /// The same for the pushes that a shard has made in one step, from the same records.
+  public var pushNumber: UInt32
 
-  public init(edge: EdgeReactorID, reply: ShardReply) {
+  public init(edge: EdgeReactorID, reply: ShardReply, pushNumber: UInt32 = 0) {
+    self.pushNumber = pushNumber
     self.edge = edge
     self.reply = reply
   }

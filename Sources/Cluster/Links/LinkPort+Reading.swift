@@ -147,7 +147,7 @@ extension LinkPort {
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
     case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question,
-      .settings, .shardMap:
+      .settings, .shardMap, .sharedPush:
       if let peer = connection.peer { host.received(message, from: peer) }
     }
   }

@@ -36,6 +36,7 @@ extension NodeMessage {
     case .reply(let edge, let reply):
       buffer.append(littleEndian: edge.value)
       try reply.encode(into: &buffer)
+    case .sharedPush(let shared): try shared.encode(into: &buffer)
     case .gossipRequest(let ticket, let bytes): try buffer.append(ticket, bytes, atMost: WireLimits.gossip)
     case .gossipReply(let ticket, let bytes):
       buffer.append(littleEndian: ticket)
@@ -80,6 +81,9 @@ extension NodeMessage {
     case .reply:
       guard let shard = frame.shard else { throw .contradiction }
       self = .reply(edge: try reader.edge(), try reader.reply(of: shard, in: payload))
+    case .sharedPush:
+      guard let shard = frame.shard else { throw .contradiction }
+      self = .sharedPush(try reader.sharedPush(of: shard, in: payload))
     case .gossipRequest:
       self = .gossipRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.gossip))
     case .gossipReply:

@@ -21,6 +21,8 @@ public enum NodeMessage: Sendable {
   case request(ShardID, ShardRequest)
   /// For a reactor of the node that sent the request.
   case reply(edge: EdgeReactorID, ShardReply)
+  /// For several reactors of that node.
+  case sharedPush(SharedPush)
   /// Gossip that is sent over TCP instead of in datagrams, and the reply to it. A reply of nil is a refusal.
   case gossipRequest(ticket: UInt64, Bytes)
   case gossipReply(ticket: UInt64, Bytes?)
@@ -46,6 +48,7 @@ public enum NodeMessage: Sendable {
     case .heartbeats: .heartbeats
     case .request: .request
     case .reply: .reply
+    case .sharedPush: .sharedPush
     case .gossipRequest: .gossipRequest
     case .gossipReply: .gossipReply
     case .formation: .formation
@@ -61,6 +64,7 @@ public enum NodeMessage: Sendable {
   /// A link does not send the message unless both of its ends support this level.
   @inlinable public var level: FormatLevel {
     switch self {
+    case .sharedPush: .second
     case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .request, .reply, .gossipRequest, .gossipReply,
       .formation, .statusRequest, .statusReply, .order, .question, .settings, .shardMap:
       .first
@@ -95,6 +99,7 @@ public enum NodeMessage: Sendable {
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
+    case .sharedPush: .live
     case .statusRequest, .statusReply, .question: .bulk
     }
   }
@@ -126,6 +131,7 @@ public enum NodeMessage: Sendable {
     case .request(_, let request):
       if case .unstored(let records) = request.operation { !records.isEmpty } else { false }
     case .reply(_, .unstored): true
+    case .sharedPush(let shared): shared.isUnstored
     default: false
     }
   }
@@ -134,6 +140,7 @@ public enum NodeMessage: Sendable {
   public var shard: ShardID? {
     switch self {
     case .replica(let shard, _), .request(let shard, _), .order(let shard, _): shard
+    case .sharedPush(let shared): shared.whole.shard
     case .reply(_, let reply): reply.shard
     case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest,
       .statusReply, .question, .settings, .shardMap:

@@ -89,4 +89,5 @@ public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case question = 15
   case settings = 16
   case shardMap = 17
+  case sharedPush = 18
 }

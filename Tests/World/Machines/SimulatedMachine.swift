@@ -47,6 +47,8 @@ final class SimulatedMachine {
   var syncTime = TimeSpan.zero
   /// No operation of the disk ends while this is set, as on a frozen file system.
   var isDiskHung = false
+  /// How much longer a packet takes between this machine and any other.
+  var distance = TimeSpan.zero
   /// What each of its links carries, in each direction; nil if there is no limit.
   var linkBytesPerSecond: Int?
   /// When each replica first failed since the lasting faults began.

@@ -94,6 +94,9 @@ final class SimulatedProcess: @unchecked Sendable {
       sizes.adjust(&settings)
       settings.observer = checker
     }
+    if cluster.plan.hasOnlyFirstLevel {
+      configuration.levels = FormatLevel.first...FormatLevel.first
+    }
     if isNextRelease { NextRelease.adjust(&configuration) }
     node = TidingsNode(configuration, host: self)
     let main = makeThread(named: "main")

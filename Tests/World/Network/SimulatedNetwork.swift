@@ -118,8 +118,9 @@ final class SimulatedDatagramSocket: DatagramSocket, Watchable, @unchecked Senda
     let conditions = cluster.network.conditions
     let copies =
       cluster.random.below(10_000) < conditions.loss ? 0 : cluster.random.below(10_000) < conditions.duplication ? 2 : 1
+    let distance = process.computer.distance + machine.distance
     for _ in 0..<copies {
-      cluster.after(conditions.delay(&cluster.random)) { [sender = address, from = process.computer] in
+      cluster.after(conditions.delay(&cluster.random) + distance) { [sender = address, from = process.computer] in
         guard !cluster.network.isBlocked(from, machine), let socket = machine.process?.datagrams,
           socket.arrived.count < Self.capacity
         else { return }

@@ -54,6 +54,8 @@ final class SimulatedSocket: Watchable {
   private var unreadBytes = 0
   var capacity = Int.max
   private var isPeerBlocked = false
+  /// At the end of a link that answers.
+  private var copyCheck: CopyCheck?
 
   private init(on machine: SimulatedMachine?, to peerAddress: SocketAddress, _ cluster: SimulatedCluster) {
     descriptor = FileDescriptor(cluster.nextDescriptor())
@@ -76,6 +78,9 @@ final class SimulatedSocket: Watchable {
     far.peer = near
     far.isConnected = true
     near.capacity = (client == nil ? [4000, 64 << 10, 1 << 20] : [600, 4000, 64 << 10])[cluster.random.below(3)]
+    // TCP widens its window on a long path.
+    if near.distance > .zero { near.capacity = 64 << 10 }
+    if near.isLink, !cluster.plan.hasOnlyFirstLevel { far.copyCheck = CopyCheck() }
     if client == nil { far.capacity = near.capacity }
     near.transmit(.open(address))
     return near
@@ -97,6 +102,9 @@ final class SimulatedSocket: Watchable {
     if length < bytes.count { peer.isPeerBlocked = true }
     peer.unreadBytes += length
     if peer.machine != nil { machine?.sent.linkBytes += length }
+    do { try copyCheck?.add(UnsafeRawBufferPointer(rebasing: bytes[..<length])) } catch {
+      cluster.fail("on the link from \(machine?.name ?? "") to \(peer.machine?.name ?? ""): \(error)")
+    }
     if length > 0 { transmit(.bytes(Bytes(copying: UnsafeRawBufferPointer(rebasing: bytes[..<length])))) }
     return length
   }
@@ -144,11 +152,16 @@ final class SimulatedSocket: Watchable {
 
   var isLink: Bool { machine != nil && peer?.machine != nil }
 
+  private var distance: TimeSpan {
+    guard let machine, let other = peer?.machine else { return .zero }
+    return machine.distance + other.distance
+  }
+
   private func transmit(_ packet: Packet) {
     guard let peer, !isSilent, process?.isAlive ?? true else { return }
     var delay = TimeSpan(nanoseconds: Int64(100 + cluster.random.below(10_000)) * 1000)
     if isLink {
-      delay = cluster.network.conditions.delay(&cluster.random)
+      delay = cluster.network.conditions.delay(&cluster.random) + distance
       if cluster.random.below(10_000) < cluster.network.conditions.loss / 10 { delay = delay + Self.retransmission }
     }
     peer.packets.append(packet)
@@ -156,7 +169,7 @@ final class SimulatedSocket: Watchable {
     if isLink, case .bytes(let bytes) = packet,
       let rate = machine?.linkBytesPerSecond ?? peer.machine?.linkBytesPerSecond
     {
-      peer.lastArrival = peer.lastArrival + .milliseconds(1000 * bytes.count / rate)
+      peer.lastArrival = peer.lastArrival + .microseconds(1_000_000 * bytes.count / rate)
     }
     cluster.at(peer.lastArrival) {
       peer.heldCount += 1

@@ -139,17 +139,14 @@ final class NodeReactor: EventLoopApplication {
       postToSelf: { mailbox.post(.broker($0)) },
       postToSlot: { [plan] slot, message in plan.mailboxes[plan.owner(ofSlot: slot)].post(.broker(message)) },
       postToEdge: { [unowned self] edge, replies in
-        if RemoteEdges.isRemote(edge) {
-          if let port = clusterService?.port {
-            port.answer(replies, to: edge)
-          } else {
-            outgoing[0].append(.toRemoteEdge(edge, replies))
-          }
-        } else if Int(edge.value) == index {
+        if Int(edge.value) == index {
           localReplies.append(contentsOf: replies)
         } else {
           outgoing[Int(edge.value)].append(.localReplies(replies))
         }
+      },
+      postToRemoteEdges: { [unowned self] replies in
+        if let port = clusterService?.port { port.answer(replies) } else { outgoing[0].append(.toRemoteEdges(replies)) }
       },
       postToPeer: { [unowned self] node, shard, message in peerOutbox.add(message, of: shard, to: node) },
       postOrder: { [unowned self] node, shard, order in peerOutbox.add(.order(shard, order), to: node) },
@@ -341,7 +338,7 @@ final class NodeReactor: EventLoopApplication {
       broker?.isTimeUsable = isUsable
       edge.setTimeUsable(isUsable)
     case .toPeer(let node, let messages): for message in messages { clusterService?.peers.send(message, to: node) }
-    case .toRemoteEdge(let edge, let replies): clusterService?.port?.answer(replies, to: edge)
+    case .toRemoteEdges(let replies): clusterService?.port?.answer(replies)
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()

@@ -3,6 +3,7 @@ internal import Broker
 internal import Core
 internal import EdgeKit
 internal import Hosting
+internal import Replica
 internal import ShardAPI
 internal import Wire
 
@@ -18,8 +19,8 @@ enum ReactorMessage: Sendable {
   case setTime(offset: Int64, isUsable: Bool)
   /// For another node. The first reactor sends them.
   case toPeer(NodeID, [NodeMessage])
-  /// For a reactor of another node. The first reactor sends them.
-  case toRemoteEdge(EdgeReactorID, [ShardReply])
+  /// For the reactors of other nodes. The first reactor sends them.
+  case toRemoteEdges([AddressedReply])
   /// The addresses that the names in `--join` resolve to, and the errors for names that do not resolve.
   case joinAddresses([SocketAddress], [String])
   /// Every shard of every reactor is open: start to accept clients.

@@ -6,7 +6,6 @@ internal import Hosting
 internal import Links
 internal import Logging
 internal import Sealing
-internal import ShardAPI
 internal import Wire
 
 /// The sockets through which a node talks to other nodes: links over TCP, and gossip over UDP.
@@ -126,17 +125,6 @@ final class ClusterPort {
   }
 
   // MARK: Other nodes
-
-  func answer(_ replies: [ShardReply], to edge: EdgeReactorID) {
-    guard let address = remoteEdges.address(of: edge) else { return }
-    for reply in replies {
-      guard case .push(let push) = reply else {
-        links.answer(.reply(edge: address.edge, reply), on: address.connection)
-        continue
-      }
-      for part in push.parts() { links.answer(.reply(edge: address.edge, .push(part)), on: address.connection) }
-    }
-  }
 
   /// Each attempt resolves all names in `--join` again, and uses all addresses of a name. They arrive as a message.
   func resolveJoinAddresses() {

@@ -177,6 +177,11 @@ final class ClusterService: LinkHost, GossipHost {
       for reactor in reactors {
         peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor)
       }
+    case .sharedPush(let shared):
+      guard peer.dialled, isValid(shared.reply.shard) else { return }
+      shared.forEach { loop, reply in
+        if Int(loop.value) < plan.reactors { peers.post(.brokerReplies([reply], from: peer.node), Int(loop.value)) }
+      }
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
       for page in peers.pages(for: ticket) {

@@ -5,9 +5,6 @@ internal import ShardAPI
 /// Gives a local number to each reactor of another node that uses this node's shards. So shards do not need to know on
 /// which node an edge runs.
 struct RemoteEdges {
-  /// Lower numbers are reactors of this node.
-  static let firstNumber: UInt32 = 1 << 16
-
   struct Address {
     let connection: ConnectionID
     /// The reactor's number on its own node.
@@ -16,9 +13,7 @@ struct RemoteEdges {
 
   private var addresses: [UInt32: Address] = [:]
   private var numbers: [ConnectionID: [EdgeReactorID: UInt32]] = [:]
-  private var nextNumber = firstNumber
-
-  static func isRemote(_ edge: EdgeReactorID) -> Bool { edge.value >= firstNumber }
+  private var nextNumber = EdgeReactorID.firstRemote
 
   mutating func number(of edge: EdgeReactorID, on connection: ConnectionID) -> EdgeReactorID {
     if let known = numbers[connection]?[edge] { return EdgeReactorID(known) }

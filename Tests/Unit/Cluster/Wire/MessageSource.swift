@@ -70,6 +70,13 @@ struct MessageSource {
     ] {
       messages.append(.order(shard, .step(step)))
     }
+    for (records, isUnstored) in [(records(3, from: 5), false), (unstoredRecords(), true)] {
+      let first = records.slice(0..<RecordView(trusting: records.readPointer).length)
+      let pushes = [records, records, first].map {
+        (loop: edge(), push: FeedPush(shard: shard, pieces: [$0], upTo: Offset(9), expiredUpTo: Offset(2)))
+      }
+      messages.append(.sharedPush(SharedPush(pushes, isUnstored: isUnstored)))
+    }
     return messages
   }
 

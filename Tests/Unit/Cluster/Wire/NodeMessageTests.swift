@@ -24,6 +24,10 @@ struct NodeMessageTests {
     case .request(let shard, let request):
       return
         "\(shard) \(request.edge) \(request.epoch) \(request.ticket) \(request.payer) \(request.followsUnanswered) \(meaning(request.operation))"
+    case .sharedPush(let shared):
+      var pushes: [String] = []
+      shared.forEach { pushes.append(meaning(.reply(edge: $0, $1))) }
+      return "\(pushes)"
     case .reply(let edge, .push(var push)):
       push.pieces = [Bytes(push.pieces.flatMap(\.array))]
       return "\(edge) \(push.shard) \(push.upTo) \(push.pieces[0].array)"

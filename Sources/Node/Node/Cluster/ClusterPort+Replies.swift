@@ -1,0 +1,75 @@
+internal import Core
+internal import Links
+internal import Replica
+internal import ShardAPI
+internal import Wire
+
+/// Sends the replies of this node's shards to the event loops of other nodes.
+///
+/// The pushes that a shard has made in one step are adjacent, and each loop has at most one of them. They become one
+/// message for each link, in their place. So each loop gets its replies in the order in which they were made.
+extension ClusterPort {
+  /// The pushes of one step for one link.
+  private struct LinkPushes {
+    let connection: ConnectionID
+    var pushes: [(loop: EdgeReactorID, push: FeedPush)] = []
+  }
+
+  func answer(_ replies: [AddressedReply]) {
+    var rest = replies[...]
+    while let first = rest.first {
+      switch first.reply {
+      case .push, .unstored:
+        let step = rest.prefix { $0.pushNumber == first.pushNumber && $0.reply.push?.shard == first.reply.shard }
+        let isUnstored = if case .unstored = first.reply { true } else { false }
+        for link in divideByLink(step) { send(link, isUnstored: isUnstored) }
+        rest.removeFirst(step.count)
+      default:
+        send(first.reply, to: first.edge)
+        rest.removeFirst()
+      }
+    }
+  }
+
+  private func send(_ reply: ShardReply, to edge: EdgeReactorID) {
+    guard let address = remoteEdges.address(of: edge) else { return }
+    links.answer(.reply(edge: address.edge, reply), on: address.connection)
+  }
+
+  private func divideByLink(_ step: ArraySlice<AddressedReply>) -> [LinkPushes] {
+    var divided: [LinkPushes] = []
+    var indices: [ConnectionID: Int] = [:]
+    for addressed in step {
+      guard let address = remoteEdges.address(of: addressed.edge), let push = addressed.reply.push else { continue }
+      let index = indices[address.connection] ?? divided.count
+      if index == divided.count {
+        indices[address.connection] = index
+        divided.append(LinkPushes(connection: address.connection))
+      }
+      divided[index].pushes.append((address.edge, push))
+    }
+    return divided
+  }
+
+  private func send(_ link: LinkPushes, isUnstored: Bool) {
+    // An edge of 0.3.0 needs a copy for each loop. Release 0.5.0 may delete the check of the level.
+    if link.pushes.count > 1, links.supports(.second, on: link.connection) {
+      let parts = SharedPush(link.pushes, isUnstored: isUnstored).parts()
+      for part in parts { links.answer(.sharedPush(part), on: link.connection) }
+      return
+    }
+    for (loop, push) in link.pushes {
+      let parts = isUnstored ? [ShardReply.unstored(push)] : push.parts().map(ShardReply.push)
+      for part in parts { links.answer(.reply(edge: loop, part), on: link.connection) }
+    }
+  }
+}
+
+extension ShardReply {
+  fileprivate var push: FeedPush? {
+    switch self {
+    case .push(let push), .unstored(let push): push
+    default: nil
+    }
+  }
+}

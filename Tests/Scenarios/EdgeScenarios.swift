@@ -1,0 +1,83 @@
+import Core
+import Testing
+
+@testable import World
+
+@Suite("What an edge costs, and how it recovers")
+struct EdgeScenarios {
+  @Test("A message crosses the link of an edge once, stored or not", arguments: [1, 8, 32])
+  func oneCopy(loops: Int) {
+    edgeScenario(with: { $0.lastEdge.loops = loops }) { cluster in
+      for copies in try cluster.measureCopies() { #expect((1...1.2).contains(copies)) }
+    }
+  }
+
+  @Test("A link at the level of 0.3.0 carries a copy for each event loop")
+  func firstLevel() {
+    edgeScenario(with: {
+      $0.lastEdge.loops = 4
+      $0.hasOnlyFirstLevel = true
+    }) { cluster in
+      for copies in try cluster.measureCopies() { #expect(copies > 2) }
+    }
+  }
+}
+
+/// A broker and two edges, with only the clients of the script.
+private func edgeScenario(
+  with change: (inout SimulationPlan) -> Void, sourceLocation: SourceLocation = #_sourceLocation,
+  _ script: (SimulatedCluster) throws -> Void
+) {
+  var plan = SimulationPlan(scenario: scenarioSeed)
+  (plan.brokers, plan.replicas, plan.shards, plan.eventLoops) = (1, 1, 1, 1)
+  (plan.publishers, plan.subscribers, plan.consumers) = (0, 0, 0)
+  plan.brokersServeClients = true
+  plan.sizes.makeRoomForSlowDisks()
+  plan.sizes.readerBuffer = 1 << 20
+  plan.sizes.tail = 4 << 20
+  change(&plan)
+  var log: [String] = []
+  let cluster = SimulatedCluster(plan) { log.append($0) }
+  do throws(Violation) {
+    try cluster.run(checkingRecovery: false) {
+      try cluster.wait(.seconds(2))
+      try cluster.retry(until: "all nodes are ready") {
+        try cluster.machines.allSatisfy { try cluster.ask($0, "GET", "/readyz").status == 200 }
+      }
+      try script(cluster)
+    }
+  } catch {
+    Issue.record("\(log.suffix(20).joined(separator: "\n"))\n\(error)", sourceLocation: sourceLocation)
+  }
+}
+
+extension SimulatedCluster {
+  fileprivate func listen(to topic: String, at edge: SimulatedMachine, count: Int = 1) throws -> [ScriptedMQTTClient] {
+    try (0..<count).map {
+      try ScriptedMQTTClient("\(edge.name)-\(topic)-\($0)", at: edge, self).subscribe(topic, .atMostOnce)
+    }
+  }
+
+  /// Publishes at the broker, and does not wait for the answer.
+  fileprivate func post(_ number: Int, bytes: Int = 0, to topic: String, isStored: Bool = true) {
+    let body = "\(number) " + String(repeating: "x", count: bytes)
+    request("POST", "/v1/topics/\(topic)", headers: ["Tidings-Stored: \(isStored)"], body: body, to: brokers[0])
+  }
+
+  /// All that the broker sends on its links, for each byte of stored and of unstored messages.
+  fileprivate func measureCopies() throws -> [Double] {
+    let listeners = try listen(to: "h/all", at: edges[1], count: edges[1].loops + 4)
+    let (count, bytes) = (10, 10_000)
+    return try [true, false].map { isStored in
+      let (sent, received) = (brokers[0].sent.linkBytes, listeners[0].messages.count)
+      for number in 0..<count {
+        post(number, bytes: bytes, to: "h/all", isStored: isStored)
+        try wait(.milliseconds(20))
+      }
+      try wait(.milliseconds(300))
+      let copies = Double(brokers[0].sent.linkBytes - sent) / Double(count * bytes)
+      try wait(until: "all have the messages") { listeners.allSatisfy { $0.messages.count == received + count } }
+      return copies
+    }
+  }
+}
