@@ -1,4 +1,5 @@
 import Core
+import Replica
 import Testing
 
 @testable import World
@@ -19,6 +20,40 @@ struct EdgeScenarios {
       $0.hasOnlyFirstLevel = true
     }) { cluster in
       for copies in try cluster.measureCopies() { #expect(copies > 2) }
+    }
+  }
+
+  /// A page has 1/128 of its real size, so the 40 kB a second stand for 5 MB.
+  @Test(
+    "A distant edge catches up while new subscribers arrive, also if its network carries less than twice of what is published",
+    arguments: [(400_000, 10), (75_000, 20)])
+  func distantEdge(bytesPerSecond: Int, seconds: Int) {
+    edgeScenario(with: {
+      $0.lastEdge.distance = .milliseconds(40)
+      $0.sizes.page = 2 << 10
+    }) { cluster in
+      let edge = cluster.edges[1]
+      let listener = try cluster.listen(to: "h/busy", at: edge)[0]
+      let visitor = try cluster.listen(to: "h/quiet", at: edge)[0]
+      edge.linkBytesPerSecond = bytesPerSecond
+      cluster.pause(edge, for: .seconds(5))
+      for link in edge.links { link.cut() }
+      var count = 0
+      var readsAtEnd: UInt64?
+      while count < 20 * (5 + seconds) {
+        cluster.post(count, bytes: 1900, to: "h/busy")
+        count += 1
+        if count == 20 * (4 + seconds) { readsAtEnd = cluster.leader(of: 0)?.status.counters.returnedBytes }
+        if count > 100 { cluster.request("GET", "/v1/events?topic=h/room\(count)&wait=1", to: edge) }
+        try cluster.wait(.milliseconds(50))
+      }
+      #expect(listener.messages.count >= count - 10)
+      #expect(readsAtEnd == cluster.leader(of: 0)?.status.counters.returnedBytes, "the feed is pushed again")
+      let start = cluster.now
+      try visitor.subscribe("h/new")
+      #expect(cluster.now - start < .milliseconds(500))
+      try cluster.wait(until: "all messages arrive") { listener.messages.count >= count }
+      #expect(listener.numbers == Array(0..<count))
     }
   }
 }
@@ -49,6 +84,10 @@ private func edgeScenario(
   } catch {
     Issue.record("\(log.suffix(20).joined(separator: "\n"))\n\(error)", sourceLocation: sourceLocation)
   }
+}
+
+extension ScriptedMQTTClient {
+  fileprivate var numbers: [Int] { payloads.compactMap { Int($0.prefix { $0 != " " }) } }
 }
 
 extension SimulatedCluster {

@@ -461,6 +461,7 @@ struct NodeSizes {
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window
+    settings.reading.heldPushBytes = 64 * page
     settings.reading.catchUpFilters = sharedFilters
     if hasShortTurns {
       settings.inputTime = .zero

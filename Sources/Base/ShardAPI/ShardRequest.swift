@@ -198,6 +198,9 @@ public struct InterestChange: Sendable {
   public var restarts: Bool
   /// The newest offset that the edge has seen. A replica that has not reached it refuses the change.
   public var seen: Offset
+  /// Until its next change, the edge reads the stored messages from the log, and would discard their pushes. It is only
+  /// a hint, which brokers of 0.3.0 ignore.
+  public var pausesPushes = false
 
   public init(add: [Filter], remove: [Filter], restarts: Bool = false, seen: Offset = .zero) {
     self.restarts = restarts

@@ -8,6 +8,8 @@ struct FeedTable {
     var edge: EdgeReactorID
     var filters = 0
     var pushedUpTo: Offset
+    /// See `InterestChange.pausesPushes`.
+    var isPaused = false
     var pieces: [Bytes] = []
     /// The current run of matching records in the batch, or empty.
     var runStart = 0
@@ -42,6 +44,7 @@ struct FeedTable {
 
   mutating func change(_ change: InterestChange, of edge: EdgeReactorID, committed: Offset) {
     let index = byEdge[edge] ?? addFeed(edge, committed)
+    feeds[index].isPaused = change.pausesPushes
     for filter in change.add { trie.insert(filter, UInt32(index)) }
     var removed = 0
     for filter in change.remove where trie.remove(filter, UInt32(index)) { removed += 1 }
@@ -157,6 +160,7 @@ struct FeedTable {
       let index = Int(number)
       let pieces = feeds[index].pieces
       feeds[index].pieces = []
+      if feeds[index].isPaused { continue }
       feeds[index].pushedUpTo = committed
       counters.pushes += 1
       for piece in pieces { counters.pushedBytes += UInt64(piece.count) }
@@ -198,7 +202,7 @@ struct FeedTable {
   ) {
     pushNumber &+= 1
     for index in feeds.indices {
-      guard feeds[index].filters > 0, feeds[index].pushedUpTo < committed else { continue }
+      guard feeds[index].filters > 0, !feeds[index].isPaused, feeds[index].pushedUpTo < committed else { continue }
       feeds[index].pushedUpTo = committed
       output.replies.append(
         AddressedReply(

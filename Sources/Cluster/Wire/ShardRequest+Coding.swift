@@ -57,14 +57,7 @@ extension ShardRequest.Operation: Coded {
           HistoryRequest(
             topic: c.value(history.topic), before: c.optional(history.before, blank: .zero, c.clientOffset),
             limit: c.number(history.limit, atMost: WireLimits.historyRecords))))
-    case .interest(let change):
-      c.kind(
-        2,
-        .interest(
-          InterestChange(
-            add: c.filters(change.add), remove: c.filters(change.remove), restarts: c.flag(change.restarts),
-            seen: c.value(change.seen)))
-      )
+    case .interest(let change): c.kind(2, .interest(c.fields(of: change)))
     case .owned(let operation): c.kind(3, .owned(c.value(operation)))
     case .feature(let request):
       c.kind(
@@ -106,6 +99,15 @@ extension Coder {
   /// It is not checked, because a client can send any value.
   func clientOffset(_ offset: Offset) -> Offset { Offset(number(offset.value)) }
   func filters(_ filters: [Filter]) -> [Filter] { list(filters, atMost: WireLimits.filters) }
+
+  fileprivate func fields(of change: InterestChange) -> InterestChange {
+    var coded = InterestChange(
+      add: filters(change.add), remove: filters(change.remove), restarts: flag(change.restarts),
+      seen: value(change.seen))
+    // The addition has no content, so that there is only one way to say no.
+    coded.pausesPushes = added(1, change.pausesPushes ? true : nil, blank: true) { $0 } ?? false
+    return coded
+  }
 
   fileprivate func fields(of read: ReadRequest) -> ReadRequest {
     var request = ReadRequest(

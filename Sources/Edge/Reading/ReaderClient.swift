@@ -46,6 +46,10 @@ public struct ReadingLimits: Sendable {
   public var smallestPageBytes = 4 << 10
   /// A feed with more filters catches up by reading all topics, and skips what no subscriber wants.
   public var catchUpFilters = 256
+  /// The largest read of a feed that catches up, in pages, and the pushes that it holds meanwhile. The feeds of an event
+  /// loop that are catching up share both.
+  public var catchUpPages = 16
+  public var heldPushBytes = 16 << 20
 
   public init() {}
 }

@@ -1,22 +1,6 @@
 public import Core
 public import ShardAPI
 
-/// What a feed must read after an interruption, until it reaches the offset from which the shard pushes again.
-struct FeedCatchUp {
-  /// Everything up to this offset must be read.
-  private(set) var target = Offset.zero
-  /// The read in progress.
-  var pendingRead: Ticket?
-  /// Pushes that arrived in the meantime.
-  var heldPushes: [FeedPush] = []
-  var heldBytes = 0
-
-  /// Above this size, held pushes are discarded and read again later.
-  static let maximumHeldBytes = 1 << 20
-
-  mutating func extend(to offset: Offset) { target = max(target, offset) }
-}
-
 /// After an interruption, a feed reads the messages that its subscribers have missed, once for all of them.
 ///
 /// ```
@@ -38,33 +22,43 @@ extension FeedClient {
     (0..<filterStates.count).lazy.filter { filterStates[at: $0].resumesFrom != nil }
   }
 
-  /// Returns whether a push can be delivered now. Otherwise the push is held, or read again later.
-  public mutating func acceptOrHold(_ push: FeedPush) -> Bool {
+  public var isCatchingUp: Bool { catchUp != nil }
+
+  /// Returns whether a push can be delivered now. Otherwise the push is held, or read again later. `feeds` is the number
+  /// of feeds of this event loop that are catching up.
+  public mutating func acceptOrHold(_ push: FeedPush, _ limits: ReadingLimits, among feeds: Int) -> Bool {
     // Without live filters, the push belongs to an earlier opening of the feed. Its messages will be read.
     guard catchUp != nil else { return liveFilterCount > 0 }
-    catchUp!.heldPushes.append(FeedPush(shard: shard, pieces: push.pieces.compacted, upTo: push.upTo))
-    for piece in push.pieces { catchUp!.heldBytes += piece.count }
-    if catchUp!.heldBytes > FeedCatchUp.maximumHeldBytes {
-      for each in catchUp!.heldPushes { catchUp!.extend(to: each.upTo) }
-      catchUp!.heldPushes.removeAll()
-      catchUp!.heldBytes = 0
-    }
+    catchUp?.hold(push, limits, among: feeds)
     return false
   }
 
-  public var needsCatchUpRead: Bool { catchUp.map { $0.pendingRead == nil && upTo < $0.target } ?? false }
+  /// Pages have another lane of the link than pushes. So the last page of a catch-up can overtake pushes with the same
+  /// messages, which must not be delivered again.
+  public func removeRead(from push: inout FeedPush) {
+    guard let first = push.pieces.first, !first.isEmpty,
+      first.withUnsafeBytes({ RecordView(trusting: $0.baseAddress!).offset }) <= readUpTo
+    else { return }
+    push.pieces = push.pieces.compactMap { $0.records(after: readUpTo) }
+  }
+
+  public var needsCatchUpRead: Bool {
+    catchUp.map { $0.pendingRead == nil && (upTo < $0.target || $0.wantsPause) } ?? false
+  }
 
   /// The next read to send to the shard, if one is needed.
-  public mutating func nextCatchUpRead(for edge: EdgeReactorID, _ limits: ReadingLimits) -> ShardRequest? {
+  public mutating func nextCatchUpRead(
+    for edge: EdgeReactorID, _ limits: ReadingLimits, among feeds: Int, at now: Instant
+  ) -> ShardRequest? {
     guard needsCatchUpRead else { return nil }
     var filters = interruptedIndices.prefix(limits.catchUpFilters + 1).map(filter(at:))
     filters = filters.count > limits.catchUpFilters ? [] : filters.filter(isOwn)
     if filters.isEmpty { filters = Filter.allTopics }
     let ticket = nextTicket()
-    catchUp?.pendingRead = ticket
+    let bytes = catchUp!.beginRead(ticket, limits, among: feeds, at: now)
     return ShardRequest(
       edge: edge, ticket: ticket,
-      .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: limits.pageBytes)))
+      .read(ReadRequest(filters: filters, start: .after(upTo), maximumBytes: bytes)))
   }
 
   public enum CatchUpStep: Sendable {
@@ -77,9 +71,9 @@ extension FeedClient {
   }
 
   /// Handles the reply to a catch-up read.
-  public mutating func handleCatchUpReply(_ reply: ReadReply) -> CatchUpStep {
-    guard let asked = catchUp?.pendingRead, asked == reply.ticket else { return .failed }
-    catchUp?.pendingRead = nil
+  public mutating func handleCatchUpReply(_ reply: ReadReply, at now: Instant) -> CatchUpStep {
+    guard catchUp?.pendingRead?.ticket == reply.ticket else { return .failed }
+    catchUp?.finishRead(reply.result, at: now)
     switch reply.result {
     case .failure: return .failed
     case .success(let page):
@@ -93,24 +87,41 @@ extension FeedClient {
   /// Skips the missed messages. The feed starts again at the offset from which the shard pushes.
   public mutating func abandonCatchUp() {
     guard let missed = catchUp else { return }
-    cache.restart(at: missed.target)
-    upTo = missed.target
+    catchUp?.endPause()
+    upTo = max(upTo, missed.target)
+    cache.restart(at: upTo)
     abandonResuming()
   }
 
-  /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters are live
-  /// afterwards.
+  /// Whether the held pushes continue what was read, without a hole.
+  private var hasReadAll: Bool {
+    guard let catchUp, upTo >= catchUp.target, !catchUp.wantsPause, !catchUp.isPaused else { return false }
+    return unrequested == 0 && !pendingChanges.contains(where: \.resumes)
+  }
+
+  /// If filters were added meanwhile, the feed must come to their start before it can finish. Returns the held pushes
+  /// that lead there, to be delivered like a page.
+  public mutating func removeHeldAsPage() -> FeedPush? {
+    guard hasReadAll, let start = catchUp?.addedFrom, upTo < start, let held = catchUp?.removeHeldPushes(after: upTo)
+    else { return nil }
+    return FeedPush(shard: shard, pieces: held.flatMap(\.pieces), upTo: max(start, held.last?.upTo ?? start))
+  }
+
+  /// Ends the catch-up and returns the held pushes, or nil while earlier messages are missing. All filters that
+  /// the shard has confirmed are live afterwards.
+  ///
+  /// It does not wait for the filters of new subscribers. On a busy and distant edge, some are always on their way.
   public mutating func finishCatchUp() -> [FeedPush]? {
-    guard let done = catchUp, pendingChanges.isEmpty, unrequested == 0, upTo >= done.target else { return nil }
+    guard hasReadAll, var done = catchUp, upTo >= done.addedFrom else { return nil }
     catchUp = nil
-    for index in 0..<filterStates.count where filterStates[at: index].request != nil {
+    readUpTo = upTo
+    let unanswered = Set(pendingChanges.map(\.ticket.number))
+    for index in 0..<filterStates.count {
+      guard let request = filterStates[at: index].request, !unanswered.contains(request) else { continue }
       // The reads included only the filters that were live before. A new filter is live from here.
       makeLive(at: index, from: filterStates[at: index].resumesFrom ?? upTo)
     }
-    return done.heldPushes.compactMap { push in
-      guard push.upTo > upTo else { return nil }
-      return FeedPush(shard: shard, pieces: push.pieces.compactMap { $0.records(after: upTo) }, upTo: push.upTo)
-    }
+    return done.removeHeldPushes(after: upTo)
   }
 }
 

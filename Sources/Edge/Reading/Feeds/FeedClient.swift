@@ -64,10 +64,13 @@ public struct FeedClient {
   private var half: ShardHalf?
   /// The closed topics that the shard pushes to this edge.
   private var closedTopics: Set<Filter> = []
-  /// Changes that the shard has not answered, with the filters that they add.
-  var pendingChanges: [(ticket: Ticket, filters: [Filter])] = []
+  /// Changes that the shard has not answered, with the filters that they add. If one `resumes` pushes, its reply says
+  /// how far the feed must read.
+  var pendingChanges: [(ticket: Ticket, filters: [Filter], resumes: Bool)] = []
   private var lastRequest: UInt32 = 0
   var catchUp: FeedCatchUp?
+  /// Where the last catch-up has ended.
+  var readUpTo = Offset.zero
   /// Whether some filters may wait to continue after an interruption.
   var wasInterrupted = false
   /// Whether the next change opens the feed again. The shard then discards the edge's earlier filters.
@@ -83,8 +86,11 @@ public struct FeedClient {
 
   /// Whether `change(for:)` may have something to send.
   public var hasChange: Bool {
-    (!changed.isEmpty || unrequested > 0) && pendingChanges.reduce(0) { $0 + $1.filters.count } < Self.unansweredFilters
+    (!changed.isEmpty || unrequested > 0 || changesPause)
+      && pendingChanges.reduce(0) { $0 + $1.filters.count } < Self.unansweredFilters
   }
+
+  private var changesPause: Bool { catchUp?.wantsPause != catchUp?.isPaused }
 
   public var areAllFiltersLive: Bool { liveFilterCount == filterStates.count }
 
@@ -127,12 +133,15 @@ public struct FeedClient {
     guard hasChange else { return nil }
     let ticket = nextTicket()
     var change = InterestChange(add: [], remove: [], restarts: restarts, seen: upTo)
+    change.pausesPushes = catchUp?.wantsPause == true
     requestAgain(in: &change, ticket)
+    let resumes = !change.add.isEmpty || (changesPause && !change.pausesPushes)
     // `requestAgain` walks the table by index. A removal moves a row, so a filter could be requested twice.
     if unrequested == 0 { addChanged(to: &change, ticket) }
-    guard !change.add.isEmpty || !change.remove.isEmpty else { return nil }
+    guard !change.add.isEmpty || !change.remove.isEmpty || changesPause else { return nil }
     restarts = false
-    if !change.add.isEmpty { pendingChanges.append((ticket, change.add)) }
+    catchUp?.isPaused = change.pausesPushes
+    if !change.add.isEmpty || resumes { pendingChanges.append((ticket, change.add, resumes)) }
     return ShardRequest(edge: edge, ticket: ticket, .interest(change))
   }
 
@@ -185,12 +194,13 @@ public struct FeedClient {
   /// Handles the shard's reply to a change. Returns true if filters became live.
   public mutating func handle(_ reply: InterestReply) -> Bool {
     guard let index = pendingChanges.firstIndex(where: { $0.ticket == reply.ticket }) else { return false }
-    let filters = pendingChanges.remove(at: index).filters
+    let (_, filters, resumes) = pendingChanges.remove(at: index)
     closedTopics.subtract(filters)
     closedTopics.formUnion(reply.closed)
     if catchUp != nil || canResume(at: reply.liveFrom) {
+      let mustRead = resumes || catchUp == nil
       catchUp = catchUp ?? FeedCatchUp()
-      catchUp?.extend(to: reply.liveFrom)
+      if mustRead { catchUp?.extend(to: reply.liveFrom) } else { catchUp?.addedFrom = reply.liveFrom }
       return false
     }
     wasInterrupted = false
@@ -199,11 +209,13 @@ public struct FeedClient {
       cache.restart(at: reply.liveFrom)
       // This is lower than before only if the shard has lost data.
       upTo = reply.liveFrom
+      readUpTo = .zero
       abandonResuming()
     }
     // A filter that was released and held again in the meantime waits for the reply to its own, later change.
     for case let index? in filters.map(index(of:)) where filterStates[at: index].request == reply.ticket.number {
-      makeLive(at: index, from: reply.liveFrom)
+      // A catch-up can have passed `liveFrom` without this filter.
+      makeLive(at: index, from: max(reply.liveFrom, readUpTo))
     }
     if upTo < reply.liveFrom { upTo = reply.liveFrom }
     return true
@@ -277,6 +289,7 @@ public struct FeedClient {
     shard = half.shard
     lastSharedOffset = half.map.lastSharedOffset(of: shard)
     upTo = lastSharedOffset
+    readUpTo = .zero
     cache.restart(at: upTo)
     self.half = half
     closedTopics = closedTopics.filter(half.overlaps)

@@ -35,6 +35,8 @@ public final class FeedClients {
     change(&feeds[shard.index])
   }
 
+  public var catchingUpCount: Int { feeds.indices.count { feeds[$0].isCatchingUp } }
+
   public var needsCatchUpRead: Bool {
     if areSettled { return false }
     for index in feeds.indices where feeds[index].catchUp != nil { if feeds[index].needsCatchUpRead { return true } }

@@ -215,6 +215,9 @@ struct MessageSource {
       ShardRequest(
         edge: edge(), ticket: ticket(),
         .interest(InterestChange(add: filters(atLeast: 1), remove: filters(), restarts: true, seen: offset()))))
+    var pause = InterestChange(add: [], remove: [])
+    pause.pausesPushes = true
+    requests.append(ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(.feed, 1), .interest(pause)))
     let operations: [ConsumerOperation] = [
       .show(name: text()), .open(name: "c", filters: filters(atLeast: 1), cursor: cursor()),
       .acknowledge(name: text(), cursor: cursor(), reset: true), .delete(name: "ü"),

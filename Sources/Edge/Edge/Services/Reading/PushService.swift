@@ -103,7 +103,9 @@ final class PushService: EdgeService {
         fanout.feeds[push.shard.index].forgetPushes(upTo: push.expiredUpTo)
         fanout.hasDeletions = true
       }
-      if !fanout.feeds[push.shard.index].acceptOrHold(push) {
+      fanout.feeds[push.shard.index].removeRead(from: &push)
+      let sharing = fanout.feeds[push.shard.index].isCatchingUp ? fanout.feedClients.catchingUpCount : 1
+      if !fanout.feeds[push.shard.index].acceptOrHold(push, settings.reading, among: sharing) {
         // The last filter can have gone while the selections were asked about its next record.
         fanout.endSelecting()
       } else if !deliver(&push) {
@@ -215,12 +217,13 @@ final class PushService: EdgeService {
   /// Sends the changes of filters, and the reads that the feeds need.
   func flushFeeds() {
     guard fanout.feedClients.hasRequests else { return }
+    let sharing = fanout.feedClients.catchingUpCount
     for index in fanout.feeds.indices where !endingShards.contains(ShardID(index)) {
       if let change = fanout.feeds[index].change(for: id) { ask(ShardID(index), change) }
       if fanout.feeds[index].hasChange { host.requestImmediateTurn() }
       // The next page begins where this one ends.
       if case .missed(let push) = waiting.first?.arrival, push.shard.index == index { continue }
-      if let read = fanout.feeds[index].nextCatchUpRead(for: id, settings.reading) {
+      if let read = fanout.feeds[index].nextCatchUpRead(for: id, settings.reading, among: sharing, at: now) {
         ask(ShardID(index), read)
       }
     }
@@ -237,7 +240,7 @@ final class PushService: EdgeService {
 
   private func handle(_ reply: ReadReply) {
     let index = reply.shard.index
-    switch fanout.feeds[index].handleCatchUpReply(reply) {
+    switch fanout.feeds[index].handleCatchUpReply(reply, at: now) {
     case .failed: break
     case .page(let push):
       counters.reads += 1
@@ -255,6 +258,7 @@ final class PushService: EdgeService {
   }
 
   private func finishCatchUp(_ shard: ShardID) {
+    if let page = fanout.feeds[shard.index].removeHeldAsPage() { return waiting.insert((.missed(page), 0), at: 0) }
     guard let held = fanout.feeds[shard.index].finishCatchUp() else { return }
     if let last = held.last {
       waiting.insert((.stored(FeedPush(shard: shard, pieces: held.flatMap(\.pieces), upTo: last.upTo)), 0), at: 0)

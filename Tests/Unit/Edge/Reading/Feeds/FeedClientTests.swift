@@ -258,7 +258,7 @@ struct FeedClientTests {
     _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
     client.reopen()
     _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(2)))
-    let large = Bytes([UInt8](repeating: 0, count: (1 << 20) + 1))
+    let large = Bytes([UInt8](repeating: 0, count: (16 << 20) + 1))
     _ = client.acceptOrHold(FeedPush(shard: shard, pieces: [large], upTo: Offset(9)))
     let asked = client.nextRead()
     let read = try #require(asked)
@@ -272,6 +272,90 @@ struct FeedClientTests {
     #expect(!isDone && client.needsCatchUpRead, "there is more to read")
     let next = client.nextRead()
     #expect(next?.start == .after(Offset(3)))
+  }
+
+  /// A feed for `a` that has everything up to offset 1, and is pushed what follows `liveFrom`.
+  private func interrupted(until liveFrom: UInt64) throws -> FeedClient {
+    var client = FeedClient(shard: shard)
+    client.hold(try filter("a"))
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
+    client.reopen()
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(liveFrom)))
+    return client
+  }
+
+  /// Answers the next read with one message. Returns how many bytes it has asked for.
+  @discardableResult
+  private func answer(_ client: inout FeedClient, upTo: UInt64, of committed: UInt64, after time: TimeSpan = .zero)
+    throws -> Int
+  {
+    let asked = client.nextRead()
+    let read = try #require(asked)
+    let page = ReadReply.Page(pieces: [Pushes.record(upTo, "a")], upTo: Offset(upTo), committed: Offset(committed))
+    let reply = ReadReply(shard: shard, ticket: read.ticket, result: .success(page))
+    if case .page(let push) = client.handleCatchUpReply(reply, at: Instant.zero + time) { client.append(push) }
+    return read.maximumBytes
+  }
+
+  @Test("The window grows to 4 MiB while reads are quick, and shrinks when they are slow")
+  func window() throws {
+    var client = try interrupted(until: 100)
+    let sizes = try [0, 0, 0, 0, 0, 2, 1, 0].enumerated().map { index, seconds in
+      try answer(&client, upTo: UInt64(2 + index), of: 100, after: .seconds(seconds)) >> 10
+    }
+    #expect(sizes == [256, 512, 1024, 2048, 4096, 4096, 2048, 2048])
+  }
+
+  @Test("A feed that cannot hold its pushes pauses them, and afterwards reads up to where they begin again")
+  func pause() throws {
+    var client = try interrupted(until: 2)
+    let large = Bytes([UInt8](repeating: 0, count: (16 << 20) + 1))
+    _ = client.acceptOrHold(FeedPush(shard: shard, pieces: [large], upTo: Offset(3)))
+    let pause = try nextChange(&client)
+    var ends: [Bool] = []
+    for end: UInt64 in [4, 5] {
+      try answer(&client, upTo: end, of: end)
+      ends.append(client.finishCatchUp() != nil)
+    }
+    let resumption = try nextChange(&client)
+    ends.append(client.finishCatchUp() != nil)
+    _ = client.handle(InterestReply(shard: shard, ticket: resumption.ticket, liveFrom: Offset(7)))
+    ends.append(client.finishCatchUp() != nil)
+    try answer(&client, upTo: 7, of: 8)
+    ends.append(client.finishCatchUp() != nil)
+    #expect(pause.operation.pausesPushes && !resumption.operation.pausesPushes)
+    #expect(ends == [false, false, false, false, true])
+  }
+
+  @Test("Pushes and replies that the last page has overtaken repeat no message, and promise none")
+  func overtaken() throws {
+    var client = try interrupted(until: 2)
+    let b = try filter("b")
+    client.hold(b)
+    let change = try nextChange(&client)
+    try answer(&client, upTo: 5, of: 5)
+    let held = client.finishCatchUp()
+    #expect(held != nil && client.liveFrom(b) == nil)
+    _ = client.handle(InterestReply(shard: shard, ticket: change.ticket, liveFrom: Offset(3)))
+    #expect(client.liveFrom(b) == Offset(5))
+    var push = FeedPush(shard: shard, pieces: [Pushes.record(5, "a"), Pushes.record(6, "a")], upTo: Offset(6))
+    client.removeRead(from: &push)
+    #expect(push.pieces == [Pushes.record(6, "a")])
+  }
+
+  @Test("A new subscriber does not make a feed read further, because the held pushes lead to its start")
+  func newSubscriber() throws {
+    var client = try interrupted(until: 2)
+    let b = try filter("b")
+    client.hold(b)
+    _ = client.acceptOrHold(FeedPush(shard: shard, pieces: [Pushes.record(3, "a")], upTo: Offset(3)))
+    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(4)))
+    try answer(&client, upTo: 2, of: 2)
+    let (early, page) = (client.finishCatchUp(), client.removeHeldAsPage())
+    #expect(early == nil && !client.needsCatchUpRead && page?.pieces == [Pushes.record(3, "a")])
+    client.append(try #require(page))
+    let held = client.finishCatchUp()
+    #expect(held?.isEmpty == true && client.liveFrom(b) == Offset(4))
   }
 
   /// A simple model of the shard: its filters, and a log of topics.

@@ -20,9 +20,13 @@ extension FeedClient {
     return SentRequest(ticket: request.ticket, operation: change)
   }
 
+  mutating func acceptOrHold(_ push: FeedPush) -> Bool { acceptOrHold(push, ReadingLimits(), among: 1) }
+
+  mutating func handleCatchUpReply(_ reply: ReadReply) -> CatchUpStep { handleCatchUpReply(reply, at: .zero) }
+
   /// The next read of messages that the feed has missed.
   mutating func nextRead() -> SentRequest<ReadRequest>? {
-    guard let request = nextCatchUpRead(for: EdgeReactorID(1), ReadingLimits()),
+    guard let request = nextCatchUpRead(for: EdgeReactorID(1), ReadingLimits(), among: 1, at: .zero),
       case .read(let read) = request.operation
     else { return nil }
     return SentRequest(ticket: request.ticket, operation: read)
