@@ -56,6 +56,34 @@ struct EdgeScenarios {
       #expect(listener.numbers == Array(0..<count))
     }
   }
+
+  @Test(
+    "An edge that is too slow for a burst keeps its link and all stored messages, and harms no other edge",
+    arguments: [1, 3])
+  func slowEdge(loops: Int) {
+    edgeScenario(with: {
+      $0.lastEdge = (loops, .milliseconds(1))
+      $0.linkBudget = (400_000, 20_000)
+    }) { cluster in
+      let (broker, edge) = (cluster.brokers[0], cluster.edges[1])
+      let near = try cluster.listen(to: "h/all", at: cluster.edges[0])[0]
+      let slow = try cluster.listen(to: "h/all", at: edge, count: 2 * loops - 1)
+      let reconnects = try cluster.metric("tidings_link_reconnects_total", of: edge)
+      edge.linkBytesPerSecond = 250_000
+      for number in 0..<80 {
+        cluster.post(number, bytes: 20_000, to: "h/all", isStored: number % 4 > 0)
+        try cluster.wait(.milliseconds(20))
+      }
+      try cluster.wait(until: broker, logs: "More is published for edge-2")
+      try cluster.wait(until: "all stored messages arrive") { (slow + [near]).allSatisfy { $0.numbers.contains(79) } }
+      #expect(near.numbers.sorted() == Array(0..<80))
+      for each in slow { #expect(each.numbers.filter { $0 % 4 > 0 } == near.numbers.filter { $0 % 4 > 0 }) }
+      let missed = 80 - slow[0].numbers.count
+      let counted = try [broker, edge].reduce(0) { try $0 + cluster.metric("tidings_unstored_dropped_total", of: $1) }
+      #expect(missed > 0 && (missed...loops * missed).contains(counted))
+      #expect(try cluster.metric("tidings_link_reconnects_total", of: edge) == reconnects)
+    }
+  }
 }
 
 /// A broker and two edges, with only the clients of the script.

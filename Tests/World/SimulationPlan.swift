@@ -90,6 +90,8 @@ public struct SimulationPlan: Sendable {
   var eventLoops: Int?
   /// The last edge can have more event loops than the other nodes, and be far from them.
   var lastEdge: (loops: Int?, distance: TimeSpan) = (nil, .zero)
+  /// The budget of all links of a node, and what is reserved for each lane; nil for the real sizes.
+  var linkBudget: (bytes: Int, reserved: Int)?
   /// Whether the nodes use only the formats of 0.3.0.
   var hasOnlyFirstLevel = false
   /// How often a thread of a node has to wait some milliseconds for a processor.
@@ -200,6 +202,8 @@ public struct SimulationPlan: Sendable {
     var draw = Draw(random: SeededGenerator(seed: seed ^ 0x65_6467_6573))
     if draw.one(in: 6) { lastEdge.loops = 8 }
     if draw.one(in: 6) { lastEdge.distance = .milliseconds(40) }
+    // So small a budget is a fault that never ends: it drops unstored messages, and makes stored ones late.
+    if draw.one(in: 2), !hasTicker, lasting == nil { linkBudget = (draw(0, 4000), draw(300, 2000)) }
   }
 
   mutating func setRules(_ filters: [String]) {

@@ -43,6 +43,10 @@ final class LinkConnection {
   /// Frames. The bytes from `sent` on were not passed to the stream yet.
   var outgoing = ByteBuffer()
   var sent = 0
+  /// Its part of `LinkPort.usedBudget`.
+  var budgetedBytes = 0
+  /// What the live lane had after the last push. Other answers have their limit on top of that.
+  var queuedAfterPush = 0
   /// Sent after everything that waits.
   var pendingDisconnect: NodeDisconnect?
 

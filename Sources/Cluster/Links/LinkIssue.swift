@@ -21,6 +21,8 @@ public struct LinkIssue: Hashable, Sendable, CustomStringConvertible {
     case replaced
     /// The other node does not read its responses.
     case tooSlow
+    /// Live messages for the other node have found no room.
+    case behind
     /// Data was changed in transit.
     case invalidFrame
     /// A message was longer than the limit.

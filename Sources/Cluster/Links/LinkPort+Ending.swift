@@ -145,6 +145,7 @@ extension LinkPort {
     if connection.isAnsweringGossip { gossipAnswersInProgress -= 1 }
     detach(connection, problem, waitsLongest: false)
     connection.channel = nil
+    updateBudget(of: connection)
   }
 
   /// Releases the purpose of a connection, for which a new connection may now be opened. The host is notified last,

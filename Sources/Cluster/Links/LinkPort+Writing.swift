@@ -64,6 +64,7 @@ extension LinkPort {
       guard let disconnect = connection.pendingDisconnect.take() else { break }
       enqueueDisconnect(disconnect, on: connection)
     }
+    updateBudget(of: connection)
   }
 
   private func enqueueDisconnect(_ disconnect: NodeDisconnect, on connection: LinkConnection) {

@@ -39,6 +39,8 @@ public final class LinkPort {
   var dialByNode: [NodeID: SlotKey] = [:]
   /// Connections to write to at the end of this turn.
   var scheduledWrites: [LinkConnection] = []
+  /// The bytes in the lanes of all connections.
+  private var usedBudget = 0
   var gossipAnswersInProgress = 0
   var isClosing = false
   var counts = LinkCounters()
@@ -155,19 +157,49 @@ public final class LinkPort {
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
     if message.lane == .bulk, case let queued = connection.channel!.queued(.bulk), queued < settings.bulkAnswerBytes {
-      return enqueue(queued < settings.pageBytes ? message : message.withoutPage, on: connection)
+      return enqueue(queued < min(settings.pageBytes, share) ? message : message.withoutPage, on: connection)
     }
     if hasRoom(for: message, on: connection) { return enqueue(message, on: connection) }
     counts.overflows += 1
-    if !message.isUnstored { closeSlow(connection) }
+    closeSlow(connection)
     return false
+  }
+
+  /// Sends live messages to an edge, if the budget has room. Returns false otherwise, and keeps the link: the edge can
+  /// read stored messages from the log.
+  public func push(_ message: NodeMessage, on id: ConnectionID) -> Bool {
+    guard let connection = connections[id.key], connection.phase == .linked else { return false }
+    let queued = connection.channel!.queued(.live)
+    // Unstored messages must not displace stored ones.
+    guard queued < (message.isUnstored ? min(settings.liveBytes / 4, share / 2) : min(settings.liveBytes, share)) else {
+      counts.overflows += 1
+      report(
+        .behind, connection,
+        "More is published for \(describe(connection)) than it receives: \(ByteSize.rounded(queued)) wait for it, and "
+          + "\(ByteSize.rounded(usedBudget)) for all nodes. Its clients miss unstored messages, and get stored ones later. "
+          + "After a burst, nothing needs to be done. If this repeats, see 'Late messages' in docs/operate/operations.md."
+      )
+      return false
+    }
+    guard enqueue(message, on: connection) else { return false }
+    connection.queuedAfterPush = connection.channel?.queued(.live) ?? 0
+    return true
+  }
+
+  /// A lane takes pushes or pages while it has less than is left of the budget. So the longest queue is refused first,
+  /// and some room remains for the others: one slow edge gets half of the budget, two get a third each, and so on.
+  private var share: Int { max(settings.reservedBytes, settings.budgetBytes - usedBudget) }
+
+  func updateBudget(of connection: LinkConnection) {
+    let queued = connection.channel?.queuedBytes() ?? 0
+    usedBudget += queued - exchange(&connection.budgetedBytes, with: queued)
   }
 
   /// Unstored messages get only a quarter of their lane.
   @inline(__always) private func hasRoom(for message: NodeMessage, on connection: LinkConnection) -> Bool {
     let lane = message.lane
     let queued = connection.channel!.queued(lane)
-    let limit = settings.limit(of: lane)
+    let limit = settings.limit(of: lane) + (lane == .live ? connection.queuedAfterPush : 0)
     return queued < limit / 4 || (queued < limit && !message.isUnstored)
   }
 
@@ -220,6 +252,7 @@ public final class LinkPort {
       return false
     }
     counts.messagesSent += 1
+    updateBudget(of: connection)
     scheduleWrite(connection)
     return true
   }

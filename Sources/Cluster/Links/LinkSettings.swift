@@ -35,6 +35,10 @@ public struct LinkSettings: Sendable {
   public var pageBytes = 16 << 20
   /// The limit of the bulk lane for answers. The others have room even after the longest page.
   var bulkAnswerBytes: Int { pageBytes + frameLimit + bulkBytes }
+  /// For what waits in all links together. See `LinkPort.share`.
+  public var budgetBytes = 1 << 30
+  /// What may wait in a lane however little is left of the budget, so that a link that keeps up always works.
+  public var reservedBytes = 256 << 10
 
   /// The maximum number of connections that have not identified themselves. If there are more, the oldest one is
   /// closed.

@@ -34,6 +34,8 @@ package struct MemoryBudget {
   package func segment(atMost most: Int) -> Int { part(32, within: 4 << 20...most) }
   /// What waits in the link to one node.
   package func link(atMost most: Int) -> Int { part(16, within: min(most, 16 << 20)...most) }
+  /// What waits in all links together.
+  package func links(atMost most: Int) -> Int { part(8, within: min(most, 32 << 20)...most) }
 
   private func part(_ divisor: Int, within range: ClosedRange<Int>) -> Int {
     min(max(bytes / divisor, range.lowerBound), range.upperBound)

@@ -94,6 +94,10 @@ final class SimulatedProcess: @unchecked Sendable {
       sizes.adjust(&settings)
       settings.observer = checker
     }
+    if let budget = cluster.plan.linkBudget {
+      configuration.links.budgetBytes = budget.bytes
+      configuration.links.reservedBytes = budget.reserved
+    }
     if cluster.plan.hasOnlyFirstLevel {
       configuration.levels = FormatLevel.first...FormatLevel.first
     }

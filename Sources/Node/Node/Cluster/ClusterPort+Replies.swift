@@ -8,6 +8,9 @@ internal import Wire
 ///
 /// The pushes that a shard has made in one step are adjacent, and each loop has at most one of them. They become one
 /// message for each link, in their place. So each loop gets its replies in the order in which they were made.
+///
+/// If a link has no room for a push, the end of the feed takes its place. The loop then ignores all that follows until it
+/// has opened the feed again, and reads what it has missed.
 extension ClusterPort {
   /// The pushes of one step for one link.
   private struct LinkPushes {
@@ -33,6 +36,7 @@ extension ClusterPort {
 
   private func send(_ reply: ShardReply, to edge: EdgeReactorID) {
     guard let address = remoteEdges.address(of: edge) else { return }
+    if case .interest = reply { remoteEdges.openFeed(reply.shard, of: edge) }
     links.answer(.reply(edge: address.edge, reply), on: address.connection)
   }
 
@@ -41,6 +45,10 @@ extension ClusterPort {
     var indices: [ConnectionID: Int] = [:]
     for addressed in step {
       guard let address = remoteEdges.address(of: addressed.edge), let push = addressed.reply.push else { continue }
+      guard !address.endedFeeds.contains(push.shard) else {
+        if case .unstored = addressed.reply { countDropped(unstored: push.pieces) }
+        continue
+      }
       let index = indices[address.connection] ?? divided.count
       if index == divided.count {
         indices[address.connection] = index
@@ -55,13 +63,21 @@ extension ClusterPort {
     // An edge of 0.3.0 needs a copy for each loop. Release 0.5.0 may delete the check of the level.
     if link.pushes.count > 1, links.supports(.second, on: link.connection) {
       let parts = SharedPush(link.pushes, isUnstored: isUnstored).parts()
-      for part in parts { links.answer(.sharedPush(part), on: link.connection) }
+      if parts.allSatisfy({ links.push(.sharedPush($0), on: link.connection) }) { return }
+      for (loop, push) in link.pushes { drop(push, for: loop, on: link.connection, isUnstored: isUnstored) }
       return
     }
     for (loop, push) in link.pushes {
       let parts = isUnstored ? [ShardReply.unstored(push)] : push.parts().map(ShardReply.push)
-      for part in parts { links.answer(.reply(edge: loop, part), on: link.connection) }
+      if parts.allSatisfy({ links.push(.reply(edge: loop, $0), on: link.connection) }) { continue }
+      drop(push, for: loop, on: link.connection, isUnstored: isUnstored)
     }
+  }
+
+  private func drop(_ push: FeedPush, for loop: EdgeReactorID, on connection: ConnectionID, isUnstored: Bool) {
+    if isUnstored { return countDropped(unstored: push.pieces) }
+    remoteEdges.endFeed(push.shard, of: loop, on: connection)
+    links.answer(.reply(edge: loop, .feedEnded(push.shard, .overloaded)), on: connection)
   }
 }
 

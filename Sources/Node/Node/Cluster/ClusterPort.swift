@@ -34,6 +34,8 @@ final class ClusterPort {
   /// nil until the node has started.
   private(set) var gossip: GossipPort?
   var remoteEdges = RemoteEdges()
+  /// Unstored messages that no link has taken. One that was for several event loops counts for each.
+  private(set) var unstoredDropped = 0
   /// The links on which other nodes can send requests.
   var acceptedLinks: [(node: NodeID, connection: ConnectionID)] = []
   private let node: NodePlan
@@ -58,6 +60,7 @@ final class ClusterPort {
       name: node.configuration.name)
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
+    settings.budgetBytes = node.configuration.memory.links(atMost: settings.budgetBytes)
     links = LinkPort(
       settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
   }
@@ -125,6 +128,12 @@ final class ClusterPort {
   }
 
   // MARK: Other nodes
+
+  func countDropped(unstored pieces: [Bytes]) {
+    for piece in pieces {
+      unstoredDropped += piece.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
+    }
+  }
 
   /// Each attempt resolves all names in `--join` again, and uses all addresses of a name. They arrive as a message.
   func resolveJoinAddresses() {

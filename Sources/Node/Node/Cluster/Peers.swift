@@ -6,6 +6,7 @@ internal import Gossip
 internal import Hosting
 internal import Links
 internal import Placement
+internal import ShardAPI
 internal import Wire
 
 /// The other nodes as this one sees them, by gossip and by their reports, and the way to reach them. All services of
@@ -54,7 +55,10 @@ final class Peers {
 
   func announceProfile() { port?.gossip?.update(profile: profile) }
 
-  func send(_ message: NodeMessage, to node: NodeID) { _ = port?.links.send(message, to: node) }
+  func send(_ message: NodeMessage, to node: NodeID) {
+    guard let port, !port.links.send(message, to: node), case .request(_, let request) = message else { return }
+    if case .unstored(let records) = request.operation { port.countDropped(unstored: [records]) }
+  }
 
   func owner(of shard: ShardID) -> Int { plan.owner(of: shard, in: shardMap) }
 
@@ -196,7 +200,8 @@ final class Peers {
       links: port.links.counters, linkCount: status.count { $0.state == .linked },
       queuedBytes: status.reduce(0) { $0 + $1.queuedBytes }, gossip: gossip.node.counters, packets: gossip.portCounters,
       membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count, unreachable: unreachable,
-      unsteady: PathWatch.unsteady(among: paths.filter { isLinked(to: $0.broker) }))
+      unsteady: PathWatch.unsteady(among: paths.filter { isLinked(to: $0.broker) }),
+      unstoredDropped: port.unstoredDropped)
   }
 
   private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }

@@ -9,6 +9,8 @@ struct RemoteEdges {
     let connection: ConnectionID
     /// The reactor's number on its own node.
     let edge: EdgeReactorID
+    /// The shards whose feeds have ended for lack of room. They still push until the reactor opens its feed again.
+    var endedFeeds: Set<ShardID> = []
   }
 
   private var addresses: [UInt32: Address] = [:]
@@ -24,6 +26,12 @@ struct RemoteEdges {
   }
 
   func address(of edge: EdgeReactorID) -> Address? { addresses[edge.value] }
+
+  mutating func endFeed(_ shard: ShardID, of edge: EdgeReactorID, on connection: ConnectionID) {
+    if let number = numbers[connection]?[edge] { addresses[number]?.endedFeeds.insert(shard) }
+  }
+
+  mutating func openFeed(_ shard: ShardID, of edge: EdgeReactorID) { addresses[edge.value]?.endedFeeds.remove(shard) }
 
   /// Removes all numbers of a closed connection and returns them. They are never used again.
   mutating func remove(_ connection: ConnectionID) -> [EdgeReactorID] {

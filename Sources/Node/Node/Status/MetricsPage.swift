@@ -160,8 +160,9 @@ struct MetricsPage {
       sum { $0.edge.counters.unstored })
     writer.write(
       .counter(
-        "tidings_unstored_dropped_total", "Unstored messages that a subscriber did not receive because it was behind."),
-      sum { $0.edge.counters.unstoredDropped })
+        "tidings_unstored_dropped_total",
+        "Unstored messages that a subscriber did not receive because it or its link was behind."),
+      sum { $0.edge.counters.unstoredDropped + ($0.clusterPort?.unstoredDropped ?? 0) })
     writer.write(
       .counter(
         "tidings_write_timeouts_total",

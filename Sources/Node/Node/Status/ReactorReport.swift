@@ -42,6 +42,8 @@ struct ClusterPortReport: Sendable {
   var unreachable: [NodeID]
   /// See `NodeView.unsteady`.
   var unsteady: [NodeID]
+  /// See `ClusterPort.unstoredDropped`.
+  var unstoredDropped: Int
 }
 
 struct Rates: Sendable {

@@ -97,6 +97,31 @@ struct LaneTests {
     )
   }
 
+  @Test("Links share one budget for pushes, which refuses the longest queue first and closes no link")
+  func sharedBudget() throws {
+    var settings = LinkSettings()
+    settings.budgetBytes = 200_000
+    settings.liveBytes = 100_000
+    settings.reservedBytes = 1000
+    let (broker, one, two) = (try TestNode(1, settings: settings), try TestNode(2), try TestNode(3))
+    let cluster = TestCluster(broker, one, two)
+    for edge in [one, two] {
+      edge.connect(to: broker)
+      #expect(cluster.turn { edge.isLinked(to: broker) })
+      #expect(edge.port.send(urgent(1), to: broker.id))
+    }
+    #expect(cluster.turn { broker.received.count == 2 })
+    let links = broker.received.map(\.peer.connection)
+    // A push has 10 kB. The second round shows that what was sent returns to the budget.
+    for round in 1...2 {
+      let taken = links.map { link in (0..<30).count { _ in broker.port.push(live(1, results: 400), on: link) } }
+      #expect(taken == [10, 5])
+      #expect(broker.port.answer(live(2), on: links[0]), "other answers have room behind a full lane")
+      #expect(cluster.turn { one.received.count + two.received.count == 16 * round })
+    }
+    #expect(broker.hasReported(.behind) && broker.port.counters.unlinked == 0)
+  }
+
   @Test("Settings that find no room end the link, so that no entry of their level arrives without them")
   func settingsWithoutRoom() throws {
     var settings = LinkSettings()
