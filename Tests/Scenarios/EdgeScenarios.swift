@@ -84,6 +84,31 @@ struct EdgeScenarios {
       #expect(try cluster.metric("tidings_link_reconnects_total", of: edge) == reconnects)
     }
   }
+
+  @Test(
+    "The status names an edge whose messages are late, and the cause, until it has caught up", arguments: [false, true])
+  func lateEdge(isBudgetSmall: Bool) {
+    edgeScenario(with: {
+      $0.lastEdge.distance = .milliseconds(1)
+      if isBudgetSmall { $0.linkBudget = (100_000, 20_000) }
+    }) { cluster in
+      let listener = try cluster.listen(to: "h/all", at: cluster.edges[1])[0]
+      try cluster.waitForStatus(#""state":"healthy""#)
+      cluster.edges[1].linkBytesPerSecond = 200_000
+      for number in 0..<60 {
+        cluster.post(number, bytes: 30_000, to: "h/all")
+        try cluster.wait(.milliseconds(20))
+      }
+      let cause = isBudgetSmall ? "it is catching up from the log" : "they wait in its link from broker-1"
+      try cluster.retry(until: "the status names the edge", within: .seconds(6)) {
+        let status = try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text
+        return status.contains("edge-2 delivers messages late, because \(cause)") && status.contains("degraded")
+      }
+      try cluster.wait(until: "all messages arrive") { listener.messages.count == 60 }
+      try cluster.wait(.seconds(2))
+      #expect(try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text.contains(#""state":"healthy""#))
+    }
+  }
 }
 
 /// A broker and two edges, with only the clients of the script.

@@ -13,6 +13,8 @@ final class LaneQueue {
   private var offset = 0
   /// The number of waiting bytes.
   private(set) var count = 0
+  /// The number of bytes that were ever removed.
+  private(set) var removed = 0
 
   /// Encodes a message at the end. Throws and appends nothing if it is too long.
   func append(_ message: NodeMessage, limit: Int) throws(WireError) {
@@ -48,6 +50,7 @@ final class LaneQueue {
 
   private func advance(to end: Int) {
     count -= end - offset
+    removed += end - offset
     offset = end
   }
 

@@ -16,6 +16,8 @@ struct LinkChannel: ~Copyable {
 
   func queued(_ lane: WireLane) -> Int { queues[Int(lane.rawValue)].count }
 
+  func removed(_ lane: WireLane) -> Int { queues[Int(lane.rawValue)].removed }
+
   func queuedBytes() -> Int { queues[0].count + queues[1].count + queues[2].count }
 
   func append(_ message: NodeMessage, limit: Int) throws(WireError) {

@@ -47,6 +47,8 @@ final class LinkConnection {
   var budgetedBytes = 0
   /// What the live lane had after the last push. Other answers have their limit on top of that.
   var queuedAfterPush = 0
+  /// Where the live lane has ended at earlier times. They show how old its first byte is, without a time for each message.
+  var liveMarks: [(end: Int, time: RunningInstant)] = []
   /// Sent after everything that waits.
   var pendingDisconnect: NodeDisconnect?
 

@@ -59,7 +59,7 @@ extension LinkPort {
           + "The node hangs, or the network in between is broken.")
       return close(connection, "nothing was received for \(settings.silenceLimit.milliseconds) ms")
     }
-    if connection.dial != nil { ping(connection) }
+    if connection.dial != nil { ping(connection) } else { connection.markLiveLane(at: now) }
     setTimer(connection, after: settings.pingPeriod)
   }
 

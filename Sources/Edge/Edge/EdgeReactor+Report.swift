@@ -16,6 +16,8 @@ public struct EdgeReport: Sendable {
   public var audiences = 0
   public var cacheBytes = 0
   public var filters = 0
+  /// The longest `FeedClient.catchUpTime`.
+  public var catchUpTime = TimeSpan.zero
 
   public var deliveredTotal: Int { transports.reduce(0) { $0 + $1.delivered } }
 }
@@ -77,6 +79,7 @@ extension EdgeReactor {
     for feed in fanout.feeds {
       report.cacheBytes += feed.cache.byteCount
       report.filters += feed.heldFilters
+      report.catchUpTime = max(report.catchUpTime, feed.catchUpTime(at: now))
     }
     return report
   }

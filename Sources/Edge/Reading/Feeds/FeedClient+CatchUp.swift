@@ -24,6 +24,12 @@ extension FeedClient {
 
   public var isCatchingUp: Bool { catchUp != nil }
 
+  /// For how long subscribers have been waiting for the feed to catch up.
+  public func catchUpTime(at now: Instant) -> TimeSpan {
+    guard isCatchingUp, heldFilters > 0, let readsSince else { return .zero }
+    return now - readsSince
+  }
+
   /// Returns whether a push can be delivered now. Otherwise the push is held, or read again later. `feeds` is the number
   /// of feeds of this event loop that are catching up.
   public mutating func acceptOrHold(_ push: FeedPush, _ limits: ReadingLimits, among feeds: Int) -> Bool {
@@ -55,6 +61,7 @@ extension FeedClient {
     filters = filters.count > limits.catchUpFilters ? [] : filters.filter(isOwn)
     if filters.isEmpty { filters = Filter.allTopics }
     let ticket = nextTicket()
+    readsSince = readsSince ?? now
     let bytes = catchUp!.beginRead(ticket, limits, among: feeds, at: now)
     return ShardRequest(
       edge: edge, ticket: ticket,
@@ -114,6 +121,7 @@ extension FeedClient {
   public mutating func finishCatchUp() -> [FeedPush]? {
     guard hasReadAll, var done = catchUp, upTo >= done.addedFrom else { return nil }
     catchUp = nil
+    readsSince = nil
     readUpTo = upTo
     let unanswered = Set(pendingChanges.map(\.ticket.number))
     for index in 0..<filterStates.count {

@@ -69,6 +69,8 @@ public struct FeedClient {
   var pendingChanges: [(ticket: Ticket, filters: [Filter], resumes: Bool)] = []
   private var lastRequest: UInt32 = 0
   var catchUp: FeedCatchUp?
+  /// When the feed began to read what it has missed. Another interruption does not change that.
+  var readsSince: Instant?
   /// Where the last catch-up has ended.
   var readUpTo = Offset.zero
   /// Whether some filters may wait to continue after an interruption.
@@ -204,6 +206,7 @@ public struct FeedClient {
       return false
     }
     wasInterrupted = false
+    readsSince = nil
     // No filter was live, so the shard has pushed nothing before `liveFrom`. The cache starts there.
     if liveFilterCount == 0 {
       cache.restart(at: reply.liveFrom)

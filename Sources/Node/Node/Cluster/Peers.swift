@@ -201,7 +201,8 @@ final class Peers {
       queuedBytes: status.reduce(0) { $0 + $1.queuedBytes }, gossip: gossip.node.counters, packets: gossip.portCounters,
       membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count, unreachable: unreachable,
       unsteady: PathWatch.unsteady(among: paths.filter { isLinked(to: $0.broker) }),
-      unstoredDropped: port.unstoredDropped)
+      unstoredDropped: port.unstoredDropped,
+      lateNodes: port.links.nodes(waitingFor: NodeReportBuilder.lateDelivery))
   }
 
   private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }

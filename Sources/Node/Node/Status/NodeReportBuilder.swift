@@ -18,6 +18,8 @@ struct NodeReportBuilder {
   private static let longReaderWait = TimeSpan.seconds(2)
   /// A reader scans less in a moment. And under load, the index is always somewhat behind.
   private static let muchUnindexed = (withObstacle: 1 << 20, otherwise: 128 << 20)
+  /// A cluster is not healthy while live messages wait this long.
+  static let lateDelivery = TimeSpan.seconds(3)
 
   let plan: NodePlan
   let reports: [ReactorReport]
@@ -115,6 +117,7 @@ struct NodeReportBuilder {
       }
     }
     explanation += Set(reports.flatMap(\.edge.plugins.problems)).sorted().map { "\(plan.configuration.name): \($0)" }
+    explanation += lateDeliveries
     if let problem = fitness.diskProblem { explanation.append(problem) }
     if let missing = plan.missingBrokers { explanation.append(missing) }
     if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }
@@ -126,6 +129,16 @@ struct NodeReportBuilder {
         plan.clusterPlan.port == nil ? "the node is draining" : "\(plan.configuration.name) is draining")
     }
     return explanation
+  }
+
+  /// They contain no figures, because each change of a problem is sent to all nodes at once.
+  private var lateDeliveries: [String] {
+    let name = plan.configuration.name
+    var late = reports.compactMap(\.clusterPort).flatMap(\.lateNodes).map { ($0, "they wait in its link from \(name)") }
+    if reports.contains(where: { $0.edge.catchUpTime >= Self.lateDelivery }) {
+      late.append((name, "it is catching up from the log"))
+    }
+    return late.map { "\($0) delivers messages late, because \($1); see 'Late messages' in docs/operate/operations.md" }
   }
 
   private func setAsideNotice(_ folder: String) -> String {

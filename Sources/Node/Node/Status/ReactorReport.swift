@@ -44,6 +44,8 @@ struct ClusterPortReport: Sendable {
   var unsteady: [NodeID]
   /// See `ClusterPort.unstoredDropped`.
   var unstoredDropped: Int
+  /// The nodes whose live messages wait too long in their links.
+  var lateNodes: [String]
 }
 
 struct Rates: Sendable {
