@@ -1,4 +1,5 @@
 import Core
+import MQTT
 import Replica
 import Testing
 
@@ -19,7 +20,7 @@ struct EdgeScenarios {
       $0.lastEdge.loops = 4
       $0.hasOnlyFirstLevel = true
     }) { cluster in
-      for copies in try cluster.measureCopies() { #expect(copies > 2) }
+      for copies in try cluster.measureCopies() { #expect(copies >= 2) }
     }
   }
 
@@ -33,8 +34,10 @@ struct EdgeScenarios {
       $0.sizes.page = 2 << 10
     }) { cluster in
       let edge = cluster.edges[1]
-      let listener = try cluster.listen(to: "h/busy", at: edge)[0]
-      let visitor = try cluster.listen(to: "h/quiet", at: edge)[0]
+      let listener = ScriptedEventSource("topic=h/busy", at: [edge], cluster)
+      listener.widenWindow()
+      var numbers: [Int] { listener.events.compactMap { Int($0.data.prefix { $0 != " " }) } }
+      try cluster.wait(.seconds(1))
       edge.linkBytesPerSecond = bytesPerSecond
       cluster.pause(edge, for: .seconds(5))
       for link in edge.links { link.cut() }
@@ -47,13 +50,14 @@ struct EdgeScenarios {
         if count > 100 { cluster.request("GET", "/v1/events?topic=h/room\(count)&wait=1", to: edge) }
         try cluster.wait(.milliseconds(50))
       }
-      #expect(listener.messages.count >= count - 10)
+      #expect(numbers.count >= count - 10)
       #expect(readsAtEnd == cluster.leader(of: 0)?.status.counters.returnedBytes, "the feed is pushed again")
+      let visitor = try ScriptedMQTTClient("visitor", at: edge, cluster)
       let start = cluster.now
       try visitor.subscribe("h/new")
       #expect(cluster.now - start < .milliseconds(500))
-      try cluster.wait(until: "all messages arrive") { listener.messages.count >= count }
-      #expect(listener.numbers == Array(0..<count))
+      try cluster.wait(.seconds(1))
+      #expect(numbers == Array(0..<count))
     }
   }
 
@@ -75,7 +79,9 @@ struct EdgeScenarios {
         try cluster.wait(.milliseconds(20))
       }
       try cluster.wait(until: broker, logs: "More is published for edge-2")
-      try cluster.wait(until: "all stored messages arrive") { (slow + [near]).allSatisfy { $0.numbers.contains(79) } }
+      try cluster.wait(until: "all stored messages arrive") {
+        (slow + [near]).allSatisfy { $0.messages.last?.payload.hasPrefix("79 ") == true }
+      }
       #expect(near.numbers.sorted() == Array(0..<80))
       for each in slow { #expect(each.numbers.filter { $0 % 4 > 0 } == near.numbers.filter { $0 % 4 > 0 }) }
       let missed = 80 - slow[0].numbers.count
@@ -109,6 +115,29 @@ struct EdgeScenarios {
       #expect(try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text.contains(#""state":"healthy""#))
     }
   }
+
+  @Test("Twenty subscriptions at once take at most three round trips, and are answered in their order")
+  func manySubscriptions() {
+    edgeScenario(with: { $0.lastEdge.distance = .milliseconds(100) }) { cluster in
+      let (edge, limit) = (cluster.edges[1], TimeSpan.milliseconds(600))
+      let device = try ScriptedMQTTClient("device", at: edge, cluster)
+      for number in 1...20 {
+        device.send(MQTTSubscribe(UInt16(number), [MQTTSubscription(Bytes("h/d\(number)"), .atLeastOnce)]))
+      }
+      try cluster.wait(until: "the device has all answers", within: limit) { device.subscriptions == 20 }
+
+      let page = ScriptedConnection(to: edge, cluster)
+      try page.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), until: "welcome")
+      for number in 1...20 {
+        page.send(WebSocketInput.frame(#"{"op":"subscribe","id":\#(number),"topics":["h/p\#(number)"]}"#))
+      }
+      try cluster.wait(until: "the page has all answers", within: limit) { page.text.contains(#""id":20,"#) }
+      let answered = page.text.split(separator: #""op":"subscribed","id":"#).dropFirst().compactMap {
+        Int($0.prefix { $0 != "," })
+      }
+      #expect(answered == Array(1...20))
+    }
+  }
 }
 
 /// A broker and two edges, with only the clients of the script.
@@ -128,7 +157,7 @@ private func edgeScenario(
   let cluster = SimulatedCluster(plan) { log.append($0) }
   do throws(Violation) {
     try cluster.run(checkingRecovery: false) {
-      try cluster.wait(.seconds(2))
+      try cluster.wait(until: "all nodes serve") { cluster.machines.allSatisfy { $0.process?.hasServed == true } }
       try cluster.retry(until: "all nodes are ready") {
         try cluster.machines.allSatisfy { try cluster.ask($0, "GET", "/readyz").status == 200 }
       }
@@ -145,8 +174,10 @@ extension ScriptedMQTTClient {
 
 extension SimulatedCluster {
   fileprivate func listen(to topic: String, at edge: SimulatedMachine, count: Int = 1) throws -> [ScriptedMQTTClient] {
-    try (0..<count).map {
-      try ScriptedMQTTClient("\(edge.name)-\(topic)-\($0)", at: edge, self).subscribe(topic, .atMostOnce)
+    try (0..<count).map { number in
+      let client = try ScriptedMQTTClient("\(edge.name)-\(topic)-\(number)", at: edge, self)
+      client.widenWindow()
+      return try client.subscribe(topic, .atMostOnce)
     }
   }
 

@@ -23,6 +23,8 @@ class ScriptedConnection: SimulatedClient {
   var isOpen: Bool { socket != nil }
 
   func send(_ bytes: Bytes) { if let socket { cluster.send(bytes, through: socket) } }
+  /// Otherwise its window can be so narrow that it receives only 80 kB a second.
+  func widenWindow() { socket?.capacity = .max }
   func close() { socket.take()?.close() }
   func receive(_ bytes: Bytes, _ cluster: SimulatedCluster) throws(CheckError) { text += bytes.text }
   func connectionEnded(_ cluster: SimulatedCluster) { close() }
@@ -53,6 +55,9 @@ final class ScriptedEventSource: SimulatedClient {
     self.nodes = nodes
     connect(cluster)
   }
+
+  /// See `ScriptedConnection.widenWindow`.
+  func widenWindow() { socket?.capacity = .max }
 
   private func connect(_ cluster: SimulatedCluster) {
     if !input.lastEventID.isEmpty { resumeHeaders = ["Last-Event-ID: \(input.lastEventID)"] }

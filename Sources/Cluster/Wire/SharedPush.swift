@@ -1,4 +1,4 @@
-public import Core
+internal import Core
 public import ShardAPI
 
 /// One push of a shard for several event loops of an edge. It has each record once, and says which loops get it.

@@ -284,6 +284,23 @@ open class LogReader {
 
   // MARK: Reading from the shards
 
+  /// If `advance` has just asked for the current values of a new subscription, this asks for those of the next ones too.
+  /// Such pages only set the start of their own cursor, so they may arrive in any order. Returns the number of reads.
+  public final func requestMoreStarts(atMost limit: Int, _ client: any ReaderClient) -> Int {
+    guard hasSubscriptions, let (first, start) = cursors.firstUnknownStart, start == .current else { return 0 }
+    var count = 0
+    for index in first.cursor..<cursors.count {
+      for part in cursors[index].shardCursors.indices {
+        guard count < min(limit, client.readingLimits.startsAtOnce - 1) else { return count }
+        let slot = CursorSlot(index, part)
+        guard slot != first, cursors[slot].phase == .start(.current) else { continue }
+        request(cursors.alone(slot), .current, client)
+        count += 1
+      }
+    }
+    return count
+  }
+
   private func requestMissing(of supply: Supply, in round: Round, _ client: any ReaderClient) {
     // With a full page from each of 64 shards, one client would hold 16 MiB. So the shards share the size of one.
     let limits = client.readingLimits
@@ -313,7 +330,7 @@ open class LogReader {
       maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: purpose == .probe,
       known: start == .after(offset) && known > offset ? known : .zero)
     let number = client.send(read)
-    pendingReads.add(number, aligned, purpose)
+    pendingReads.add(number, aligned, purpose, hasOnlyValues: start == .current)
   }
 
   /// Handles the reply to a read.

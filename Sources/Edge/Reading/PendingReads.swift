@@ -21,9 +21,11 @@ struct PendingReads {
 
   subscript(number: UInt32) -> Entry? { reads.first { $0.number == number }?.entry }
 
-  mutating func add(_ number: UInt32, _ aligned: AlignedCursors, _ purpose: ReadPurpose) {
+  mutating func add(_ number: UInt32, _ aligned: AlignedCursors, _ purpose: ReadPurpose, hasOnlyValues: Bool) {
     assert(
-      !reads.contains { $0.entry.aligned.shard == aligned.shard }, "two pages of one shard could arrive in any order")
+      !reads.contains {
+        hasOnlyValues ? $0.entry.aligned.first == aligned.first : $0.entry.aligned.shard == aligned.shard
+      }, "two pages of one shard could arrive in any order")
     reads.append((number, (aligned, purpose)))
   }
 

@@ -50,6 +50,10 @@ public struct ReadingLimits: Sendable {
   /// loop that are catching up share both.
   public var catchUpPages = 16
   public var heldPushBytes = 16 << 20
+  /// How many filters and reads an event loop sends before their subscriptions have their turn.
+  public var headStartsPerSecond = 1024
+  /// How many first pages of current values are read for one client together.
+  public var startsAtOnce = 32
 
   public init() {}
 }

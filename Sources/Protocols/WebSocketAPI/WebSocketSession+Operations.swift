@@ -49,6 +49,7 @@ extension WebSocketSession {
       else {
         return client.closeWebSocket(.policyViolation, "too many operations at once")
       }
+      if operation == "subscribe" { client.subscriptions.expect(try firstFilters(in: text)) }
       pending.deferredOperations.append(Bytes(copying: text))
       pending.deferredBytes += text.byteCount
       return client.reserve(pending.deferredBytes, in: &pending.deferredMemory)
@@ -76,6 +77,20 @@ extension WebSocketSession {
       sendError(
         client, OperationError(code: "bad-message", detail: "The message has no 'op'."), id: id, reference: reference)
     }
+  }
+
+  /// The first valid filters of a `subscribe` that must wait. What is wrong with the others is reported in its turn.
+  private func firstFilters(in text: RawSpan) throws(JSONError) -> [Filter] {
+    var names: [String] = []
+    var members = JSONObjectReader(text)
+    while let member = try members.next() {
+      guard member.kind == .array, JSONText.member(member, in: text, isNamed: "topics") else { continue }
+      var elements = JSONArrayReader(text, in: member.value)
+      while names.count < WebSocketLimits.expectedFilters, let element = try elements.next(), element.kind == .string {
+        names.append(try JSONText.string(text, element.range))
+      }
+    }
+    return names.compactMap { try? Filter($0) }
   }
 
   /// Reports an error if a name that the client has chosen is too long to be kept.

@@ -177,6 +177,7 @@ extension ReadingService {
   func runMaintenance() {
     sharedReads.removeExpired(at: now)
     dropUnusedPages()
+    headStarts.beginSecond()
   }
 }
 

@@ -39,6 +39,7 @@ final class ReadingService: EdgeService {
   var shapes = ShapeBudget()
   let pushes: PushService
   private(set) lazy var unstored = UnstoredService(edge)
+  private(set) lazy var headStarts = HeadStarts(edge)
 
   init(_ edge: EdgeReactor) {
     self.edge = edge
@@ -148,6 +149,9 @@ extension ReadingService {
     // What was delivered may have ended the connection, or have changed its subscriptions.
     guard connection.reader === reader else { return }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
+    if reader.isWaitingForPages {
+      headStarts.used += reader.requestMoreStarts(atMost: headStarts.remaining, connection)
+    }
     switch outcome {
     case .waiting:
       if reader.isInParkedList { waitForFeed(reader, connection) }

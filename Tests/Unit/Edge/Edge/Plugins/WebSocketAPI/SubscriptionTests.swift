@@ -1,5 +1,6 @@
 import Core
 import EdgeKit
+import Reading
 import ShardAPI
 import Testing
 
@@ -15,6 +16,18 @@ struct SubscriptionTests {
 
   private func data(_ messages: [String]) -> [String] {
     messages.compactMap { $0.text(between: "\"data\":\"", and: "\"") }
+  }
+
+  @Test("The feeds hold the filters of waiting subscriptions only up to a limit, and only for a moment")
+  func headStarts() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.reading.headStartsPerSecond = 3 }
+    let client = try open(harness)
+    client.sendFrame(#"{"op":"subscribe","id":0,"topics":["first"]}"#)
+    client.sendFrame(#"{"op":"subscribe","id":0,"topics":["a","b","c","d"]}"#)
+    harness.settle()
+    #expect(operations(client, "error").count == 1 && harness.edge.report().filters == 4)
+    for _ in 0..<30 { harness.advance(by: .milliseconds(100)) }
+    #expect(harness.edge.report().filters == 1)
   }
 
   /// A client that maintains its cursor from the messages that it receives, and records errors.

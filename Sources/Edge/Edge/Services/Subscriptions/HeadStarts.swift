@@ -1,0 +1,42 @@
+internal import Core
+internal import EdgeKit
+internal import Reading
+internal import Security
+internal import ShardAPI
+
+/// Asks the shards early for what a client's next subscriptions will need, so that they share their round trips.
+///
+/// It changes no answer and no order. So it can stop at its limits: in a crowd, subscriptions begin one after the
+/// other, and do not fill the queues of the router.
+final class HeadStarts: EdgeService {
+  unowned let edge: EdgeReactor
+  /// The filters that the feeds hold for subscriptions that wait, since this second and since the previous one.
+  private var newer: [Filter] = []
+  private var older: [Filter] = []
+  /// How many filters and reads were sent early in this second.
+  var used = 0
+
+  init(_ edge: EdgeReactor) { self.edge = edge }
+
+  var remaining: Int { settings.reading.headStartsPerSecond - used }
+
+  func expect(_ filters: [Filter], from connection: Connection) {
+    // A new shape of wildcards makes matching slower in each shard, so it must pass the client's budget first.
+    for filter in filters where remaining > 0 && FilterLoad([filter]).shapes.isEmpty {
+      let shards = fanout.shardMap.shards(of: filter)
+      used += max(shards.count, filter.weight / Filter.leastWeight)
+      guard remaining >= 0, connection.allows(.subscribe, filter.bytes) else { continue }
+      newer.append(filter)
+      for shard in shards { fanout.feedClients.changeFilters(of: shard) { $0.hold(filter) } }
+    }
+  }
+
+  func beginSecond() {
+    used = 0
+    for filter in exchange(&older, with: exchange(&newer, with: [])) {
+      for shard in fanout.shardMap.shards(of: filter) {
+        fanout.feedClients.changeFilters(of: shard) { $0.release(filter) }
+      }
+    }
+  }
+}
