@@ -142,8 +142,8 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Event loop {{ $labels.loop }} of {{ $labels.instance }} is fully busy: add edges or, if the node is a broker, brokers"
-          description: Additional requests are delayed.
+          summary: "Event loop {{ $labels.loop }} of {{ $labels.instance }} is fully busy"
+          description: Additional requests are delayed. On an edge, add edges. On a broker, more brokers help only if it leads several shards; otherwise split its shard first.
 
       - alert: TidingsFewDescriptors
         expr: tidings_open_files / tidings_open_files_limit > 0.9 or sum without (transport) (tidings_connections) / tidings_connections_limit > 0.9
