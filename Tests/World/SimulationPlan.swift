@@ -92,6 +92,12 @@ public struct SimulationPlan: Sendable {
   var network = NetworkConditions()
   /// The event loops of each node; nil if each has its own random number.
   var eventLoops: Int?
+  /// The last edge can have more event loops than the other nodes, and be far from them.
+  var lastEdge: (loops: Int?, distance: TimeSpan) = (nil, .zero)
+  /// The budget of all links of a node, and what is reserved for each lane; nil for the real sizes.
+  var linkBudget: (bytes: Int, reserved: Int)?
+  /// Whether the nodes use only the formats of 0.3.0.
+  var hasOnlyFirstLevel = false
   /// How often a thread of a node has to wait some milliseconds for a processor.
   var lateThreadsPerThousand = 0
   /// Each fault is drawn from this list, in which a kind can occur several times.
@@ -156,6 +162,7 @@ public struct SimulationPlan: Sendable {
     if lasting == nil, !hasSmallDisks { sizes.least = .drawn(seed: seed) }
     // It needs all messages when it reconnects.
     hasAuditor = managesClients && !hasShortRetention && !hasOperator && !damagesMajority
+    drawEdges()
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -216,6 +223,14 @@ public struct SimulationPlan: Sendable {
       loss: draw(0, 0, 10, 100, 1000), duplication: draw(0, 0, 50, 500), stragglers: draw(0, 0, 20, 200),
       delayMicroseconds: draw(100, 500, 5000), jitterMicroseconds: draw(100, 1000, 20_000))
     lateThreadsPerThousand = draw(0, 2, 50)
+  }
+
+  private mutating func drawEdges() {
+    var draw = Draw(random: SeededGenerator(seed: seed ^ 0x65_6467_6573))
+    if draw.one(in: 6) { lastEdge.loops = 8 }
+    if draw.one(in: 6) { lastEdge.distance = .milliseconds(40) }
+    // So small a budget is a fault that never ends: it drops unstored messages, and makes stored ones late.
+    if draw.one(in: 2), !hasTicker, lasting == nil { linkBudget = (draw(0, 4000), draw(300, 2000)) }
   }
 
   mutating func setRules(_ filters: [String]) {
@@ -478,6 +493,7 @@ struct NodeSizes {
     settings.reading.pageBytes = page
     settings.reading.smallestPageBytes = min(page, settings.reading.smallestPageBytes)
     settings.reading.window = window
+    settings.reading.heldPushBytes = 64 * page
     settings.reading.catchUpFilters = sharedFilters
     if hasShortTurns {
       settings.inputTime = .zero

@@ -4,6 +4,10 @@ public import Core
 public struct EdgeReactorID: Hashable, Sendable {
   public var value: UInt32
   public init(_ value: UInt32) { self.value = value }
+
+  /// A broker numbers the reactors of other nodes from here on. Lower numbers are its own.
+  @inlinable public static var firstRemote: UInt32 { 1 << 16 }
+  @inlinable public var isRemote: Bool { value >= Self.firstRemote }
 }
 
 /// A request of an edge to a shard. The same values are passed within a process and sent between nodes.
@@ -201,6 +205,9 @@ public struct InterestChange: Sendable {
   public var restarts: Bool
   /// The newest offset that the edge has seen. A replica that has not reached it refuses the change.
   public var seen: Offset
+  /// Until its next change, the edge reads the stored messages from the log, and would discard their pushes. It is only
+  /// a hint, which brokers of 0.3.0 ignore.
+  public var pausesPushes = false
 
   public init(add: [Filter], remove: [Filter], restarts: Bool = false, seen: Offset = .zero) {
     self.restarts = restarts

@@ -8,6 +8,8 @@ struct FeedTable {
     var edge: EdgeReactorID
     var filters = 0
     var pushedUpTo: Offset
+    /// See `InterestChange.pausesPushes`.
+    var isPaused = false
     var pieces: [Bytes] = []
     /// The current run of matching records in the batch, or empty.
     var runStart = 0
@@ -34,12 +36,15 @@ struct FeedTable {
   private var running: [UInt32] = []
   private var pushing: [UInt32] = []
   private var lastTopic = UnsafeRawBufferPointer(start: nil, count: 0)
+  /// See `AddressedReply.pushNumber`.
+  private var pushNumber: UInt32 = 0
 
   var count: Int { byEdge.count }
   var isEmpty: Bool { byEdge.isEmpty }
 
   mutating func change(_ change: InterestChange, of edge: EdgeReactorID, committed: Offset) {
     let index = byEdge[edge] ?? addFeed(edge, committed)
+    feeds[index].isPaused = change.pausesPushes
     for filter in change.add { trie.insert(filter, UInt32(index)) }
     var removed = 0
     for filter in change.remove where trie.remove(filter, UInt32(index)) { removed += 1 }
@@ -149,18 +154,21 @@ struct FeedTable {
     _ shard: ShardID, upTo committed: Offset, expired: Offset, counting counters: inout ReplicaCounters,
     into output: inout ReplicaOutput
   ) {
+    pushNumber &+= 1
     // A feed can have ended since its records were offered.
     for number in pushing where feeds[Int(number)].filters > 0 {
       let index = Int(number)
       let pieces = feeds[index].pieces
       feeds[index].pieces = []
+      if feeds[index].isPaused { continue }
       feeds[index].pushedUpTo = committed
       counters.pushes += 1
       for piece in pieces { counters.pushedBytes += UInt64(piece.count) }
       output.replies.append(
         AddressedReply(
           edge: feeds[index].edge,
-          reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed, expiredUpTo: expired))))
+          reply: .push(FeedPush(shard: shard, pieces: pieces, upTo: committed, expiredUpTo: expired)),
+          pushNumber: pushNumber))
     }
     pushing.clear()
   }
@@ -179,9 +187,11 @@ struct FeedTable {
       }
     }
     endBatch(records)
+    pushNumber &+= 1
     for number in pushing {
       let push = FeedPush(shard: shard, pieces: exchange(&feeds[Int(number)].pieces, with: []), upTo: committed)
-      output.replies.append(AddressedReply(edge: feeds[Int(number)].edge, reply: .unstored(push)))
+      output.replies.append(
+        AddressedReply(edge: feeds[Int(number)].edge, reply: .unstored(push), pushNumber: pushNumber))
     }
     pushing.clear()
   }
@@ -190,13 +200,15 @@ struct FeedTable {
   mutating func pushProgress(
     _ shard: ShardID, upTo committed: Offset, expired: Offset, into output: inout ReplicaOutput
   ) {
+    pushNumber &+= 1
     for index in feeds.indices {
-      guard feeds[index].filters > 0, feeds[index].pushedUpTo < committed else { continue }
+      guard feeds[index].filters > 0, !feeds[index].isPaused, feeds[index].pushedUpTo < committed else { continue }
       feeds[index].pushedUpTo = committed
       output.replies.append(
         AddressedReply(
           edge: feeds[index].edge,
-          reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed, expiredUpTo: expired))))
+          reply: .push(FeedPush(shard: shard, pieces: [], upTo: committed, expiredUpTo: expired)),
+          pushNumber: pushNumber))
     }
   }
 }

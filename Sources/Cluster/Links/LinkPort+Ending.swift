@@ -59,7 +59,7 @@ extension LinkPort {
           + "The node hangs, or the network in between is broken.")
       return close(connection, "nothing was received for \(settings.silenceLimit.milliseconds) ms")
     }
-    if connection.dial != nil { ping(connection) }
+    if connection.dial != nil { ping(connection) } else { connection.markLiveLane(at: now) }
     setTimer(connection, after: settings.pingPeriod)
   }
 
@@ -145,6 +145,7 @@ extension LinkPort {
     if connection.isAnsweringGossip { gossipAnswersInProgress -= 1 }
     detach(connection, problem, waitsLongest: false)
     connection.channel = nil
+    updateBudget(of: connection)
   }
 
   /// Releases the purpose of a connection, for which a new connection may now be opened. The host is notified last,

@@ -6,7 +6,6 @@ internal import Hosting
 internal import Links
 internal import Logging
 internal import Sealing
-internal import ShardAPI
 internal import Wire
 
 /// The sockets through which a node talks to other nodes: links over TCP, and gossip over UDP.
@@ -36,6 +35,8 @@ final class ClusterPort {
   /// nil until the node has started.
   private(set) var gossip: GossipPort?
   var remoteEdges = RemoteEdges()
+  /// Unstored messages that no link has taken. One that was for several event loops counts for each.
+  private(set) var unstoredDropped = 0
   /// The links on which other nodes can send requests.
   var acceptedLinks: [(node: NodeID, connection: ConnectionID)] = []
   private let node: NodePlan
@@ -63,6 +64,7 @@ final class ClusterPort {
     hello.brokers = plan.brokerNames
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
+    settings.budgetBytes = node.configuration.memory.links(atMost: settings.budgetBytes)
     links = LinkPort(
       settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
   }
@@ -133,14 +135,9 @@ final class ClusterPort {
 
   var leadsOnlyToOtherCluster: Bool { areAllSeedsResolved && gossip?.areAllSeedsForeign == true }
 
-  func answer(_ replies: [ShardReply], to edge: EdgeReactorID) {
-    guard let address = remoteEdges.address(of: edge) else { return }
-    for reply in replies {
-      guard case .push(let push) = reply else {
-        links.answer(.reply(edge: address.edge, reply), on: address.connection)
-        continue
-      }
-      for part in push.parts() { links.answer(.reply(edge: address.edge, .push(part)), on: address.connection) }
+  func countDropped(unstored pieces: [Bytes]) {
+    for piece in pieces {
+      unstoredDropped += piece.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
     }
   }
 

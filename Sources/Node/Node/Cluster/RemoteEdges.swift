@@ -5,20 +5,17 @@ internal import ShardAPI
 /// Gives a local number to each reactor of another node that uses this node's shards. So shards do not need to know on
 /// which node an edge runs.
 struct RemoteEdges {
-  /// Lower numbers are reactors of this node.
-  static let firstNumber: UInt32 = 1 << 16
-
   struct Address {
     let connection: ConnectionID
     /// The reactor's number on its own node.
     let edge: EdgeReactorID
+    /// The shards whose feeds have ended for lack of room. They still push until the reactor opens its feed again.
+    var endedFeeds: Set<ShardID> = []
   }
 
   private var addresses: [UInt32: Address] = [:]
   private var numbers: [ConnectionID: [EdgeReactorID: UInt32]] = [:]
-  private var nextNumber = firstNumber
-
-  static func isRemote(_ edge: EdgeReactorID) -> Bool { edge.value >= firstNumber }
+  private var nextNumber = EdgeReactorID.firstRemote
 
   mutating func number(of edge: EdgeReactorID, on connection: ConnectionID) -> EdgeReactorID {
     if let known = numbers[connection]?[edge] { return EdgeReactorID(known) }
@@ -29,6 +26,12 @@ struct RemoteEdges {
   }
 
   func address(of edge: EdgeReactorID) -> Address? { addresses[edge.value] }
+
+  mutating func endFeed(_ shard: ShardID, of edge: EdgeReactorID, on connection: ConnectionID) {
+    if let number = numbers[connection]?[edge] { addresses[number]?.endedFeeds.insert(shard) }
+  }
+
+  mutating func openFeed(_ shard: ShardID, of edge: EdgeReactorID) { addresses[edge.value]?.endedFeeds.remove(shard) }
 
   /// Removes all numbers of a closed connection and returns them. They are never used again.
   mutating func remove(_ connection: ConnectionID) -> [EdgeReactorID] {

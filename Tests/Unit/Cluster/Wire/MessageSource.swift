@@ -70,6 +70,13 @@ struct MessageSource {
     ] {
       messages.append(.order(shard, .step(step)))
     }
+    for (records, isUnstored) in [(records(3, from: 5), false), (unstoredRecords(), true)] {
+      let first = records.slice(0..<RecordView(trusting: records.readPointer).length)
+      let pushes = [records, records, first].map {
+        (loop: edge(), push: FeedPush(shard: shard, pieces: [$0], upTo: Offset(9), expiredUpTo: Offset(2)))
+      }
+      messages.append(.sharedPush(SharedPush(pushes, isUnstored: isUnstored)))
+    }
     return messages
   }
 
@@ -208,6 +215,9 @@ struct MessageSource {
       ShardRequest(
         edge: edge(), ticket: ticket(),
         .interest(InterestChange(add: filters(atLeast: 1), remove: filters(), restarts: true, seen: offset()))))
+    var pause = InterestChange(add: [], remove: [])
+    pause.pausesPushes = true
+    requests.append(ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(.feed, 1), .interest(pause)))
     let operations: [ConsumerOperation] = [
       .show(name: text()), .open(name: "c", filters: filters(atLeast: 1), cursor: cursor()),
       .acknowledge(name: text(), cursor: cursor(), reset: true), .delete(name: "ü"),

@@ -178,6 +178,7 @@ extension ReadingService {
     sharedReads.removeExpired(at: now)
     dropUnusedPages()
     resumeSplitWaiters()
+    headStarts.beginSecond()
   }
 }
 
