@@ -37,6 +37,9 @@ struct LimitScenarios {
     "NodeSizes makes it small. With 1, files would be read or sent byte by byte.": [
       "broker.journal.scanBytes", "replica.readChunkBytes", "replica.raft.snapshotChunkBytes",
     ],
+    "The plan makes it small. With less than a message, a feed would stay behind for as long as anybody publishes.": [
+      "edge.reading.heldPushBytes", "links.budgetBytes", "links.reservedBytes",
+    ],
     "NodeSizes draws it down to one bit.": ["replica.topicHashMask"],
     "With 1, a follower would never catch up with the publishers. The tests of Raft make it small.": [
       "replica.raft.maximumInFlightMessages", "replica.raft.maximumInFlightBytes", "replica.raft.promotionLagEntries",

@@ -42,8 +42,6 @@ public struct ReadingLimits: Sendable {
   public var window = 128 << 10
   /// The filters that a feed sends to its shard at once.
   public var filtersPerChange = FeedClient.filtersPerChange
-  /// Bytes of pushes that a feed holds while it catches up. Beyond this, they are discarded and read again later.
-  public var heldPushBytes = 1 << 20
   /// The pages that an event loop keeps for other readers with the same cursor, and their bytes.
   public var sharedPages = 1024
   public var sharedPageBytes = 4 << 20
