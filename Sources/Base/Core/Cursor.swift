@@ -186,10 +186,12 @@ private enum FilterChecksum {
   }
 
   static func find(in parts: ArraySlice<Substring>) -> (value: UInt32, parts: Range<Int>)? {
-    guard let first = parts.firstIndex(of: "due"), first + 2 < parts.endIndex, parts[first + 2] == "0.0",
+    guard let first = parts.firstIndex(of: "due"), first + 1 < parts.endIndex,
       parts[first + 1].dropLast(digits) == mark, let value = UInt32(parts[first + 1].suffix(digits), radix: 16)
     else { return nil }
-    return (value, first..<first + 3)
+    // A client that appends a position of shard 0 removes `0.0`, as the manual tells it to.
+    let end = parts[(first + 2)...].first == "0.0" ? first + 3 : first + 2
+    return (value, first..<end)
   }
 }
 

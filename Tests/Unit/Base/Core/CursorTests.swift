@@ -53,6 +53,19 @@ struct CursorTests {
     #expect(try Cursor(parsing: "v1~5f0c9a1be27d" + text).withoutNotes == cursor((0, 7), (1, 2)))
   }
 
+  @Test("The recipe of the manual leaves the notes bound to their filters", arguments: [0, 1])
+  func notesAfterRecipe(shard: Int) throws {
+    let (own, other) = (try Filter("a"), try Filter("b"))
+    var noted = cursor((0, 3), (1, 3))
+    noted.setKnown(cursor((0, 50), (1, 50)).positions, for: [own])
+    let kept = noted.description.split(separator: "~").filter { !$0.hasPrefix("\(shard).") }
+    let read = try Cursor(parsing: kept.joined(separator: "~") + "~\(shard).7")
+    let untouched = 1 - shard
+    #expect(read.withoutNotes == cursor((shard, 7), (untouched, 3)))
+    #expect(read.startOfAnyFilters.known(for: [own]) == cursor((untouched, 50)).positions)
+    #expect(read.known(for: [other]).isEmpty)
+  }
+
   @Test("A written cursor can be parsed again", arguments: [31, 32, 33] as [UInt64])
   func roundTrip(seed: UInt64) throws {
     var random = SeededGenerator(seed: seed)
