@@ -11,7 +11,7 @@ import unittest
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 from harness.small_disk import SmallDisk
-from harness.splitting import set_rules, split
+from harness.splitting import SHARDS, plan, set_rules, wait_for_splits
 from harness.stored import read
 
 MESSAGE = b"x" * 200_000
@@ -89,7 +89,9 @@ class StandaloneTests(unittest.TestCase):
         with SmallDisk(500) as disk, Node("--shards", "1", "--retention", "320MiB", data=disk.data) as node:
             for number in range(1800):
                 self.assertEqual(publish(node, f"old/{number}"), 200)
-            split(node, to=8)
+            # Some shards get more than an eighth of the messages, and lose their oldest ones.
+            plan(node, SHARDS + "?confirm=true", {"to": 8})
+            wait_for_splits(node)
 
             def is_divided():
                 node.publish("during", "1")
