@@ -32,7 +32,7 @@ struct BackwardPageCheck {
     let name = "page \(progress.pages) of the last \(count) of \(filters) in shard \(reply.shard)"
     let records = Self.newestFirst(reply)
     var oldest = min(progress.before, earlier.steps.first?.offset.next ?? progress.before)
-    let messages = log.messages(of: reply.shard, after: .zero, upTo: Offset(oldest.value - 1))
+    let messages = log.messages(of: reply.shard, after: .zero, upTo: Offset(max(oldest.value, 1) - 1))
     for (offset, topic) in records {
       guard offset < oldest, matches(topic) else {
         throw CheckError("\(name) has offset \(offset) of \(topic.text), which does not belong there")
