@@ -149,9 +149,7 @@ extension EdgeReactor {
       return
     }
     if connection.audience != nil { reading.resumeMember(connection) }
-    if connection.reader != nil || connection.extras?.questions.isEmpty == false {
-      reading.scheduleReader(of: connection)
-    }
+    if connection.reader != nil { reading.scheduleReader(of: connection) }
     connection.notify(.outputSent)
     resumeReading(connection)
   }
@@ -267,7 +265,7 @@ extension EdgeReactor {
     connection.notify(.ended)
     connection.connectedAt = nil
     if connection.audience != nil { reading.leaveAudience(connection) }
-    if connection.reader != nil { reading.hasReaderLeft = true }
+    if connection.reader != nil || connection.extras?.questions.isEmpty == false { reading.hasReaderLeft = true }
     connection.stopReading()
     reading.abandonOwnAudience(of: connection)
     // The protocol and the questions may refer to the connection.

@@ -67,4 +67,16 @@ struct CatchUpTests {
     harness.settle()
     #expect(clients[1].events().count == 1000)
   }
+
+  @Test("The edge reports a client that leaves while it waits for a history, so that its read is withdrawn")
+  func abandonedHistory() throws {
+    let harness = try EdgeHarness(shards: 1)
+    harness.shards[0].isSilent = true
+    _ = try harness.connect(sending: request("/v1/history?topic=old"))
+    let connection = try #require(harness.edge.connections[slot: 0])
+    let before = harness.edge.takeDeparture()
+    harness.edge.close(connection)
+    let after = harness.edge.takeDeparture()
+    #expect(!before && after)
+  }
 }
