@@ -74,6 +74,7 @@ extension FeedClient {
     /// The missed messages, to be delivered like a push.
     case page(FeedPush)
     /// Some of the messages have expired. Each subscriber reads on from its own cursor and receives a gap notice.
+    /// Also if no subscriber is left who has missed them.
     case expired
   }
 
@@ -85,6 +86,9 @@ extension FeedClient {
     case .failure: return .failed
     case .success(let page):
       guard page.gap == nil, page.lossAhead == .zero else { return .expired }
+      // All who have missed something have left, so the feed reads all topics for nobody. A pause lasts until the reads
+      // reach the present, which they never do if the shard gets more than the network carries.
+      if catchUp?.wantsPause == true, interruptedIndices.isEmpty { return .expired }
       // Unlike a push, a page does not say which messages were removed meanwhile. Any in the cache can be among them.
       cache.forget(upTo: page.upTo)
       return .page(FeedPush(shard: shard, pieces: page.pieces, upTo: page.upTo))

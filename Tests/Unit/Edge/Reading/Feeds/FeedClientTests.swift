@@ -327,6 +327,22 @@ struct FeedClientTests {
     #expect(ends == [false, false, false, false, true])
   }
 
+  @Test("A pause ends when the subscribers who have missed messages have left")
+  func pauseForNobody() throws {
+    var client = try interrupted(until: 2)
+    let large = Bytes([UInt8](repeating: 0, count: (16 << 20) + 1))
+    _ = client.acceptOrHold(FeedPush(shard: shard, pieces: [large], upTo: Offset(9)))
+    client.release(try filter("a"))
+    let pause = try nextChange(&client)
+    let asked = client.nextRead()
+    let read = try #require(asked)
+    let page = ReadReply.Page(pieces: [], upTo: Offset(3), committed: Offset(100))
+    let step = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
+    if case .expired = step { client.abandonCatchUp() }
+    let resumption = try nextChange(&client)
+    #expect(pause.operation.pausesPushes && !resumption.operation.pausesPushes)
+  }
+
   @Test("Pushes and replies that the last page has overtaken repeat no message, and promise none")
   func overtaken() throws {
     var client = try interrupted(until: 2)
