@@ -136,8 +136,8 @@ struct ShardRoute {
     let hasLeader = leaderlessSince == nil
     requests.removeAll { [lastPageAt] pending in
       guard !pending.isWithdrawn else { return now - pending.sentAt >= settings.requestTimeout }
-      let since =
-        pending.kind.isOfReader ? max(pending.requestedAt, pending.failsSince ?? lastPageAt) : pending.requestedAt
+      let failsSince = now - pending.failedAt < settings.brokerTimeout ? pending.failsSince : nil
+      let since = pending.kind.isOfReader ? max(pending.requestedAt, failsSince ?? lastPageAt) : pending.requestedAt
       guard now - since >= timeout, !pending.isSignal else { return false }
       let isBehindOthers = hasLeader && pending.hasWaited && pending.failure != .unknownOutcome
       refused.append(pending.request.refused(isBehindOthers ? .tooManyReads : pending.failure, by: shard))
@@ -348,6 +348,8 @@ struct RoutedRequest {
   /// `ShardRoute.lastPageAt` when a broker first failed to serve it. The pages of others then give it no more time, because
   /// its part of the log may be unreadable.
   var failsSince: Instant?
+  /// The last failure. Those of an election do not count against a read that has been waiting for its turn since.
+  var failedAt = Instant.zero
   /// Nobody waits for it. It keeps its place until its broker has stopped working on it.
   var isWithdrawn = false
   /// What the pages of a backward read have returned so far.

@@ -149,6 +149,7 @@ extension ShardRouter {
       if refusal != .unknownOutcome { routes[index].requests[position].openAttempts -= 1 }
       let failsSince = routes[index].requests[position].failsSince ?? routes[index].lastPageAt
       routes[index].requests[position].failsSince = failsSince
+      routes[index].requests[position].failedAt = now
       // Attached requests must keep their order, and this one would now follow later ones. A new attachment repeats all.
       if routes[index].requests[position].isAttached { detach(index, into: &output) }
       return redirect(index, refusal, from: broker, at: now, into: &output)

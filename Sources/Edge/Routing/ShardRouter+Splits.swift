@@ -46,6 +46,7 @@ extension ShardRouter {
     routes.append(ShardRoute(shard: ShardID(child), in: map))
     routes[child].leader = old.leader
     routes[child].isNewborn = true
+    routes[child].lastPageAt = old.lastPageAt
     if old.attachment != nil {
       routes[child].attachment = RouteAttachment(Attachment.Stamp(edge: identity), address: address)
     }

@@ -81,6 +81,20 @@ struct RoutedReadTests {
     #expect(repeated == 2)
   }
 
+  @Test("A read that has failed only during an election waits like the others")
+  func failedOnce() {
+    var fixture = fixture(pages: 16)
+    for number in UInt64(1)...12 {
+      fixture.submit(read(.earliest, Ticket(number)))
+      fixture.advance(.seconds(1))
+      for request in fixture.removeSends().map(\.request) where number == 1 || request.ticket != Ticket(1) {
+        fixture.receive(Self.a, number == 1 ? request.refused(.electing, by: ShardID(0)) : page(request.ticket))
+      }
+    }
+    let answered = fixture.readAnswers
+    #expect(answered.count == 11 && !answered.contains(1))
+  }
+
   @Test("Feeds and the last messages overtake a crowd that catches up")
   func overtaking() {
     var fixture = fixture(pages: 8)
