@@ -179,6 +179,8 @@ public final class PollResult {
   public package(set) var hasSelectionEnded = false
   /// Whether a page came from a broker that is cut off.
   public package(set) var isBehind = false
+  /// Whether the time was up while the poll was reading. Its positions matter, even without a message.
+  public package(set) var isUnfinished = false
   /// Whether the messages arrived while the poll was waiting.
   public package(set) var isLive = false
   /// For the protocol, so that it renders a result once.

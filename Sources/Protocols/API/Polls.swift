@@ -95,7 +95,7 @@ final class Polls {
     let (cursor, body) = result.rendered ?? render(result, poll, edge.renderer)
     result.rendered = (cursor, body)
     let isInHead = cursor.count <= longestCursorInHead
-    let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded
+    let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded && !result.isUnfinished
     let isUnchanged = !waits && result.gap == nil && request.knows(tag: cursor.text)
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
     let hasTag = !waits && isInHead

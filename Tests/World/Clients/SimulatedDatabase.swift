@@ -136,6 +136,7 @@ final class SimulatedDatabase {
     cluster.request("GET", "/v1/events?topic=db/%23&limit=5&wait=1&cursor=\(cursor)", to: node) {
       [self] response throws(CheckError) in
       isPolling = false
+      cluster.log("the page of the database has polled \(node.name) with \(cursor): status \(response?.status ?? 0)")
       guard let response, response.status == 200 else { return }
       let members = try ReceivedJSON.members(of: response.body)
       guard members["gap"] == nil else { return page = nil }

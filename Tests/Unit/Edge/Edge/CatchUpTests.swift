@@ -68,6 +68,25 @@ struct CatchUpTests {
     #expect(clients[1].events().count == 1000)
   }
 
+  @Test("A long-poll that reads for too long says how far it has come", arguments: [1, 2])
+  func slowPoll(shards: Int) throws {
+    let harness = try EdgeHarness(shards: shards)
+    for number in 0..<40 { harness.publish(harness.topic(in: number % shards), "<\(number)>") }
+    for shard in harness.shards { shard.pageBytes = 1 }
+    harness.commitTime = .seconds(1)
+    var start = "since=earliest"
+    var answers: [[Int]] = []
+    for _ in 0..<40 where answers.joined().count < 40 {
+      let client = try harness.connect(sending: request("/v1/events?topic=%23&wait=1&\(start)"))
+      let text = String(decoding: client.received, as: UTF8.self)
+      answers.append((0..<40).filter { text.contains("<\($0)>") })
+      let cursor = try #require(text.split(separator: "\"").last { $0.hasPrefix("v1~") })
+      start = "cursor=\(cursor)"
+    }
+    #expect(answers.count > 1)
+    #expect(answers.joined().sorted() == Array(0..<40))
+  }
+
   @Test("The edge reports a client that leaves while it waits for a history, so that its read is withdrawn")
   func abandonedHistory() throws {
     let harness = try EdgeHarness(shards: 1)

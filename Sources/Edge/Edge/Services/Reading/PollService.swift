@@ -5,6 +5,9 @@ internal import ShardAPI
 
 /// One response with the available messages, which may wait for the first one.
 final class Poll {
+  /// For how long after its deadline a long-poll asks for further pages.
+  fileprivate static let overtime = TimeSpan.seconds(5)
+
   let format: EventFormat
   let limit: Int
   /// Nil if it does not wait.
@@ -142,6 +145,16 @@ final class PollService: EdgeService, PollCommands {
     connection.reader = nil
     connection.waitingPoll = reader
     connection.setTimer(after: deadline - now)
+  }
+
+  /// A log without an index can have minutes of pages with no message. The client or its proxy would give up before their
+  /// end, and each next poll would read the same ones again.
+  func finishIfOverdue(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
+    guard let deadline = poll.deadline, now > deadline + Poll.overtime, reader.isResolved, reader.valuesPosition == nil
+    else { return }
+    poll.result.isUnfinished = true
+    edge.reading.hasReaderLeft = true
+    finish(poll, reader, connection)
   }
 
   func finish(_ poll: Poll, _ reader: Reader, _ connection: Connection, error: ShardError? = nil) {

@@ -163,6 +163,7 @@ extension ReadingService {
       if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled {
         connection.sendNewest(reader)
       }
+      if let poll = reader.poll, reader.isWaitingForPages { edge.polls.finishIfOverdue(poll, reader, connection) }
     case .awaitsSplit: awaitSplit(for: reader, connection)
     case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
     case .caughtUp:
