@@ -177,7 +177,7 @@ let modules: [Module] = [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit",
       "Gossip",
       "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
-      "Shard", "Broker", "Logging", "Configuration",
+      "Shard", "Broker", "Logging", "Configuration", "Reading",
     ]),
   Module(
     path: "Tests/World", kind: .pure,

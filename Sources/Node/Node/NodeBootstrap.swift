@@ -10,6 +10,7 @@ internal import HTTPServer
 internal import Hosting
 internal import Journal
 internal import Logging
+internal import Reading
 internal import Placement
 internal import Sealing
 internal import Security
@@ -450,6 +451,8 @@ final class NodeBootstrap {
       loops: configuration.reactors, atMost: settings.waitingPageBytes)
     settings.fanout.recentUnstoredBytes = configuration.memory.waitingPages(
       loops: configuration.reactors, atMost: settings.fanout.recentUnstoredBytes)
+    settings.reading.heldPushBytes = configuration.memory.waitingPages(
+      loops: configuration.reactors, atMost: settings.reading.heldPushBytes)
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat
     settings.maximumConnections = configuration.maximumConnections
