@@ -1,4 +1,5 @@
 import Core
+import Disks
 import Hosting
 import Raft
 import Replica
@@ -94,6 +95,11 @@ private final class UsedCluster {
     stoppedAt = cluster.now
     disks = cluster.brokers.map(\.disk)
     olderDisk = try #require(older)
+    // The cases run without clients, and so without their access rules.
+    for disk in disks {
+      let files = SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles())
+      try DataDirectory.removeAccessControl(at: SimulationPlan.dataPath, in: files, holder: "the sweep")
+    }
   }
 
   var cases: [Case] {

@@ -15,7 +15,7 @@ internal import Routing
 enum LeastLimits {
   case none, all
   /// Each limit is drawn by its name, so a new one does not change what a seed has drawn for the others.
-  case drawn(seed: UInt64)
+  case drawn(seed: UInt64, except: [String])
 
   typealias Table<Settings> = KeyValuePairs<String, WritableKeyPath<Settings, Int>>
 
@@ -114,9 +114,9 @@ enum LeastLimits {
     switch self {
     case .none: return false
     case .all: return true
-    case .drawn(let seed):
+    case .drawn(let seed, let excepted):
       var random = SeededGenerator(seed: Bytes("\(seed) \(name)").withUnsafeBytes { StableHash.of($0) })
-      return random.below(Self.oneIn) == 0
+      return random.below(Self.oneIn) == 0 && !excepted.contains(name)
     }
   }
 

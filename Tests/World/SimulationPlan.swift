@@ -159,7 +159,10 @@ public struct SimulationPlan: Sendable {
     upgrades = seed % 7 == 3 && !hasOperator && !damagesMajority && retentionAge == nil
     drawSlowness()
     // Lasting faults and small disks come with bounds in time, which hold only for sizes that a node really has.
-    if lasting == nil, !hasSmallDisks { sizes.least = .drawn(seed: seed) }
+    if lasting == nil, !hasSmallDisks {
+      // Beyond this limit, an edge drops unstored messages, and the ticker requires the last ones.
+      sizes.least = .drawn(seed: seed, except: hasTicker ? ["fanout.waitingBytes"] : [])
+    }
     // It needs all messages when it reconnects.
     hasAuditor = managesClients && !hasShortRetention && !hasOperator && !damagesMajority
     drawEdges()

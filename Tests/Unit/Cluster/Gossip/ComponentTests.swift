@@ -133,9 +133,10 @@ struct ComponentTests {
     "When states are merged, dead members become suspects, left members stay left, and unknown dead members are ignored"
   )
   func mergingStates() {
+    var profile = SimulatedGossip.profile(0)
+    profile.cluster = ClusterID(77)
     var node = GossipNode(
-      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: SimulatedGossip.profile(0), seed: 1,
-      at: .zero)
+      id: SimulatedGossip.id(0), address: SimulatedGossip.address(0), profile: profile, seed: 1, at: .zero)
     var output = GossipOutput()
     for index in 1...2 {
       let claim = Claim(

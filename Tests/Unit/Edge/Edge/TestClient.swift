@@ -116,7 +116,7 @@ final class TestClient {
     var methods = methods[...]
     if let method = methods.popFirst() { decoder.expect(responseTo: method) }
     while true {
-      let rest = Array(received[at...])
+      let rest = received[at...]
       let step = rest.withUnsafeBytes { decoder.next($0.bytes, head: &head) }
       switch step {
       case .needMore: return found
@@ -131,7 +131,7 @@ final class TestClient {
         body = []
         at += consumed
       case .body(let range, let consumed):
-        body += rest[range]
+        body += rest[at + range.lowerBound..<at + range.upperBound]
         at += consumed
       case .end(let consumed):
         at += consumed
