@@ -166,6 +166,7 @@ public struct SimulationPlan: Sendable {
     // It needs all messages when it reconnects.
     hasAuditor = managesClients && !hasShortRetention && !hasOperator && !damagesMajority
     drawEdges()
+    if seed % 5 == 4 { editRulesOfLongHistory() }
     if duration >= .seconds(600) {
       // Long runs are like real clusters: quiet most of the time.
       thinkMilliseconds *= 6
@@ -193,6 +194,15 @@ public struct SimulationPlan: Sendable {
     // Its message must not reach the subscribers of the ledger's topics.
     guard wildcard == "+" else { return }
     sleep = MachineSleep(isReported: draw.one(in: 3), restartsBrokers: draw.one(in: 2))
+  }
+
+  /// A rule that is applied to the wrong topics shows best on a long history, which must be counted from the disk.
+  private mutating func editRulesOfLongHistory() {
+    guard lasting == nil, !hasShortRetention, !hasOperator, !damagesMajority, !upgrades, !changesSettings else {
+      return
+    }
+    shortenRetention(to: "1h")
+    (editsRules, hasSlowJobs, hasAuditor, sleep, sizes.tail) = (true, true, false, nil, 1 << 10)
   }
 
   private mutating func drawNodes(_ draw: inout Draw) {
