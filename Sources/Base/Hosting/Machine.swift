@@ -14,8 +14,11 @@ public protocol Machine: AnyObject, Sendable {
   func processorTime() -> TimeSpan
   /// A number that reveals nothing about the others.
   func randomNumber() -> UInt64
-  /// The size of the process in memory, which the kernel compares with its limit. 0 if it is unknown.
+  /// The size of the process in memory. 0 if it is unknown.
   func residentBytes() -> Int
+  /// What the container of the process is charged for, without the caches that the kernel can drop. Nil unless it has
+  /// a limit of at most `limit`: a larger one is shared with other programs.
+  func containerBytes(ifLimitedTo limit: Int) -> Int?
   /// Returns freed memory to the kernel. This can take milliseconds.
   func releaseFreeMemory()
   /// How many files and sockets the process may have open.

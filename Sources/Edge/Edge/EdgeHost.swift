@@ -26,6 +26,7 @@ public protocol EdgeHost: AnyObject {
 
   /// See `Machine`.
   func residentBytes() -> Int
+  func containerBytes(ifLimitedTo limit: Int) -> Int?
   func releaseFreeMemory()
   /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from
   /// its seed.
@@ -33,6 +34,8 @@ public protocol EdgeHost: AnyObject {
 }
 
 extension EdgeHost {
+  public func containerBytes(ifLimitedTo limit: Int) -> Int? { nil }
+
   /// Uses a timer that the edge ignores.
   public func requestTurn(at deadline: Instant) {
     _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: runningTime + (deadline - instant))
@@ -65,6 +68,8 @@ public protocol SocketHost: AnyObject {
   func finishSending(_ socket: ClientSocket)
   /// The number of sent bytes that the client has not received yet.
   func unacknowledgedBytes(of socket: ClientSocket) -> Int
+  /// The memory that the kernel uses for the socket's unread input and unacknowledged output.
+  func bufferedBytes(of socket: ClientSocket) -> Int
   /// Closes the socket. With `discardsOutput`, bytes that the client has not received are discarded.
   func close(_ socket: ClientSocket, discardsOutput: Bool)
 }
@@ -72,6 +77,7 @@ public protocol SocketHost: AnyObject {
 extension SocketHost {
   public func credentials(of socket: ClientSocket) -> Credentials? { nil }
   public func heldBytes(of socket: ClientSocket) -> Int { 0 }
+  public func bufferedBytes(of socket: ClientSocket) -> Int { 0 }
   public func isEncrypted(_ socket: ClientSocket) -> Bool { false }
   public func applicationProtocol(of socket: ClientSocket) -> String? { nil }
   public func handshakeFailure(of socket: ClientSocket) -> String? { nil }
@@ -91,8 +97,10 @@ public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
-  /// The connections without a user, which can be closed to make room; see `ConnectionBudget`.
-  case displaceable
+  /// The connections of visitors, which can be closed to make room; see `ConnectionBudget.Place`.
+  case arrivals, viewers
   /// What the node holds for all clients; see `MemoryBudgets`.
   case heldBytes
+  /// What the kernel holds for them; see `SocketMemory`.
+  case socketBytes
 }

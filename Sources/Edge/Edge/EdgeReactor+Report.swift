@@ -70,6 +70,7 @@ extension EdgeReactor {
         label: ("reason", reason.name))
     }
     pressure.add(to: &report.plugins)
+    addressShares.add(to: &report.plugins)
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters
     report.bytesSent = fanout.counters.bytes

@@ -36,13 +36,15 @@ public final class EdgeReactor: EdgeState {
   // Set at the end of `init`. They are not `lazy`, which would cost a call for each use.
   private(set) var memory: MemoryBudgets!
   private(set) var pressure: MemoryPressure!
+  private(set) var socketMemory: SocketMemory!
+  private(set) var connectionBudget: ConnectionBudget!
+  private(set) var addressShares: AddressShares!
   private(set) var access: AccessService!
   private(set) var reading: ReadingService!
   private(set) var polls: PollService!
   private(set) var storedCursors: StoredCursorService!
   private(set) var registry: Registry!
 
-  var connectionBudget: ConnectionBudget
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []
@@ -78,7 +80,6 @@ public final class EdgeReactor: EdgeState {
   ) {
     self.host = host
     sockets = EdgeSockets(host)
-    connectionBudget = ConnectionBudget(limit: settings.maximumConnections, host: host)
     turns = InputTurns(host: host, limit: settings.inputTime)
     self.shards = shards
     self.nodeServices = nodeServices
@@ -90,6 +91,9 @@ public final class EdgeReactor: EdgeState {
       id: edge, settings: settings, node: nodeServices, jobs: Jobs(slice: settings.jobTime, clock: host.readClock))
     memory = MemoryBudgets(self)
     pressure = MemoryPressure(self)
+    socketMemory = SocketMemory(self)
+    connectionBudget = ConnectionBudget(self)
+    addressShares = AddressShares(self)
     access = AccessService(self)
     reading = ReadingService(self)
     polls = PollService(self)
@@ -345,16 +349,25 @@ public final class EdgeReactor: EdgeState {
     flushWrites()
     if registry.carriedOutput.flush() { flushWrites() }
     memory.disconnectOverdrawn()
+    if !sockets.written.isEmpty { socketMemory.measureWritten() }
     pressure.checkIfDue()
     serveWaitingInput()
     visitIfOverdue()
     runJobs()
+    if addressShares.hasChanged { trimVisitors() }
     reading.pushes.endTurn()
     costlyEvents = 0
     let hasInput = turns.waitingCount > 0 || !reading.pushes.isEmpty
-    let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue
+    let hasOutput = !connectionsToWrite.isEmpty || registry.carriedOutput.isDue || !sockets.written.isEmpty
     if hasInput || hasOutput || hasRequests || hasLateRequests { host.requestImmediateTurn() }
     if publishing.hasMessages { requestTurnForPublishes() }
+  }
+
+  /// Takes back the room that any event loop has given to others.
+  func trimVisitors() {
+    addressShares.announce()
+    connectionBudget.trim()
+    memory.trimVisitors()
   }
 
   private func runJobs() {

@@ -213,6 +213,11 @@ extension ClientCommands {
   /// Whose share something uses whose name has no owner, such as a member. A server has no share.
   public var quotaOwner: Owner { isServer ? .implicit : owner }
 
+  /// The same for what ends with the connection, such as a row of a roster. Visitors are told apart by their addresses.
+  public var holdingOwner: Owner {
+    isServer || access.countsAsUser ? quotaOwner : Owner(visitorsAt: address.networkText)
+  }
+
   /// Only a user may change what others rely on. Reading alone needs no user.
   public func requireUser(_ detail: String) throws(Problem) {
     if context.isAccessEnforced, !access.identity.isSignedIn { throw accessProblem(detail) }

@@ -43,6 +43,17 @@ public final class ClientAccess {
     self.password = password
   }
 
+  /// Whether connections, memory and time count for a user. If not, the client is a visitor, and they count for its
+  /// address. That includes guests, whose tokens name no user: anybody can get another one by loading a page again.
+  package var countsAsUser: Bool {
+    identity.user != nil || (identity.isSignedIn && (permissions.allows(.server) || isMonitor))
+  }
+
+  /// Whether the client may look at the node, and at no topic.
+  package var isMonitor: Bool {
+    permissions.allows(.status) && [.publish, .subscribe].allSatisfy { permissions.filters(for: $0).isEmpty }
+  }
+
   package var payer: Payer { owner.bytes.withUnsafeBytes { Payer(name: $0, isServer: permissions.allows(.server)) } }
 
   package func isOutdated(at now: Instant) -> Bool { outdatedAt.map { $0 <= now } ?? false }

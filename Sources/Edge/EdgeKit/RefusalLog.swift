@@ -1,6 +1,6 @@
 public import Core
 
-/// The recent refusals of one event loop. Equal ones share an entry, and a flood from one machine displaces only its
+/// The recent refusals of one event loop. Equal ones share an entry, and a flood from one network displaces only its
 /// own entries. They stay in memory: anybody can cause refusals without signing in, and operators need them while no
 /// shard has a leader.
 public final class RefusalLog {
@@ -70,16 +70,16 @@ public final class RefusalLog {
   }
 
   /// The newest quarter stays, so that many old clients cannot hide the many clients behind one address. Of the others,
-  /// the machines with the most entries lose their oldest ones.
+  /// the networks with the most entries lose their oldest ones.
   private func makeRoom() {
     let quarter = Self.capacity / 4
     let newestFirst = table.values.sorted { $0.number > $1.number }
     var counts: [RemoteAddress: Int] = [:]
     var ranked: [(rank: Int, index: Int)] = []
     for (index, entry) in newestFirst.enumerated() {
-      let machine = entry.refusal.client.address.machine
-      counts[machine, default: 0] += 1
-      if index >= quarter { ranked.append((counts[machine, default: 0], index)) }
+      let network = entry.refusal.client.address.network
+      counts[network, default: 0] += 1
+      if index >= quarter { ranked.append((counts[network, default: 0], index)) }
     }
     for (_, index) in ranked.sorted(by: >).prefix(quarter) { table[newestFirst[index].refusal.withoutPort] = nil }
   }

@@ -38,8 +38,10 @@ public struct RemoteAddress: Hashable, Sendable {
   public var host: String? { socketAddress?.host }
 
   public var withoutPort: RemoteAddress { RemoteAddress(high: high, low: low, port: 0) }
-  /// One machine or household: an IPv4 address, or an IPv6 /64, within which a machine can choose any address.
-  public var machine: RemoteAddress { RemoteAddress(high: high, low: high == 0 ? low : 0, port: 0) }
+  /// What one customer of a provider can have: an IPv4 address, or an IPv6 /48, within which it can choose any address.
+  public var network: RemoteAddress { RemoteAddress(high: high & ~0xffff, low: high == 0 ? low : 0, port: 0) }
+  /// `192.0.2.7` or `2001:db8:7::/48`.
+  public var networkText: String { (network.host ?? "unknown") + (high == 0 ? "" : "/48") }
 
   package var payer: Payer { withUnsafeBytes(of: (high, low)) { Payer(name: $0) } }
 

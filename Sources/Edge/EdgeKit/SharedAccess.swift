@@ -17,6 +17,7 @@ public final class SharedAccess: Sendable {
   }
 
   package let meters = UserMeters()
+  package let largestHoldings = LargestHoldings()
   private let guarded: Mutex<State>
   private let changes = Atomic(0)
 

@@ -45,6 +45,7 @@ public protocol ClientSockets: AnyObject {
   func send(parts: UnsafePointer<OutputPart>, count: Int, to socket: FileDescriptor) -> IOResult
   func finishSending(_ socket: FileDescriptor)
   func unacknowledgedBytes(of socket: FileDescriptor) -> Int
+  func bufferedBytes(of socket: FileDescriptor) -> Int
   func close(_ socket: FileDescriptor, discardsOutput: Bool)
 }
 

@@ -36,6 +36,9 @@ extension FileDescriptor {
   /// The number of sent bytes that the peer has not acknowledged yet.
   public var unacknowledgedBytes: Int { SystemCalls.unacknowledgedBytes(self) }
 
+  /// The memory that the kernel uses for the queues of the socket, in both directions.
+  public var bufferedBytes: Int { SystemCalls.bufferedBytes(self) }
+
   /// Makes the next `close` reset the connection. The kernel then discards unacknowledged bytes instead of sending them
   /// again.
   public func resetOnClose() { SystemCalls.resetOnClose(self) }

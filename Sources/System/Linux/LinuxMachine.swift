@@ -3,6 +3,8 @@ public import Hosting
 
 /// The real clocks, threads and sockets.
 public final class LinuxMachine: Machine {
+  private let container = SystemResources.memoryGroup()
+
   public init() {}
 
   public func monotonicTime() -> Instant { SystemClock.monotonic() }
@@ -10,6 +12,10 @@ public final class LinuxMachine: Machine {
   public func suspendedTime() -> TimeSpan { SystemClock.suspended() }
   public func processorTime() -> TimeSpan { TimeSpan(nanoseconds: SystemCalls.threadNanoseconds()) }
   public func residentBytes() -> Int { Int(clamping: SystemCalls.residentBytes()) }
+  public func containerBytes(ifLimitedTo limit: Int) -> Int? {
+    guard let container, container.limit <= limit else { return nil }
+    return SystemCalls.text(ofFile: container.folder + "/memory.stat").map(SystemResources.chargedBytes(in:))
+  }
   public func releaseFreeMemory() { SystemCalls.releaseFreeMemory() }
   public func descriptorLimit() -> Int { SystemCalls.descriptorLimit() }
   public func openDescriptors() -> Int? { SystemCalls.openDescriptors() }

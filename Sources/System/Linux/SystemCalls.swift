@@ -136,6 +136,18 @@ enum SystemCalls {
     return ioctl(descriptor.rawValue, UInt(TIOCOUTQ), &count) == 0 ? Int(count) : 0
   }
 
+  static func bufferedBytes(_ descriptor: FileDescriptor) -> Int {
+    // SO_MEMINFO, and the indices SK_MEMINFO_RMEM_ALLOC and SK_MEMINFO_WMEM_QUEUED of <linux/sock_diag.h>.
+    let (option, input, output) = (Int32(55), 0, 5)
+    var values = SIMD8<UInt32>()
+    var length = socklen_t(MemoryLayout.size(ofValue: values))
+    // Sandboxes such as gVisor do not have the option.
+    guard getsockopt(descriptor.rawValue, SOL_SOCKET, option, &values, &length) == 0 else {
+      return unacknowledgedBytes(descriptor)
+    }
+    return Int(values[input]) + Int(values[output])
+  }
+
   static func resetOnClose(_ descriptor: FileDescriptor) {
     var lingering = linger(l_onoff: 1, l_linger: 0)
     _ = setsockopt(descriptor.rawValue, SOL_SOCKET, SO_LINGER, &lingering, socklen_t(MemoryLayout<linger>.size))

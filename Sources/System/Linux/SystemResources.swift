@@ -22,14 +22,38 @@ public enum SystemResources {
   /// The memory that this process can use: that of the machine, or less if one of its control groups has a limit. Nil
   /// if it is unknown.
   public static func usableMemory() -> Int? {
-    let groups = SystemCalls.text(ofFile: "/proc/self/cgroup") ?? ""
-    let limits =
-      texts(of: "memory.max", in: root, from: controlGroupPath(in: groups))
-      + texts(
-        of: "memory.limit_in_bytes", in: "\(root)/memory", from: controlGroupPath(in: groups, controller: "memory"))
     let machine = SystemCalls.text(ofFile: "/proc/meminfo").flatMap(totalMemory(in:))
-    // A group without a limit says `max`, or a number far beyond the machine's memory.
-    return (limits.map { Int($0.prefix { !$0.isWhitespace }) } + [machine]).compactMap { $0 }.min()
+    return [memoryGroup()?.limit, machine].compactMap { $0 }.min()
+  }
+
+  /// The control group of this process, or the parent of it, that has the lowest limit of memory. A group without a limit
+  /// says `max`, or a number far beyond the machine's memory.
+  static func memoryGroup() -> (folder: String, limit: Int)? {
+    let groups = SystemCalls.text(ofFile: "/proc/self/cgroup") ?? ""
+    let files =
+      folders(in: root, from: controlGroupPath(in: groups)).map { ($0, "memory.max") }
+      + folders(in: "\(root)/memory", from: controlGroupPath(in: groups, controller: "memory")).map {
+        ($0, "memory.limit_in_bytes")
+      }
+    let limited = files.compactMap { folder, file -> (folder: String, limit: Int)? in
+      let text = SystemCalls.text(ofFile: "\(folder)/\(file)") ?? ""
+      return Int(text.prefix { !$0.isWhitespace }).map { (folder, $0) }
+    }
+    return limited.min { $0.limit < $1.limit }
+  }
+
+  /// Adds up the lines of `memory.stat` whose memory the kernel cannot take back. Version 1 of control groups has other
+  /// names, and does not count sockets towards its limit.
+  static func chargedBytes(in statistics: String) -> Int {
+    var values: [String: Int] = [:]
+    for line in statistics.utf8.split(separator: UInt8(ascii: "\n")) {
+      let words = line.split(separator: UInt8(ascii: " ")).map { String(decoding: $0, as: UTF8.self) }
+      if words.count == 2 { values[words[0]] = Int(words[1]) }
+    }
+    let names =
+      values["total_rss"] != nil
+      ? ["total_rss", "total_shmem"] : ["anon", "shmem", "sock", "slab_unreclaimable", "kernel_stack", "pagetables"]
+    return names.reduce(0) { $0 + values[$1, default: 0] }
   }
 
   /// Reads the line `MemTotal: 16384 kB`.
@@ -41,19 +65,17 @@ public enum SystemResources {
 
   private static let root = "/sys/fs/cgroup"
 
-  /// The texts of a file in a control group and in all of its parents. A container may see its own group only as the
-  /// root.
-  private static func texts(of file: String, in root: String, from path: String?) -> [String] {
+  /// The folders of a control group and of all of its parents. A container may see its own group only as the root.
+  private static func folders(in root: String, from path: String?) -> [String] {
     let levels = (path ?? "").split(separator: "/")
-    return (0...levels.count).compactMap {
-      SystemCalls.text(ofFile: ([root[...]] + levels.prefix($0) + [file[...]]).joined(separator: "/"))
-    }
+    return (0...levels.count).map { ([root[...]] + levels.prefix($0)).joined(separator: "/") }
   }
 
   /// The quotas of this process's control group and all of its parents. The smallest one applies.
   private static func controlGroupQuotas() -> [Int] {
     let path = SystemCalls.text(ofFile: "/proc/self/cgroup").flatMap { controlGroupPath(in: $0) }
-    var quotas = texts(of: "cpu.max", in: root, from: path).compactMap(processors(ofQuota:))
+    var quotas = folders(in: root, from: path).compactMap { SystemCalls.text(ofFile: "\($0)/cpu.max") }
+      .compactMap(processors(ofQuota:))
     // Version 1 of control groups has the two numbers in two files.
     if let quota = SystemCalls.text(ofFile: "\(root)/cpu/cpu.cfs_quota_us"),
       let period = SystemCalls.text(ofFile: "\(root)/cpu/cpu.cfs_period_us"),

@@ -71,6 +71,8 @@ final class LinuxClientSockets: ClientSockets {
     return socket.unacknowledgedBytes + (secureSockets?.unsentBytes(of: socket) ?? 0)
   }
 
+  func bufferedBytes(of socket: FileDescriptor) -> Int { socket.bufferedBytes }
+
   func close(_ socket: FileDescriptor, discardsOutput: Bool) {
     if let secureSockets, !secureSockets.close(socket, discardsOutput: discardsOutput, at: loop.runningTime) { return }
     if discardsOutput { socket.resetOnClose() }

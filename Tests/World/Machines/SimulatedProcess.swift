@@ -205,6 +205,7 @@ extension SimulatedProcess: Machine {
   func processorTime() -> TimeSpan { runningThread?.processorTime ?? .zero }
   func randomNumber() -> UInt64 { generator.next() }
   func residentBytes() -> Int { bloatedUntil > cluster.now ? memory / 10 * 9 : 0 }
+  func containerBytes(ifLimitedTo limit: Int) -> Int? { nil }
   func releaseFreeMemory() {}
   func descriptorLimit() -> Int { 1 << 20 }
   func openDescriptors() -> Int? { sockets.count }

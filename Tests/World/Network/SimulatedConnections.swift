@@ -55,6 +55,7 @@ extension SimulatedConnections: ClientSockets {
 
   func finishSending(_ socket: FileDescriptor) { self[socket].finishSending() }
   func unacknowledgedBytes(of socket: FileDescriptor) -> Int { self[socket].unacknowledgedBytes }
+  func bufferedBytes(of socket: FileDescriptor) -> Int { 0 }
   func close(_ socket: FileDescriptor, discardsOutput: Bool) { self[socket].close(discardsOutput: discardsOutput) }
 }
 

@@ -39,6 +39,12 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     self = Owner((isAnonymous ? "anonymous:" : "application:") + name) ?? .anonymous
   }
 
+  /// The visitors at one address. What they have also counts for `anonymous`. Replicated tables must not get such an
+  /// owner, because 0.3.0 would decide differently about it.
+  public init(visitorsAt address: String) { self = Owner("anonymous@" + address) ?? .anonymous }
+
+  var isAddress: Bool { bytes.withUnsafeBytes { $0.starts(with: "anonymous@".utf8) } }
+
   public static func isOfApplication(_ owner: UnsafeRawBufferPointer) -> Bool {
     owner.starts(with: "application:".utf8) || owner.starts(with: "anonymous:".utf8)
   }

@@ -8,6 +8,8 @@
 ///   Large owners keep what they have, and a newcomer still gets its first rows.
 /// - Hundreds of newcomers could fill the rest. So only the operator's servers can use the last sixteenth.
 ///
+/// Where anonymous clients are told apart by their addresses, the second step also applies inside their half.
+///
 /// The static functions apply this rule to any number. An instance also counts what each owner has in one table. Each
 /// decision depends only on what the table contains, so all replicas agree, and a snapshot need not store the quota.
 public struct Quota: Sendable {
@@ -93,6 +95,7 @@ public struct Quota: Sendable {
   public func isWithinShare(_ change: Amount, of owner: Owner) -> Bool {
     let standing = standing(of: owner)
     if standing == .server { return true }
+    if owner.isAddress { return isWithinShare(change, of: .anonymous) && isWithinShare(change, ofAddress: owner) }
     let own = held[owner, default: Amount()] + change
     let total = total + change
     return (change.count <= 0 || own.count <= Self.share(of: capacity.count, total: total.count, for: standing))
@@ -101,10 +104,25 @@ public struct Quota: Sendable {
         || memory(of: own) <= max(entryBytes, memory.share(used: memory(of: total), for: standing)))
   }
 
+  private func isWithinShare(_ change: Amount, ofAddress address: Owner) -> Bool {
+    let own = held[address, default: Amount()] + change
+    let all = held[.anonymous, default: Amount()] + change
+    func fits(_ part: (Amount) -> Int, into half: Int, least: Int = 1) -> Bool {
+      part(change) <= 0 || part(own) <= max(least, Self.share(of: half, total: part(all), for: .application))
+    }
+    return fits(\.count, into: Self.share(of: capacity.count, total: 0, for: .anonymous))
+      && fits(\.bytes, into: Self.share(of: capacity.bytes, total: 0, for: .anonymous))
+      && fits(memory(of:), into: memory.share(used: 0, for: .anonymous), least: memory(of: change))
+  }
+
   /// Counts a change, whether or not it is allowed.
   public mutating func add(_ change: Amount, for owner: Owner) {
     total = total + change
-    guard !owner.isImplicit else { return }
+    if !owner.isImplicit { count(change, for: owner) }
+    if owner.isAddress { count(change, for: .anonymous) }
+  }
+
+  private mutating func count(_ change: Amount, for owner: Owner) {
     let own = held[owner, default: Amount()] + change
     held[owner] = own == Amount() ? nil : own
   }

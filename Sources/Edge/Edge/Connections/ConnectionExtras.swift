@@ -14,8 +14,8 @@ final class ConnectionExtras {
   var unseenBytes = 0
   fileprivate var keptBytes = 0
   var reserved: Reservation.Total?
-  /// How many of the clients that this connection carries have signed in.
-  var carriedUsers = 0
+  /// How many of the clients that this connection carries are no longer arrivals, and how many are servers.
+  var carried = (established: 0, servers: 0)
   fileprivate var signInDeadline: SignInDeadline?
   /// Whether the connection is in a line of `InputTurns`, and what has happened to its socket meanwhile.
   var isWaitingForTurn = false
@@ -36,7 +36,7 @@ final class ConnectionExtras {
     input.isEmpty && progress == nil && questions.isEmpty && storedCursor == nil && waitingPoll == nil
       && ownAudience == nil && unstoredBacklog == nil && disconnectReason == nil && !isWaitingForTurn
       && waitingWork.isEmpty && grants == nil && keptBytes == 0 && reserved == nil && signInDeadline == nil
-      && carriedUsers == 0
+      && carried.established == 0
   }
 }
 

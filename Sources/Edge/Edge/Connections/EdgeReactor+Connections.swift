@@ -14,7 +14,9 @@ extension EdgeReactor {
     hasProxyHeader: Bool = false
   ) {
     counters.accepted += 1
-    guard let served = registry.listeners[listener], let pool = findRoom(for: socket, listener) else {
+    guard let served = registry.listeners[listener],
+      let pool = connectionBudget.findRoom(for: socket, servesHealthChecks: listener.servesHealthChecks)
+    else {
       refuse(socket, from: address, as: listener)
       return sockets.close(socket, discardsOutput: false)
     }
@@ -33,46 +35,6 @@ extension EdgeReactor {
     connection.updatePlace()
     connection.watchSignIn()
     start(connection)
-  }
-
-  private func findRoom(for socket: ClientSocket, _ listener: ListenerProtocol) -> ConnectionBudget.Pool? {
-    let few = ConnectionBudget.fewArrivals
-    var most = connectionBudget.limit
-    if !isAccessEnforced {
-      if pressure.isHigh { most = 0 }
-    } else if connectionBudget.count >= most || (pressure.isHigh && connectionBudget.displaceable > few) {
-      let own = connectionBudget.displaceableOnLoop
-      // A client can choose its event loop by its port. If the strangers are all on another one, that makes the room.
-      if own <= few, connectionBudget.displaceable - own > 2 * few {
-        most += few
-      } else if displaceAnonymousClient(except: sockets.carrier(of: socket)) {
-        most += few
-      }
-    }
-    if let pool = connectionBudget.acquire(.regular, upTo: most) { return pool }
-    return listener.servesHealthChecks ? connectionBudget.acquire(.reserve, upTo: ConnectionBudget.reserve) : nil
-  }
-
-  /// Makes the room that other event loops have given to their new clients.
-  func trimConnections() {
-    for _ in 0..<ConnectionBudget.fewArrivals {
-      guard isAccessEnforced, connectionBudget.displaceableOnLoop > ConnectionBudget.fewArrivals,
-        connectionBudget.count > connectionBudget.limit, displaceAnonymousClient(except: nil)
-      else { return }
-    }
-  }
-
-  /// Returns false if there is none. If the first one is the carrier, it takes the next.
-  private func displaceAnonymousClient(except carrier: Connection?) -> Bool {
-    for _ in 0..<2 {
-      guard let slot = connectionBudget.nextToDisplace(), let connection = connections[slot: slot],
-        connection !== carrier
-      else { continue }
-      connection.recordRefusal(.limit, "The node has no room for more connections, and this client had not signed in.")
-      close(connection)
-      return true
-    }
-    return false
   }
 
   func start(_ connection: Connection) {
@@ -160,6 +122,7 @@ extension EdgeReactor {
       switch sockets.send(segment.start, count: segment.count, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
+        sockets.countSent(sent, to: connection.key)
         connection.transport.sharedBytes += sent
         if sent < segment.count {
           connection.output.sharedSegments[0].start += sent
@@ -182,6 +145,7 @@ extension EdgeReactor {
       switch sockets.send(start, count: connection.output.own.count - connection.output.sent, to: connection.socket) {
       case .bytes(let sent):
         fanout.counters.bytes += sent
+        sockets.countSent(sent, to: connection.key)
         connection.output.sent += sent
       case .wouldBlock:
         markBlocked(connection)
@@ -289,11 +253,27 @@ extension EdgeReactor {
     for segment in connection.output.sharedSegments { release(segment) }
     if !connection.output.isEmpty { connection.output.sharedSegments.removeAll() }
     clearTimer(connection)
-    // It needs the socket to find the carrier.
     if connection.access.digest != nil { connection.setAccess(access.everybody) }
+    // It needs the socket to find the carrier.
     connection.updatePlace()
-    sockets.close(connection.socket, discardsOutput: discardsOutput)
+    socketMemory.measure(connection)
     connections.remove(connection.key)
+    if !discardsOutput, !isDraining, sockets.holdsOutput(connection.socket) { return linger(after: connection) }
+    sockets.close(connection.socket, discardsOutput: discardsOutput)
     connectionBudget.release(connection.budgetPool)
+  }
+
+  /// Passes the socket and its room to a new connection, which gives way like any other arrival.
+  private func linger(after old: Connection) {
+    sockets.finishSending(old.socket)
+    let key = connections.insert {
+      Connection(self, key: $0, socket: old.socket, session: LingeringProtocol(old.transport))
+    }
+    guard let connection = connections[key] else { preconditionFailure("a new connection is not in its slot") }
+    connection.isFromReserve = old.isFromReserve
+    connection.address = old.address
+    connection.updatePlace()
+    socketMemory.measure(connection)
+    connection.notify(.started)
   }
 }

@@ -24,7 +24,7 @@ extension EdgeReactor {
         return unsafeDowncast(connection.session, to: ProxyHeaderReader.self).read(connection)
       }
       connection.mayReadMore = true
-      return
+      return socketMemory.measure(connection)
     }
     guard turns.admits(connection) else {
       connection.mayReadMore = true
@@ -118,7 +118,7 @@ extension EdgeReactor {
         if !mayHaveMore, !connection.peerHasShutDown { return }
         if connection.isInputPaused || connection.isWaitingForTurn || connection.yieldTurn() {
           connection.mayReadMore = true
-          return
+          return socketMemory.measure(connection)
         }
       case .wouldBlock:
         // The input of a TLS handshake ends here.
@@ -186,7 +186,9 @@ extension EdgeReactor {
 
   private func endInput(of connection: Connection) {
     let published = publishing.endInput()
-    if published > 0, isCongested { turns.countDuringCongestion(published, of: connection) }
+    guard published > 0 else { return }
+    connectionBudget.establish(connection)
+    if isCongested { turns.countDuringCongestion(published, of: connection) }
   }
 
   /// Passes the remaining and the new input to `consume`, which returns how many bytes it consumed. The rest is kept.

@@ -7,6 +7,10 @@ internal import EdgeKit
 final class EdgeSockets {
   private let host: any SocketHost
   private var carried = SlotTable<(socket: any CarriedSocket, carrier: Connection)>()
+  /// By the slot of the connection: what was sent since it was last added to `written`.
+  private var sentBytes: [UInt16] = []
+  /// The connections whose sockets `SocketMemory` must measure.
+  var written: [SlotKey] = []
 
   init(_ host: any SocketHost) { self.host = host }
 
@@ -69,6 +73,22 @@ final class EdgeSockets {
       }
     }
     return .bytes(sent)
+  }
+
+  /// Call this after each write that a socket has accepted.
+  @inline(__always) func countSent(_ bytes: Int, to connection: SlotKey) {
+    let slot = Int(connection.index)
+    while sentBytes.count <= slot { sentBytes.append(0) }
+    let sum = Int(sentBytes[slot]) + bytes
+    sentBytes[slot] = sum > Reservation.freeBytes ? 0 : UInt16(sum)
+    if sum > Reservation.freeBytes { written.append(connection) }
+  }
+
+  func bufferedBytes(of socket: ClientSocket) -> Int { socket.isCarried ? 0 : host.bufferedBytes(of: socket) }
+
+  /// Whether the socket has output that its client has not received, and takes enough memory to be counted.
+  func holdsOutput(_ socket: ClientSocket) -> Bool {
+    bufferedBytes(of: socket) > Reservation.freeBytes && unacknowledgedBytes(of: socket) > 0
   }
 
   func finishSending(_ socket: ClientSocket) {

@@ -10,8 +10,8 @@ internal import ShardAPI
 /// for a later turn.
 ///
 /// In a single queue, a user with a thousand connections would get a thousand times as much as a user with one. So each
-/// `Payer` has a queue, and the queues are served in rotation. A client that has not signed in pays as its machine. An
-/// attacker can have many addresses, so while users wait, all machines together get only every second place.
+/// `Payer` has a queue, and the queues are served in rotation. A visitor pays as its network. An
+/// attacker can have many addresses, so while users wait, all networks together get only every second place.
 ///
 /// While the shards cannot keep up with the publishes, the payers that publish much wait too. Otherwise they would fill
 /// the queues, and the shards would refuse the messages of everybody.
@@ -23,7 +23,7 @@ struct InputTurns {
   private let host: any EdgeHost
   let slice: TimeSlice
   private var users = FairQueue<Payer, SlotKey>()
-  private var machines = FairQueue<Payer, SlotKey>()
+  private var networks = FairQueue<Payer, SlotKey>()
   private var isTurnOfUsers = true
   /// What each payer has published since the congestion began. For lookups only.
   private var congestedBytes: [Payer: Int] = [:]
@@ -35,7 +35,7 @@ struct InputTurns {
     slice = TimeSlice(limit, clock: host.readClock)
   }
 
-  var waitingCount: Int { users.count + machines.count }
+  var waitingCount: Int { users.count + networks.count }
   var isUsedUp: Bool { slice.isUsedUp }
 
   /// Whether the input of a connection may be handled now.
@@ -45,7 +45,7 @@ struct InputTurns {
     // If the slice is already measuring, this is a stream of an HTTP/2 connection that has its turn now. It need not
     // queue a second time.
     guard waitingCount > 0, !slice.isMeasuring else { return true }
-    return (connection.isUser ? users.count(of: connection.payer) : machines.count(of: connection.payer)) == 0
+    return (connection.isUser ? users.count(of: connection.payer) : networks.count(of: connection.payer)) == 0
   }
 
   mutating func add(_ connection: Connection) {
@@ -56,12 +56,12 @@ struct InputTurns {
   }
 
   private mutating func append(_ key: SlotKey, for payer: Payer, isUser: Bool) {
-    if isUser { users.append(key, for: payer) } else { machines.append(key, for: payer) }
+    if isUser { users.append(key, for: payer) } else { networks.append(key, for: payer) }
   }
 
   mutating func next() -> SlotKey? {
     defer { isTurnOfUsers.toggle() }
-    return isTurnOfUsers ? users.popFirst() ?? machines.popFirst() : machines.popFirst() ?? users.popFirst()
+    return isTurnOfUsers ? users.popFirst() ?? networks.popFirst() : networks.popFirst() ?? users.popFirst()
   }
 
   var hasCongestion: Bool { !congestedBytes.isEmpty }
@@ -86,6 +86,6 @@ struct InputTurns {
 }
 
 extension Connection {
-  fileprivate var isUser: Bool { access.identity.isSignedIn }
-  var payer: Payer { isUser ? access.payer : address.machine.payer }
+  fileprivate var isUser: Bool { access.countsAsUser }
+  var payer: Payer { isUser ? access.payer : address.network.payer }
 }

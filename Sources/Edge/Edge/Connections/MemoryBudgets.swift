@@ -7,7 +7,7 @@ internal import Reading
 /// output that they do not accept.
 ///
 /// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on
-/// this node. All clients without a user share one budget.
+/// this node. All visitors share one budget, in which the address that has most gives way; see `AddressShares`.
 ///
 /// Thousands of connections that each stay within their allowance could still fill the node, and so could many users
 /// within their budgets. Therefore, when all clients together hold half of `clientMemory`, the allowances shrink, and
@@ -71,7 +71,7 @@ final class MemoryBudgets: EdgeService {
   ) {
     lastNumber += 1
     _ = host.changeClientCount(.heldBytes, by: heldBytes)
-    let user = connection.access.meter
+    let user = meter(of: connection)
     return (
       Charge(user: user, isOfServer: isServer(connection), bytes: bytes, heldBytes: heldBytes, number: lastNumber),
       bytes > 0 ? change(kind, of: user, by: bytes) : 0
@@ -82,6 +82,25 @@ final class MemoryBudgets: EdgeService {
     guard let charge else { return }
     _ = host.changeClientCount(.heldBytes, by: -charge.heldBytes)
     if charge.bytes > 0 { change(kind, of: charge.user, by: -charge.bytes) }
+  }
+
+  private var visitors: UserMeter { edge.access.everybody.meter }
+
+  private func meter(of connection: Connection) -> UserMeter {
+    connection.access.countsAsUser ? connection.access.meter : visitors
+  }
+
+  /// Whether the client's address can take this much more from the visitors' budget for filters, although that is used
+  /// up. `trimVisitors` then closes others. It may run on another event loop, so the excess has a bound meanwhile.
+  private func mayOverdraw(by more: Int, _ connection: Connection) -> Bool {
+    connection.paysAsVisitor && change(.filters, of: visitors, by: 0) + more <= 2 * settings.userMemory
+      && edge.addressShares.hasPrecedence(connection.address, for: more, of: .filters)
+  }
+
+  /// Whether the client can have this many more bytes of filters.
+  private func covers(_ more: Int, of connection: Connection) -> Bool {
+    change(.filters, of: meter(of: connection), by: 0) + more <= budget(of: connection)
+      || mayOverdraw(by: more, connection)
   }
 
   private var heldByNode: Int { host.changeClientCount(.heldBytes, by: 0) }
@@ -117,8 +136,8 @@ final class MemoryBudgets: EdgeService {
     }
     guard wanted.weight - wanted.count * Filter.leastWeight <= RequestLimits.filterBytes else { throw .tooManyFilters }
     let more = excess(ofFilters: wanted.weight, connection) - excess(ofFilters: current.weight, connection)
-    guard more > 0 else { return }
-    let user = connection.access.meter
+    guard more > 0, !covers(more, of: connection) else { return }
+    let user = meter(of: connection)
     var missing = change(.filters, of: user, by: 0) + more - budget(of: connection)
     // An audience outlives its last member for a while. It is removed as soon as its memory is needed, so it must not
     // keep a user that has just unsubscribed from subscribing again.
@@ -128,21 +147,35 @@ final class MemoryBudgets: EdgeService {
       }
     }
     guard missing > 0 else { return }
-    throw Problem(
-      .tooManyRequests,
-      "The filters of your connections have used up --user-memory. End other subscriptions, or use fewer filters.")
+    var subject = "The filters of your connections have used up --user-memory."
+    if connection.paysAsVisitor, edge.isAccessEnforced {
+      edge.addressShares.name(connection.address, for: .filters)
+      let own = ByteSize.rounded(edge.addressShares.amount(.filters, at: connection.address))
+      subject = "The filters of visitors have used up --user-memory, and your address has at least \(own) of it."
+    }
+    throw Problem(.tooManyRequests, "\(subject) End other subscriptions, or use fewer filters.")
   }
 
   /// Whether the budget of the connection's user covers a new audience whose filters have this weight.
   func covers(filters weight: Int, of connection: Connection) -> Bool {
     let bytes = excess(ofFilters: weight, connection)
-    return bytes == 0 || change(.filters, of: connection.access.meter, by: 0) + bytes <= budget(of: connection)
+    return bytes == 0 || covers(bytes, of: connection)
   }
 
   /// Whether the user of an audience holds more filters than its budget covers.
-  func isOverdrawn(by audience: Audience) -> Bool {
+  func isOverdrawn(by audience: Audience, _ connection: Connection) -> Bool {
     guard let charge = filterCharges[audience.index], charge.bytes > 0 else { return false }
     return change(.filters, of: charge.user, by: 0) > budget(isServer: charge.isOfServer)
+      && !mayOverdraw(by: 0, connection)
+  }
+
+  /// Ranks a visitor by the audience that it uses, whoever has created it. Otherwise an address could keep audiences
+  /// that count for no connection.
+  func countFilters(of connection: Connection, in audience: Audience?) {
+    guard connection.paysAsVisitor else { return }
+    var bytes = grantCharges[connection.key]?.bytes ?? 0
+    if let audience, let charge = filterCharges[audience.index], charge.user === visitors { bytes += charge.bytes }
+    edge.addressShares.set(.filters, of: connection, to: bytes)
   }
 
   /// Replaces an earlier charge for the same audience.
@@ -164,12 +197,13 @@ final class MemoryBudgets: EdgeService {
   /// Whether the budget for the user's filters covers that the grants of the connection grow to this weight.
   func covers(grants weight: Int, of connection: Connection) -> Bool {
     let more = excess(ofFilters: weight, connection) - (grantCharges[connection.key]?.bytes ?? 0)
-    return more <= 0 || change(.filters, of: connection.access.meter, by: 0) + more <= budget(of: connection)
+    return more <= 0 || covers(more, of: connection)
   }
 
   /// Replaces the earlier charge for the grants of the connection.
   func charge(grants weight: Int, to connection: Connection) {
     release(.filters, grantCharges.removeValue(forKey: connection.key))
+    defer { countFilters(of: connection, in: connection.ownAudience ?? connection.sharedAudience) }
     guard weight > Self.smallestAllowance else { return }
     grantCharges[connection.key] =
       charge(.filters, excess(ofFilters: weight, connection), holding: weight, to: connection).charge
@@ -188,6 +222,11 @@ final class MemoryBudgets: EdgeService {
   /// hold all of it.
   func count(_ connection: Connection, withSharedOutput: Bool = false) {
     release(.output, outputCharges.removeValue(forKey: connection.key))
+    defer {
+      if connection.paysAsVisitor {
+        edge.addressShares.set(.output, of: connection, to: outputCharges[connection.key]?.bytes ?? 0)
+      }
+    }
     guard !connection.isClosed, !connection.traits.contains(.isOfNode) else { return }
     let input = connection.heldInput + sockets.heldBytes(of: connection.socket)
     let output = connection.heldBytes + (withSharedOutput ? connection.partOfSharedOutput : 0)
@@ -207,7 +246,7 @@ final class MemoryBudgets: EdgeService {
   }
 
   /// Whether the client's user has exceeded its budget for input and output in this turn.
-  func isOverdrawn(_ connection: Connection) -> Bool { overdrawn.contains { $0.user === connection.access.meter } }
+  func isOverdrawn(_ connection: Connection) -> Bool { overdrawn.contains { $0.user === meter(of: connection) } }
 
   /// Call this when what the node holds for a client may have shrunk.
   @inline(__always) func recount(_ connection: Connection) {
@@ -219,7 +258,7 @@ final class MemoryBudgets: EdgeService {
   /// longest time.
   func disconnectOverdrawn() {
     guard !overdrawn.isEmpty else { return }
-    for (user, budget) in exchange(&overdrawn, with: []) {
+    for (user, budget) in exchange(&overdrawn, with: []) where user !== visitors || !edge.isAccessEnforced {
       let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted {
         $0.value.number < $1.value.number
       }
@@ -233,6 +272,20 @@ final class MemoryBudgets: EdgeService {
         if let connection = connections[key] { disconnect(connection) }
       }
     }
+  }
+
+  /// Closes visitors while they exceed their budgets.
+  func trimVisitors() {
+    let shares: AddressShares = edge.addressShares
+    var hasTooManyFilters: Bool { change(.filters, of: visitors, by: 0) > settings.userMemory }
+    if shares.count(.filters) > 0, hasTooManyFilters { edge.reading.removeAbandonedAudiences() }
+    shares.makeRoom(
+      .filters, while: { hasTooManyFilters },
+      closed: { if let left = $0 { edge.reading.removeIfAbandoned(left.index) } })
+    // One large message can exceed a small budget, and its subscriber must still get it.
+    var isOneResponse: Bool { shares.count(.output) == 1 && shares.largest(.output) <= Self.largestResponse }
+    shares.makeRoom(
+      .output, while: { change(.output, of: visitors, by: 0) > budget(isServer: false) && !isOneResponse })
   }
 
   func disconnect(_ connection: Connection) {
@@ -257,6 +310,7 @@ extension Connection {
   var knownMemory: Int {
     let filters = (audience ?? reader?.audience).map { edge.memory.heldBytes(of: $0) / max(1, $0.members.count) } ?? 0
     return heldInput + edge.sockets.heldBytes(of: socket) + heldBytes + partOfSharedOutput + filters
+      + edge.socketMemory.bytes(of: self)
   }
 
   /// This client's part of the output that it shares with others. If 100 clients have not accepted the same megabyte,

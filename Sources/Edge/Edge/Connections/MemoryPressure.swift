@@ -3,14 +3,14 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 
-/// Keeps the process below its memory, whether or not `MemoryBudgets` have noticed what fills it.
+/// Keeps the process and its sockets below its memory, whether or not `MemoryBudgets` have noticed what fills it.
 ///
 /// ```
 ///   from 13/16   caches are emptied, only servers are admitted, and those that hold much are closed
 ///   from 7/8     other clients are closed too, but no server that holds little
 /// ```
 ///
-/// Each event loop looks at the size of the whole process, and acts on its own clients.
+/// Each event loop looks at the size of the whole node, and acts on its own clients.
 final class MemoryPressure: EdgeService {
   /// A look takes some microseconds, and clients can make a node grow by some megabytes in this time.
   private static let checkInterval = TimeSpan.milliseconds(4)
@@ -18,8 +18,10 @@ final class MemoryPressure: EdgeService {
   private static let problemTime = TimeSpan.seconds(1)
   /// What a connection is taken to hold besides what is known.
   private static let connectionBytes = 16 << 10
-  /// Clients that have not signed in go first, unless a user holds this many times more than they all.
-  private static let anonymousFactor = 8
+  /// The visitors at an address go before a user, unless that holds this many times more.
+  private static let visitorFactor = 8
+  /// The kernel takes about a tenth of a millisecond to add up the figures of a container.
+  private static let containerInterval = TimeSpan.milliseconds(250)
   /// A user with this part of the memory holds much.
   private static let largePart = 64
   /// So does one connection with this much. A TLS handshake needs less.
@@ -38,6 +40,10 @@ final class MemoryPressure: EdgeService {
   private var closedCount = 0
   private var nextCheckAt = Instant.zero
   private var nextSlot = 0
+  /// What the container was last charged for beyond the process and `SocketMemory`.
+  private var uncounted = (bytes: 0, nextLookAt: Instant.zero)
+  /// Who has held most of those that were lately closed.
+  private var largestClosed: (name: String, weight: Int)?
   private var lastInterval = (end: Instant.zero, reads: 0, hadCrowd: false)
 
   init(_ edge: EdgeReactor) { self.edge = edge }
@@ -52,20 +58,33 @@ final class MemoryPressure: EdgeService {
 
   private func check() {
     nextCheckAt = now + Self.checkInterval
-    edge.trimConnections()
+    edge.trimVisitors()
+    if !edge.socketMemory.measureAgain() { host.requestImmediateTurn() }
     if now - lastInterval.end >= Self.crowdInterval { releaseAfterCrowd() }
-    isHigh = host.residentBytes() > high
+    isHigh = size(asksContainer: now >= uncounted.nextLookAt) > high
     guard isHigh else { return }
+    if !hasNotice { largestClosed = nil }
     lastHighAt = now
     let began = host.readClock()
     emptyCaches()
     // The allocator keeps what was freed, for example by the last step. No client must be closed for that.
     host.releaseFreeMemory()
-    let size = host.residentBytes()
-    isHigh = size > high
-    if isHigh { closeClients(holding: size - target, isCritical: size > critical) }
+    edge.socketMemory.measureAgain(evenIfRecent: true)
+    let before = size(asksContainer: true)
+    if before > high { closeClients(holding: before - target, isCritical: before > critical) }
+    // The memory of sockets is free at once, so users need not be refused until the next look.
+    isHigh = size(asksContainer: false) > high
     // The loop must have most of its time for the clients that remain.
     nextCheckAt = max(nextCheckAt, began + TimeSpan(nanoseconds: 3 * (host.readClock() - began).nanoseconds))
+  }
+
+  private func size(asksContainer: Bool) -> Int {
+    let counted = host.residentBytes() + edge.socketMemory.ofNode
+    if asksContainer {
+      let charged = host.containerBytes(ifLimitedTo: settings.memory) ?? 0
+      uncounted = (max(0, charged - counted), now + Self.containerInterval)
+    }
+    return counted + uncounted.bytes
   }
 
   /// The allocator would keep the memory of a crowd's pages for ever. Asking for it takes some milliseconds, so that
@@ -83,13 +102,35 @@ final class MemoryPressure: EdgeService {
     edge.outputs.largeBuffer = ByteBuffer()
   }
 
+  private struct Candidate {
+    let connection: Connection
+    let isOfAddress: Bool
+    /// What closing it is taken to free.
+    let bytes: Int
+    let isLarge: Bool
+    /// What its user or its address holds.
+    var weight: Int
+
+    var rank: (holder: Int, own: Int) {
+      (weight * (isOfAddress ? MemoryPressure.visitorFactor : 1), isLarge ? bytes : 0)
+    }
+  }
+
   private func closeClients(holding excess: Int, isCritical: Bool) {
     var remaining = excess
-    for (connection, bytes, _) in candidates(isCritical: isCritical).prefix(Self.mostClosed)
-    where remaining > 0 && !connection.isClosed {
-      guard !isArrival(connection) else { continue }
-      remaining -= bytes
+    let candidates = candidates(isCritical: isCritical)
+    // Closing those with most may be enough, also if another event loop has them. The next step shows that.
+    let most = max(
+      candidates.first?.rank.holder ?? 0, edge.addressShares.largestOnOtherLoops(.sockets) * Self.visitorFactor)
+    for candidate in candidates.prefix(Self.mostClosed) where isCritical || 2 * candidate.rank.holder >= most {
+      let connection = candidate.connection
+      guard remaining > 0, !connection.isClosed, !isSigningIn(connection) else { continue }
+      remaining -= candidate.bytes
       closedCount += 1
+      if candidate.weight > largestClosed?.weight ?? 0 {
+        let name = connection.access.countsAsUser ? "\(connection.access.owner)" : connection.address.networkText
+        largestClosed = (name, candidate.weight)
+      }
       connection.recordRefusal(.limit, "The node is near its --memory, and has closed this connection.")
       connection.noteDisconnect(.memoryLimit)
       edge.close(connection, discardsOutput: true)
@@ -97,48 +138,64 @@ final class MemoryPressure: EdgeService {
   }
 
   /// An administrator has no user until it has signed in, and its handshake must not put it first.
-  private func isArrival(_ connection: Connection) -> Bool {
-    connection.isDisplaceable && edge.connectionBudget.displaceable <= ConnectionBudget.fewArrivals
+  private func isSigningIn(_ connection: Connection) -> Bool {
+    edge.connectionBudget.place(of: connection) == .arrival
+      && edge.connectionBudget.arrivals <= ConnectionBudget.fewArrivals
       && connection.knownMemory < Self.largeConnectionBytes
   }
 
   /// The clients that may be closed, in the order in which they should be.
   ///
-  /// A weight is what the client's user would hold if all its connections were like this one. So it also finds the user
+  /// The weight of a user is what it would hold if all its connections were like this one. So it also finds the user
   /// that holds memory which nobody counts, because that takes many connections.
-  private func candidates(isCritical: Bool) -> [(connection: Connection, bytes: Int, weight: Int)] {
-    let anonymous = edge.connectionBudget.displaceable
+  private func candidates(isCritical: Bool) -> [Candidate] {
     let much = settings.memory / Self.largePart
-    var found: [(connection: Connection, bytes: Int, weight: Int)] = []
+    let visitors = edge.connectionBudget.arrivals + edge.connectionBudget.viewers
+    let areVisitorsMany = visitors * Self.connectionBytes * Self.visitorFactor >= much
+    var found: [Candidate] = []
+    var networks: [RemoteAddress: Int] = [:]
     for _ in 0..<min(connections.slotCount, Self.mostExamined) {
       nextSlot = (nextSlot + 1) % connections.slotCount
       guard let connection = connections[slot: nextSlot], !connection.traits.contains(.isOfNode) else { continue }
       let known = connection.knownMemory
       let bytes = known + Self.connectionBytes
-      let isLarge = known >= Self.largeConnectionBytes
-      if connection.isDisplaceable {
-        guard !isArrival(connection) else { continue }
-        let weight = (isLarge ? bytes : Self.connectionBytes) * anonymous * Self.anonymousFactor
-        if isCritical || isLarge || weight >= much { found.append((connection, bytes, weight)) }
-      } else if connection.access.identity.isSignedIn, !connection.isServer {
-        let weight = bytes * connection.access.meter.update { $0.connections }
-        if isCritical || isLarge || weight >= much { found.append((connection, bytes, weight)) }
+      let place = edge.connectionBudget.place(of: connection)
+      var candidate = Candidate(
+        connection: connection, isOfAddress: place.isDisplaceable || place == .carrier, bytes: bytes,
+        isLarge: known >= Self.largeConnectionBytes, weight: known)
+      if candidate.isOfAddress {
+        networks[connection.address.network, default: 0] += bytes
+        // The clients of a small carrier are closed one by one, because some may be users.
+        let isDue = candidate.isLarge || (place != .carrier && (isCritical || areVisitorsMany))
+        if isDue, !isSigningIn(connection) { found.append(candidate) }
+      } else if connection.access.countsAsUser, !connection.isServer {
+        candidate.weight = bytes * connection.access.meter.update { $0.connections }
+        if isCritical || candidate.isLarge || candidate.weight >= much { found.append(candidate) }
       } else if known * max(1, connection.access.meter.update { $0.connections }) >= much {
-        // A server, or a connection that carries users.
-        found.append((connection, bytes, known))
+        // A server, or a connection that carries one.
+        found.append(candidate)
       }
     }
+    for index in found.indices where found[index].isOfAddress {
+      found[index].weight = networks[found[index].connection.address.network, default: 0]
+    }
     // Of the strangers, the newest remain. Otherwise those that just fill the room for arrivals would keep others out.
-    return found.sorted {
-      ($1.weight, $0.connection.signInDeadline?.at ?? .zero) < ($0.weight, $1.connection.signInDeadline?.at ?? .zero)
+    return found.sorted { a, b in
+      guard a.rank == b.rank else { return a.rank > b.rank }
+      return a.connection.signInDeadline?.at ?? .zero < b.connection.signInDeadline?.at ?? .zero
     }
   }
+
+  private var hasNotice: Bool { lastHighAt.map { now - $0 < PluginReport.noticeTime } ?? false }
 
   func add(to report: inout PluginReport) {
     report.count(
       "tidings_memory_disconnects_total", "Connections that were closed because the node was near its memory.",
       closedCount)
-    guard let lastHighAt, now - lastHighAt < PluginReport.noticeTime else { return }
+    guard let lastHighAt, hasNotice else { return }
+    if let largestClosed {
+      report.notices.append("near its --memory, it closes clients of \(largestClosed.name) first, which hold most")
+    }
     if now - lastHighAt < Self.problemTime {
       return report.problems.append("it is near its --memory, and refuses and closes connections; give it more memory")
     }

@@ -105,6 +105,7 @@ final class ProxyHeaderReader: ClientProtocol {
         }
       case .complete(let address):
         if let address { connection.address = address }
+        connection.updatePlace()
         connection.clearTimer()
         connection.speak(next)
         return edge.start(connection)

@@ -119,7 +119,7 @@ public final class PresenceService: TopicHolder {
     }
     for topic in options.topicsToWatch
     where client.allows(.subscribe, topic.bytes) && !presence.watches.contains(where: { $0.topic == topic }) {
-      let seat = registry.join(Holding(kind: .watch, topic: topic, owner: client.quotaOwner), client.key)
+      let seat = registry.join(Holding(kind: .watch, topic: topic, owner: client.holdingOwner), client.key)
       presence.watches.append(seat)
       seats.append(seat)
     }

@@ -31,7 +31,7 @@ final class RosterPublisher {
       guard let message = announcers[change.row.announcer]?(change.row) else { continue }
       let ticket = edge.makePresenceTicket()
       // It pays for the topic of the message.
-      let owner = Owner(application: change.row.application, forAnonymous: change.row.owner == .anonymous)
+      let owner = Owner(application: change.row.application, forAnonymous: change.row.owner.standing == .anonymous)
       let record = message.encoded(key: Bytes(owner.qualify(change.id)))
       attempt.unanswered.insert(ticket.number)
       node.publish(encoded: record.bytes, isFromServer: false, expectedHead: nil, ticket)

@@ -35,7 +35,7 @@ public final class RosterService {
     row.since = edge.wallTime
     // A member is one user's. A channel belongs to its application, unless anybody could have made it up.
     let isOfApplication = row.key.isEmpty && client.standing != .anonymous
-    row.owner = isOfApplication ? Owner(application: row.application) : client.quotaOwner
+    row.owner = isOfApplication ? Owner(application: row.application) : client.holdingOwner
     if row.announces != .nothing {
       do { try client.checkWriteLimit() } catch { throw client.recorded(error, topic: row.topic.bytes) }
       client.chargeForAnnouncements(of: row)

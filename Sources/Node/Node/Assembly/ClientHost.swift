@@ -56,12 +56,14 @@ final class ClientHost: EdgeHost, SocketHost {
   }
   func finishSending(_ socket: ClientSocket) { sockets.finishSending(socket.descriptor) }
   func unacknowledgedBytes(of socket: ClientSocket) -> Int { sockets.unacknowledgedBytes(of: socket.descriptor) }
+  func bufferedBytes(of socket: ClientSocket) -> Int { sockets.bufferedBytes(of: socket.descriptor) }
   func close(_ socket: ClientSocket, discardsOutput: Bool) {
     sockets.close(socket.descriptor, discardsOutput: discardsOutput)
   }
 
   func changeClientCount(_ count: ClientCount, by change: Int) -> Int { plan.clientCounts.change(count, by: change) }
   func residentBytes() -> Int { plan.machine.residentBytes() }
+  func containerBytes(ifLimitedTo limit: Int) -> Int? { plan.machine.containerBytes(ifLimitedTo: limit) }
   func releaseFreeMemory() { plan.machine.releaseFreeMemory() }
   func randomNumber() -> UInt64 { plan.machine.randomNumber() }
 }
@@ -74,7 +76,9 @@ extension ClientSocket {
 public final class ClientCounts: Sendable {
   private let connections = Atomic<Int>(0)
   private let reservedConnections = Atomic<Int>(0)
-  private let displaceable = Atomic<Int>(0)
+  private let arrivals = Atomic<Int>(0)
+  private let viewers = Atomic<Int>(0)
+  private let socketBytes = Atomic<Int>(0)
   private let heldBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
   private let resumedHandshakes = Atomic<Int>(0)
@@ -112,7 +116,9 @@ public final class ClientCounts: Sendable {
     switch count {
     case .connections: return connections.add(change, ordering: .relaxed).newValue
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
-    case .displaceable: return displaceable.add(change, ordering: .relaxed).newValue
+    case .arrivals: return arrivals.add(change, ordering: .relaxed).newValue
+    case .viewers: return viewers.add(change, ordering: .relaxed).newValue
+    case .socketBytes: return socketBytes.add(change, ordering: .relaxed).newValue
     case .heldBytes: return heldBytes.add(change, ordering: .relaxed).newValue
     }
   }

@@ -102,7 +102,7 @@ extension PusherSession: Subscriber {
   ) throws(Problem) {
     let identity = client.access.identity
     guard identity.user == nil, member != nil || !identity.isSignedIn else { return }
-    let subject: ApplicationProof.Subject = member.map { .user($0.id) } ?? .nameless(client.address.machine.host ?? "")
+    let subject: ApplicationProof.Subject = member.map { .user($0.id) } ?? .nameless(client.address.network.host ?? "")
     do { try become(subject, by: proof, application, client) } catch {
       // Many clients can have one address. Those beyond its connections go on as they are, and the edge has recorded it.
       guard error.kind == .tooManyRequests || error.kind == .unavailable else { throw error }

@@ -64,7 +64,7 @@ final class EdgeHarness {
   /// The number of turns in the last `settle`.
   private(set) var turns = 0
 
-  init(shards count: Int = 4, _ change: (inout Settings) -> Void = { _ in }) throws {
+  init(shards count: Int = 4, number: Int = 0, _ change: (inout Settings) -> Void = { _ in }) throws {
     SystemCalls.ignoreBrokenPipe()
     loop = try FakeLoop()
     shards = (0..<count).map { ModelShard(ShardID($0)) }
@@ -80,7 +80,7 @@ final class EdgeHarness {
       MQTTPlugin(settings.mqtt), RedisPlugin(prefix: ""), AdminPlugin(), LinePlugin(),
     ]
     edge = EdgeReactor(
-      edge: EdgeReactorID(0), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop,
+      edge: EdgeReactorID(UInt32(number)), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop,
       nodeServices: pages, shards: outbox)
     pages.edge = edge
   }

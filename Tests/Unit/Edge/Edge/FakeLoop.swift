@@ -31,6 +31,10 @@ final class FakeLoop: EdgeHost, SocketHost {
   var residentSize = 0
 
   func residentBytes() -> Int { residentSize }
+  /// What its container seems to be charged for.
+  var containerSize: Int?
+
+  func containerBytes(ifLimitedTo limit: Int) -> Int? { containerSize }
   private(set) var memoryReleases = 0
   func releaseFreeMemory() { memoryReleases += 1 }
 
@@ -71,6 +75,11 @@ final class FakeLoop: EdgeHost, SocketHost {
 
   func finishSending(_ socket: ClientSocket) { FileDescriptor(socket.rawValue).finishSending() }
   func unacknowledgedBytes(of socket: ClientSocket) -> Int { FileDescriptor(socket.rawValue).unacknowledgedBytes }
+
+  /// A pair of local sockets keeps even what the client's kernel would have, so most tests do not count it.
+  var countsSockets = false
+
+  func bufferedBytes(of socket: ClientSocket) -> Int { countsSockets ? unacknowledgedBytes(of: socket) : 0 }
 
   func close(_ socket: ClientSocket, discardsOutput: Bool) {
     watchedCount -= 1

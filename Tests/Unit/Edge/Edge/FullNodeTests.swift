@@ -67,14 +67,14 @@ struct FullNodeTests {
     #expect(held.joined().allSatisfy(isServed))
   }
 
-  @Test("Anonymous clients can use all that is free, and make room for users")
+  @Test("Anonymous clients can use all that users could, and make room for users")
   func anonymous() throws {
-    let visitors = try (0..<320).map { _ in try read() }
+    let visitors = try (0..<300).map { _ in try read() }
     #expect(visitors.allSatisfy(isServed))
     let user = try read(as: "ann")
     let flood = try (0..<400).map { _ in try read() }
     #expect(isServed(user))
-    #expect((visitors + flood).count(where: isServed) == 319)
+    #expect((visitors + flood).count(where: isServed) == 299)
   }
 
   @Test("Near its memory a node closes a user's connection that holds much, although the user has only that one")

@@ -146,7 +146,7 @@ struct StrangerTests {
     let user = try harness.connect(sending: post("/v1/topics/orders/1", "x", try fixture.bearer("writer")))
     try fill()
     #expect(user.responses().map(\.status) == [200] && !user.hasEnded)
-    #expect(harness.edge.connectionCount == 10)
+    #expect(harness.loop.clientCounts[.viewers] == 9)
   }
 
   @Test("A large body gets its answer, wherever its chunks end", arguments: [100, 512, 1024])

@@ -30,6 +30,14 @@ struct SystemResourcesTests {
     #expect(try #require(SystemResources.usableMemory()) > 64 << 20)
   }
 
+  @Test("A container is charged for its sockets and the kernel's memory, but not for caches that it can drop")
+  func container() {
+    let second = "anon 1000\nfile 70000\nkernel_stack 1\npagetables 2\nsock 500\nshmem 40\nslab_unreclaimable 4\n"
+    #expect(SystemResources.chargedBytes(in: second) == 1547)
+    #expect(
+      SystemResources.chargedBytes(in: "rss 9\nshmem 1\ntotal_cache 70000\ntotal_rss 1000\ntotal_shmem 40\n") == 1040)
+  }
+
   @Test("There is at least one processor, and the descriptor limit is raised to the hard limit")
   func limits() throws {
     #expect(SystemResources.usableProcessors() >= 1)

@@ -269,13 +269,11 @@ final class AccessService: EdgeService, SignInCommands {
 
   /// How many connections the user may have. Throws if the node has no room for users at all.
   private func connectionLimit(of access: ClientAccess, for connection: Connection) throws(Problem) -> Int? {
-    if access.permissions.allows(.server) { return access.limits.connections }
-    // Monitoring must be able to see why a node is full.
-    let isMonitor =
-      access.permissions.allows(.status)
-      && [.publish, .subscribe].allSatisfy { access.permissions.filters(for: $0).isEmpty }
-    // A proxy sends the requests of many users over one connection, which takes no further room.
-    let isNew = connection.isDisplaceable && !isMonitor
+    if access.permissions.allows(.server) || !access.countsAsUser { return access.limits.connections }
+    // A proxy sends the requests of many users over one connection, which takes no further room. Monitoring must be
+    // able to see why a node is full.
+    let isNew = connection.isDisplaceable && !access.isMonitor
+    if isNew { edge.connectionBudget.makeRoom(forUser: connection) }
     let share = edge.connectionBudget.shareOfUser
     guard !isNew || (share != nil && !edge.pressure.isHigh) else {
       let limit = share == nil ? "--max-connections" : "--memory"

@@ -25,23 +25,9 @@ extension Connection {
     }
     if new.digest != nil { new.connections.insert(key) }
     if new.identity.expiresAt != old.identity.expiresAt { watchExpiry() }
-    if new.identity.isSignedIn != old.identity.isSignedIn, let carrier = edge.sockets.carrier(of: socket) {
-      carrier.changeExtras { $0.carriedUsers += new.identity.isSignedIn ? 1 : -1 }
-      // Its slot may belong to another connection by now.
-      if !carrier.isClosed { carrier.updatePlace() }
-    }
     if !isClosed { updatePlace() }
     watchSignIn()
   }
-
-  /// Whether a full node can close this connection for a new one.
-  var isDisplaceable: Bool {
-    !access.identity.isSignedIn && !isClosed && !isFromReserve && !traits.contains(.isOfNode)
-      && extras?.carriedUsers ?? 0 == 0
-  }
-
-  /// Call this when `isDisplaceable` may have changed, while the connection has its slot.
-  func updatePlace() { edge.connectionBudget.set(Int(key.index), isDisplaceable: isDisplaceable) }
 
   /// Whether the client may still do what its protocol does for it outside of subscriptions.
   var hasNeededAccess: Bool {

@@ -45,8 +45,8 @@ struct PendingChecks {
 
   /// Of passwords, and of questions about new clients.
   static let maximum = 1000
-  /// One machine can fill a line. So others still get a few places each, from a reserve.
-  private static let reserve = (perMachine: 8, total: 10_000)
+  /// One network can fill a line. So others still get a few places each, from a reserve.
+  private static let reserve = (perNetwork: 8, total: 10_000)
 
   private var entries: [CredentialDigest: Entry] = [:]
   private var lines = Kind.allCases.map { _ in Line() }
@@ -62,9 +62,9 @@ struct PendingChecks {
   {
     if entries[digest] == nil {
       let kind: Kind = if case .password = check { .password } else { .question }
-      let hasFew = lines[kind.rawValue].waiting.count(of: address.machine) < Self.reserve.perMachine
+      let hasFew = lines[kind.rawValue].waiting.count(of: address.network) < Self.reserve.perNetwork
       guard lines[kind.rawValue].count < Self.maximum + (hasFew ? Self.reserve.total : 0) else { return false }
-      insert(Entry(digest: digest, check: check, kind: kind, startedAt: now), from: address.machine)
+      insert(Entry(digest: digest, check: check, kind: kind, startedAt: now), from: address.network)
     }
     entries[digest]?.connections.append(client)
     if let password { entries[digest]?.passwords.append(password) }
@@ -80,9 +80,9 @@ struct PendingChecks {
     }
   }
 
-  private mutating func insert(_ entry: Entry, from machine: RemoteAddress) {
+  private mutating func insert(_ entry: Entry, from network: RemoteAddress) {
     entries[entry.digest] = entry
-    lines[entry.kind.rawValue].waiting.append(entry.digest, for: machine)
+    lines[entry.kind.rawValue].waiting.append(entry.digest, for: network)
   }
 
   /// Returns the next check that can start, and skips those for which nobody waits any more.

@@ -83,6 +83,7 @@ extension Fanout {
     case .bytes(let sent):
       counters.writes += 1
       counters.bytes += sent
+      sockets.countSent(sent, to: audience.members[index].connection)
       audience.members[index].position += UInt64(sent)
       if sent < gathered.bytes { outcome(.stalled(audience, index)) }
     case .wouldBlock:

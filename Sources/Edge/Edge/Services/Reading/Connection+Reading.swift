@@ -75,7 +75,10 @@ extension Connection {
   }
 
   func checkBudget(for filters: [Filter]) throws(Problem) {
-    do { try edge.memory.check(filters: FilterLoad(filters), self) } catch { throw recordLimit(error, filters.first) }
+    do {
+      try edge.connectionBudget.requirePlace(for: self)
+      try edge.memory.check(filters: FilterLoad(filters), self)
+    } catch { throw recordLimit(error, filters.first) }
   }
 
   func checkShapes(of filters: [Filter]) throws(Problem) {

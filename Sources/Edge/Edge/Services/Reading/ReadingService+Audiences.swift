@@ -9,12 +9,15 @@ extension ReadingService {
   func findAudience(_ format: EventFormat, for reader: Reader, _ connection: Connection) -> Bool {
     guard let audience = connection.ownAudience ?? sharedAudience(format, for: reader, connection) else { return false }
     if let own = audience.own {
-      if edge.memory.isOverdrawn(by: audience) { removeAbandonedAudiences() }
+      if edge.memory.isOverdrawn(by: audience, connection) { removeAbandonedAudiences() }
       let hasRoom = makeRoom(forShapes: own.load, connection)
       // Filters that are added later are checked one by one.
-      guard own.isCovered || (hasRoom && !edge.memory.isOverdrawn(by: audience)) else { return false }
+      guard own.isCovered || (hasRoom && !edge.memory.isOverdrawn(by: audience, connection)) else { return false }
       own.isCovered = true
     }
+    // A stored session resumes its subscriptions without asking for a place.
+    edge.connectionBudget.establish(connection)
+    edge.memory.countFilters(of: connection, in: audience)
     audience.emptySince = nil
     fanout.addReader(to: audience, connection.key)
     reader.audience = audience
@@ -70,7 +73,7 @@ extension ReadingService {
     edge.jobs.forEach(fanout.audiences.indices, removeIfAbandoned)
   }
 
-  private func removeIfAbandoned(_ index: Int) {
+  func removeIfAbandoned(_ index: Int) {
     if let audience = fanout.audiences[index], audience.isEmpty { remove(audience) }
   }
 }

@@ -8,29 +8,42 @@ internal import ShardAPI
 /// As with memory, the owner that creates an audience pays for it.
 struct ShapeBudget {
   /// By the index of the audience. Most audiences have no shape that counts, and are not here.
-  private var charges: [Int: (owner: Owner, shapes: [FilterShape])] = [:]
+  private var charges: [Int: (owners: [Owner], shapes: [FilterShape])] = [:]
   /// The audiences that have each shape.
   private var audiences: [Owner: [FilterShape: Set<Int>]] = [:]
 
   /// Whether the owner may have these filters, beside those of its audiences for which `counts` is true.
   func covers(_ load: FilterLoad, of owner: Owner, counts: (Int) -> Bool = { _ in true }) -> Bool {
-    var shapes = Set(load.shapes.keys)
-    for (shape, holders) in audiences[owner] ?? [:] where holders.contains(where: counts) { shapes.insert(shape) }
-    return shapes.reduce(0) { $0 + $1.deepLevels } <= FilterShape.mostDeepLevels
+    func levels(of owner: Owner, adding new: some Sequence<FilterShape>) -> Int {
+      var shapes = Set(new)
+      for (shape, holders) in audiences[owner] ?? [:] where holders.contains(where: counts) { shapes.insert(shape) }
+      return shapes.reduce(0) { $0 + $1.deepLevels }
+    }
+    let own = levels(of: owner, adding: load.shapes.keys)
+    guard owner.standing == .anonymous else { return own <= FilterShape.mostDeepLevels }
+    // Visitors have one budget, and some more for the addresses that have little. A shape that exists adds no time.
+    let all = levels(of: .anonymous, adding: load.shapes.keys)
+    return all == levels(of: .anonymous, adding: [FilterShape]())
+      || Payer.hasRoom(used: all - 1, own: own - 1, limit: FilterShape.mostDeepLevels)
   }
 
   mutating func charge(_ load: FilterLoad, ofAudience index: Int, to owner: Owner) {
-    charges[index] = (owner, Array(load.shapes.keys))
-    for shape in load.shapes.keys { audiences[owner, default: [:]][shape, default: []].insert(index) }
+    let owners = owner.standing == .anonymous ? [owner, .anonymous] : [owner]
+    charges[index] = (owners, Array(load.shapes.keys))
+    for owner in owners {
+      for shape in load.shapes.keys { audiences[owner, default: [:]][shape, default: []].insert(index) }
+    }
   }
 
   mutating func release(audience index: Int) {
-    guard let (owner, shapes) = charges.removeValue(forKey: index) else { return }
-    for shape in shapes {
-      audiences[owner]?[shape]?.remove(index)
-      if audiences[owner]?[shape]?.isEmpty == true { audiences[owner]?[shape] = nil }
+    guard let (owners, shapes) = charges.removeValue(forKey: index) else { return }
+    for owner in owners {
+      for shape in shapes {
+        audiences[owner]?[shape]?.remove(index)
+        if audiences[owner]?[shape]?.isEmpty == true { audiences[owner]?[shape] = nil }
+      }
+      if audiences[owner]?.isEmpty == true { audiences[owner] = nil }
     }
-    if audiences[owner]?.isEmpty == true { audiences[owner] = nil }
   }
 }
 
@@ -60,6 +73,7 @@ extension ReadingService {
   /// Nil if nothing counts. Without access control, all clients would share one budget, and each of them may do
   /// anything anyway.
   private func owner(charged load: FilterLoad, _ connection: Connection) -> Owner? {
-    load.shapes.isEmpty || connection.traits.contains(.isOfNode) || connection.owner.isImplicit ? nil : connection.owner
+    if load.shapes.isEmpty || connection.traits.contains(.isOfNode) || connection.owner.isImplicit { return nil }
+    return connection.access.countsAsUser ? connection.owner : Owner(visitorsAt: connection.address.networkText)
   }
 }

@@ -120,6 +120,7 @@ struct Subscriptions: SubscriptionCommands {
     throws(Problem)
   {
     do {
+      try edge.connectionBudget.requirePlace(for: connection)
       try edge.memory.check(filters: wanted, insteadOf: current, connection)
       try edge.reading.check(shapes: wanted, connection)
     } catch { throw connection.recordLimit(error, filter) }

@@ -1,0 +1,13 @@
+package import ShardAPI
+internal import Synchronization
+
+/// How much of each resource the largest address has on each event loop of a node, see `AddressShares`.
+package final class LargestHoldings: Sendable {
+  private let amounts = Mutex([EdgeReactorID: [Int]]())
+
+  package func set(_ new: [Int], of loop: EdgeReactorID) { amounts.withLock { $0[loop] = new } }
+
+  package func amount(of resource: Int, except loop: EdgeReactorID) -> Int {
+    amounts.withLock { $0.reduce(0) { $1.key == loop ? $0 : max($0, $1.value[resource]) } }
+  }
+}
