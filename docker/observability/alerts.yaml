@@ -160,6 +160,14 @@ groups:
           summary: "{{ $labels.instance }} refuses connections: increase --max-connections and the limit of open files, or add edges"
           description: Clients retry with other nodes. If all edges are full, they cannot connect.
 
+      - alert: TidingsPayerRefused
+        expr: sum by (job, limit, payer) (tidings_payer_refusals) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The limit '{{ $labels.limit }}' refuses the messages of {{ $labels.payer }}: stop that client, or raise the setting that `tidings status` names"
+          description: A device that publishes with QoS 0 is not told, and loses these messages.
+
       - alert: TidingsRefusals
         expr: sum by (job, reason) (rate(tidings_refusals_total[5m])) > 1
         for: 10m

@@ -104,6 +104,24 @@ public enum ShardError: Error, Sendable, Equatable {
   /// The shard was split before it answered. The sender gets this when its edge has the new map, and asks again. An
   /// attempt may have had its effect, as with every request that a router repeats.
   case split
+  /// The size of a retention rule is scarce, and the publisher has used its share. Nothing was written. Only a message
+  /// with a `PublishEntry.payer` gets this, so no node of 0.3.0 does.
+  indirect case shareOfLogUsed(LogRefusal)
+}
+
+/// What a publisher learns when it has used its share of the log.
+public struct LogRefusal: Sendable, Equatable {
+  /// About how much it has stored under the rule, and the size of the rule in this shard.
+  public let ownBytes: UInt64
+  public let size: UInt64
+  /// When there can be room again.
+  public let waitSeconds: UInt32
+
+  public init(ownBytes: UInt64, size: UInt64, waitSeconds: UInt32) {
+    self.ownBytes = ownBytes
+    self.size = size
+    self.waitSeconds = waitSeconds
+  }
 }
 
 extension ShardError {
@@ -111,7 +129,7 @@ extension ShardError {
   public var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
-    case .invalid, .memoryFull, .ownerFull: false
+    case .invalid, .memoryFull, .ownerFull, .shareOfLogUsed: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate, .tooManyReads, .split: false
     }

@@ -110,11 +110,15 @@ public struct PublishEntry: Sendable {
   public var continuesRequest: Bool
   /// A new topic or value may use what the `Quota` keeps for servers.
   public var isFromServer: Bool
+  /// With a payer, the message must fit into its writer's share of the log. It has none if it is the node's own, or a
+  /// server's, or if the operator has given its user a limit `writes`. It needs `FormatLevel.second`.
+  public var payer: Payer?
 
   public init(
     ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false,
-    isFromServer: Bool = false
+    isFromServer: Bool = false, payer: Payer? = nil
   ) {
+    self.payer = payer
     self.isFromServer = isFromServer
     self.ticket = ticket
     self.length = length

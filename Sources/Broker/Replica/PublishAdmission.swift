@@ -10,6 +10,9 @@ struct PublishAdmission {
   var gate = PublishGate()
   var order = BatchOrder()
   var writers = LargestShares()
+  var shares = LogShares()
+  /// Whether a share has applied to any message. Otherwise there is nobody whom a full log could slow.
+  private(set) var hasPayers = false
   var prefixes = BusiestPrefixes()
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
@@ -52,15 +55,24 @@ struct PublishAdmission {
           continue
         }
         let last = Offset(offset.value + UInt64(parts))
+        var share = LogShares.Verdict.withinShare
+        if let payer = entry.payer {
+          hasPayers = true
+          share = shares.judge(
+            record, of: payer, pending: store.pendingBytes + to, under: gate.rules, at: stamped, in: store.state.expiry)
+        }
         let outcome: PublishResult.Outcome
         switch gate.admit(
           record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead,
-          isFromServer: entry.isFromServer, at: last, time: stamped,
+          isFromServer: entry.isFromServer, share: share, at: last, time: stamped,
           over: &store.state)
         {
         case .accept(var previous):
           let length = partBytes + entry.length
           writers.add(length, by: record.owner)
+          if share != .withinShare, let payer = entry.payer {
+            shares.charge(record, bytes: length, to: payer, at: last, stamped, in: store.state.expiry)
+          }
           prefixes.add(record.topic, at: last)
           (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
@@ -85,6 +97,9 @@ struct PublishAdmission {
         case .ownerFull:
           store.counters.refused += 1
           outcome = .refused(.ownerFull)
+        case .shareOfLogUsed(let refusal):
+          store.counters.refused += 1
+          outcome = .refused(.shareOfLogUsed(refusal))
         case .closed(let newest):
           store.counters.refused += 1
           outcome = .refused(.topicClosed(newest))

@@ -22,10 +22,17 @@ public struct ReplicaStatus: Sendable, Equatable {
     case failed(String)
   }
 
-  /// Retention deletes messages because of the log's size, before they have reached their age.
-  public struct Displacement: Sendable, Equatable {
-    /// How long the messages were kept that were deleted last.
-    public var ageMilliseconds: Int64
+  /// The size of a retention rule does not suffice for its age.
+  public struct Shortage: Sendable, Equatable {
+    public enum Stage: Sendable, Equatable {
+      /// The rule has this many bytes, and at this rate its largest writers will be slowed. The filter is nil for the
+      /// topics without a rule of their own.
+      case filling(Filter?, bytes: Int, size: Int)
+      /// The size deletes messages. Those that it has deleted last were kept this long.
+      case displacing(ageMilliseconds: Int64)
+    }
+
+    public var stage: Stage
     /// The owner that has written most under this leader, and its share. Nil without access control.
     public var writer: String?
     public var percent = 0
@@ -64,7 +71,7 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var checkedAt = Instant.zero
   /// Set while reads from the disk keep failing, for any reason. The replica keeps trying, at least every two seconds.
   public var readsFailingSince: Instant?
-  public var displacement: Displacement?
+  public var shortage: Shortage?
   /// The memory for topics and current values: how much is used, and how much may be.
   public var topicMemory = 0
   public var topicMemoryLimit = MemoryLimit.unlimited

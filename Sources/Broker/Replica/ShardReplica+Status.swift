@@ -17,20 +17,30 @@ extension ShardReplica {
       counters: store.counters,
       checkedAt: health.check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
-      readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, displacement: displacement,
+      readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, shortage: shortage,
       topicMemory: store.state.topicMemory, topicMemoryLimit: service.writer.memory.topics,
       snapshotBytes: snapshotSizes.next, unindexedBytes: store.log.unindexedBytes,
       indexObstacle: maintenance.indexObstacle,
       readerWait: role.now - (service.reader.oldestWaitingSince ?? role.now))
   }
 
-  /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.
-  private var displacement: ReplicaStatus.Displacement? {
-    guard let (age, time) = store.state.expiry.displacement,
-      role.time.milliseconds - time.milliseconds < max(age, 3_600_000)
-    else { return nil }
+  private var shortage: ReplicaStatus.Shortage? {
+    guard let stage = stageOfShortage else { return nil }
     let largest = service.writer.admission.writers.shares.first
-    return ReplicaStatus.Displacement(ageMilliseconds: age, writer: largest?.name, percent: largest?.percent ?? 0)
+    return ReplicaStatus.Shortage(stage: stage, writer: largest?.name, percent: largest?.percent ?? 0)
+  }
+
+  /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.
+  private var stageOfShortage: ReplicaStatus.Shortage.Stage? {
+    if let (age, time) = store.state.expiry.displacement,
+      role.time.milliseconds - time.milliseconds < max(age, 3_600_000)
+    {
+      return .displacing(ageMilliseconds: age)
+    }
+    guard service.writer.admission.hasPayers else { return nil }
+    return LogShares.shortage(in: store.state.expiry, under: store.rules, at: role.time).map {
+      .filling($0.filter, bytes: $0.bytes, size: $0.size)
+    }
   }
 
   /// Filters for the topics that have had most of the recent messages, while this replica led.

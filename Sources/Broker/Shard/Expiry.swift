@@ -59,6 +59,7 @@ public struct Expiry: Equatable, Sendable {
   public private(set) var rules = RetentionRules()
   /// One for each rule.
   private(set) var accounts = [Account()]
+  private(set) var writers = [LogWriters()]
   private(set) var formerLosses: [Loss] = []
   public internal(set) var doubts = DoubtfulTimes()
   /// Whether the starts in `formerLosses` are not in the heads of the topics yet. The rules cannot change meanwhile.
@@ -82,7 +83,12 @@ public struct Expiry: Equatable, Sendable {
   // MARK: Entries
 
   @inline(__always) mutating func add(_ record: RecordView, parts: IncompleteRequests.Parts?, toRule index: Int) {
-    accounts[index].tally.add(Tally.Stretch(record, parts: parts))
+    let stretch = Tally.Stretch(record, parts: parts)
+    if writers[index].slices.isEmpty, accounts[index].oldest != nil {
+      writers[index].addUnknown(upTo: Offset(stretch.first.value - 1))
+    }
+    accounts[index].tally.add(stretch)
+    writers[index].add(record, bytes: stretch.bytes, stored: accounts[index].tally.bytes)
     if accounts[index].tally.exceeds(rules.all[index].bytes) { expire(index, at: record.time, record.offset) }
   }
 
@@ -105,6 +111,7 @@ public struct Expiry: Equatable, Sendable {
   private mutating func noteExpired(_ index: Int, at offset: Offset) {
     needsSweep = true
     expiredUpTo = max(expiredUpTo, accounts[index].tally.start)
+    writers[index].removeExpired(upTo: accounts[index].tally.start)
     let last = accounts[index].tally.lastExpired
     if last > accounts[index].lastLost { lose(last, ofRule: index, at: offset) }
     accounts[index].deletedBytes = min(accounts[index].deletedBytes, accounts[index].tally.bytes)
@@ -144,6 +151,7 @@ public struct Expiry: Equatable, Sendable {
   /// `offset` is that of the last entry before the change.
   public mutating func use(_ new: RetentionRules, after offset: Offset, at time: WallTime) {
     guard !isChanging, new.version >= rules.version else { return }
+    writers = new.all.map(writers(for:))
     let old = Array(zip(exchange(&rules, with: new).all, accounts))
     let ended = old.filter { rule, _ in !new.all.contains { $0.topics == rule.topics } }
     accounts = new.all.map { rule in
@@ -161,6 +169,17 @@ public struct Expiry: Equatable, Sendable {
       guard let (before, _) = old.first(where: { $0.0.topics == rule.topics }) else { continue }
       if isTooCoarse(accounts[index], for: rule, after: before, time) { uncount(index, upTo: offset) }
     }
+  }
+
+  /// A new rule keeps the writers of the rule that has had its messages. Those of several cannot be put in order.
+  private func writers(for rule: RetentionRules.Rule) -> LogWriters {
+    if let same = rules.all.firstIndex(where: { $0.topics == rule.topics }) { return writers[same] }
+    let sources = rules.all.indices.filter { index in
+      let source = rules.all[index].topics
+      let isTaken = source.filter.map { filter in rule.topics.except.contains { $0.covers(filter) } } ?? false
+      return accounts[index].oldest != nil && !isTaken && rule.topics.filter.map(source.overlaps) ?? true
+    }
+    return sources.count == 1 ? writers[sources[0]] : LogWriters()
   }
 
   private func formerTally(for index: Int, among ended: [(RetentionRules.Rule, Account)], at time: WallTime)
@@ -281,6 +300,7 @@ public struct Expiry: Equatable, Sendable {
       } else if !half.hasTopics(rule.topics, after: test) {
         accounts[index].tally.removeAll()
         (accounts[index].uncounted, accounts[index].deletedBytes) = (nil, 0)
+        writers[index] = LogWriters()
       }
     }
     rules.divide(by: test)
@@ -372,7 +392,12 @@ extension Expiry: Coded {
     expiry.expiredUpTo = c.value(expiredUpTo)
     let none = DoubtfulTimes()
     expiry.doubts = c.added(1, doubts.isEmpty ? nil : doubts, blank: none) { $0.coded(by: c) } ?? none
+    let counted = c.added(2, writers.allSatisfy(\.slices.isEmpty) ? nil : writers, blank: []) {
+      c.list($0, atMost: ClusterSettings.maximumFilters + 1)
+    }
+    expiry.writers = counted ?? expiry.accounts.map { _ in LogWriters() }
     c.require(expiry.accounts.count == expiry.rules.all.count, .outOfBounds)
+    c.require(expiry.writers.count == expiry.accounts.count, .outOfBounds)
     return expiry
   }
 }

@@ -22,6 +22,7 @@ public struct PublishGate {
     case memoryFull
     /// The record's owner has reached its limit of bytes in the log.
     case ownerFull
+    case shareOfLogUsed(LogRefusal)
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
     /// The record's `TopicChange` is not allowed.
@@ -73,13 +74,16 @@ public struct PublishGate {
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
     _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, isFromServer: Bool = false,
-    at offset: Offset, time: WallTime, over state: inout ShardState
+    share: LogShares.Verdict = .withinShare, at offset: Offset, time: WallTime, over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let account = rules.areSpecific ? limitedAccount(of: record) : nil
     if let account, hasReached(account.limit, in: account.name, record, over: &state) { return .ownerFull }
+    if case .refused(let refusal) = share, !isRenewal(record), !releases(record, over: &state) {
+      return .shareOfLogUsed(refusal)
+    }
     let topic = record.topic
     let hasChange = TopicChange.isIn(record)
     var growth = PendingValues.Growth()
@@ -217,7 +221,8 @@ public struct PublishGate {
   }
 
   @inline(never) private func limitedAccount(of record: RecordView) -> (name: Bytes, limit: Int)? {
-    guard !record.owner.isEmpty else { return nil }
+    // An event names the user that has caused it, but must not be lost for that user's limit.
+    guard !record.owner.isEmpty, !Topic.isSystem(record.topic) else { return nil }
     let rule = rules.all[rules.index(of: record.topic)]
     return rule.bytesPerOwner.map { (OwnedBytes.account(of: record.owner, under: rule), $0) }
   }
@@ -226,22 +231,26 @@ public struct PublishGate {
   ///
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
   /// stored.
-  ///
-  /// An owner at its limit can still close, delete and clear what exists.
   @inline(never) private mutating func hasReached(
     _ limit: Int, in account: Bytes, _ record: RecordView, over state: inout ShardState
   )
     -> Bool
   {
-    let topic = record.topic
     let used = account.withUnsafeBytes { name in
       (older.bytesByOwner[name] ?? 0) + (newer.bytesByOwner[name] ?? 0) + (state.topics.ownedBytes.totals[name] ?? 0)
     }
-    guard used >= limit else { return false }
-    if record.flags.contains(.clear) { return currentValue(topic, over: &state).bytes == 0 }
-    guard record.flags.contains(.noMessage), newest(topic, over: &state) > .zero else { return true }
-    return !record.flags.contains(.close) && ![.delete, .remove].contains(TopicChange(record)?.effect)
+    return used >= limit && !releases(record, over: &state)
   }
+
+  /// An owner at a limit can still close, delete and clear what exists.
+  @inline(never) private mutating func releases(_ record: RecordView, over state: inout ShardState) -> Bool {
+    if record.flags.contains(.clear) { return currentValue(record.topic, over: &state).bytes != 0 }
+    guard record.flags.contains(.noMessage), newest(record.topic, over: &state) > .zero else { return false }
+    return record.flags.contains(.close) || [.delete, .remove].contains(TopicChange(record)?.effect)
+  }
+
+  /// Whether the record only keeps something alive, and so takes nothing of a rule's size.
+  private func isRenewal(_ record: RecordView) -> Bool { record.isSilent && !TopicChange.isIn(record) }
 
   /// The offset of the topic's newest record, which may not be committed yet.
   private mutating func newest(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Offset {

@@ -7,7 +7,7 @@ extension ShardError: Coded {
     .invalid(""),
     .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
     .retryTooLate, .ownerFull,
-    .tooManyReads, .split,
+    .tooManyReads, .split, .shareOfLogUsed(LogRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -32,6 +32,13 @@ extension ShardError: Coded {
     case .ownerFull: c.kind(16, self)
     case .tooManyReads: c.kind(17, self)
     case .split: c.kind(18, self)
+    case .shareOfLogUsed(let refusal):
+      c.kind(
+        19,
+        .shareOfLogUsed(
+          LogRefusal(
+            ownBytes: c.number(refusal.ownBytes), size: c.number(refusal.size),
+            waitSeconds: c.number(refusal.waitSeconds))))
     }
   }
 }

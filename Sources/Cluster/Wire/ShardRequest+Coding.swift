@@ -17,6 +17,7 @@ private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
 private let isFromServer: UInt8 = 8
+private let hasPayer: UInt8 = 16
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
@@ -145,9 +146,11 @@ extension ByteBuffer {
     for entry in batch.entries {
       append(
         (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
-          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0))
+          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0)
+          | (entry.payer != nil ? hasPayer : 0))
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
+      if let payer = entry.payer { append(littleEndian: payer.value) }
     }
     batch.records.withUnsafeBytes { append($0) }
   }
@@ -194,13 +197,16 @@ extension FieldReader<WireError> {
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer else { throw .unknownPart(flags) }
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPayer else {
+        throw .unknownPart(flags)
+      }
       let ticket = try ticket()
       let head = flags & hasCondition != 0 ? try clientOffset() : nil
+      let payer = flags & hasPayer != 0 ? Payer(try u32()) : nil
       entries.append(
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
-          continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0))
+          continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0, payer: payer))
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }

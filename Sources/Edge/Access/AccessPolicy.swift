@@ -57,20 +57,10 @@ public struct AccessPolicy: Sendable {
 
   /// The highest of all limits that apply to the client. A server has only those that were written for it.
   public func limits(of identity: Identity) -> UserLimits {
-    let limits = statedLimits(of: identity)
-    return UserLimits(hasDefaultWrites(identity) ? limits + [.writes(UserLimits.defaultWrites)] : limits)
-  }
-
-  private func statedLimits(of identity: Identity) -> [UserLimit] {
     let isServer = permissions(of: identity).allows(.server)
     let all =
       isServer ? ownPermissions(of: identity) : rules(for: identity).flatMap(\.permissions) + identity.permissions
-    return all.compactMap { if case .limit(let limit) = $0 { limit } else { nil } }
-  }
-
-  private func hasDefaultWrites(_ identity: Identity) -> Bool {
-    for case .writes in statedLimits(of: identity) { return false }
-    return !permissions(of: identity).allows(.server)
+    return UserLimits(all.compactMap { if case .limit(let limit) = $0 { limit } else { nil } }, isServer: isServer)
   }
 
   // MARK: Explaining
@@ -130,11 +120,10 @@ public struct AccessPolicy: Sendable {
         return "\(explanation), but \(unseen.joined(separator: " or ")) can, which is not known here"
       }
     }
-    guard explanation.isAllowed, case .publish = request, let writes = limits(of: identity).writes else {
-      return explanation.description
-    }
-    let isDefault = hasDefaultWrites(identity)
-    return "\(explanation); its limit is '\(UserLimit.writes(writes))'\(isDefault ? ", the default" : "")"
+    guard explanation.isAllowed, case .publish = request else { return explanation.description }
+    let limits = limits(of: identity)
+    if let writes = limits.writes { return "\(explanation); its limit is '\(UserLimit.writes(writes))'" }
+    return limits.sharesLog ? "\(explanation); its limit is its share of the retention" : explanation.description
   }
 
   private func allows(_ permission: Permission, _ request: Request, _ identity: Identity) -> Bool {

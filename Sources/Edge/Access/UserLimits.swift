@@ -4,19 +4,22 @@ internal import Core
 public struct UserLimits: Hashable, Sendable {
   /// The highest number of connections or messages that can be set.
   static let highest = 1_000_000_000
-  /// For everybody except servers. Without it, one client could make retention delete the messages of all others.
-  static let defaultWrites = Rate(100 << 20, per: .day)
 
   public let connections: Int?
   /// The messages that the user may publish.
   public let messages: Rate?
   /// The bytes that the user may make the cluster write to its logs.
   public let writes: Rate?
+  /// Whether the user has only a share of the log. That holds unless it is a server, or the operator has set `writes`.
+  public let sharesLog: Bool
   /// Whether there is a rate at all. It is stored, because each publish looks at it.
   public let hasRate: Bool
 
+  /// No limits at all.
+  public init() { self.init([], isServer: true) }
+
   /// If several limits are of one kind, the highest counts, because rules only add.
-  public init(_ limits: [UserLimit] = []) {
+  public init(_ limits: [UserLimit], isServer: Bool) {
     var connections: [Int] = []
     var messages: [Int] = []
     var writes: [Rate] = []
@@ -31,6 +34,7 @@ public struct UserLimits: Hashable, Sendable {
     self.messages = messages.max().map { Rate($0, per: .second) }
     self.writes =
       limits.contains(.writes(nil)) ? nil : writes.max { ($0.perSecond, $0.amount) < ($1.perSecond, $1.amount) }
+    sharesLog = !isServer && writes.isEmpty && !limits.contains(.writes(nil))
     hasRate = self.messages != nil || self.writes != nil
   }
 }

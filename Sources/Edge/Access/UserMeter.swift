@@ -8,6 +8,8 @@ public final class UserMeter: Sendable {
     public var messages = Bucket()
     /// In bytes.
     public var writes = Bucket()
+    /// What wills and subscriptions have taken after `writes` was used up.
+    public var sessionWrites = Bucket()
     /// The memory that the user's clients hold for their filters, and for their unfinished input and unsent output.
     public var filterBytes = 0
     public var outputBytes = 0
@@ -40,7 +42,10 @@ public final class UserMeter: Sendable {
 
   /// Whether a new meter would allow the user nothing that this one refuses.
   fileprivate func isIdle(at now: Instant) -> Bool {
-    update { $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now) }
+    update {
+      $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now)
+        && $0.sessionWrites.isFull(at: now)
+    }
   }
 }
 

@@ -1,3 +1,4 @@
+internal import Access
 internal import Core
 internal import EdgeKit
 internal import Security
@@ -9,26 +10,32 @@ final class Authority: NodeAuthority {
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
-  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool, paidBy payer: Account) {
     guard !edge.settings.isForming else { return }
     let topic = Bytes(topic)
     let type = Bytes(type)
     let contentType = Bytes("application/json")
     var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, payload: json.bytes)
     message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
-    if isStored {
-      edge.publishing.enqueue(&message, hasOwner: false, owner: .implicit, isServer: true, .none)
-    } else {
-      edge.publishing.unstored.append(message, .none, at: edge.wallTime)
+    guard isStored else { return edge.publishing.unstored.append(message, .none, at: edge.wallTime) }
+    var owner = Owner.implicit
+    if case .client(let access) = payer {
+      if access.limits.sharesLog { owner = access.owner }
+      access.charge(messages: 0, bytes: message.lengthWithoutKey, on: edge)
     }
+    edge.publishing.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, isServer: true, paidBy: nil, .none)
   }
 
-  func publish(encoded record: RawSpan, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket) {
+  func publish(
+    encoded record: RawSpan, paidBy payer: Owner?, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket
+  ) {
+    let payer = edge.isAccessEnforced && edge.dividesLog ? payer?.bytes.withUnsafeBytes { Payer(name: $0) } : nil
     record.withUnsafeBytes { record in
       precondition(RecordView.draftLength(record) == record.count, "this is not one record")
       assert(
         !RecordView(trusting: record.baseAddress!).key.isEmpty, "without a key, a retry would be stored again")
-      edge.publishing.enqueue(encoded: record, isFromServer: isFromServer, expectedHead: expectedHead, ticket)
+      edge.publishing.enqueue(
+        encoded: record, paidBy: payer, isFromServer: isFromServer, expectedHead: expectedHead, ticket)
     }
   }
 

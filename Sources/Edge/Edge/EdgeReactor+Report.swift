@@ -10,6 +10,7 @@ public struct EdgeReport: Sendable {
   public var counters = EdgeCounters()
   public var transports: [TransportReport]
   public var plugins = PluginReport()
+  public var refusedPayers = RefusedPayers()
   public var bytesSent = 0
   public var writes = 0
   public var renderings = 0
@@ -73,6 +74,7 @@ extension EdgeReactor {
     addressShares.add(to: &report.plugins)
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters
+    report.refusedPayers = refusals.payers
     report.bytesSent = fanout.counters.bytes
     report.writes = fanout.counters.writes
     report.renderings = fanout.renderings

@@ -246,7 +246,7 @@ extension ClientCommands {
   /// recorded yet.
   public func checkRateLimit() throws(Problem) { try access.checkRateLimit(at: context.now) }
   /// The same for the limit `writes`, which `ask` checks too.
-  public func checkWriteLimit() throws(Problem) { try access.checkWriteLimit(at: context.now) }
+  public func checkWriteLimit() throws(Problem) { try access.checkWriteLimit(on: context) }
 
   /// Throws if the user's limits admit no request to publish.
   public func checkLimits(topic: Bytes) throws(Problem) {

@@ -92,53 +92,72 @@ public final class ClientAccess {
     limits = UserLimits()
   }
 
-  /// Whether the user has used up its limit on writes for the moment.
-  public func isOutOfWrites(at now: Instant) -> Bool {
-    limits.writes.flatMap { rate in meter.update { $0.writes.wait(for: rate, at: now) } } != nil
+  /// The limit `writes` that the edge enforces.
+  @inline(__always) public func writeLimit(on edge: EdgeState) -> Rate? {
+    limits.sharesLog && !edge.dividesLog ? Self.writesOfFirstLevel : limits.writes
   }
+
+  /// Leaders of 0.3.0 do not divide the log, so its default applies until the upgrade is finished. Release 0.5.0 can
+  /// delete this, and `EdgeState.dividesLog`.
+  private static let writesOfFirstLevel = Rate(100 << 20, per: .day)
 
   package func checkRateLimit(at time: @autoclosure () -> Instant) throws(Problem) {
     guard let rate = limits.messages,
       let seconds = meter.update({ $0.messages.wait(for: rate, at: time()) })
     else { return }
-    throw problem("may publish \(rate.amount) messages per second.", wait: seconds, cause: nil)
+    throw problem("may publish \(rate.amount) messages per second.", wait: seconds, limit: .messages)
   }
 
-  package func checkWriteLimit(at time: @autoclosure () -> Instant) throws(Problem) {
-    guard let rate = limits.writes,
-      let seconds = meter.update({ $0.writes.wait(for: rate, at: time()) })
+  public func checkWriteLimit(on edge: EdgeContext) throws(Problem) {
+    guard let rate = writeLimit(on: edge),
+      let seconds = meter.update({ $0.writes.wait(for: rate, at: edge.now) })
     else { return }
     throw problem(
       "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
-      wait: seconds, cause: .writeLimit)
+      wait: seconds, limit: .writes)
   }
 
-  private func problem(_ text: String, wait seconds: Int, cause: ShardError?) -> Problem {
+  /// Like `checkWriteLimit`, for a will or for subscriptions of this size. A device whose messages have used up its
+  /// limit must still connect and get its commands, so these have an eighth of the limit in addition.
+  public func admitToSession(bytes: Int, on edge: EdgeContext) throws(Problem) {
+    guard let rate = writeLimit(on: edge) else { return }
+    do { try checkWriteLimit(on: edge) } catch {
+      let (reserve, now) = (Rate(max(1, rate.amount / 8), per: rate.period), edge.now)
+      guard meter.update({ $0.sessionWrites.wait(for: reserve, at: now) }) == nil else { throw error }
+      meter.update { $0.sessionWrites.charge(bytes, of: reserve, at: now) }
+    }
+  }
+
+  private func problem(_ text: String, wait seconds: Int, limit: PublishLimit) -> Problem {
     let subject = identity.isSignedIn ? "You" : "All clients that have not signed in together"
     var problem = Problem(
       .tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").",
-      cause: cause)
+      cause: limit == .writes ? .writeLimit : nil)
     problem.retryAfterSeconds = seconds
+    problem.limit = limit
     return problem
   }
 
   /// Charges the user's limits, also into debt. The commands of a `Client` do this themselves.
-  public func charge(messages: Int, bytes: Int, at now: Instant) {
-    let limits = limits
-    guard limits.hasRate else { return }
+  public func charge(messages: Int, bytes: Int, on edge: EdgeContext) {
+    let (messageLimit, writeLimit) = (limits.messages, writeLimit(on: edge))
+    guard messageLimit != nil || writeLimit != nil else { return }
+    let now = edge.now
     meter.update { usage in
-      if let rate = limits.messages { usage.messages.charge(messages, of: rate, at: now) }
-      if let rate = limits.writes { usage.writes.charge(bytes, of: rate, at: now) }
+      if let messageLimit { usage.messages.charge(messages, of: messageLimit, at: now) }
+      if let writeLimit { usage.writes.charge(bytes, of: writeLimit, at: now) }
     }
   }
 
   /// Charges what a request makes a feature write. The feature's command has about the size of the request.
-  package func charge(for operation: ShardRequest.Operation, at now: Instant) {
-    guard let rate = limits.writes, let request = operation.featureValue, request.effect != .reads else { return }
+  package func charge(for operation: ShardRequest.Operation, on edge: EdgeContext) {
+    guard let rate = writeLimit(on: edge), let request = operation.featureValue, request.effect != .reads else {
+      return
+    }
     // A request that cannot be encoded is refused by its shard.
     let bytes = RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0)
-    guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, at: now) }
-    meter.update { $0.writes.chargeGently(bytes, of: rate, at: now) }
+    guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, on: edge) }
+    meter.update { $0.writes.chargeGently(bytes, of: rate, at: edge.now) }
   }
 }
 

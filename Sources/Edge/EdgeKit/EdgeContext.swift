@@ -53,6 +53,9 @@ open class EdgeState {
     isAccessEnforced = settings.access.state.control != nil
   }
 
+  /// Whether the leaders of all shards know `PublishEntry.payer`.
+  @inline(__always) package final var dividesLog: Bool { clusterSettings.level >= .second }
+
   /// An observer is called for every message, so set one only while it is needed.
   open func setObserver(_ observer: (any ClientObserver)?) { self.observer = observer }
 }

@@ -6,10 +6,13 @@ public import ShardAPI
 /// `Registry.actAsNode`, and must bound its use itself. For what a client requests, use the commands of the `Client`.
 public protocol NodeAuthority: AnyObject {
   /// Publishes an event on a topic that begins with `$tidings/`, where no client can publish. The event is lost if its
-  /// shard cannot accept it.
-  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
+  /// shard cannot accept it. A stored one counts for the limits of its payer, but they do not refuse it.
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool, paidBy payer: Account)
   /// Publishes a record that a client has left behind. The result comes to `Registry.receive`.
-  func publish(encoded record: RawSpan, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket)
+  ///
+  /// With a payer, it must fit into the share of the log that the owner in its key has.
+  func publish(
+    encoded record: RawSpan, paidBy payer: Owner?, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket)
   /// Reads the current value that such a record would replace. The page comes to `Registry.receive`.
   func readCurrentValue(of topic: Topic, _ ticket: Ticket)
   /// Publishes a record without a message, which ends something or keeps it alive. The client needs the permission, and is

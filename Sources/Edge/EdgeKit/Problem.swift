@@ -17,6 +17,8 @@ public struct Problem: Error {
   public var retryAfterSeconds: Int?
   /// The error of the shard, if it is one.
   public var cause: ShardError?
+  /// The limit that has refused the request, for the status.
+  public var limit: PublishLimit?
   /// Whether the answer comes from a broker that is cut off.
   public var isBehind = false
   /// Only for publishes.
@@ -75,6 +77,15 @@ extension Problem {
       self.init(
         .insufficientStorage,
         "Your stored messages have reached their limit. Nothing was stored. Wait until retention has removed some.")
+      limit = .user
+    case .shareOfLogUsed(let refusal):
+      let (own, size) = (Int(clamping: refusal.ownBytes), Int(clamping: refusal.size))
+      self.init(
+        .tooManyRequests,
+        "The size of the retention, \(ByteSize.rounded(size)), is nearly used up, and you have your share of it: about \(ByteSize.rounded(own))."
+          + " Nothing was stored. Try again in \(refusal.waitSeconds) s, or ask the operator for a larger retention.")
+      retryAfterSeconds = Int(refusal.waitSeconds)
+      limit = .retention
     case .journalFailed:
       self.init(
         .unavailable,
@@ -112,6 +123,7 @@ extension Problem {
       self.init(
         .tooManyRequests,
         "You have used up your limit 'writes'. Nothing was changed. Try again later, or ask for a higher limit.")
+      limit = .writes
     case .positionGone:
       self.init(
         .gone,
@@ -150,7 +162,7 @@ extension ShardError {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum,
       .feature, .quotaExceeded:
       .refused
-    case .invalid, .memoryFull, .ownerFull: .refused
+    case .invalid, .memoryFull, .ownerFull, .shareOfLogUsed: .refused
     // A failed write may have reached the disk.
     case .unknownOutcome, .retryTooLate, .journalFailed, .damaged, .split: .unknown
     }

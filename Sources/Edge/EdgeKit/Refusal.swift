@@ -1,6 +1,6 @@
 internal import Access
 public import Core
-internal import ShardAPI
+public import ShardAPI
 
 /// Why something was refused, in all protocols.
 public enum RefusalReason: UInt8, CaseIterable, Sendable {
@@ -163,12 +163,22 @@ extension ClientCommands {
 
   /// Records the problem, unless that has happened already.
   @discardableResult public func recorded(_ problem: Problem, topic: Bytes = Bytes()) -> Problem {
-    if !problem.isRecorded { recordRefusal(RefusalReason(problem), problem.detail, topic: topic) }
+    guard !problem.isRecorded else { return problem }
+    recordRefusal(RefusalReason(problem), problem.detail, topic: topic)
+    if let limit = problem.limit {
+      let payer = access.countsAsUser ? owner.description : address.networkText
+      context.refusals.payers.add(limit, payer: payer, at: context.now)
+    }
     return problem.asRecorded
   }
 }
 
 extension EdgeCommands {
+  /// Notes whom a limit has refused, for a record that the node has published in the place of a client.
+  public func record(_ error: ShardError, ofRecordOf owner: Owner) {
+    if let limit = Problem(error).limit { refusals.payers.add(limit, payer: owner.description, at: now) }
+  }
+
   /// Records the refusal of something that is not a `Client`, or no longer.
   public func record(_ refusal: Refusal) {
     refusals.add(refusal, at: wallTime)

@@ -1,3 +1,4 @@
+internal import Access
 public import Core
 public import EdgeKit
 internal import ShardAPI
@@ -37,15 +38,13 @@ public final class FailureService {
     _ record: RecordView, _ failure: Failure, key: String? = nil, paidBy payer: Account, then: @escaping Completion
   ) {
     guard failure.topic != Failure.topic else { return then(.success(())) }
-    let copy = failure.copy(of: record, key: key.map { Bytes($0) } ?? randomKey())
-    if case .client(let access) = payer {
-      // Otherwise a user who may only subscribe could fill the log with copies.
-      guard !access.isOutOfWrites(at: edge.now) else {
-        return then(.failure(Problem(.tooManyRequests, "You have used up your limit on writes. Try again later.")))
-      }
-      access.charge(messages: 0, bytes: copy.count, at: edge.now)
-    }
-    publish(copy) { [self] result in
+    // A client pays, because a user who may only subscribe could otherwise fill the log with copies.
+    let access: ClientAccess? = if case .client(let access) = payer { access } else { nil }
+    do throws(Problem) { try access?.checkWriteLimit(on: edge) } catch { return then(.failure(error)) }
+    let owner = access.flatMap { $0.limits.sharesLog ? $0.owner : nil }
+    let copy = failure.copy(of: record, key: (owner ?? .implicit).qualify(key.map { Bytes($0) } ?? randomKey()))
+    access?.charge(messages: 0, bytes: copy.count, on: edge)
+    publish(copy, paidBy: owner) { [self] result in
       if case .success = result { stored = (stored.count + 1, edge.now) }
       then(result)
     }
@@ -68,16 +67,16 @@ public final class FailureService {
     marker.draft.flags = .noMessage
     var record = ByteBuffer()
     marker.encode(key: key.bytes, into: &record)
-    publish(record.freeze(), then: then)
+    publish(record.freeze(), paidBy: nil, then: then)
   }
 
   /// The router sends a record again if its answer is lost, so each needs a key.
   private func randomKey() -> Bytes { Bytes("failure \(edge.randomNumber())") }
 
-  private func publish(_ record: Bytes, then: @escaping Completion) {
+  private func publish(_ record: Bytes, paidBy payer: Owner?, then: @escaping Completion) {
     let ticket = Ticket(Self.owner, edge.requestNumbers.next())
     waiting[ticket.number] = then
-    authority.publish(encoded: record.bytes, isFromServer: true, expectedHead: nil, ticket)
+    authority.publish(encoded: record.bytes, paidBy: payer, isFromServer: true, expectedHead: nil, ticket)
     edge.requestImmediateTurn()
   }
 

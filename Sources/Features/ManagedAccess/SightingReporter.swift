@@ -66,7 +66,7 @@ final class SightingReporter {
     recent.insert(name)
     guard waiting.updateValue(sighting, forKey: name) == nil else { return }
     order.append(name)
-    client.access.charge(messages: 0, bytes: Self.baseBytes + name.count + connection.clientID.count, at: edge.now)
+    client.access.charge(messages: 0, bytes: Self.baseBytes + name.count + connection.clientID.count, on: edge)
     scheduleSending()
   }
 

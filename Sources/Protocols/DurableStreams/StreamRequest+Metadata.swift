@@ -55,9 +55,11 @@ extension StreamRequest {
     findStatusAsNode(of: topic) { [unowned self] status in
       // The protocol demands 404 for a stream that has expired, but its messages can still be on the disks.
       guard let status else { return eraseExpired { [unowned self] in respond(Problem(StreamRefusal.notFound)) } }
+      // It changes nothing, so no limit would stop a client that fills the log with the events of such requests.
+      if status.isDeleted, !isForced { return respondToDeleted(status) }
       // Before the write, because a client that disconnects never sees the outcome.
       client.recordCommand("delete topic \(topic.text)")
-      if status.isDeleted { return isForced ? freeName() : respondToDeleted(status) }
+      if status.isDeleted { return freeName() }
       write(.delete, to: topic) { [unowned self] outcome in
         if case .refused(let error) = outcome { return respond(Problem(ofWrite: error, hasMessages: false)) }
         if isForced { freeName() } else { respond(.noContent) }

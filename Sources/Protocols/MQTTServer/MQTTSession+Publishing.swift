@@ -118,6 +118,7 @@ extension MQTTPublishOutcome {
           .quotaExceeded, "Your topics and retained messages, or all together, have reached their limit. Remove some.")
       case .ownerFull:
         self = .refused(.quotaExceeded, "Your stored messages have reached their limit. Wait until some expire.")
+      case .shareOfLogUsed: self = .refusedTemporarily(.quotaExceeded, Problem(refusal).detail)
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
@@ -146,7 +147,7 @@ extension MQTTSession {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    if client.access.limits.writes != nil, facts.isStored,
+    if client.access.writeLimit(on: edge) != nil, facts.isStored,
       !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored)
     {
       do { try client.checkWriteLimit() } catch { return refuse(request, overLimit: error, client) }
@@ -260,7 +261,7 @@ extension MQTTSession {
 
   /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a
   /// system topic.
-  func encodeWill(_ will: MQTTWill, of access: ClientAccess) -> SessionWill? {
+  func encodeWill(_ will: MQTTWill, of client: Client) -> SessionWill? {
     if will.topic.withUnsafeBytes(Topic.isSystem) {
       edge.counters.publishErrors += 1
       return nil
@@ -268,14 +269,14 @@ extension MQTTSession {
     var facts = MQTTRecordFields(will.properties)
     var draft = RecordDraft()
     draft.publisher = publisher
-    draft.sender = access.sender(on: will.topic)
+    draft.sender = client.access.sender(on: will.topic)
     if let seconds = will.properties.messageExpiry { draft.timeToLiveMilliseconds = mqtt.milliseconds(seconds) }
     mqtt.setFlags(&draft, isRetained: will.isRetained, will.payload, will.properties.contentType)
     facts.properties.isPayloadText = will.properties.isPayloadText
     facts.properties.responseTopic = will.properties.responseTopic
     facts.properties.correlationData = will.properties.correlationData
     // The key ensures that the will is published only once, even if the shard sends it to an edge several times.
-    let key = owner.qualify(
+    let key = client.owner.qualify(
       facts.key.isEmpty ? Bytes("\(edge.randomNumber().hexadecimal)\(edge.randomNumber().hexadecimal)") : facts.key)
     var record = ByteBuffer(capacity: 256 + will.payload.count)
     let topic = will.topic
@@ -288,8 +289,8 @@ extension MQTTSession {
       payload: payload.bytes)
     message.draft = draft
     message.encode(key: key.bytes, into: &record)
-    if access.identity.isSignedIn {
-      let sender = AbsentSender(access.identity, password: access.password, topic: will.topic.text)
+    if client.access.identity.isSignedIn {
+      let sender = AbsentSender(client.access.identity, password: client.access.password, topic: will.topic.text)
       record.append(sender.encodedWithinLimits())
     }
     return SessionWill(record: record.freeze(), delay: will.properties.willDelay ?? 0)

@@ -189,7 +189,7 @@ extension ShardError {
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .split: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
-    case .overloaded, .tooManyReads, .writeLimit: "overloaded"
+    case .overloaded, .tooManyReads, .writeLimit, .shareOfLogUsed: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"

@@ -21,6 +21,7 @@ from protocols import DEEP, LARGE, PROTOCOLS, STREAM
 from sequences import MEMORY_MIB, encode
 
 RULES = """
+anyone writes 100MiB/day
 user root  server, manage #
 user ann   publish #, subscribe #
 users      manage data/#, subscribe data/#, publish @redis/#, subscribe @redis/#

@@ -132,6 +132,11 @@ ALERTS = {
         {f'tidings_refusals_total{{{NODE},reason="tls"}}': "0+90x30"},
         {f'tidings_refusals_total{{{NODE},reason="{reason}"}}': "0+45x30" for reason in ("tls", "limit")},
     ),
+    "TidingsPayerRefused": (
+        5,
+        {f'tidings_payer_refusals{{{NODE},limit="retention",payer="user:eve"}}': "1x9"},
+        {f'tidings_payer_refusals{{{NODE},limit="retention",payer=""}}': "0x9"},
+    ),
     "TidingsDiskBehind": (
         5,
         {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"},

@@ -252,7 +252,8 @@ class DisplacementTests(AccessTestCase):
 
     def test_status(self):
         """The status says when the size of the log deletes messages, and who has written most"""
-        node = self.enterContext(Node("--shards", "1", "--retention", "24h,2MiB", *self.options()))
+        rules = "users writes unlimited\n"
+        node = self.enterContext(Node("--shards", "1", "--retention", "24h,2MiB", *self.options(rules)))
 
         def notices():
             node.publish("ann/1", "x" * 20_000, bearer("ann"))

@@ -182,11 +182,11 @@ def answer(wire, mark=b""):
 
 
 def write_until_refused(post):
-    """The default is 100 MiB a day."""
+    """One writer gets three quarters of the log."""
     for _ in range(110):
         status, _, body = post("x" * 1_000_000)
         if status != 200:
-            assert (status, b"writes" in body) == (429, True), body
+            assert (status, b"your share" in body) == (429, True), body
             return
     pytest.fail("there is no limit on writes")
 
@@ -212,13 +212,11 @@ def test_writes(start, kind):
 
 
 def test_writes_of_visitors(start):
-    """Anonymous readers of a hub, whose subscriptions are stored as events, have one limit for all their addresses"""
-    site = start(Mercure, "--retention", "128MiB")
-    for address in range(1100):
+    """Anonymous readers of a hub, whose subscriptions are stored as events, displace no history and lock out no other reader"""
+    site = start(Mercure, "--retention", "16MiB")
+    for address in range(300):
         with site.subscribe(address, [f"{number}" + "x" * 900 for number in range(30)]) as wire:
-            if (status := wire.head().status) != 200:
-                break
-    assert status == 429
+            assert wire.head().status == 200
     site.check_ann()
 
 

@@ -1,16 +1,18 @@
-"""The limit `writes` bounds what a client makes the node store. It is measured from outside, as the growth of the data folder."""
+"""Its share of the log, or the limit `writes`, bounds what a client makes the node store. That is measured as the growth of the data folder."""
 
 import contextlib
 import json
 import pathlib
-import subprocess
+import re
 import tempfile
 import unittest
 
 from harness.access import create_token
 from harness.mqtt import wire
-from harness.node import BINARY, Node, free_port
+from harness.node import Node, free_port, until
+from harness.pusher_clients import SHOP
 from harness.upload import Upload
+from harness.websocket import WebSocket
 
 KiB, MiB = 1 << 10, 1 << 20
 SECRET = b"0123456789abcdef" * 2
@@ -23,7 +25,7 @@ def bearer(user, **permissions):
 
 
 class WriteLimitTests(unittest.TestCase):
-    def start(self, rules=RULES):
+    def start(self, rules=RULES, *options):
         folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
         (folder / "secret").write_bytes(SECRET)
         self.rules = folder / "rules"
@@ -41,6 +43,7 @@ class WriteLimitTests(unittest.TestCase):
                 str(self.rules),
                 "--jwt-secret-file",
                 str(folder / "secret"),
+                *options,
             )
         )
         self.before = self.stored_bytes()
@@ -79,16 +82,54 @@ class WriteLimitTests(unittest.TestCase):
         self.assertIn(429, [self.post(b"x" * 10_000)[0] for _ in range(4)])
         self.assertEqual(self.post(b"x", bearer("ann"))[0], 200)
 
-    def test_default(self):
-        """Everybody has a limit although no rule says so, except a server"""
-        self.start("anyone manage #\nuser ann status\nuser server server\n")
-        self.assertEqual(self.split_line_feeds().status, 429)
-        self.assert_stored(100 * MiB)
-        for user, has_limit in (("-", True), ("ann", True), ("server", False)):
-            text = subprocess.check_output(
-                [BINARY, "access", "explain", "--access", self.rules, user, "publish", "a"], text=True
-            )
-            self.assertEqual("'writes 100MiB/day', the default" in text, has_limit, text)
+    def notices(self):
+        return " ".join(self.node.json("/v1/cluster", bearer("root", admin=True))["cluster"]["notices"])
+
+    def test_share(self):
+        """A flood is stopped before it displaces the history of others, who go on writing. The status warns first, and then names it"""
+        self.start("anyone manage #, subscribe #\n", "--retention", "24h,16MiB")
+        self.node.publish("kept", "first", bearer("ann"))
+        eve, large = bearer("eve"), b"x" * (256 * KiB)
+        self.assertEqual({self.post(large, eve)[0] for _ in range(36)}, {200})
+        warning = "user:eve has written most: at least 9[0-9] %; raise the size in the setting 'retention'"
+        until(lambda: re.search(warning, self.notices()), 20, "the warning")
+        self.assertNotIn("has refused", self.notices())
+
+        status, headers, body = [self.post(large, eve) for _ in range(40)][-1]
+        self.assertEqual(status, 429)
+        self.assertRegex(json.loads(body)["detail"], r"retention, 16.0 MiB, .* your share of it: about 13")
+        self.assertIn(int(headers["Retry-After"]), range(86_000, 86_402))
+        until(lambda: "the limit 'retention' has refused user:eve" in self.notices(), 20, "the notice")
+        metrics = self.node.get("/metrics", bearer("root", admin=True))[2].decode()
+        self.assertRegex(metrics, r'tidings_payer_refusals{limit="retention",payer="user:eve"} [1-9]')
+
+        token = create_token(SECRET, "eve", 600)
+        device = wire.Client(self.mqtt, "d", user="", password=token, session_expiry=60, will=("a", b"x"), timeout=30)
+        self.addCleanup(device.socket.close)
+        self.assertEqual(device.publish("a", b"x", qos=1), 0x97)
+        self.assertEqual(list(device.subscribe(("commands", 1))[0]), [1])
+        self.assertEqual({self.post(large, bearer("bob"))[0] for _ in range(4)}, {200})
+        self.assertEqual(len(self.node.json("/v1/history?topic=kept", bearer("ann"))["events"]), 1)
+
+    def test_lone_writer(self):
+        """A writer that displaces only its own history is not slowed, also after a restart"""
+        self.start("anyone publish #\n", "--retention", "24h,4MiB")
+        for _ in range(2):
+            self.assertEqual({self.post(b"x" * (128 * KiB), bearer("ann"))[0] for _ in range(64)}, {200})
+            self.node.kill()
+            self.node.start()
+
+    def test_views(self):
+        """The views of a public page are charged only if they are announced"""
+        applications = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())) / "applications"
+        applications.write_text(json.dumps({"shop": SHOP}))
+        self.start("anyone writes 10KiB/day\n", "--applications", str(applications))
+        for _ in range(50):
+            page = WebSocket(self.node.port, f"/app/{SHOP['key']}?protocol=7", protocol=None)
+            self.addCleanup(page.close)
+            page.receive()
+            page.send({"event": "pusher:subscribe", "data": {"channel": "news"}})
+            self.assertEqual(json.loads(page.receive()[1])["event"], "pusher_internal:subscription_succeeded")
 
     def test_topic_alias(self):
         """An MQTT message pays for its whole topic, also if it sends only an alias"""

@@ -49,6 +49,11 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     owner.starts(with: "application:".utf8) || owner.starts(with: "anonymous:".utf8)
   }
 
+  /// Whether the owner is not a user: its clients have not signed in, or have a token without a name.
+  public static func isGuest(_ owner: UnsafeRawBufferPointer) -> Bool {
+    owner.starts(with: "token:".utf8) || owner.starts(with: "anonymous".utf8)
+  }
+
   /// The name does not say whether a user is a server. Otherwise a user would lose its consumers and sessions when the
   /// operator makes it one. Each request says so, see `Payer.isServer` and `PublishEntry.isFromServer`.
   public static func standing(of owner: UnsafeRawBufferPointer) -> Quota.Standing {

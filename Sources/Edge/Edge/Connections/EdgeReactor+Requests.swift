@@ -15,7 +15,7 @@ extension Connection {
   {
     do { try requireAccess(for: operation) } catch { return then(.failure(error)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
-    if access.limits.writes != nil, operation.featureValue?.effect == .writes, !isAdministrator {
+    if access.writeLimit(on: edge) != nil, operation.featureValue?.effect == .writes, !isAdministrator {
       do { try checkWriteLimit() } catch { return then(.failure(recorded(error))) }
     }
     send(operation, to: shard) { [unowned self] reply in
@@ -33,7 +33,7 @@ extension Connection {
     let question = Question(number: edge.requestNumbers.next(), then: then)
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
-    access.charge(for: operation, at: edge.now)
+    access.charge(for: operation, on: edge)
     let ticket = edge.ticket(question.number, of: self)
     edge.send(ShardRequest(edge: edge.id, ticket: ticket, payer: payer, operation), to: shard)
   }
@@ -102,7 +102,7 @@ extension EdgeReactor {
     var request = ShardRequest(edge: id, ticket: ticket, operation)
     precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")
     if case .client(let access) = payer {
-      access.charge(for: operation, at: now)
+      access.charge(for: operation, on: self)
       if access.identity.isSignedIn { request.payer = access.payer }
     }
     send(request, to: shard)

@@ -7,7 +7,8 @@ internal import ShardAPI
 /// Computes its answers when an administrator asks, so that clients need no memory for them.
 struct Administration: AdministrationCommands {
   func record(_ command: String, by administrator: Client) {
-    administrator.connection.edge.access.record(.command, user: administrator.access.identity.user, command)
+    let access = administrator.access
+    administrator.connection.edge.access.record(.command, user: access.identity.user, command, paidBy: .client(access))
   }
 
   func disconnect(_ client: Client) {

@@ -61,6 +61,11 @@ final class HoldingReporter: AttachedService {
     return shards[index...index]
   }
 
+  /// Whether a client of this event loop holds the row.
+  func holds(_ holding: Holding) -> Bool {
+    homes(of: holding).contains { ($0.queue.entries[holding]?.holding.count ?? 0) > 0 }
+  }
+
   func isConfirmed(_ holding: Holding) -> Bool { homes(of: holding).allSatisfy { $0.queue.isConfirmed(holding) } }
 
   /// Keeps `then` until the selected leaders have all changes so far. Returns false if they have them already.

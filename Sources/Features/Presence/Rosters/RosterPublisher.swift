@@ -7,7 +7,8 @@ final class RosterPublisher {
   private struct Attempt {
     let shard: ShardID
     let round: String
-    var unanswered: Set<UInt32> = []
+    /// The owners of the rows, by the number of the ticket.
+    var unanswered: [UInt32: Owner] = [:]
     var failure: ShardError?
   }
 
@@ -33,21 +34,24 @@ final class RosterPublisher {
       // It pays for the topic of the message.
       let owner = Owner(application: change.row.application, forAnonymous: change.row.owner.standing == .anonymous)
       let record = message.encoded(key: Bytes(owner.qualify(change.id)))
-      attempt.unanswered.insert(ticket.number)
-      node.publish(encoded: record.bytes, isFromServer: false, expectedHead: nil, ticket)
+      // The client that has come or gone pays, so that its announcements cannot crowd out those of the others.
+      let payer = change.row.owner.isImplicit ? nil : change.row.owner
+      attempt.unanswered[ticket.number] = change.row.owner
+      node.publish(encoded: record.bytes, paidBy: payer, isFromServer: false, expectedHead: nil, ticket)
     }
     continueWith(attempt)
   }
 
   func receive(_ result: PublishResult) {
-    guard let index = attempts.firstIndex(where: { $0.unanswered.contains(result.ticket.number) }) else { return }
+    guard let index = attempts.firstIndex(where: { $0.unanswered[result.ticket.number] != nil }) else { return }
     var attempt = attempts.remove(at: index)
-    attempt.unanswered.remove(result.ticket.number)
+    let owner = attempt.unanswered.removeValue(forKey: result.ticket.number) ?? .implicit
     if case .refused(let error) = result.outcome {
       switch error {
       // One topic must not stop the rosters of all others.
-      case .topicClosed, .invalid, .memoryFull, .ownerFull, .quotaExceeded, .feature:
+      case .topicClosed, .invalid, .memoryFull, .ownerFull, .shareOfLogUsed, .quotaExceeded, .feature:
         if error == .memoryFull || error == .ownerFull { leftOut.add() }
+        edge.record(error, ofRecordOf: owner)
         let reason = Problem(error).detail
         edge.node.warn(
           "announcement-refused", "Subscribers and webhooks miss that a client came or went. \(reason)", [:])

@@ -51,6 +51,7 @@ struct MetricsPage {
     latency(&writer)
     readers(&writer)
     plugins(&writer)
+    refusedPayers(&writer)
     shards(&writer)
     load(&writer)
     disk(&writer)
@@ -195,6 +196,17 @@ struct MetricsPage {
       let labels: MetricsWriter.Labels = counter.label.map { [$0.name: $0.value] } ?? [:]
       let metric = (counter.name.hasSuffix("_total") ? Metric.counter : Metric.gauge)(counter.name, counter.help)
       writer.write(metric, sum { $0.edge.plugins.counters[index].value }, labels)
+    }
+  }
+
+  private func refusedPayers(_ writer: inout MetricsWriter) {
+    let metric = Metric.gauge(
+      "tidings_payer_refusals",
+      "Refusals of a payer by a limit on publishing, until ten minutes have passed without one.")
+    let refused = RefusedPayers.recent(in: reports.map(\.edge.refusedPayers), at: now)
+    for entry in refused { writer.write(metric, entry.count, ["limit": entry.limit.rawValue, "payer": entry.payer]) }
+    for limit in PublishLimit.allCases where !refused.contains(where: { $0.limit == limit }) {
+      writer.write(metric, 0, ["limit": limit.rawValue, "payer": ""])
     }
   }
 

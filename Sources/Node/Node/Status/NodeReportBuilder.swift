@@ -20,6 +20,7 @@ struct NodeReportBuilder {
   private static let longQueueWait = TimeSpan.seconds(10)
   /// A reader scans less in a moment. And under load, the index is always somewhat behind.
   private static let muchUnindexed = (withObstacle: 1 << 20, otherwise: 128 << 20)
+  private static let namedPayers = 3
   /// A cluster is not healthy while live messages wait this long.
   static let lateDelivery = TimeSpan.seconds(3)
 
@@ -62,7 +63,8 @@ struct NodeReportBuilder {
     report.newestLevel = plan.configuration.levels.upperBound
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
-    report.notices = [displacementNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
+    report.notices = [shortageNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
+    report.notices += limitNotices
     report.notices += fitness.setAsideFolders.map(setAsideNotice)
     report.notices += reports.compactMap(\.busyShard?.notice)
     report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
@@ -148,18 +150,47 @@ struct NodeReportBuilder {
   }
 
   /// Names the worst of the shards that this node leads.
-  private var displacementNotice: String? {
-    let affected = shards.filter(\.isServing).compactMap { status in
-      status.displacement.map { (shard: status.shard, displacement: $0) }
+  private var shortageNotice: String? {
+    func age(_ shortage: ReplicaStatus.Shortage) -> Int64 {
+      if case .displacing(let milliseconds) = shortage.stage { milliseconds } else { .max }
     }
-    guard let (shard, worst) = affected.min(by: { $0.displacement.ageMilliseconds < $1.displacement.ageMilliseconds })
-    else { return nil }
-    let age = TimeSpan.seconds(Int(min(max(1, worst.ageMilliseconds / 1000), 1 << 32)))
+    let affected = shards.filter(\.isServing).compactMap { status in
+      status.shortage.map { (shard: status.shard, shortage: $0) }
+    }
+    guard let (shard, worst) = affected.min(by: { age($0.shortage) < age($1.shortage) }) else { return nil }
+    let name = Self.name(shard, among: affected.count)
     let writer =
       worst.writer.map { "\($0) has written most: at least \(worst.percent) %" }
       ?? "'tidings topics' shows the largest topics"
-    return
-      "\(Self.name(shard, among: affected.count)): the size of its retention deletes messages after \(age.text), before their age does; \(writer)"
+    switch worst.stage {
+    case .displacing(let milliseconds):
+      let age = TimeSpan.seconds(Int(min(max(1, milliseconds / 1000), 1 << 32)))
+      return "\(name): the size of its retention deletes messages after \(age.text), before their age does; \(writer);"
+        + " to keep more, raise the size in the setting 'retention' or 'topic-retention'"
+    case .filling(let filter, let bytes, let size):
+      let setting = filter.map { "'topic-retention' for \($0)" } ?? "'retention'"
+      return
+        "\(name): messages take \(ByteSize.rounded(bytes)) of \(ByteSize.rounded(size)), and from three quarters on"
+        + " the largest writers are slowed; \(writer); raise the size in the setting \(setting), or lower its age"
+    }
+  }
+
+  /// For each limit, the payers that it has refused most.
+  private var limitNotices: [String] {
+    let refused = RefusedPayers.recent(in: reports.map(\.edge.refusedPayers), at: now)
+    return PublishLimit.allCases.compactMap { limit in
+      let payers = refused.filter { $0.limit == limit }.map(\.payer)
+      guard !payers.isEmpty else { return nil }
+      let names = payers.prefix(Self.namedPayers).joined(separator: ", ")
+      let remedy =
+        switch limit {
+        case .messages, .writes: "raise it in the access rules"
+        case .retention: "raise the size in the setting 'retention' or 'topic-retention'"
+        case .user: "raise the size for each user in the setting 'topic-retention'"
+        }
+      return "\(plan.configuration.name): the limit '\(limit.rawValue)' has refused \(names)"
+        + "\(payers.count > Self.namedPayers ? " and others" : ""); see 'tidings refusals', or \(remedy)"
+    }
   }
 
   private var memoryNotice: String? {

@@ -59,7 +59,8 @@ extension MQTTSessionService {
     record.append(will.record)
     record.store(littleEndian: UInt32(0), at: RecordLayout.publisher)
     mqtt.authority.publish(
-      encoded: record.bytes, isFromServer: will.isFromServer, expectedHead: expectedHead,
+      encoded: record.bytes, paidBy: will.isFromServer ? nil : will.owner, isFromServer: will.isFromServer,
+      expectedHead: expectedHead,
       registry.ticket(for: .will(will)))
   }
 
@@ -71,12 +72,21 @@ extension MQTTSessionService {
       will.conflicts += 1
       readCurrentValue(for: will)
     // A will that its topic will never accept must go too: the wills of other clients wait behind it.
-    case .accepted, .duplicate, .refused(.topicClosed), .refused(.memoryFull), .refused(.ownerFull): remove(will)
+    case .accepted, .duplicate, .refused(.topicClosed), .refused(.memoryFull): remove(will)
+    case .refused(let error) where Problem(error).limit != nil:
+      edge.record(error, ofRecordOf: will.owner)
+      remove(will)
     case .refused: break
     }
   }
 
   private func remove(_ will: WillDelivery) {
     request(will.shard, .change(.removeWill(will.number)), for: .answerToLeader, paidBy: .node)
+  }
+}
+
+extension WillDelivery {
+  fileprivate var owner: Owner {
+    record.withUnsafeBytes { Owner(of: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).key) }
   }
 }

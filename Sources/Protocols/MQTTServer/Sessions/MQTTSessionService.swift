@@ -185,10 +185,13 @@ extension MQTTSessionService {
       return rejectConnect(session, client, .clientIdentifierNotValid, "The client identifier is too long.")
     }
     let expiry = mqtt.settings.channel.sessionExpiry(for: connect)
-    // A client that stores nothing can still connect and receive.
-    do {
-      if connect.will != nil { try client.checkRateLimit() }
-      if connect.will != nil || expiry != 0 { try client.checkWriteLimit() }
+    let will = connect.will.flatMap { session.encodeWill($0, of: client) }
+    // Only a will becomes a message. A client without one can always connect and receive.
+    do throws(Problem) {
+      if let will {
+        try client.checkRateLimit()
+        try client.access.admitToSession(bytes: will.record.count, on: edge)
+      }
     } catch {
       return rejectConnect(session, client, .quotaExceeded, client.recorded(error).detail)
     }
@@ -197,9 +200,8 @@ extension MQTTSessionService {
     let name = CompactBytes(stored)
     session.sessionName = name
     clients[name] = client.key
-    let will = connect.will.flatMap { session.encodeWill($0, of: client.access) }
     // The will is written a second time when it is published, by a node that does not know the client.
-    if let will { client.access.charge(messages: 1, bytes: will.record.count, at: edge.now) }
+    if let will { client.access.charge(messages: 1, bytes: will.record.count, on: edge) }
     guard !isAssigned || expiry > 0 || will != nil else {
       var acceptance = MQTTConnectAcceptance()
       acceptance.assignedClientIdentifier = identifier

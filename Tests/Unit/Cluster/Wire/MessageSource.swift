@@ -183,7 +183,7 @@ struct MessageSource {
       batch.entries.append(
         PublishEntry(
           ticket: ticket(), length: draft.count, expectedHead: head, wantsAnswer: index % 3 != 0,
-          continuesRequest: index > 1))
+          continuesRequest: index > 1, payer: index % 2 == 1 ? Payer(UInt32(index)) : nil))
     }
     return batch
   }

@@ -24,26 +24,30 @@ struct UserLimitTests {
     #expect(try writes("users writes 1GiB/s\nuser ann writes unlimited", of: ann) == nil)
   }
 
-  @Test("Everybody except servers has a limit of writes, unless the operator says otherwise")
-  func defaultWrites() throws {
-    let standard = UserLimits.defaultWrites
+  @Test("Everybody except servers has a share of the log, unless the operator sets a limit on writes")
+  func share() throws {
+    func sharesLog(_ rules: String, _ identity: Identity) throws -> Bool {
+      AccessPolicy(try AccessFile(parsing: rules)).limits(of: identity).sharesLog
+    }
     var ann = Identity(user: "ann")
-    #expect(try writes("anyone publish a", of: .anonymous) == standard)
+    #expect(try sharesLog("anyone publish a", .anonymous))
     for rules in ["anyone publish a", "user ann manage #, status", "users publish a\nuser bob server"] {
-      #expect(try writes(rules, of: ann) == standard)
+      #expect(try sharesLog(rules, ann) && writes(rules, of: ann) == nil)
     }
-    #expect(try writes("users publish a, writes 1KiB/h", of: ann) == Rate(1024, per: .hour))
-    #expect(try writes("anyone publish a, writes unlimited", of: .anonymous) == nil)
-    for rules in ["user ann server", "user ann admin", "users writes 1KiB/h\nuser ann server"] {
-      #expect(try writes(rules, of: ann) == nil)
+    for rules in [
+      "user ann server", "user ann admin", "users writes 1KiB/h\nuser ann server", "users writes unlimited",
+    ] {
+      #expect(try !sharesLog(rules, ann) && writes(rules, of: ann) == nil)
     }
-    #expect(try writes("user ann server, writes 1KiB/h", of: ann) == Rate(1024, per: .hour))
+    for rules in ["users publish a, writes 1KiB/h", "user ann server, writes 1KiB/h"] {
+      #expect(try !sharesLog(rules, ann) && writes(rules, of: ann) == Rate(1024, per: .hour))
+    }
     ann.permissions = [.publish(try FilterTemplate("b"))]
-    #expect(try writes("users publish a", of: ann) == standard)
+    #expect(try sharesLog("users publish a", ann))
     ann.permissions = [.privilege(.server)]
-    #expect(try writes("users publish a", of: ann) == nil)
+    #expect(try !sharesLog("users publish a", ann))
     let reason = AccessPolicy(try AccessFile(parsing: "anyone publish a")).reason(for: .publish("a"), by: .anonymous)
-    #expect(reason.hasSuffix("its limit is 'writes 100MiB/day', the default"))
+    #expect(reason.hasSuffix("its limit is its share of the retention"))
   }
 
   @Test("Mistakes are explained")

@@ -1,5 +1,8 @@
 import Access
 import Core
+import EdgeKit
+import Security
+import ShardAPI
 import Testing
 
 @testable import Edge
@@ -89,22 +92,73 @@ struct AccessLimitTests {
     #expect(try fixture.status(post("/v1/topics/a", "x", try fixture.bearer("bob"))) == 200)
   }
 
-  @Test(
-    "An MQTT client whose user has used up its writes can connect and subscribe, but not publish or store a session")
+  @Test("A device that has used up its writes still connects and gets its commands, and its operator learns its name")
   func mqttWrites() throws {
     let fixture = try AccessFixture("users subscribe #, publish a, writes 10kB/day")
     let token = try fixture.token("ann")
     #expect(
       try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), try fixture.bearer("ann"))) == 200)
-    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100).connectCode() == 0x97)
-    #expect(try RawMQTTClient(fixture.harness, "c", user: "", password: token, will: "a").connectCode() == 0x97)
-    let client = try RawMQTTClient(fixture.harness, "c", user: "", password: token)
-    #expect(client.packets().first?[3] == 0)
+    let client = try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100, will: "a")
+    #expect(client.connectCode() == 0)
     #expect(client.subscribe([("b", 1)]).first?.last == 1)
-    #expect(client.subscribe([("$share/g/b", 1)]).first?.last == 0x97)
     client.client.send(RawMQTTClient.publish("a", identifier: 1, "x"))
     #expect(client.packets().first?.contains(0x97) == true)
     #expect(fixture.harness.shard(of: "a").log.count == 1)
+    fixture.harness.publish("b", "reboot")
+    #expect(client.packets().first?.suffix(6).elementsEqual("reboot".utf8) == true)
+
+    func refused() -> [String] {
+      RefusedPayers.recent(in: [fixture.harness.edge.report().refusedPayers], at: fixture.harness.edge.now).map {
+        "\($0.limit) \($0.payer)"
+      }
+    }
+    #expect(refused() == ["writes user:ann"])
+  }
+
+  @Test("Wills and subscriptions beyond the limit on writes are bounded too")
+  func sessionWrites() throws {
+    let fixture = try AccessFixture("users subscribe #, publish a, writes 10kB/day")
+    let token = try fixture.token("ann")
+    #expect(
+      try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), try fixture.bearer("ann"))) == 200)
+    let client = try RawMQTTClient(fixture.harness, "c", user: "", password: token, expiry: 100)
+    #expect(client.connectCode() == 0)
+    let codes = (0..<3).map { client.subscribe([("\($0)" + String(repeating: "b", count: 900), 1)]).first?.last }
+    #expect(codes == [1, 1, 0x97])
+    #expect(try RawMQTTClient(fixture.harness, "d", user: "", password: token, will: "a").connectCode() == 0x97)
+    #expect(try RawMQTTClient(fixture.harness, "d", user: "", password: token, expiry: 100).connectCode() == 0)
+  }
+
+  @Test("A message names its payer once the upgrade is finished. Until then, the edge has the limit of 0.3.0")
+  func payers() throws {
+    let fixture = try AccessFixture("anyone publish a\nuser importer writes unlimited\nuser application server")
+    let harness = fixture.harness
+    func payer(_ headers: String...) throws -> Payer? {
+      var found: Payer?
+      harness.afterRequest = { if case .publish(let batch) = $0.operation { found = batch.entries.first?.payer } }
+      let request = "POST /v1/topics/a HTTP/1.1\r\nHost: x\r\n" + headers.map { $0 + "\r\n" }.joined()
+      #expect(try fixture.status(request + "Content-Length: 1\r\n\r\nx") == 200)
+      return found
+    }
+    func guest(_ number: Int) throws -> String {
+      let token = try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"jti\":\"\(number)\"}"))
+      return "Authorization: Bearer \(try #require(token))"
+    }
+    let access = ClientAccess(.anonymous, .everything, UserLimits([], isServer: false))
+    var settings = harness.edge.clusterSettings
+    settings.level = .first
+    harness.edge.use(settings)
+    #expect(try payer(fixture.bearer("ann")) == nil)
+    #expect(access.writeLimit(on: harness.edge) == Rate(100 << 20, per: .day))
+
+    settings.level = .second
+    harness.edge.use(settings)
+    #expect(access.writeLimit(on: harness.edge) == nil)
+    let payers = try [
+      payer(fixture.bearer("ann")), payer(fixture.bearer("bob")), payer(), payer(guest(1)), payer(guest(2)),
+    ]
+    #expect(!payers.contains(nil) && Set(payers).count == 3, "the guests of one machine are one payer")
+    #expect(try payer(fixture.bearer("importer")) == nil && payer(fixture.bearer("application")) == nil)
   }
 
   @Test("A user gains nothing by connecting again, and a client that has gone does not keep its connection for long")

@@ -32,7 +32,7 @@ extension AccessService {
     if new.newest != old.newest { checkAllClients(afterChangeOfFiles: new.ofFiles != old.ofFiles) }
     // Each event loop gets the new rules, but the node has changed only once.
     if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) {
-      record(.rulesChanged, "The node uses changed rules, passwords or keys.")
+      record(.rulesChanged, "The node uses changed rules, passwords or keys.", paidBy: .node)
     }
     continueEarlySignIns()
   }
@@ -159,7 +159,7 @@ extension AccessService {
     guard revocations.count > 0 else { return }
     record(
       .accessRevoked, count: revocations.count, user: revocations.user,
-      "Connections have lost topics that they may no longer receive.")
+      "Connections have lost topics that they may no longer receive.", paidBy: .node)
   }
 
   /// Warns the client or ends its access, and requests a visit for the time at which the next of these is due.

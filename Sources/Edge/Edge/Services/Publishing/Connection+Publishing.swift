@@ -7,7 +7,8 @@ internal import ShardAPI
 extension Connection {
   func publish(_ message: inout NewMessage) throws(Problem) {
     try check(&message, requiring: message.onlyAdds ? .publish : .manage)
-    if access.limits.hasRate { try publishWithinLimits(&message) } else { try enqueue(&message) }
+    let hasRate = access.limits.hasRate || access.writeLimit(on: edge) != nil
+    if hasRate { try publishWithinLimits(&message) } else { try enqueue(&message) }
   }
 
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem) {
@@ -62,7 +63,7 @@ extension Connection {
         && !message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }
       do {
         if !waits { try access.checkRateLimit(at: edge.now) }
-        if isStored { try access.checkWriteLimit(at: edge.now) }
+        if isStored { try access.checkWriteLimit(on: edge) }
       } catch { throw refused(message, error) }
     }
     try enqueueAndCharge(&message, messages: 1)
@@ -72,7 +73,7 @@ extension Connection {
   func enqueueAndCharge(_ message: inout NewMessage, messages: Int) throws(Problem) {
     let before = edge.publishing.unsentBytes
     try enqueue(&message)
-    access.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, at: edge.now)
+    access.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, on: edge)
   }
 
   @inline(__always) private func enqueue(_ message: inout NewMessage) throws(Problem) {
@@ -80,8 +81,11 @@ extension Connection {
     if (edge.examinesPublishes && examine(&message)) || message.draft.flags.contains(.unstored) {
       return try publishUnstored(&message, ticket)
     }
-    edge.publishing.enqueue(&message, hasOwner: edge.isAccessEnforced, owner: owner, isServer: isServer, ticket)
+    edge.publishing.enqueue(
+      &message, hasOwner: edge.isAccessEnforced, owner: owner, isServer: isServer, paidBy: payerOfLog, ticket)
   }
+
+  @inline(__always) private var payerOfLog: Payer? { access.limits.sharesLog && edge.dividesLog ? payer : nil }
 
   /// Returns whether the rule `--unstored` applies.
   @inline(never) private func examine(_ message: inout NewMessage) -> Bool {

@@ -33,7 +33,9 @@ final class PublishingService {
   var hasMessages: Bool { unsentBytes > 0 }
   var unstored: UnstoredBatches
   var hasUnstored: Bool { unstored.byteCount > 0 }
-  var isFull: Bool { unsentBytes &+ unstored.byteCount >= Self.bytesPerTurn }
+  /// The size of the records of this turn, stored or not.
+  private var collectedBytes: Int { unsentBytes &+ unstored.byteCount }
+  var isFull: Bool { collectedBytes >= Self.bytesPerTurn }
   /// The connection whose input is being processed, and when the input arrived.
   private var receiving: (connection: SlotKey, at: Instant)?
   /// Whether that input contained a message.
@@ -62,13 +64,15 @@ final class PublishingService {
   func beginInput(of connection: SlotKey, at now: Instant) {
     receiving = (connection, now)
     hasReceivedMessage = false
-    bytesBeforeInput = unsentBytes
+    bytesBeforeInput = collectedBytes
   }
 
-  /// Returns the size of the records from this input. Those of an HTTP/2 stream do not count again for its connection.
+  /// Returns the size of the records from this input, also of unstored ones: they fill the same queues. Those of an HTTP/2
+  /// stream do not count again for its connection.
   @discardableResult func endInput() -> Int {
     if let (connection, now) = receiving.take(), hasReceivedMessage { returning.published(connection, at: now) }
-    return unsentBytes - exchange(&bytesBeforeInput, with: unsentBytes)
+    let collected = collectedBytes
+    return collected - exchange(&bytesBeforeInput, with: collected)
   }
 
   /// Whether more than `limit` bytes of records wait for their shards. `measure` visits all shards, so it is called
@@ -101,7 +105,7 @@ final class PublishingService {
   /// `owner`, who pays for a new topic and a current value.
   @inline(__always) func enqueue(
     _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, isServer: @autoclosure () -> Bool,
-    _ ticket: Ticket
+    paidBy payer: Payer?, _ ticket: Ticket
   ) {
     let shard = message.topic.withUnsafeBytes { shardMap.shard(of: $0) }
     let isOwned = hasOwner || !message.key.isEmpty
@@ -116,7 +120,7 @@ final class PublishingService {
     var entry = PublishEntry(
       ticket: ticket, length: 0, expectedHead: message.expectedHead,
       wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest,
-      isFromServer: hasOwner && isServer())
+      isFromServer: hasOwner && isServer(), payer: payer)
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {
@@ -131,10 +135,13 @@ final class PublishingService {
   }
 
   /// Adds a record that is already encoded.
-  func enqueue(encoded record: UnsafeRawBufferPointer, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket) {
+  func enqueue(
+    encoded record: UnsafeRawBufferPointer, paidBy payer: Payer?, isFromServer: Bool, expectedHead: Offset?,
+    _ ticket: Ticket
+  ) {
     let shard = shardMap.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic)
     let entry = PublishEntry(
-      ticket: ticket, length: record.count, expectedHead: expectedHead, isFromServer: isFromServer)
+      ticket: ticket, length: record.count, expectedHead: expectedHead, isFromServer: isFromServer, payer: payer)
     let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)
     batch.entries.append(entry)
