@@ -38,11 +38,11 @@ NEXT = """
     .build/rehearsal/cluster/release image --binary .build/rehearsal/.build/release/tidings --out "$out/next"
     cp .build/rehearsal/.build/release/tidings "$out/next"
 """
-# A tag never changes, so its build is kept.
+# A tag never changes, so its build is kept. Release 0.3.0 was not published, and has only its commit.
 PREVIOUS = """
     rm -f "$out/previous"
     tag=$(git tag --list 'v*' --merged HEAD --no-contains HEAD --sort=-version:refname | sed -n 1p)
-    [ -n "$tag" ] || { echo "There is no earlier release."; exit; }
+    tag=${tag:-f3ae85a1}
     mkdir -p ".build/$tag" && git archive "$tag" | tar -xC ".build/$tag" && cd ".build/$tag"
     [ -d .build/dist ] || cluster/release tarball
     tar -xzf .build/dist/tidings-*-linux-*.tar.gz --strip-components=1
@@ -50,7 +50,7 @@ PREVIOUS = """
 """
 UPGRADE = """
     Tests/Long/rehearsal/run "$TIDINGS_BINARY" "$out/next/tidings"
-    [ ! -L "$out/previous" ] || Tests/Long/rehearsal/run "$out/previous" "$TIDINGS_BINARY"
+    Tests/Long/rehearsal/run "$out/previous" "$TIDINGS_BINARY"
 """
 # Decoders for clients, peers and disks that need only a few small modules. The other targets would compile the whole server once more.
 SMALL_FUZZERS = "http_request websocket_frame mqtt_packet json cursor gossip_packet journal_recovery"
@@ -61,7 +61,7 @@ BUILDS = {
     "next": build("a program and an image as the next release might be", NEXT, packages="patch rsync"),
     "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build", packages=Step.packages),
     "simulator": build("the simulator with assertions", "choose_build checked; build_optimised --product tidings-lab"),
-    "previous": build("the previous release, if there is one", PREVIOUS),
+    "previous": build("the previous release", PREVIOUS),
     "with-bugs": build(
         "the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"
     ),
@@ -75,6 +75,13 @@ CHECKS = {
         nightly="",
         gate="",
         after=("files", "next", "previous"),
+    ),
+    "used": Step(
+        "upgrades an old log and everything that the previous release can store, goes back, and finishes",
+        'Tests/Long/check_upgrade.py "$out/previous"',
+        nightly="10000000",
+        gate="300000",
+        after=("files", "previous"),
     ),
     "system": Step(
         "the tests with real processes",

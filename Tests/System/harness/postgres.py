@@ -24,6 +24,8 @@ PASSWORD = "very-secret"
 class Postgres:
     """A server in a temporary folder. The role `shop` owns the database `shop`, and has no special right but to create others."""
 
+    program = BINARY  # That of the node that reads it.
+
     def __init__(self, *settings, standby_of=None, starts=True):
         self.settings, self.primary, self.port = settings, standby_of, free_port()
         self.starts = starts  # Only a standby can do without.
@@ -135,7 +137,7 @@ class Postgres:
             return plan["Shared Hit Blocks"] + plan["Shared Read Blocks"]
 
     def install(self, first=""):
-        schema = subprocess.run([BINARY, "postgres", "schema"], check=True, capture_output=True, text=True).stdout
+        schema = subprocess.check_output([self.program, "postgres", "schema"], text=True)
         self.query(first + schema)
 
     def options(self, topics="#", url=None):
@@ -145,8 +147,10 @@ class Postgres:
 
     def wait_for_nodes(self, seconds=60):
         """Waits until a node has stored a cursor, and no row and no gap waits."""
-        done = """SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) AND NOT EXISTS (SELECT FROM tidings.gaps)
-          AND EXISTS (SELECT FROM tidings.checked WHERE run = tidings.run()) FROM tidings.position"""
+        done = "SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) FROM tidings.position"
+        if self.program == BINARY:  # Release 0.3.0 knows no gaps.
+            done = f"""SELECT ({done}) AND NOT EXISTS (SELECT FROM tidings.gaps)
+              AND EXISTS (SELECT FROM tidings.checked WHERE run = tidings.run())"""
         until(lambda: self.query(done)[0][0], seconds, "the nodes to publish all rows")
 
 

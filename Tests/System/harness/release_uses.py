@@ -217,7 +217,6 @@ class Brief(Use):
         cursor = self.publish("seen")["cursor"]
         self.node.publish(self.topic, "value", method="PUT")
         until(lambda: not read(self.node, self.topic), PATIENCE, "the messages to expire")
-        self.node.call("DELETE", f"/v1/history?topic={self.topic}&position=expired")
         return cursor
 
     def verify(self, cursor):
@@ -226,6 +225,17 @@ class Brief(Use):
             {"events": [], "gap": {"reason": "foreign" if self.node.is_restored else "expired"}},
         )
         assert_equal(self.node.get(f"/v1/topics/{self.topic}")[2], b"value")
+
+
+class Erasures(Use):
+    def store(self):
+        brief = Brief(self.node, self.name)
+        brief.store()
+        self.node.call("DELETE", f"/v1/history?topic={brief.topic}&position=expired")
+        return brief.topic
+
+    def verify(self, topic):
+        assert_equal(self.node.get(f"/v1/topics/{topic}")[2], b"value")
 
 
 class Limited(Use):
@@ -637,12 +647,14 @@ class Revocations(Use):
 
 
 USES = {use.__name__: use for use in Use.__subclasses__()}
+# What also works in a cluster of the previous release.
+BEFORE_FINISHING = {name: use for name, use in USES.items() if use is not Erasures}
 
 
-def store(node, root, at_once=None):
+def store(node, root, at_once=None, uses=USES):
     """Uses everything, with topics below `root`. Returns the notes."""
     with concurrent.futures.ThreadPoolExecutor(at_once or len(USES)) as pool:
-        return dict(zip(USES, pool.map(lambda use: use(node, root).store(), USES.values())))
+        return dict(zip(uses, pool.map(lambda use: use(node, root).store(), uses.values())))
 
 
 def verify(node, root, notes):

@@ -55,6 +55,8 @@ def kept_versions():
 class Sample:
     """An unpacked sample. Its programs see the time at which it was written, so that nothing has expired years later."""
 
+    program = BINARY
+
     def __init__(self, folder, moment):
         self.folder, self.access, self.ahead = folder, folder / "access", round(moment - time.time())
         self.clock = Clock(folder, self.ahead)
@@ -64,7 +66,7 @@ class Sample:
 
     def run(self, *words, input=""):
         done = subprocess.run(
-            [*self.clock.prefix, BINARY.absolute(), *words],
+            [*self.clock.prefix, self.program.absolute(), *words],
             cwd=self.folder,
             input=input,
             capture_output=True,
@@ -82,7 +84,7 @@ class SampleNode(Node):
 
     def __init__(self, sample, name, *options):
         super().__init__(*options, data=str(sample.folder / name))
-        self.sample, self.name, self.mqtt = sample, name, free_port()
+        self.sample, self.name, self.mqtt, self.program = sample, name, free_port(), sample.program
         self.token = (sample.access / "admin.token").read_text()
         self.connected = contextlib.ExitStack()  # The clients that stay until the crash.
 
@@ -213,6 +215,7 @@ def fill(node, brokers):
 @contextlib.contextmanager
 def running_with_database(sample, names, *broker_options):
     with Postgres() as database:
+        database.program = sample.program
         database.install()
         with running(sample, names, broker_options, database.options("+/rows")) as (node, brokers):
             node.database = database

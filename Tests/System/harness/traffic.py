@@ -102,9 +102,9 @@ class Log:
         return sorted(number for topic in topics for number in self.by_topic[topic] if number >= first)
 
 
-def requests(messages, method="POST", size=100):
+def requests(messages, method="POST", size=100, headers=""):
     """Yields pipelined requests for what `Log.add` has returned, each part with their number. They cost less than a batch, which the node must parse."""
-    rest = f"HTTP/1.1\r\nHost: localhost\r\nContent-Type: application/json\r\nContent-Length: {size}\r\n\r\n"
+    rest = f"HTTP/1.1\r\nHost: localhost\r\n{headers}Content-Type: application/json\r\nContent-Length: {size}\r\n\r\n"
     end = "x" * (size - 100) + '"'
     for start in range(0, len(messages), MESSAGES_IN_FLIGHT):
         part = messages[start : start + MESSAGES_IN_FLIGHT]

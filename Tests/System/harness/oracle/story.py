@@ -19,7 +19,7 @@ from .. import javascript, mercure, stored
 from ..browser import Browser
 from ..clients import PATIENCE, running
 from ..cluster import Cluster
-from ..node import ROOT, until
+from ..node import BINARY, ROOT, until
 from ..splitting import applications, set_rules, split
 from . import devices
 from .judge import NEVER, Message, Received, Started, Told, judge, judge_page, matches
@@ -79,12 +79,14 @@ def play(seed, clients, acts=1, root=ROOT, checks_gaps=True):
 
 
 class Story:
-    def __init__(self, seed, stack, root, checks_gaps):
+    def __init__(self, seed, stack, root, checks_gaps, program=BINARY):
         self.random, self.stack, self.root, self.checks_gaps = random.Random(seed), stack, root, checks_gaps
         self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.cluster = Cluster(shards=1, options=applications(self.folder))
         self.mqtt_ports = self.cluster.serve_mqtt()
         self.http_ports = [edge.port for edge in self.cluster.edges]
+        for node in self.cluster.nodes:
+            node.program = program
         stack.enter_context(self.cluster)
         self.step = 0
         self.messages = {}  # by their text
@@ -219,22 +221,26 @@ class Story:
         losses = [self.delete, self.delete, self.change_rules, self.change_rules, self.expire]
         upsets = [self.split, self.kill_edge, self.kill_leader, self.flood, further_upset]
         for loss, upset in zip(self.random.sample(losses, len(losses)), self.random.sample(upsets, len(upsets))):
-            for link in self.links:
-                if self.random.random() < 0.7:
-                    link.sleep()
-            for event in (self.publish, *self.random.sample([loss, upset, self.publish], 3)):
-                self.begin_step(event.__name__)
-                event()
-            self.begin_step("return")
-            for subscriber in self.journals:
-                if self.random.random() < 0.25 and subscriber.can_restart:
-                    self.restart(subscriber)
-            for link in self.links:
-                link.wake(
-                    self.random.sample(link.ports, 2),
-                    self.random.choice([math.inf, math.inf, self.random.randrange(4000)]),
-                )
-            self.let_clients_read()
+            self.play_round(loss, upset)
+
+    def play_round(self, *events):
+        """Most devices sleep during the events, and then return."""
+        for link in self.links:
+            if self.random.random() < 0.7:
+                link.sleep()
+        for event in (self.publish, *self.random.sample([*events, self.publish], len(events) + 1)):
+            self.begin_step(event.__name__)
+            event()
+        self.begin_step("return")
+        for subscriber in self.journals:
+            if self.random.random() < 0.25 and subscriber.can_restart:
+                self.restart(subscriber)
+        for link in self.links:
+            link.wake(
+                self.random.sample(link.ports, 2),
+                self.random.choice([math.inf, math.inf, self.random.randrange(4000)]),
+            )
+        self.let_clients_read()
 
     def begin_step(self, name):
         self.collect()
