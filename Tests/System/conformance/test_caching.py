@@ -11,7 +11,7 @@ from harness.access import create_grant
 from harness.guarded import ADMIN, SECRET, TEXT, GuardedNode, bearer, token
 from harness.node import Node, until
 from harness.sse import SSEStream
-from harness.wire import Wire, request
+from harness.wire import Wire, request, stays_silent
 
 RULES = """
 anyone    subscribe news/#
@@ -222,6 +222,28 @@ def test_others_do_not_queue(node, nginx):
         assert all(b"second" in wire.response().body for wire in waiting)
         assert [stream.message()[2] for stream in streams] == ["second"] * 2
     assert "Stream-Up-To-Date" not in nginx.request("HEAD", "/v1/streams/news/passing")[1]
+
+
+@pytest.mark.parametrize(
+    "extra", ["Content-Length: 100", "Transfer-Encoding: chunked", "Accept: */*\r\nAccept: text/event-stream"]
+)
+def test_a_stranger_asks_first(node, nginx, extra):
+    """The next URL is predictable. A body that never comes, or a header that is not in the key, holds up no viewer"""
+    topic = f"news/stranger-{extra[0]}"
+    path = f"{create(node, topic)[0]}&wait=60&round=0"
+    accept = {"Accept": "*/*"}
+    with Wire(nginx.port) as stranger:
+        head = request("GET", path, {} if extra.startswith("Accept") else accept)
+        stranger.send(head[:-2] + extra.encode() + b"\r\n\r\n")
+        # nginx has begun with the stranger's request before it has answered a later one.
+        assert nginx.get("/healthz")[0] == 200
+        with sent(nginx, path, CLIENTS, accept) as wires:
+            wait_for_long_polls(node, 1)
+            append(node, topic, "second")
+            responses = [wire.response() for wire in wires]
+        assert extra.startswith("Accept") or stays_silent(stranger, 0.01), "the viewers have waited for its timeout"
+    assert all(b"second" in response.body for response in responses)
+    assert [response["X-Cache"] for response in responses].count("HIT") >= CLIENTS - 1
 
 
 def test_origins(node, nginx):

@@ -172,7 +172,7 @@ class EagerNginx(CachingNginx):
     """Like some CDNs, it ignores credentials, and keeps every response unless its headers forbid that."""
 
     def changes(self, nodes):
-        return {**super().changes(nodes), "proxy_cache $cache;": "proxy_cache tidings; proxy_cache_valid any 1m;"}
+        return {**super().changes(nodes), "proxy_cache off;": "proxy_cache tidings; proxy_cache_valid any 1m;"}
 
 
 class HAProxy(Proxy):
