@@ -1718,6 +1718,7 @@ paths:
       operationId: giveUpForGroup
       tags: [consumers]
       summary: Move a message of a group to the topic of failures
+      description: The group must have delivered the message, and must not be done with it. Otherwise the answer is 404.
       requestBody:
         required: true
         content:

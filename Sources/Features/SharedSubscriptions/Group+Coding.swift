@@ -16,6 +16,8 @@ extension ShardError {
   public static let claimUndecided = feature(.sharedSubscriptions, code: 4)
   public static let noSuchGroup = feature(.sharedSubscriptions, code: 2)
   public static let groupHasMembers = feature(.sharedSubscriptions, code: 3)
+  /// The group has finished the message, or no edge has had it.
+  static let notInProgress = feature(.sharedSubscriptions, code: 5)
 }
 
 extension ShardRequest.Operation {

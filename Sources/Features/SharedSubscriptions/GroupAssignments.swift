@@ -181,12 +181,16 @@ struct GroupAssignments {
     removeIfDone(index)
   }
 
-  mutating func countFailure(of offsets: [Offset]) {
+  /// Returns whether one of the messages was assigned and is not done.
+  @discardableResult mutating func countFailure(of offsets: [Offset]) -> Bool {
+    var hasCounted = false
     for offset in offsets {
       let index = pendingIndex(of: offset)
       guard index < pending.count, pending[index].offset == offset else { continue }
       pending[index].failures = min(pending[index].failures + 1, GroupLimits.attempts)
+      hasCounted = true
     }
+    return hasCounted
   }
 
   /// Of the messages that an edge has, those that have failed before.

@@ -83,9 +83,11 @@ public final class GroupFeature: ShardFeature {
         groups[index].assignments.release(edge, offsets)
       }
       answer(requester, nil, shard)
-    case (.countFailure(let offsets), _):
-      if let index = groups.index(of: name) { groups[index].assignments.countFailure(of: offsets) }
-      answer(requester, nil, shard)
+    case (.countFailure(let offsets), let edge):
+      let hasCounted = groups.index(of: name).map { groups[$0].assignments.countFailure(of: offsets) } ?? false
+      guard !hasCounted, edge == nil else { return answer(requester, nil, shard) }
+      // A new leader knows which messages the workers have only when their edges have reported.
+      answer(requester, shard.isSettled ? .notInProgress : .electing, shard)
     case (.reopen(let offset), _):
       guard reopening.insert(name).inserted else { return answer(requester, .overloaded, shard) }
       shard.propose(.reopen(name, offset)) { [self] result in

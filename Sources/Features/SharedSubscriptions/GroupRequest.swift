@@ -33,6 +33,9 @@ public enum GroupOperation: Sendable {
   case delete
   case reset(Offset)
   /// It precedes the release of these messages. Only the leader's memory has the counts, so a new one begins again.
+  ///
+  /// It also precedes the copy of a message that a worker gives up. Then it fails with `notInProgress` unless the group
+  /// has delivered the message and is not done with it. A leader of 0.3.0 accepts any.
   case countFailure([Offset])
   case reopen(Offset)
 }

@@ -5,6 +5,7 @@ import asyncio
 import json
 import random
 import sys
+import urllib.error
 import urllib.request
 
 import websockets
@@ -23,7 +24,11 @@ async def paint(job):
 
 def give_up(job, reason):
     body = json.dumps({"topic": job["topic"], "position": job["position"], "reason": reason})
-    urllib.request.urlopen(f"http://{NODE}/v1/groups/painters/fail?topic=jobs", body.encode(), timeout=10).close()
+    try:
+        urllib.request.urlopen(f"http://{NODE}/v1/groups/painters/fail?topic=jobs", body.encode(), timeout=10).close()
+    except urllib.error.HTTPError as error:
+        if error.code != 404:  # Another worker has finished the job meanwhile.
+            raise
 
 
 async def work(name, socket):

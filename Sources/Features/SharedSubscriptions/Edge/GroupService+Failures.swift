@@ -29,7 +29,8 @@ extension GroupService {
     }
   }
 
-  /// Moves a message to the topic of failures at once, whichever member has it.
+  /// Moves a message to the topic of failures at once, whichever member has it. Only a message that the group has
+  /// delivered can be given up, or a reader could fill that topic with failures that never happened.
   public func giveUp(
     _ position: Position, of topic: Topic, in name: GroupName, reason: String, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
@@ -53,7 +54,12 @@ extension GroupService {
         failures.store($0, failure, paidBy: payer, then: stored)
       }
     }
-    let exists = next { [self] (_: Void, client) in failures.read(position, of: topic, for: client, then: found) }
+    let delivered = next { [self] (_: Void, client) in failures.read(position, of: topic, for: client, then: found) }
+    let exists = next { [self] (_: Void, client) in
+      ask(about: name, client, then: delivered) { shard, map in
+        topic.bytes.withUnsafeBytes(map.shard(of:)) == shard ? .countFailure([position.offset]) : nil
+      }
+    }
     ask(about: name, client, then: exists) { _, _ in .finish([]) }
   }
 

@@ -277,6 +277,9 @@ extension Problem {
   fileprivate init(ofGroup error: ShardError) {
     switch error {
     case .noSuchGroup: self.init(.notFound, "There is no group with this name and this filter.", cause: error)
+    case .notInProgress:
+      self.init(
+        .notFound, "No worker of this group has this message: it was not delivered, or it is done.", cause: error)
     case .groupHasMembers: self.init(.conflict, "This group has members. Stop them first.", cause: error)
     case .quotaExceeded:
       self.init(
