@@ -356,7 +356,7 @@ let testTargets: [Target] =
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "ShardAPI", "FeatureKit"]),
     tests("Unit/Features/Failures", ["Failures", "EdgeKit", "ShardAPI"]),
     tests("Unit/Features/Postgres", ["Postgres", "EdgeKit", "JSON"]),
-    tests("Unit/Features/Webhooks", ["Webhooks", "EdgeKit"]),
+    tests("Unit/Features/Webhooks", ["Webhooks", "EdgeKit", "ShardAPI"]),
     tests("Unit/Protocols/Pusher", ["Pusher", "EdgeKit"]),
     tests("Unit/Cluster/Gossip", ["Gossip"], isOptimised: true),
     tests("Unit/Cluster/Sealing", ["Sealing", "Gossip"]),

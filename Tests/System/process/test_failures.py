@@ -8,6 +8,7 @@ import threading
 import pytest
 
 from harness.cluster import Cluster
+from harness.guarded import ADMIN, GuardedNode, bearer
 from harness.node import BINARY, Node, until
 from harness.users import TestWithUsers, basic
 from harness.webhook_load import receiver
@@ -88,6 +89,34 @@ def test_one_bad_device_among_200(status):
         run(node, "failures", "discard", found[1]["position"])
         assert failures(node) == found[2:]
         call(node, "POST", f"/v1/failures/{found[0]['position']}", 404)
+
+
+@pytest.mark.parametrize("status, others", [(400, "device-{}"), (500, "device-{}"), (400, "eve")])
+def test_one_device_with_many_topics(tmp_path, status, others):
+    """Its bad readings are more than the webhook's queue holds. The other devices go on, also behind the same gateway"""
+
+    def publish(user, topics, data):
+        readings = json.dumps([{"topic": topic, "data": data} for topic in topics])
+        assert node.request("POST", "/v1/publish", readings, bearer(user), timeout=60)[0] == 200
+
+    def given_up():
+        return call(node, "GET", "/v1/webhooks/fleet", 200, ADMIN)["givenUp"]
+
+    def report_and_wait():
+        count = len(accepted) + 20
+        for device in range(20):
+            publish(others.format(device), [f"devices/{device}"], "good")
+        until(lambda: len(accepted) >= count, 30, "the readings of the other devices")
+
+    with (
+        receiver(lambda event: 204 if event["data"] == "good" else status) as (url, accepted),
+        GuardedNode(tmp_path, rules="users publish devices/#") as node,
+    ):
+        call(node, "POST", "/v1/webhooks/fleet", 201, ADMIN, url=url, topics=["devices/#"], attempts=2)
+        for first in range(0, 400, 40):
+            publish("eve", [f"devices/eve/{number}" for number in range(first, first + 40)], "x" * 20_000)
+        until(lambda: report_and_wait() or given_up() >= (400 if status == 400 else 5), 90, "the failures")
+        report_and_wait()
 
 
 def test_a_crash_after_giving_up():
@@ -308,7 +337,7 @@ def test_the_neighbours_of_a_job_that_kills_its_worker():
 
 class WorkerWithAccessRulesTests(TestWithUsers):
     def test_giving_up(self):
-        """A worker gives up a message of its own group with a reason, within its limit on writes. Only administrators see and resend it"""
+        """A worker gives up a message that its group has delivered, once, with a reason and within its limit on writes. Only administrators see and resend it"""
         node, ann, bob = (
             self.start("user ann admin, publish #\nuser bob subscribe jobs/#, writes 1MiB/h\n"),
             basic("ann"),
@@ -316,13 +345,16 @@ class WorkerWithAccessRulesTests(TestWithUsers):
         )
         poll, fail = "/v1/events?group=printers&topic=jobs/%23&wait=", "/v1/groups/printers/fail?topic=jobs/%23"
         secret = node.publish("secret", "x", ann)["position"]
+        earlier = node.publish("jobs/0", "before the group", ann)["position"]
         assert node.get(poll + "1", bob)[0] == 204
         node.publish("jobs/1", "x" * 600_000, ann)
         [job] = node.json(poll + "30", bob)["events"]
+        call(node, "POST", fail, 404, bob, topic="jobs/0", position=earlier)
         call(node, "POST", fail, 400, bob, topic="secret", position=secret)
         call(node, "POST", fail, 404, bob, topic="jobs/1", position=secret)
         call(node, "POST", fail.replace("printers", "others"), 404, bob, topic="jobs/1", position=job["position"])
         call(node, "POST", fail, 204, bob, topic="jobs/1", position=job["position"], reason="out of paper")
+        call(node, "POST", fail, 404, bob, topic="jobs/1", position=job["position"])
         [failure] = failures(node, ann)
         assert (failure["properties"]["failed-reason"], failure["properties"]["failed-owner"]) == (
             "out of paper",
@@ -332,5 +364,13 @@ class WorkerWithAccessRulesTests(TestWithUsers):
         call(node, "POST", f"/v1/failures/{failure['position']}", 403, bob)
         call(node, "POST", f"/v1/failures/{failure['position']}", 204, ann)
         assert node.json(poll + "30", bob)["events"] == [job]
-        again = json.dumps({"topic": "jobs/1", "position": job["position"]})
-        assert 429 in [node.request("POST", fail, again, bob)[0] for _ in range(5)]
+
+        def give_up_another():
+            node.publish("jobs/1", "x" * 600_000, ann)
+            status, _, body = node.get(poll + "30", bob)
+            if status != 200:
+                return status
+            named = {"topic": "jobs/1", "position": json.loads(body)["events"][0]["position"]}
+            return node.request("POST", fail, json.dumps(named), bob)[0]
+
+        assert 429 in (give_up_another() for _ in range(5))

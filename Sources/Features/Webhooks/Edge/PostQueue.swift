@@ -1,20 +1,28 @@
 internal import Core
+internal import ShardAPI
 
 /// The posts of a webhook that were read and are not done, in a lane for each topic.
 ///
 /// A lane is ready, runs in a request, or waits after a failure. So a topic stays in order, and one that fails holds up
 /// no other. A gap can concern any topic: it begins when all lanes are empty, and all later posts wait for it.
 ///
-/// The backlog behind a failing message would fill the queue, and stop the reading for all. So a failing lane keeps only
-/// its beginning, and the log is read again when that is done.
+/// Failing posts would fill the queue, and stop the reading for all. So they get only a share of it. The others are left
+/// out, and the log is read again for them:
+///
+/// ```
+///   stored cursor ········ firstLeftOut ························ frontier ················ end
+///        done or queued                   done or left out                  not read before
+/// ```
 struct PostQueue {
   /// A batch ends with the post that reaches this size.
   static let batchBytes = 1 << 20
   /// While one message fails, the others go on until this many topics have overtaken it.
-  private static let mostTopicsAhead = 1 << 16
-  private static let failingLaneBytes = 256 << 10
-  /// Reading ends after this much was left out. While a receiver is down, it would go through the whole log.
-  private static let mostLeftOutBytes = 64 << 20
+  static let mostTopicsAhead = 1 << 16
+  /// After this much was left out, reading continues at the frontier. While a receiver is down, each reading would
+  /// otherwise go through the whole log.
+  static let mostLeftOutBytes = 64 << 20
+  /// How many topics with posts that are left out the queue remembers by name.
+  static let mostCutLanes = 4096
 
   private struct Entry {
     var post: WebhookPost
@@ -25,6 +33,21 @@ struct PostQueue {
     let readAt: Instant
   }
 
+  private struct Lane {
+    enum State {
+      case ready(rank: Int)
+      case running
+      case waiting(until: Instant)
+    }
+
+    /// It is never empty.
+    var entries = Queue<Entry>()
+    var state = State.running
+
+    var first: Entry { entries[0] }
+    var isRunning: Bool { if case .running = state { true } else { false } }
+  }
+
   private struct Turn<Rank: Comparable>: Comparable {
     let rank: Rank
     let lane: WebhookPost.Lane
@@ -32,84 +55,139 @@ struct PostQueue {
     static func < (a: Self, b: Self) -> Bool { a.rank < b.rank }
   }
 
+  /// Reading stops at this many `bytes`, and continues at half of them.
+  var capacity: Int
   /// An estimate of the memory that the posts take.
   var bytes: Int { allBytes - largestFailed.size }
   private var allBytes = 0
+  /// Of the posts in the lanes.
+  private var bytesByPublisher: [Owner: Int] = [:]
   private(set) var count = 0
   /// Where reading continues.
   var end: Cursor
-  private var lanes: [WebhookPost.Lane: Queue<Entry>] = [:]
-  /// For each lane that is cut short, the first post that it has left out.
-  private var cuts: [WebhookPost.Lane: Entry] = [:]
-  private var leftOutBytes = 0
+  /// The offset that a cursor has in the shard of a topic.
+  private let offset: (_ topic: Bytes, Cursor) -> Offset
+  private var lanes: [WebhookPost.Lane: Lane] = [:]
   /// The largest post that has failed. It can be larger than the whole queue, and must leave room for the others.
   private var largestFailed: (id: String, size: Int) = ("", 0)
-  /// Whether a lane has reached its cut.
-  private(set) var needsReadingAgain = false
   /// A gap that waits for the lanes, or the posts that wait for a gap.
   private var held = Queue<Entry>()
-  /// The oldest post comes first, because the cursor cannot pass it.
-  private var ready = PriorityQueue<Turn<Int>>()
+  /// The oldest post of a publisher comes first, because the cursor cannot pass it.
+  private var ready: [Owner: PriorityQueue<Turn<Int>>] = [:]
+  /// The publishers in `ready`. They take turns.
+  private var turns = Queue<Owner>()
   private var waiting = PriorityQueue<Turn<Instant>>()
   private var nextNumber = 0
   /// The newest post that is done, for the topics that are ahead of the cursor. It is not posted when it is read again.
-  private var done: [Bytes: WebhookPost.Place] = [:]
+  private var done: [Bytes: (place: WebhookPost.Place, publisher: Owner)] = [:]
+  /// A publisher with half of `mostTopicsAhead`. It could otherwise use them up while its own messages fail.
+  private var farAhead: Owner?
 
-  init(after cursor: Cursor) { end = cursor }
+  private var firstLeftOut: Entry?
+  private var leftOutBytes = 0
+  /// Topics that have posts which are left out, so that their later ones must be too.
+  private var cutLanes: Set<WebhookPost.Lane> = []
+  private var knowsAllCutLanes = true
+  /// How far earlier readings have come. Each post before it is done, has failed, or was left out.
+  private var frontier: Cursor?
+  /// More topics have failed than their share has room for. The posts before the frontier would fail again, and the
+  /// newer ones would wait for that in each reading.
+  private var isCrowded = false
+  /// Whether there is room now for posts that were left out.
+  private(set) var needsReadingAgain = false
+
+  init(after cursor: Cursor, capacity: Int, offset: @escaping (_ topic: Bytes, Cursor) -> Offset) {
+    end = cursor
+    self.capacity = capacity
+    self.offset = offset
+  }
 
   var isEmpty: Bool { count == 0 }
-  var hasReady: Bool { !ready.isEmpty }
-  var nextLane: WebhookPost.Lane? { ready.first?.lane }
-  /// The lanes that wait after a failure.
-  var waitingLanes: [WebhookPost.Lane] {
-    var rest = waiting
-    return (0..<rest.count).map { _ in rest.removeFirst().lane }
-  }
+  var isFull: Bool { bytes >= capacity || (!isEmpty && done.count >= Self.mostTopicsAhead) }
+  var isHalfEmpty: Bool { bytes <= capacity / 2 }
+  var hasReady: Bool { !turns.isEmpty }
   var nextRetry: Instant? { waiting.first?.rank }
-  var isTooFarAhead: Bool { !isEmpty && (done.count >= Self.mostTopicsAhead || leftOutBytes >= Self.mostLeftOutBytes) }
 
   func contains(_ lane: WebhookPost.Lane) -> Bool { lanes[lane] != nil }
 
   /// The oldest post, when it was read, and the cursor before it. O(lanes).
   var oldest: (post: WebhookPost, readAt: Instant, cursor: Cursor)? {
-    let firsts = lanes.compactMap { $0.value.first ?? cuts[$0.key] }
+    let firsts = lanes.values.map(\.first) + [firstLeftOut].compactMap(\.self)
     return firsts.min { $0.number < $1.number }.map { ($0.post, $0.readAt, $0.before) }
   }
 
-  /// `retryAt` is when the post's lane may run, if it has failed.
-  mutating func append(_ post: WebhookPost, at now: Instant, retryAt: Instant? = nil) {
+  // MARK: Posts
+
+  /// `retryAt` is when the post's lane may run, if it has failed. `givesWay` is whether its publisher does.
+  mutating func append(_ post: WebhookPost, at now: Instant, retryAt: Instant? = nil, givesWay: Bool = false) {
     let entry = Entry(post: post, number: nextNumber, before: exchange(&end, with: post.cursor), readAt: now)
-    if let message = post.message, let last = done[message.topic.bytes], message.place <= last { return }
+    if let message = post.message, let last = done[post.lane], message.place <= last.place { return }
     nextNumber += 1
-    guard cuts[post.lane] == nil else { return leftOutBytes += post.size }
+    let begins = held.isEmpty && mayBegin(post)
+    if begins, !post.isGap {
+      let hasOnlyShare = givesWay || post.publisher == farAhead || isCrowdedOut(post)
+      let hasRoom = !hasOnlyShare || isWithinShare(bytesByPublisher[post.publisher] ?? 0, total: bytes)
+      guard hasRoom, !followsLeftOut(post) else { return leaveOut(entry) }
+    }
     allBytes += post.size
     count += 1
-    if held.isEmpty, mayBegin(post) { admit(entry, retryAt: retryAt) } else { held.append(entry) }
+    if begins { admit(entry, retryAt: retryAt) } else { held.append(entry) }
   }
 
-  private func mayBegin(_ post: WebhookPost) -> Bool { post.isGap ? lanes.isEmpty : lanes[WebhookPost.Lane()] == nil }
+  private func mayBegin(_ post: WebhookPost) -> Bool {
+    post.isGap ? lanes.isEmpty && firstLeftOut == nil : lanes[WebhookPost.Lane()] == nil
+  }
 
   private mutating func admit(_ entry: Entry, retryAt: Instant?) {
     let lane = entry.post.lane
-    if lanes[lane] == nil {
-      if let retryAt {
-        waiting.add(Turn(rank: retryAt, lane: lane))
-      } else {
-        ready.add(Turn(rank: entry.number, lane: lane))
-      }
-    }
-    lanes[lane, default: Queue()].append(entry)
+    let isNew = lanes[lane] == nil
+    lanes[lane, default: Lane()].entries.append(entry)
+    bytesByPublisher[entry.post.publisher, default: 0] += entry.post.size
+    if isNew { schedule(lane, retryAt.map { .waiting(until: $0) } ?? .ready(rank: entry.number)) }
   }
 
+  private mutating func schedule(_ lane: WebhookPost.Lane, _ state: Lane.State) {
+    guard let publisher = lanes[lane]?.first.post.publisher else { preconditionFailure("the lane has no posts") }
+    lanes[lane]?.state = state
+    switch state {
+    case .running: break
+    case .waiting(let time): waiting.add(Turn(rank: time, lane: lane))
+    case .ready(let rank):
+      if ready[publisher] == nil { turns.append(publisher) }
+      ready[publisher, default: PriorityQueue()].add(Turn(rank: rank, lane: lane))
+    }
+  }
+
+  /// Stops counting a post that has left its lane.
+  private mutating func release(_ post: WebhookPost) {
+    allBytes -= post.size
+    count -= 1
+    let rest = (bytesByPublisher[post.publisher] ?? 0) - post.size
+    bytesByPublisher[post.publisher] = rest > 0 ? rest : nil
+    if post.id == largestFailed.id { largestFailed = ("", 0) }
+  }
+
+  /// The first post of the next request. The publishers that are busy lose their turn.
+  mutating func nextPost(except isBusy: (Owner) -> Bool) -> WebhookPost? {
+    for _ in 0..<turns.count {
+      guard isBusy(turns[0]) else { return nextReady?.first.post }
+      turns.append(turns.removeFirst())
+    }
+    return nil
+  }
+
+  private var nextReady: Lane? { turns.first.flatMap { ready[$0]?.first }.flatMap { lanes[$0.lane] } }
+
   /// The posts of the next request. No lane in it allows fewer than there are. Its lanes run until `finish` or `retry`.
-  mutating func nextRequest(atMost limit: (WebhookPost.Lane) -> Int) -> [WebhookPost] {
+  mutating func nextRequest(atMost limit: (_ firstOfLane: WebhookPost) -> Int) -> [WebhookPost] {
     var posts: [WebhookPost] = []
     var (most, size) = (Int.max, 0)
-    while let lane = ready.first?.lane, posts.count < min(most, limit(lane)), size < Self.batchBytes,
-      let entries = lanes[lane]
-    {
-      ready.removeFirst()
-      most = min(most, limit(lane))
+    while let entries = nextReady?.entries, posts.count < min(most, limit(entries[0].post)), size < Self.batchBytes {
+      let publisher = turns.removeFirst()
+      ready[publisher]?.removeFirst()
+      if ready[publisher]?.isEmpty == false { turns.append(publisher) } else { ready[publisher] = nil }
+      schedule(entries[0].post.lane, .running)
+      most = min(most, limit(entries[0].post))
       for index in 0..<min(entries.count, most - posts.count) where size < Self.batchBytes {
         posts.append(entries[index].post)
         size += entries[index].post.body.count
@@ -118,65 +196,144 @@ struct PostQueue {
     return posts
   }
 
-  /// Removes the posts of a request, because they were accepted or given up.
-  mutating func finish(_ posts: [WebhookPost]) {
+  /// Removes the posts of a request, because they were accepted or given up. Returns whether they make room for posts
+  /// that were left out.
+  @discardableResult mutating func finish(_ posts: [WebhookPost]) -> Bool {
+    var makesRoom = false
     for post in posts {
-      lanes[post.lane]?.removeFirst()
-      allBytes -= post.size
-      count -= 1
-      if post.id == largestFailed.id { largestFailed = ("", 0) }
-      if let message = post.message { done[message.topic.bytes] = message.place }
-    }
-    for lane in posts.lanes {
-      if let next = lanes[lane]?.first {
-        ready.add(Turn(rank: next.number, lane: lane))
-      } else if cuts[lane] == nil {
-        lanes[lane] = nil
-      } else {
-        needsReadingAgain = true
+      guard let entry = lanes[post.lane]?.entries.removeFirst() else { preconditionFailure("the post is not queued") }
+      release(post)
+      if let message = post.message { done[post.lane] = (message.place, post.publisher) }
+      if let first = firstLeftOut, entry.number < first.number, bytesByPublisher[first.post.publisher] == nil {
+        makesRoom = true
       }
     }
-    while let next = held.first, mayBegin(next.post) { admit(held.removeFirst(), retryAt: nil) }
-  }
-
-  mutating func retry(_ lane: WebhookPost.Lane, at time: Instant) { waiting.add(Turn(rank: time, lane: lane)) }
-
-  /// Makes room for other topics. The lane must be waiting.
-  mutating func cut(_ lane: WebhookPost.Lane) {
-    // Posts that wait for a gap would follow the cut.
-    guard held.isEmpty, var entries = lanes.removeValue(forKey: lane) else { return }
-    defer { lanes[lane] = entries }
-    guard let first = entries.first?.post else { return }
-    if first.size > largestFailed.size { largestFailed = (first.id, first.size) }
-    var size = (0..<entries.count).reduce(0) { $0 + entries[$1].post.size }
-    while entries.count > 1, size > Self.failingLaneBytes {
-      var entry = entries.removeLast()
-      size -= entry.post.size
-      allBytes -= entry.post.size
-      count -= 1
-      entry.post.body = Bytes()
-      cuts[lane] = entry
+    for lane in posts.lanes {
+      if let next = lanes[lane]?.entries.first {
+        schedule(lane, .ready(rank: next.number))
+      } else {
+        lanes[lane] = nil
+        // Of thousands of lanes, one ends at any moment.
+        if knowsAllCutLanes, cutLanes.contains(lane) { makesRoom = true }
+      }
     }
+    if lanes.isEmpty, firstLeftOut != nil { makesRoom = true }
+    while let next = held.first, mayBegin(next.post) { admit(held.removeFirst(), retryAt: nil) }
+    if makesRoom { needsReadingAgain = true }
+    return makesRoom
   }
+
+  mutating func retry(_ lane: WebhookPost.Lane, at time: Instant) { schedule(lane, .waiting(until: time)) }
 
   /// Ends the waits that are over at this time, or all. These lanes go behind the others: if the oldest ones came first,
   /// some dozen bad messages would keep the receiver from ever seeing a good one.
   mutating func wake(at time: Instant?) {
     while let next = waiting.first, time.map({ next.rank <= $0 }) ?? true {
-      ready.add(Turn(rank: nextNumber, lane: waiting.removeFirst().lane))
+      schedule(waiting.removeFirst().lane, .ready(rank: nextNumber))
       nextNumber += 1
     }
   }
 
   /// Forgets the topics that the stored cursor has passed.
-  mutating func forgetDone(upTo offset: (_ topic: Bytes) -> Offset) {
-    done = done.filter { $0.value.offset > offset($0.key) }
+  mutating func forgetDone(upTo cursor: Cursor) {
+    done = done.filter { $0.value.place.offset > offset($0.key, cursor) }
+    var counts: [Owner: Int] = [:]
+    for (_, publisher) in done.values where !publisher.isImplicit { counts[publisher, default: 0] += 1 }
+    farAhead = counts.filter { $0.value >= Self.mostTopicsAhead / 2 }.keys.min { $0.bytes.precedes($1.bytes) }
+  }
+
+  // MARK: Leaving out
+
+  /// One publisher's failing posts get a quarter of the queue, and those of all get three eighths. So the queue is half
+  /// empty without the others, and reading continues.
+  private func isWithinShare(_ own: Int, total: Int) -> Bool { own < capacity / 4 && total < capacity / 8 * 3 }
+
+  private var failingLaneBytes: Int { capacity / 16 }
+
+  private func isCrowdedOut(_ post: WebhookPost) -> Bool {
+    guard isCrowded, let frontier, let message = post.message else { return false }
+    return message.place.offset <= offset(post.lane, frontier)
+  }
+
+  /// Whether an earlier post of the topic may have been left out.
+  private func followsLeftOut(_ post: WebhookPost) -> Bool {
+    guard let firstLeftOut else { return false }
+    if cutLanes.contains(post.lane) { return true }
+    if knowsAllCutLanes { return false }
+    // A record names the previous one of its topic, so any number of topics needs no memory. If that one has expired or
+    // was removed, the post only waits needlessly.
+    let newest = lanes[post.lane]?.entries.last?.post.message?.place ?? done[post.lane]?.place
+    return post.previous > max(newest?.offset ?? .zero, offset(post.lane, firstLeftOut.before))
+  }
+
+  private mutating func leaveOut(_ entry: Entry) {
+    leftOutBytes += entry.post.size
+    if cutLanes.count < Self.mostCutLanes { cutLanes.insert(entry.post.lane) } else { knowsAllCutLanes = false }
+    guard entry.number < firstLeftOut?.number ?? .max else { return }
+    firstLeftOut = entry
+    firstLeftOut?.post.body = Bytes()
+  }
+
+  /// Leaves out what the failing lanes have beyond their share. The oldest stay. Returns the lanes that have gone.
+  mutating func makeRoom(isFailing: (_ firstOfLane: WebhookPost) -> Bool) -> [WebhookPost.Lane] {
+    // Posts that wait for a gap would follow those that are left out.
+    guard held.isEmpty else { return [] }
+    let failing = lanes.values.lazy.filter { !$0.isRunning }.map(\.first).sorted { $0.number < $1.number }
+      .map(\.post).filter { isFailing($0) || isCrowdedOut($0) }
+    var kept: (total: Int, own: [Owner: Int]) = (0, [:])
+    var gone: [WebhookPost.Lane] = []
+    for first in failing {
+      let stays = isWithinShare(kept.own[first.publisher] ?? 0, total: kept.total)
+      let size = cut(first.lane, to: stays ? max(first.size, failingLaneBytes) : 0)
+      kept.total += size
+      kept.own[first.publisher, default: 0] += size
+      if !stays { gone.append(first.lane) }
+      if stays, first.size > largestFailed.size { largestFailed = (first.id, first.size) }
+    }
+    guard !gone.isEmpty else { return [] }
+    isCrowded = true
+    (ready, turns, waiting) = ([:], Queue(), PriorityQueue())
+    for lane in lanes.values.sorted(by: { $0.first.number < $1.first.number }) {
+      schedule(lane.first.post.lane, lane.state)
+    }
+    return gone
+  }
+
+  /// Returns the size that remains.
+  private mutating func cut(_ name: WebhookPost.Lane, to limit: Int) -> Int {
+    guard var lane = lanes.removeValue(forKey: name) else { preconditionFailure("the lane has no posts") }
+    var size = (0..<lane.entries.count).reduce(0) { $0 + lane.entries[$1].post.size }
+    while size > limit {
+      let entry = lane.entries.removeLast()
+      size -= entry.post.size
+      release(entry.post)
+      leaveOut(entry)
+    }
+    if !lane.entries.isEmpty { lanes[name] = lane }
+    return size
+  }
+
+  /// Moves `end` to the frontier, if enough was left out. Returns whether it has moved.
+  mutating func skipToFrontier() -> Bool {
+    guard leftOutBytes >= Self.mostLeftOutBytes, held.isEmpty, let frontier else { return false }
+    guard frontier.positions.contains(where: { $0.offset > end[$0.shard] }) else { return false }
+    for position in frontier.positions { end.advance(to: position) }
+    knowsAllCutLanes = false
+    return true
   }
 
   /// Discards all posts, so that they are read again. No request must be running.
-  mutating func discard() {
-    let done = done
-    self = PostQueue(after: oldest?.cursor ?? end)
-    self.done = done
+  mutating func discard(isFailing: (_ firstOfLane: WebhookPost) -> Bool) {
+    var next = PostQueue(after: oldest?.cursor ?? end, capacity: capacity, offset: offset)
+    (next.done, next.farAhead, next.frontier) = (done, farAhead, frontier)
+    if let firstLeftOut {
+      let untried = lanes.values.filter { !isFailing($0.first.post) }.flatMap { lane in
+        (0..<lane.entries.count).map { lane.entries[$0] }.filter { $0.number > firstLeftOut.number }
+      }
+      var reached = (untried.min { $0.number < $1.number } ?? held.first)?.before ?? end
+      for position in frontier?.positions ?? [] { reached.advance(to: position) }
+      next.frontier = reached
+    }
+    self = next
   }
 }

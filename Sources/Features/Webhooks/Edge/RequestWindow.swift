@@ -9,22 +9,23 @@ struct RequestWindow {
   /// How often the ceiling rises while it holds the webhook back.
   private static let probeInterval = TimeSpan.seconds(5)
 
-  /// It grows only with success, so a receiver that hangs or fails gets one request at a time.
+  /// It grows only with answers about the content, so a receiver that hangs or fails gets one request at a time.
   private(set) var size = 1
   /// Without it, a receiver that refuses more than a few requests at once would get too many again right after each
   /// wait.
   private var ceiling: (size: Int, since: Instant)?
   private var fastest: TimeSpan?
-  private var acceptedSinceFailure = 0
+  private var answeredSinceFailure = 0
   private var wasLastFailureEarly = false
   /// Requests from before this time were made with the old size, and say nothing about the new one.
   private var failedAt = Instant.zero
 
-  /// `wanted` is the size that the webhook could use now.
-  mutating func accepted(sentAt: Instant, wanted: Int, at now: Instant) {
+  /// The receiver has accepted a request, or has called its content wrong. `wanted` is the size that the webhook could
+  /// use now.
+  mutating func answered(sentAt: Instant, wanted: Int, at now: Instant) {
     guard sentAt >= failedAt else { return }
     let duration = now - sentAt
-    acceptedSinceFailure += 1
+    answeredSinceFailure += 1
     let fastest = min(self.fastest ?? duration, duration)
     self.fastest = fastest
     guard duration.nanoseconds - fastest.nanoseconds < Self.longestQueueing.nanoseconds else {
@@ -45,10 +46,10 @@ struct RequestWindow {
     failedAt = now
     // Too many requests fail each time that the window has grown again. Fewer requests do not help against an
     // occasional error.
-    let isEarly = acceptedSinceFailure < 3 * size
+    let isEarly = answeredSinceFailure < 3 * size
     if size > 1, isOverloaded || (isEarly && wasLastFailureEarly) { ceiling = (size / 2, retry) }
     wasLastFailureEarly = isEarly
-    acceptedSinceFailure = 0
+    answeredSinceFailure = 0
     size = 1
     fastest = nil
   }

@@ -1,5 +1,6 @@
 internal import Core
 internal import EdgeKit
+internal import ShardAPI
 
 /// Decides after a failure whether the message is bad or the receiver is down.
 ///
@@ -9,7 +10,10 @@ internal import EdgeKit
 /// message only with evidence:
 ///
 /// - the receiver has accepted another request since the previous attempt; or
-/// - it has said that the content is wrong, and has not said so of more than a few topics in a row.
+/// - it has said that the content is wrong, and has not said so of more than a few topics in a row; or
+/// - it has said so, and has accepted another request since the message, or its publisher, began to fail.
+///
+/// A publisher can make any number of topics. So one whose topics fail in a row is treated like one failing topic.
 struct Retries {
   /// What is known of a topic since the receiver last accepted one of its messages.
   private struct Trouble {
@@ -26,6 +30,18 @@ struct Retries {
     var batch = Int.max
   }
 
+  /// What is known of a publisher since the receiver last accepted one of its messages.
+  private struct Publisher {
+    /// The first few topics whose message failed alone.
+    var topics: Set<WebhookPost.Lane> = []
+    /// When they became more than `mostInARow`.
+    var failingSince: Instant?
+    var failedAt: Instant
+    /// Whether its last failure was a refusal.
+    var wasRefused = false
+    var hasGivenUp = false
+  }
+
   enum Verdict: Equatable {
     case retry(at: Instant)
     case giveUp(attempts: Int)
@@ -40,6 +56,8 @@ struct Retries {
 
   private let allowedAttempts: Int
   private var troubles: [WebhookPost.Lane: Trouble] = [:]
+  /// Without the implicit owner, which stands for all clients.
+  private var publishers: [Owner: Publisher] = [:]
   /// When the newest request was sent that the receiver has accepted.
   private var acceptedSentAt: Instant?
   /// Since then: the number of failed requests, and the first few topics whose message failed alone.
@@ -52,7 +70,24 @@ struct Retries {
   func isTroubled(_ lane: WebhookPost.Lane) -> Bool { troubles[lane] != nil }
   func retryTime(of lane: WebhookPost.Lane) -> Instant? { troubles[lane]?.retryAt }
   func failures(of lane: WebhookPost.Lane) -> Int { troubles[lane]?.failures ?? 0 }
-  func batch(of lane: WebhookPost.Lane) -> Int { troubles[lane]?.batch ?? .max }
+  /// The most posts in a request that has this one.
+  func batch(of post: WebhookPost) -> Int { givesWay(post.publisher) ? 1 : troubles[post.lane]?.batch ?? .max }
+  /// Whether the post has failed alone, or probably will.
+  func isFailing(_ post: WebhookPost) -> Bool { batch(of: post) == 1 }
+
+  /// Whether the publisher's messages should wait, so that those of the others get their turn.
+  ///
+  /// Refusals cause no pause, so a publisher that is refused gives way only when there are others. A gateway may be the
+  /// only publisher, and the evidence must then come from its own later messages.
+  func givesWay(_ publisher: Owner) -> Bool {
+    guard let known = publishers[publisher], known.failingSince != nil else { return false }
+    return !known.wasRefused || hasAccepted(since: known.failingSince)
+  }
+
+  private func hasAccepted(since time: Instant?) -> Bool {
+    guard let time, let acceptedSentAt else { return false }
+    return acceptedSentAt >= time
+  }
 
   /// The message that has failed most often, and the oldest of those. O(failing topics).
   var worst: (failures: Int, last: WebhookProgress.Failure)? {
@@ -63,6 +98,7 @@ struct Retries {
   /// Returns whether the receiver may have been down, so that the topics which wait should be tried at once.
   mutating func accepted(_ posts: [WebhookPost], sentAt: Instant) -> Bool {
     if !troubles.isEmpty { for post in posts { troubles[post.lane] = nil } }
+    if !publishers.isEmpty { for post in posts { publishers[post.publisher] = nil } }
     acceptedSentAt = max(acceptedSentAt ?? sentAt, sentAt)
     failedInARow = []
     return exchange(&inARow, with: 0) > Self.mostInARow
@@ -99,10 +135,25 @@ struct Retries {
       if !problem.isOverload { trouble.batch = max(1, posts.count / 2) }
       troubles[lane] = trouble
     }
-    guard posts.count == 1, !problem.isOverload, let attempts = count(posts[0], problem, isClogged, at: now.instant),
-      allowedAttempts > 0, attempts >= allowedAttempts
+    guard posts.count == 1, !problem.isOverload else { return .retry(at: retryAt) }
+    let publisher = posts[0].publisher
+    noteFailure(of: posts[0], problem, at: now.instant)
+    guard let attempts = count(posts[0], problem, isClogged, at: now.instant), allowedAttempts > 0,
+      attempts >= allowedAttempts || publishers[publisher]?.hasGivenUp == true
     else { return .retry(at: retryAt) }
+    if hasAccepted(since: publishers[publisher]?.failingSince) { publishers[publisher]?.hasGivenUp = true }
     return .giveUp(attempts: failures)
+  }
+
+  private mutating func noteFailure(of post: WebhookPost, _ problem: Problem, at now: Instant) {
+    guard !post.publisher.isImplicit else { return }
+    var publisher = publishers[post.publisher] ?? Publisher(failedAt: now)
+    (publisher.failedAt, publisher.wasRefused) = (now, problem.isRefusal)
+    if publisher.failingSince == nil {
+      publisher.topics.insert(post.lane)
+      if publisher.topics.count > Self.mostInARow { publisher.failingSince = now }
+    }
+    publishers[post.publisher] = publisher
   }
 
   /// Returns the attempts of the post's topic, if this one counts.
@@ -111,10 +162,11 @@ struct Retries {
     defer { troubles[post.lane] = trouble }
     if failedInARow.count <= Self.mostInARow { failedInARow.insert(post.lane) }
     let previous = exchange(&trouble.failedAt, with: now)
-    let isOvertaken = previous.flatMap { failed in acceptedSentAt.map { $0 >= failed } } ?? false
+    let isOvertaken = hasAccepted(since: previous)
     if isOvertaken { trouble.wasOvertaken = true }
     let counts =
       isOvertaken
+      || (problem.isRefusal && (trouble.wasOvertaken || hasAccepted(since: publishers[post.publisher]?.failingSince)))
       || (failedInARow.count <= Self.mostInARow && (problem.isRefusal || (isClogged && trouble.wasOvertaken)))
     // The first attempt can have no evidence. It is counted with the next one that has.
     if counts || trouble.attempts == 0 { trouble.attempts += 1 }
@@ -128,10 +180,14 @@ struct Retries {
     return trouble.last
   }
 
+  /// The queue has left these lanes out. Any number of them must need no memory.
+  mutating func forget(_ lanes: [WebhookPost.Lane]) { for lane in lanes { troubles[lane] = nil } }
+
   /// Call this when all of the log is read. A failing message that is not in the queue then has expired or was removed.
   mutating func forget(at now: Instant, unlessQueued isQueued: (WebhookPost.Lane) -> Bool) {
     let longest = TimeSpan.milliseconds(Self.longestWaitMilliseconds)
     troubles = troubles.filter { isQueued($0.key) || ($0.value.last == nil && now < $0.value.retryAt + longest) }
+    publishers = publishers.filter { now < $0.value.failedAt + longest + longest }
   }
 }
 

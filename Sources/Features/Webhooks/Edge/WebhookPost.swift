@@ -28,6 +28,9 @@ struct WebhookPost {
   var cursor: Cursor
   /// The trace context of the message, for receivers that are instrumented.
   var traceHeaders: [(name: String, value: String)] = []
+  var publisher = Owner.implicit
+  /// The offset of the previous post of its topic, or of a record that had none.
+  var previous = Offset.zero
 
   var isGap: Bool { message == nil }
   var lane: Lane { message?.topic.bytes ?? Lane() }
@@ -56,7 +59,10 @@ extension WebhookPost {
       guard let body = body(of: kind) else { return }
       let id = "\(kind == .closed ? "end" : "msg")_\(cursor.cluster)_\(position.shard.value)_\(record.offset.value)"
       let message = (topic, position, Place(offset: record.offset, isEnd: kind == .closed), record.time)
-      posts.append(WebhookPost(id: id, body: body, message: message, cursor: cursor, traceHeaders: record.traceHeaders))
+      posts.append(
+        WebhookPost(
+          id: id, body: body, message: message, cursor: cursor, traceHeaders: record.traceHeaders,
+          publisher: Owner(of: record.key), previous: posts.isEmpty ? record.previous : record.offset))
     }
     if !posts.isEmpty { posts[posts.count - 1].cursor.advance(to: position) }
     return posts

@@ -12,8 +12,7 @@ internal import ShardAPI
 ///                        └────────────────────── its topic waits ◀───────────────────┘
 /// ```
 final class WebhookRunner: ClientProtocol {
-  /// Reading stops when the queue has this much for each request that the webhook may make at once. It continues at
-  /// half of that.
+  /// The queue has this much room for each request that the webhook may make at once.
   private static let queuedBytesPerRequest = 64 << 10
   /// Posts that have waited for this time are read again, because their messages may have expired or been removed.
   private static let longestQueued = TimeSpan.seconds(20)
@@ -40,8 +39,10 @@ final class WebhookRunner: ClientProtocol {
   private var idlePosters: [(poster: any WebPoster, since: Instant)] = []
   /// Requests to the receiver, and messages that are being given up.
   private var running = (requests: 0, posts: 0)
-  /// Those of the requests that repeat a failed one.
+  /// Those of the requests that repeat a failed one, or whose publisher gives way.
   private var runningRetries = 0
+  /// The publishers that give way and have a request. They get no second one.
+  private var busyPublishers: Set<Owner> = []
   private var nextBatchAt = Instant.zero
   /// The queue is read again as soon as nothing runs. Before that, its messages would be posted twice at once.
   private var isStale = false
@@ -54,7 +55,11 @@ final class WebhookRunner: ClientProtocol {
     self.webhook = webhook
     self.service = service
     progress = webhook.progress
-    queue = PostQueue(after: progress.cursor)
+    let capacity = service.requestsPerWebhook * Self.queuedBytesPerRequest
+    queue = PostQueue(after: progress.cursor, capacity: capacity) { [unowned service] topic, cursor in
+      let map = service.edge.shardMap
+      return map.offset(of: topic.withUnsafeBytes(map.shard(of:)), in: cursor)
+    }
     retries = Retries(attempts: webhook.attempts)
     savedAt = service.edge.now
     profile = ClientProfile(service.transport, traits: .deliversItself)
@@ -91,16 +96,16 @@ final class WebhookRunner: ClientProtocol {
     if isCaughtUp { retries.forget(at: now, unlessQueued: queue.contains) }
     let oldest = queue.oldest
     if let oldest, now - oldest.readAt >= Self.longestQueued { isStale = true }
-    if isFull { for lane in queue.waitingLanes { queue.cut(lane) } }
+    queue.capacity = service.requestsPerWebhook * Self.queuedBytesPerRequest
+    if !queue.isHalfEmpty { retries.forget(queue.makeRoom(isFailing: retries.isFailing)) }
     updateProgress(oldest: oldest?.post, cursor: oldest?.cursor ?? queue.end, client)
-    if readFailure != nil, client.readingState == .nothing, !isFull { subscribe(client) }
+    if readFailure != nil, client.readingState == .nothing, !queue.isFull { subscribe(client) }
     advance(client)
   }
 
   private func updateProgress(oldest: WebhookPost?, cursor: Cursor, _ client: Client) {
-    let map = client.context.shardMap
     progress.cursor = cursor
-    queue.forgetDone { map.offset(of: $0.withUnsafeBytes(map.shard(of:)), in: cursor) }
+    queue.forgetDone(upTo: cursor)
     let worst = readFailure.map { (failures: 1, last: $0) } ?? retries.worst
     if let oldest {
       progress.waitingSince = oldest.message?.time ?? progress.waitingSince ?? client.context.wallTime
@@ -129,9 +134,7 @@ final class WebhookRunner: ClientProtocol {
   // MARK: Reading
 
   private var format: (any WebhookFormat)? { service.formats[webhook.format] }
-  private var maximumQueuedBytes: Int { service.requestsPerWebhook * Self.queuedBytesPerRequest }
   private var isCaughtUp: Bool { hasCaughtUp && client?.readingState != .nothing }
-  private var isFull: Bool { queue.bytes >= maximumQueuedBytes || queue.isTooFarAhead }
 
   private func subscribe(_ client: Client) {
     hasCaughtUp = false
@@ -159,8 +162,9 @@ final class WebhookRunner: ClientProtocol {
     // It could not be posted again.
     if record.isUnstored { return true }
     readFailure = nil
-    guard !isFull else {
+    guard !queue.isFull, !queue.skipToFrontier() else {
       client.stopReading()
+      client.setTimer(after: .zero)
       return false
     }
     let edge = client.context
@@ -171,7 +175,9 @@ final class WebhookRunner: ClientProtocol {
 
   /// A batch is made in the next turn, so that it has all that arrives in this one.
   private func add(_ post: WebhookPost, _ client: Client) {
-    queue.append(post, at: client.context.now, retryAt: retries.retryTime(of: post.lane))
+    queue.append(
+      post, at: client.context.now, retryAt: retries.retryTime(of: post.lane),
+      givesWay: retries.givesWay(post.publisher))
     if webhook.batch > 1 { client.setTimer(after: .zero) } else { sendReady(client) }
   }
 
@@ -200,14 +206,15 @@ final class WebhookRunner: ClientProtocol {
 
   /// Posts what is ready, and reads on if there is room. Do not call it while the edge delivers to this client.
   private func advance(_ client: Client) {
-    if queue.needsReadingAgain { isStale = true }
+    // If the reading began again whenever bad messages are given up, it might never reach the newest good ones.
+    if queue.needsReadingAgain, hasCaughtUp || !queue.isHalfEmpty { isStale = true }
     if isStale, running.requests == 0 {
       isStale = false
       client.stopReading()
-      queue.discard()
+      queue.discard(isFailing: retries.isFailing)
     }
     sendReady(client)
-    if client.readingState == .nothing, readFailure == nil, queue.bytes <= maximumQueuedBytes / 2, !isFull {
+    if client.readingState == .nothing, readFailure == nil, queue.isHalfEmpty, !queue.isFull {
       subscribe(client)
     }
   }
@@ -216,14 +223,14 @@ final class WebhookRunner: ClientProtocol {
     let now = client.context.now
     queue.wake(at: now)
     var wakeAt = queue.nextRetry
-    func limit(_ lane: WebhookPost.Lane) -> Int { max(1, min(webhook.batch, retries.batch(of: lane))) }
+    func limit(_ post: WebhookPost) -> Int { max(1, min(webhook.batch, retries.batch(of: post))) }
     // A message on which the receiver hangs must take neither the only place from the others, nor their time until the
     // log is read again.
     let places = min(window.size + min(runningRetries, 1), service.requestsPerWebhook)
-    while let lane = queue.nextLane, running.requests < places,
-      !isStale || (runningRetries > 0 && !retries.isTroubled(lane))
+    while running.requests < places, let post = queue.nextPost(except: busyPublishers.contains),
+      !isStale || (runningRetries > 0 && !isRetry(post))
     {
-      let isFilled = queue.count - running.posts >= limit(lane) || client.readingState == .nothing
+      let isFilled = queue.count - running.posts >= limit(post) || client.readingState == .nothing
       let start = max(retries.pausedUntil, isFilled ? .zero : nextBatchAt)
       guard now >= start else {
         wakeAt = start
@@ -236,6 +243,10 @@ final class WebhookRunner: ClientProtocol {
     if let wakeAt { client.setTimer(after: wakeAt - now) }
   }
 
+  private func isRetry(_ post: WebhookPost) -> Bool {
+    retries.isTroubled(post.lane) || retries.givesWay(post.publisher)
+  }
+
   private func send(_ posts: [WebhookPost], _ client: Client) {
     let edge = client.context
     let sentAt = edge.now
@@ -245,12 +256,15 @@ final class WebhookRunner: ClientProtocol {
       return failed(posts, Problem(.unavailable, error.detail), sentAt: sentAt, client)
     }
     let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
-    let retry = retries.isTroubled(posts[0].lane) ? 1 : 0
+    let retry = isRetry(posts[0]) ? 1 : 0
     runningRetries += retry
+    let busy = retries.givesWay(posts[0].publisher) ? [posts[0].publisher] : []
+    busyPublishers.formUnion(busy)
     running = (running.requests + 1, running.posts + posts.count)
     poster.post(request.body, headers: request.headers) { [self] result in
       guard let client = self.client else { return poster.close() }
       runningRetries -= retry
+      busyPublishers.subtract(busy)
       running = (running.requests - 1, running.posts - posts.count)
       idlePosters.append((poster, client.context.now))
       switch result {
@@ -262,24 +276,30 @@ final class WebhookRunner: ClientProtocol {
   }
 
   private func accepted(_ posts: [WebhookPost], sentAt: Instant, _ client: Client) {
-    queue.finish(posts)
+    if queue.finish(posts) { isStale = true }
     if retries.accepted(posts, sentAt: sentAt) { queue.wake(at: nil) }
-    window.accepted(sentAt: sentAt, wanted: queue.hasReady ? service.requestsPerWebhook : 1, at: client.context.now)
+    widenWindow(sentAt: sentAt, client)
     service.counters.accepted += 1
     if posts[0].isGap { countGap() } else { progress.delivered &+= UInt64(posts.count) }
+  }
+
+  private func widenWindow(sentAt: Instant, _ client: Client) {
+    window.answered(sentAt: sentAt, wanted: queue.hasReady ? service.requestsPerWebhook : 1, at: client.context.now)
   }
 
   private func failed(_ posts: [WebhookPost], _ problem: Problem, sentAt: Instant, _ client: Client) {
     let edge = client.context
     service.counters.failed += 1
     // Fewer requests do not help against a bad message.
-    let isAboutMessage = problem.isRefusal || (retries.isTroubled(posts[0].lane) && !problem.isOverload)
+    let isAboutMessage = problem.isRefusal || (isRetry(posts[0]) && !problem.isOverload)
     var verdict = retries.failed(
       posts, problem, at: (edge.now, edge.wallTime), isClogged: client.readingState == .nothing,
       random: edge.randomNumber(below:))
     if !isAboutMessage {
       window.failed(
         sentAt: sentAt, retry: max(edge.now, retries.pausedUntil), isOverloaded: problem.isOverload, at: edge.now)
+    } else if problem.isRefusal {
+      widenWindow(sentAt: sentAt, client)
     }
     if let skipped, posts.count == 1, skipped.position == posts[0].message?.position {
       self.skipped = nil

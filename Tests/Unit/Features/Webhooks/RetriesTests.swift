@@ -1,5 +1,6 @@
 import Core
 import EdgeKit
+import ShardAPI
 import Testing
 
 @testable import Webhooks
@@ -9,6 +10,19 @@ struct RetriesTests {
   private struct Receiver {
     var retries = Retries(attempts: 3)
     var now = Instant.zero
+
+    /// One failed attempt on each of five topics.
+    mutating func failFive(by publisher: String, _ kind: Problem.Kind) {
+      for number in 1...5 {
+        now = now + .seconds(1)
+        let post = WebhookPost(number, "t\(number)", by: publisher)
+        _ = retries.failed([post], Problem(kind, ""), at: (now, .blank), isClogged: true) { _ in 0 }
+      }
+    }
+
+    mutating func accept(by publisher: String) {
+      _ = retries.accepted([WebhookPost(1000, "other", by: publisher)], sentAt: now)
+    }
 
     /// Returns whether the message is given up within 50 attempts, and after how many.
     mutating func refuse(_ post: WebhookPost, _ kind: Problem.Kind, acceptingOthers: Bool = false) -> Int? {
@@ -41,6 +55,41 @@ struct RetriesTests {
     #expect(receiver.refuse(WebhookPost(3, "a"), .internalError) == nil)
     _ = receiver.retries.accepted([WebhookPost(3, "a")], sentAt: receiver.now)
     #expect(receiver.refuse(WebhookPost(4, "a"), .badRequest) == 3)
+  }
+
+  @Test("A publisher that is refused while another is accepted has its messages given up, on any number of topics")
+  func badPublisher() {
+    var receiver = Receiver()
+    receiver.accept(by: "ann")
+    receiver.failFive(by: "eve", .badRequest)
+    #expect(receiver.refuse(WebhookPost(6, "t6", by: "eve"), .badRequest) == nil, "the receiver may be down")
+    receiver.accept(by: "ann")
+    let attempts = (7...12).map { receiver.refuse(WebhookPost($0, "t\($0)", by: "eve"), .badRequest) }
+    #expect(attempts == [3, 1, 1, 1, 1, 1])
+    #expect(receiver.refuse(WebhookPost(13, "t13", by: "ann"), .badRequest) == nil)
+    receiver.accept(by: "eve")
+    #expect(receiver.refuse(WebhookPost(14, "t14", by: "eve"), .badRequest) == 3)
+  }
+
+  @Test("A publisher whose topics fail gives way, unless its own later messages may be the only evidence")
+  func givingWay() {
+    func givesWay(_ publisher: String, _ kind: Problem.Kind, besides other: String? = nil) -> Bool {
+      var receiver = Receiver()
+      receiver.failFive(by: publisher, kind)
+      if let other { receiver.accept(by: other) }
+      return receiver.retries.givesWay(Owner(publisher)!)
+    }
+    #expect(givesWay("eve", .internalError) && givesWay("eve", .badRequest, besides: "ann"))
+    #expect(!givesWay("eve", .badRequest) && !givesWay("eve", .internalError, besides: "eve"))
+    #expect(!givesWay("", .internalError) && !givesWay("eve", .tooManyRequests))
+  }
+
+  @Test("A refusal keeps counting once the receiver has accepted another message")
+  func overtakenOnce() {
+    var receiver = Receiver()
+    receiver.failFive(by: "", .badRequest)
+    receiver.accept(by: "")
+    #expect((1...5).allSatisfy { receiver.refuse(WebhookPost($0, "t\($0)"), .badRequest) != nil })
   }
 
   @Test("A receiver that calls the messages of more than three topics wrong is down")
