@@ -162,6 +162,18 @@ CHECKS = {
         nightly="",
         gate="'current values' consumers",
     ),
+    "bad-device": Step(
+        "lets one device publish bad readings on 10,000 topics, for a webhook, a consumer and a group",
+        "Tests/Long/check_bad_device.py",
+        nightly="",
+        gate="",
+    ),
+    "chat-users": Step(
+        "lets 100,000 users write under a limit for each, on a node with 256 MiB",
+        "Tests/Long/check_chat_users.py",
+        nightly="",
+        gate="--rooms 5",
+    ),
     "returning": Step(
         "lets a crowd return to a long log, while its leader is killed",
         "Tests/Long/check_returning.py",

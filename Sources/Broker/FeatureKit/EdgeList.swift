@@ -37,6 +37,8 @@ package struct EdgeList: FeatureTable {
 
   package init() {}
 
+  package var memory: Int { 128 * entries.count }
+
   package mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
     switch command {
     case .set(let entry): entries = entries.filter { $0.edge != entry.edge } + [entry]

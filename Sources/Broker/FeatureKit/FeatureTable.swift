@@ -28,7 +28,8 @@ public protocol FeatureTable: SendableMetatype {
   /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no
   /// limit.
   mutating func limit(to memory: ShardMemory)
-  /// The bytes that count for that limit. They are also part of the estimated size of the shard's state.
+  /// About how many bytes the table takes. They count for that limit, and for the estimated size of the shard's state. There
+  /// is no default, so that no table can be forgotten.
   var memory: Int { get }
 
   /// The shard has split, and both halves have a copy of the table. Removes what belongs to the other one.
@@ -53,6 +54,8 @@ public struct NoTable: FeatureTable {
   public static let feature = FeatureTag.blank
 
   public init() {}
+
+  public var memory: Int { 0 }
 
   public func apply(_ command: Never, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {}
   public func snapshot() -> (count: Int, item: (Int) -> Never) {
@@ -144,7 +147,6 @@ public struct FeatureTables {
 extension FeatureTable {
   public static func level(of command: Command) -> FormatLevel { .first }
   public mutating func limit(to memory: ShardMemory) {}
-  public var memory: Int { 0 }
 
   package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage {
     .value(try command.decode(as: Command.self))

@@ -78,3 +78,7 @@ public struct DeletedTopics {
     }
   }
 }
+
+extension DeletedTopics: StateTable {
+  var memory: Int { 128 * count }
+}

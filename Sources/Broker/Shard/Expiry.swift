@@ -409,3 +409,10 @@ extension Coder {
     return first...max(first, last)
   }
 }
+
+extension Expiry: StateTable {
+  var memory: Int {
+    let stretches = accounts.reduce(0) { $0 + $1.tally.stretches.count }
+    return writers.reduce(MemoryLayout<Tally.Stretch>.stride * stretches) { $0 + $1.memory }
+  }
+}

@@ -75,3 +75,7 @@ struct ForgottenTopics {
   private static func hash(ofPrefix prefix: UnsafeRawBufferPointer) -> UInt64 { StableHash.of(prefix, seed: 2) }
   private static func bucket(of hash: UInt64) -> Int { Int(hash % UInt64(bucketCount)) }
 }
+
+extension ForgottenTopics: StateTable {
+  var memory: Int { buckets.reduce(0) { $0 + MemoryLayout<Entry>.stride * $1.count } }
+}

@@ -47,3 +47,7 @@ struct GapMarks {
     return found
   }
 }
+
+extension GapMarks: StateTable {
+  var memory: Int { 128 * entries.count }
+}

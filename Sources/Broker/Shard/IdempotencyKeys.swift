@@ -103,3 +103,7 @@ public struct IdempotencyKeys {
     return hash.count == MemoryLayout<UInt64>.size ? UInt64(littleEndian: hash.loadUnaligned(as: UInt64.self)) : nil
   }
 }
+
+extension IdempotencyKeys: StateTable {
+  var memory: Int { publishers.memory + edges.memory }
+}

@@ -82,3 +82,7 @@ extension ShardState {
     return found
   }
 }
+
+extension LeaseTable: StateTable {
+  var memory: Int { 192 * table.count }
+}

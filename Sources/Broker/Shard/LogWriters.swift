@@ -6,7 +6,7 @@ internal import ShardAPI
 /// A rule can have millions of writers, and only the large ones matter. So the log is cut into some dozen slices, and
 /// each counts its largest writers. A slice counts until its last record has expired. No command depends on this, so
 /// a replica of an older release can lack it.
-struct LogWriters: Equatable, Sendable {
+struct LogWriters: StateTable, Equatable, Sendable {
   struct Slice: Equatable {
     var last: Offset
     var counts = WriterCounts()
@@ -21,6 +21,8 @@ struct LogWriters: Equatable, Sendable {
 
   /// Oldest first.
   private(set) var slices: [Slice] = []
+
+  var memory: Int { slices.reduce(0) { $0 + MemoryLayout<Slice>.stride + $1.counts.memory } }
 
   /// A client can get any number of guest tokens, so all clients without a user are one writer.
   static func writer(of owner: UnsafeRawBufferPointer) -> UInt64 {
@@ -85,7 +87,7 @@ extension LogWriters: Coded {
 /// Adds up bytes by writer in bounded memory (the summary of Misra and Gries).
 ///
 /// A count is never too high, so nobody is refused for the bytes of others. It is too low by at most 1/128 of the total.
-struct WriterCounts: Equatable, Sendable {
+struct WriterCounts: StateTable, Equatable, Sendable {
   private struct Counter: Equatable {
     let writer: UInt64
     var bytes: Int
@@ -97,6 +99,7 @@ struct WriterCounts: Equatable, Sendable {
   /// Sorted by writer.
   private var counters: [Counter] = []
 
+  var memory: Int { MemoryLayout<Counter>.stride * counters.count }
   var onlyWriter: UInt64? { counters.first.flatMap { $0.bytes == total ? $0.writer : nil } }
 
   func bytes(of writer: UInt64) -> Int {

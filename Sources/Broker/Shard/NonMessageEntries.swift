@@ -52,3 +52,7 @@ struct NonMessageEntries {
     return count
   }
 }
+
+extension NonMessageEntries: StateTable {
+  var memory: Int { MemoryLayout<Run>.stride * runs.count }
+}

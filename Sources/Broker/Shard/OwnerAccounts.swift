@@ -68,3 +68,8 @@ struct OwnerAccounts {
     return number
   }
 }
+
+extension OwnerAccounts: StateTable {
+  /// Without `total`, which other tables take.
+  var memory: Int { 160 * numbers.count + MemoryLayout<Deposit>.stride * deposits.count }
+}

@@ -84,13 +84,16 @@ public struct PublishGate {
     if case .refused(let refusal) = share, !isRenewal(record), !releases(record, over: &state) {
       return .shareOfLogUsed(refusal)
     }
+    let accountMemory = account.map { memoryIfNew($0.name, for: record, over: &state) } ?? 0
     let topic = record.topic
     let hasChange = TopicChange.isIn(record)
     var growth = PendingValues.Growth()
     if hasChange {
       // A change cannot be taken back, so its memory is checked first.
       let head = newest(topic, over: &state)
-      guard let needed = growthIfRoom(for: record, isNewTopic: head == .zero, isFromServer: isFromServer, over: &state)
+      guard
+        let needed = growthIfRoom(
+          for: record, isNewTopic: head == .zero, plus: accountMemory, isFromServer: isFromServer, over: &state)
       else { return .memoryFull }
       growth = needed
       if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) {
@@ -115,9 +118,10 @@ public struct PublishGate {
       if isNew { newer.heads.remove(topic) }
       return .headMoved(previous)
     }
-    if !hasChange, previous == .zero || record.flags.contains(.retain) {
+    if !hasChange, previous == .zero || record.flags.contains(.retain) || accountMemory > 0 {
       guard
-        let needed = growthIfRoom(for: record, isNewTopic: previous == .zero, isFromServer: isFromServer, over: &state)
+        let needed = growthIfRoom(
+          for: record, isNewTopic: previous == .zero, plus: accountMemory, isFromServer: isFromServer, over: &state)
       else {
         if isNew { newer.heads.remove(topic) }
         return .memoryFull
@@ -184,12 +188,13 @@ public struct PublishGate {
 
   /// The memory that the record adds, or nil if there is no room for it.
   @inline(never) private mutating func growthIfRoom(
-    for record: RecordView, isNewTopic: Bool, isFromServer: Bool, over state: inout ShardState
+    for record: RecordView, isNewTopic: Bool, plus accountMemory: Int, isFromServer: Bool, over state: inout ShardState
   ) -> PendingValues.Growth? {
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
       growth = currentValue(record.topic, over: &state).growth(to: PendingValues.Value(record))
     }
+    growth.add(accountMemory)
     if isNewTopic, !isAnnounced(record, over: &state) { growth.add(TopicHeads.memory(ofTopic: record.topic)) }
     if MessageRemoval(in: record) != nil { growth.add(ShardState.removalBytes) }
     let standing = isFromServer ? .server : Owner.standing(of: record.owner)
@@ -227,6 +232,19 @@ public struct PublishGate {
     return rule.bytesPerOwner.map { (OwnedBytes.account(of: record.owner, under: rule), $0) }
   }
 
+  /// The memory that counting the first message of an owner takes. Closing, deleting and clearing are never refused for it.
+  @inline(never) private mutating func memoryIfNew(
+    _ account: Bytes, for record: RecordView, over state: inout ShardState
+  ) -> Int {
+    guard record.flags.isDisjoint(with: [.noMessage, .clear]) else { return 0 }
+    let topic = record.topic
+    return account.withUnsafeBytes { name in
+      let isKnown =
+        older.bytesByOwner[name] != nil || newer.bytesByOwner[name] != nil || state.ownedBytes(of: name, on: topic) > 0
+      return isKnown ? 0 : OwnedBytes.memory(ofAccount: name)
+    }
+  }
+
   /// Whether the record must be refused because its owner has reached its limit of bytes in the log.
   ///
   /// The size of the record does not matter. Otherwise a large message could be refused, and a smaller one after it be
@@ -237,7 +255,7 @@ public struct PublishGate {
     -> Bool
   {
     let used = account.withUnsafeBytes { name in
-      (older.bytesByOwner[name] ?? 0) + (newer.bytesByOwner[name] ?? 0) + (state.topics.ownedBytes.totals[name] ?? 0)
+      (older.bytesByOwner[name] ?? 0) + (newer.bytesByOwner[name] ?? 0) + state.ownedBytes(of: name, on: record.topic)
     }
     return used >= limit && !releases(record, over: &state)
   }

@@ -76,3 +76,7 @@ public struct RecentDeletions {
     return knownAfter <= start ? found : nil
   }
 }
+
+extension RecentDeletions: StateTable {
+  var memory: Int { 256 * all.count }
+}

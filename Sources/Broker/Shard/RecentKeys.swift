@@ -6,7 +6,7 @@ internal import ShardAPI
 ///
 /// A publish is not refused for its key. An owner that has used its share loses its own oldest keys instead. Only if
 /// the table is full nevertheless, the oldest of all keys is removed.
-struct RecentKeys {
+struct RecentKeys: StateTable {
   typealias Use = IdempotencyKeys.Use
 
   /// After a pause of ten minutes, all keys have expired at once. Each record removes only this many of them.

@@ -85,3 +85,7 @@ public struct RecordVisibility {
     removals.removeFirst(removals.lowerBound { $0.offset < first })
   }
 }
+
+extension RecordVisibility: StateTable {
+  var memory: Int { 96 * starts.count + MemoryLayout<MessageRemoval>.stride * removals.count + deletedTopics.memory }
+}

@@ -221,3 +221,7 @@ struct RetryKeys {
     if let newest { body(newest.run, newest.edge) }
   }
 }
+
+extension RetryKeys: StateTable {
+  var memory: Int { 64 * runCount }
+}

@@ -45,6 +45,7 @@ extension ShardState {
       visibility.forgetMessages(before: first)
       expiry.needsSweep = false
     }
+    removeExpiredSums()
     forgetting = advance(forgetting ?? Sweep(part: .keys, offset: first), at: time)
     if forgetting == nil { expiry.endChange() }
   }

@@ -10,15 +10,17 @@ extension ShardState {
   /// About the size of a snapshot, without features.
   public var estimatedSnapshotBytes: Int {
     topics.retainedBytes + topics.nameBytes + 43 * topics.count + 64 * (keys.publisherCount + keys.edges.runCount)
+      + topics.ownedBytes.memory / 3
   }
 
   /// About the memory of the whole state.
   public var estimatedBytes: Int {
-    tables.all.reduce(topicMemory + 64 * keys.edges.runCount) { $0 + $1.memory } + keys.publishers.memory
+    let ofTopics = topics.memory + visibility.memory + leases.memory + forgottenTopics.memory + recentDeletions.memory
+    return ofTopics + expiry.memory + keys.memory + tables.memory + nonMessages.memory + gapMarks.memory
   }
 
   /// What counts for `ShardMemory.topics`.
-  public var topicMemory: Int { topics.accounts.total }
+  public var topicMemory: Int { topics.accounts.total + topics.ownedBytes.sumMemory }
 
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool {

@@ -111,6 +111,7 @@ public struct ShardState {
     guard expiry.rules.all[rule].bytesPerOwner != nil else { return }
     topics.ownedBytes.add(
       record, bytes: record.length + Int(clamping: parts?.bytes ?? 0), under: expiry.rules.all[rule],
+      expired: expired(underRule: rule), room: memory.limit(.rows).bytes,
       topicExists: !record.isSilent || topics.newest(record.topic) > .zero)
   }
 

@@ -14,6 +14,7 @@ public struct SnapshotEncoder {
     case removals(Int)
     case leases(Int)
     case deposits(Int)
+    case ownedSums(Int)
     case keys(Int?)
     case features(table: Int, item: Int)
     case done
@@ -112,11 +113,18 @@ public struct SnapshotEncoder {
         section = .leases(index + 1)
       case .deposits(let index):
         guard index < state.topics.accounts.deposits.count else {
-          section = .keys(nil)
+          section = .ownedSums(0)
           continue
         }
         write(state.topics.accounts.deposits[index], into: &buffer)
         section = .deposits(index + 1)
+      case .ownedSums(let index):
+        guard index < state.topics.ownedBytes.sums.count else {
+          section = .keys(nil)
+          continue
+        }
+        writeOwnedSums(index, into: &buffer)
+        section = .ownedSums(index + 1)
       case .keys(let position):
         let next = state.keys.publishers.visitNext(from: position) { name, use in
           SnapshotEncoder.writeItem(.key, into: &buffer) { buffer in
@@ -252,6 +260,16 @@ public struct SnapshotEncoder {
         run.owner.withUnsafeBytes { buffer.append(field: $0) }
         buffer.append(littleEndian: run.last.value)
         buffer.append(littleEndian: UInt64(run.bytes))
+      }
+    }
+  }
+
+  private func writeOwnedSums(_ index: Int, into buffer: inout ByteBuffer) {
+    SnapshotEncoder.writeItem(.ownedSums, into: &buffer) { buffer in
+      state.topics.ownedBytes.sums.withKey(at: index) { buffer.append(field: $0) }
+      for sum in state.topics.ownedBytes.sums[at: index] {
+        buffer.append(littleEndian: sum.last.value)
+        buffer.append(littleEndian: UInt64(sum.bytes))
       }
     }
   }

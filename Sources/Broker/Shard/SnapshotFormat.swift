@@ -12,6 +12,7 @@ internal import Core
 /// topic        name, creator, u64 newest, u64 floor, u32 count, u64 bytes, i64 time, the record of the current value if any
 /// closed       the name of a closed topic; after the topic
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
+/// ownedSums    owner, then u64 last offset and u64 bytes of each of its sums in `OwnedBytes`
 /// start        topic, u64 offset after which its messages begin
 /// lease        topic, u32 milliseconds, i64 renewed, the payer if any
 /// deposit      owner, u32 bytes, u64 offset; oldest first
@@ -61,5 +62,6 @@ enum SnapshotFormat {
     case incomplete = 24
     case ended = 128
     case gapMarks = 129
+    case ownedSums = 130
   }
 }

@@ -395,3 +395,8 @@ extension Bytes {
   /// The record in these bytes. Valid only as long as the bytes exist.
   var recordView: RecordView { RecordView(trusting: readPointer) }
 }
+
+extension TopicHeads: StateTable {
+  /// The owners are charged for the topics and the current values.
+  var memory: Int { accounts.total + accounts.memory + ownedBytes.memory }
+}

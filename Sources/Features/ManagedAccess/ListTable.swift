@@ -31,6 +31,8 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
 
   public init() {}
 
+  public var memory: Int { 256 * (rows.count + recent.count) }
+
   public mutating func apply(_ command: Row.Change, at offset: Offset, time: WallTime) -> Result<
     ListAnswer<Row>, ShardError
   > {

@@ -223,6 +223,7 @@ import Testing
       state.visibility.raiseStart(of: topic, to: Offset(5))
       state.restore(lease, of: topic)
     }
+    owner.withUnsafeBytes { _ = state.topics.ownedBytes.restore([.init(last: Offset(10), bytes: 47)], of: $0) }
     owner.withUnsafeBytes { state.topics.accounts.deposit(45, of: $0, at: Offset(46)) }
   }
 }

@@ -71,6 +71,8 @@ private struct CounterTable: FeatureTable {
 
   private var count = Count(value: 0)
 
+  var memory: Int { 0 }
+
   mutating func apply(_ command: Count, at offset: Offset, time: WallTime) -> Result<Count, ShardError> {
     count.value += command.value
     return .success(count)

@@ -82,6 +82,8 @@ public struct RosterTable: FeatureTable {
 
   public init() {}
 
+  public var memory: Int { 256 * (rows.all.count + lastRound.count) }
+
   public mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
     lastRound = []
     for wanted in command.rows {

@@ -34,6 +34,8 @@ struct CounterTable: FeatureTable {
 
   private(set) var values: [Bytes: UInt64] = [:]
 
+  var memory: Int { 128 * values.count }
+
   mutating func apply(_ command: Increment, at offset: Offset, time: WallTime) -> Result<Counter, ShardError> {
     guard values[command.name] != nil || values.count < Self.maximumCount else { return .failure(.quotaExceeded) }
     let value = values[command.name, default: 0] &+ 1

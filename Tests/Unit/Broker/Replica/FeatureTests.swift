@@ -109,6 +109,8 @@ private struct GrownTable: FeatureTable {
   static let feature = Increment.feature
   static let next = FormatLevel(FormatLevel.newest.number + 1, since: "99.0.0")
 
+  var memory: Int { 0 }
+
   static func level(of command: Increment) -> FormatLevel { command.name == Bytes("new") ? next : .first }
 
   func apply(_ command: Increment, at offset: Offset, time: WallTime) -> Result<Counter, ShardError> {
