@@ -266,11 +266,28 @@ final class NodeBootstrap {
     do throws(UsageError) { try Setting.checkLevels(from: old, to: settings.settings) } catch {
       throw NodeStartError(event: "settings", message: "Nothing was changed: \(error).", isConfiguration: true)
     }
-    guard settings != stored else { return }
+    let isRestored = stored != nil && state.optionDigests.isEmpty
+    if isRestored { try requireRetention(ofBackup: old) }
+    guard settings != stored || isRestored else { return }
     for rule in stored?.settings.rules ?? [] where !settings.settings.rules.map(\.filter).contains(rule.filter) {
       log.warning("settings", "--topic-retention has removed the rule for \(rule.filter), so other limits apply there.")
     }
     try changeState(settings.store)
+  }
+
+  /// The old cluster may have ignored these options for years, while `tidings settings` has raised its retention.
+  private func requireRetention(ofBackup backup: ClusterSettings) throws(NodeStartError) {
+    guard settings.settings.mayKeepLess(than: backup) else { return }
+    let differing = [Setting.retention, .topicRetention].filter { $0.differs(backup, settings.settings) }
+    func options(_ values: ClusterSettings) -> String {
+      differing.map { "--\($0.rawValue) '\($0.text(in: values))'" }.joined(separator: " ")
+    }
+    throw NodeStartError(
+      event: "settings",
+      message:
+        "This data directory was restored with \(options(backup)), but the node was started with"
+        + " \(options(settings.settings)), which can delete messages. Nothing was changed. Start it with the restored"
+        + " values. Then 'tidings settings' can change them, and says first what that deletes.", isConfiguration: true)
   }
 
   /// A node that has lost its rules would delete the messages that they have kept.

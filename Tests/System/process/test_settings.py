@@ -5,13 +5,14 @@ import contextlib
 import json
 import os
 import pathlib
+import re
 import secrets
 import subprocess
 import threading
 
 import pytest
 
-from harness.cluster import Cluster, replica_counts
+from harness.cluster import Cluster, replica_counts, run_to_exit
 from harness.mqtt import wire
 from harness.node import BINARY, ROOT, Node, free_port, until
 from harness.resp import RedisConnection
@@ -547,3 +548,24 @@ def test_a_restore_keeps_the_settings(tmp_path, is_broker):
         with Node("--replace-after", "2h", *cluster_options(), data=str(tmp_path / f"from-{source}")) as node:
             assert settings(node) == expected | {"replace-after": "2h"}, source
             assert [len(event["data"]) for event in read(node, "chat/1")] == [5000]
+
+
+@pytest.mark.parametrize(
+    ("name", "first", "raised"), [("retention", "1h", "365d"), ("topic-retention", "a=1h", "a=365d")]
+)
+def test_outdated_options_do_not_delete_a_restored_history(tmp_path, name, first, raised):
+    with Node(f"--{name}", first) as node:
+        apply(node, {name: raised})
+        expected = settings(node)
+        succeed("backup", tmp_path / "backup", "--url", node.url)
+    succeed("restore", "--data", tmp_path / "data", tmp_path / "backup")
+    node = Node(*node.options, data=str(tmp_path / "data"))
+    code, error = run_to_exit(node.command(), 30)
+    restored, given = re.findall(rf"--{name} '(.*?)'", error)
+    assert (code, restored) == (2, expected[name]) and given.startswith(first)
+    node.options = ()
+    with node:
+        assert settings(node) == expected
+        # From now on, an option is a change.
+        restart(node, f"--{name}", first)
+        assert settings(node)[name] == given

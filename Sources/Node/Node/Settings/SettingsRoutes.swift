@@ -108,13 +108,6 @@ private final class SettingsChange {
   }
 
   /// A higher retention needs no answer from the other shards, so it can be set while they are down.
-  private var mayDelete: Bool {
-    func rules(_ settings: ClusterSettings) -> RetentionRules {
-      RetentionRules(settings, for: ShardID(0), in: ShardMap(1))
-    }
-    return rules(new).mayKeepLess(than: rules(old))
-  }
-
   private func disksThatAreTooSmall(_ status: StatusPage) -> [String] {
     let total = RetentionRules(new, for: ShardID(0), in: ShardMap(1)).totalBytes
     guard total < .max else { return [] }
@@ -165,9 +158,8 @@ private final class SettingsChange {
   }
 
   private func countDeletions() throws(Problem) {
-    try transaction.countDeletions(by: new, in: mayDelete ? transaction.map.all : []) { [self] () throws(Problem) in
-      try store()
-    }
+    let shards = new.mayKeepLess(than: old) ? transaction.map.all : []
+    try transaction.countDeletions(by: new, in: shards) { [self] () throws(Problem) in try store() }
   }
 
   private func store() throws(Problem) {

@@ -1,6 +1,7 @@
 internal import Configuration
 internal import Core
 internal import Disks
+internal import Shard
 
 /// A broker's copy of the settings in its data directory, so that it has them before any shard has a leader.
 struct StoredSettings: Equatable {
@@ -50,6 +51,15 @@ struct StoredSettings: Equatable {
     guard setting == .retention else { return setting == .topicRetention }
     let (forever, new, old) = (ClusterSettings.Limits.forever, new.retention, old.retention)
     return (new.age ?? forever) < (old.age ?? forever) || (new.bytes ?? .max) < (old.bytes ?? .max)
+  }
+}
+
+extension ClusterSettings {
+  func mayKeepLess(than other: ClusterSettings) -> Bool {
+    func rules(_ settings: ClusterSettings) -> RetentionRules {
+      RetentionRules(settings, for: ShardID(0), in: ShardMap(1))
+    }
+    return rules(self).mayKeepLess(than: rules(other))
   }
 }
 
