@@ -106,4 +106,24 @@ struct SharedReadsTests {
     harness.settle()
     #expect(numbers(other).sorted() == Array(0..<20))
   }
+
+  @Test("A page that was on its way during a removal is not given to readers that come after it")
+  func overtakenPage() {
+    var reads = SharedReads(ReadingLimits())
+    let key = SharedReads.Key(shard: ShardID(0), after: .zero, filters: [])
+    let page = ReadReply.Page(pieces: [], upTo: Offset(1), committed: Offset(1))
+    func mustRead(_ number: UInt32) -> Bool {
+      if case .mustRead = reads.lookUp(to: key, Ticket(.feed, number), at: .zero) { true } else { false }
+    }
+    func reply(to number: UInt32) -> [UInt32] {
+      let reply = ReadReply(shard: key.shard, ticket: Ticket(.feed, number), result: .success(page))
+      return reads.handleReply(reply, at: .zero).map(\.number)
+    }
+    #expect([1, 2].map(mustRead) == [true, false])
+    reads.removePages()
+    #expect(mustRead(3))
+    #expect(reply(to: 1) == [2])
+    #expect(!mustRead(4))
+    #expect(reply(to: 3) == [4])
+  }
 }

@@ -23,8 +23,10 @@ struct SharedReads {
   }
 
   private let limits: ReadingLimits
-  private var keys: [Ticket: Key] = [:]
-  private var waiting: [Key: [Ticket]] = [:]
+  /// The pending reads, and the readers that have joined each.
+  private var reads: [Ticket: (key: Key, joined: [Ticket])] = [:]
+  /// Those of them that further readers may join, and whose pages may be cached.
+  private var shared: [Key: Ticket] = [:]
   private var pages: [Key: CachedPage] = [:]
   private(set) var byteCount = 0
 
@@ -42,27 +44,28 @@ struct SharedReads {
     if let kept = pages[key], now - kept.since < Self.lifetime { return .page(kept.page) }
     // An expired page would keep its successor out of the cache.
     if let expired = pages.removeValue(forKey: key) { byteCount -= expired.page.byteCount }
-    if waiting[key] != nil {
-      waiting[key]?.append(ticket)
+    if let first = shared[key] {
+      reads[first]?.joined.append(ticket)
       return .pending
     }
-    waiting[key] = []
-    keys[ticket] = key
+    shared[key] = ticket
+    reads[ticket] = (key, [])
     return .mustRead
   }
 
-  func tickets(waitingFor ticket: Ticket) -> [Ticket] { keys[ticket].flatMap { waiting[$0] } ?? [] }
+  func tickets(waitingFor ticket: Ticket) -> [Ticket] { reads[ticket]?.joined ?? [] }
 
   /// The read gets no reply, so the next reader must send its own.
   mutating func forget(_ ticket: Ticket) {
-    if let key = keys.removeValue(forKey: ticket) { waiting[key] = nil }
+    if let key = reads.removeValue(forKey: ticket)?.key, shared[key] == ticket { shared[key] = nil }
   }
 
   /// Caches the page of a reply, and returns the tickets that waited for the same reply.
   mutating func handleReply(_ reply: ReadReply, at now: Instant) -> [Ticket] {
-    guard let key = keys.removeValue(forKey: reply.ticket) else { return [] }
-    if case .success(let page) = reply.result { cache(page, key, now) }
-    return waiting.removeValue(forKey: key) ?? []
+    guard let (key, joined) = reads[reply.ticket] else { return [] }
+    if shared[key] == reply.ticket, case .success(let page) = reply.result { cache(page, key, now) }
+    forget(reply.ticket)
+    return joined
   }
 
   private mutating func cache(_ page: ReadReply.Page, _ key: Key, _ now: Instant) {
@@ -76,8 +79,10 @@ struct SharedReads {
     pages[key] = CachedPage(page: page, since: now)
   }
 
-  /// Removes all pages, because messages were deleted.
+  /// Removes all pages, because messages were deleted. A push can overtake a page, so those on their way can have the
+  /// messages too, and are only for the readers that have asked before.
   mutating func removePages() {
+    shared.removeAll()
     pages.removeAll()
     byteCount = 0
   }
