@@ -489,6 +489,8 @@ struct NodeSizes {
   var callsPerRead = 1024
   var least = LeastLimits.none
 
+  var hasFewCallsPerRead: Bool { callsPerRead < NodeSizes().callsPerRead || least.contains("callsPerRead") }
+
   /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of
   /// syncs. No real broker does that.
   mutating func makeRoomForSlowDisks() {

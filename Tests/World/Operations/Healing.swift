@@ -85,6 +85,10 @@ extension SimulatedCluster {
     report.mqttDeliveries + report.redisDeliveries + report.webhookDeliveries + ledger.checkedDeliveries
   }
 
+  /// If hashes collide too, a page with few calls passes only as many messages of other topics. A search then takes
+  /// minutes, and delivers nothing on its way.
+  private var stepsOfSlowSearches: Int { plan.sizes.hasFewCallsPerRead ? database?.unfinishedPolls ?? 0 : 0 }
+
   func recover(_ occasion: String) throws {
     var deadline = now + recoveryTimeout
     while let problem = recoveryProblem() {
@@ -93,11 +97,11 @@ extension SimulatedCluster {
         throw CheckError(
           "the cluster did not recover within \(recoveryTimeout.milliseconds / 1000) s \(occasion): \(problem)")
       }
-      let given = deliveries
+      let given = deliveries + stepsOfSlowSearches
       try wait(.milliseconds(200))
       // A subscriber that was disconnected for long receives many small pages. While messages are delivered, there is
       // more time.
-      if deliveries > given { deadline = max(deadline, now + .seconds(30)) }
+      if deliveries + stepsOfSlowSearches > given { deadline = max(deadline, now + .seconds(30)) }
     }
   }
 
