@@ -42,7 +42,9 @@ final class WebSocketEventEncoder: EventEncoder {
         content.append(UInt8(ascii: "\n"))
         content.append(record.payload)
       }
-      guard let deflater else { return content.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, into: &buffer) } }
+      guard let deflater, content.count <= Deflater.largestMessage else {
+        return content.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, into: &buffer) }
+      }
       compressed.removeAll()
       content.withUnsafeBytes { deflater.compress($0, into: &compressed) }
       compressed.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, isCompressed: true, into: &buffer) }

@@ -101,7 +101,7 @@ extension WebSocketSession: ClientProtocol {
   }
 
   private func echo(_ message: WebSocketMessage, _ client: Client) {
-    if isCompressed {
+    if isCompressed, message.bytes.count <= Deflater.largestMessage {
       edge.scratch.removeAll()
       service.echoDeflater.compress(message.bytes, into: &edge.scratch)
       edge.scratch.withUnsafeBytes {

@@ -251,6 +251,18 @@ class Compression(Echo):
                             self.assertTrue(socket.message() == (TEXT, each))
                     self.assertLess(time.monotonic() - began, 5)
 
+    def test_large_events(self):
+        """An event above 256 KiB is sent uncompressed, also if only its escapes make it so large"""
+        with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
+            socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["large"]}'))
+            while b'"subscribed"' not in socket.message()[1]:
+                pass
+            for data, bits in (("x" * 250_000, COMPRESSED), ("\x01" * 50_000, 0)):
+                socket.send(frame(TEXT, json.dumps({"op": "publish", "topic": "large", "data": data}).encode()))
+                while len((received := socket.raw_frame())[3]) < 500:
+                    pass
+                self.assertEqual(received[2], bits)
+
     def test_big(self):
         """Compressed messages of several megabytes are returned unchanged"""
         for size in (1 << 20, 8 << 20, 16 << 20):

@@ -15,6 +15,8 @@ public final class Deflater {
   public static let windowBitsAllowed = 9...15
   /// A fast level, because compression runs on the reactor's thread and delays all of its connections.
   public static let defaultLevel = 3
+  /// Send a larger message uncompressed. This size takes about 10 ms, and a message of 1 MiB can have 6 MiB as JSON.
+  public static let largestMessage = 256 << 10
 
   public init(windowBits: Int = 15, level: Int = Deflater.defaultLevel) {
     precondition(Deflater.windowBitsAllowed.contains(windowBits), "zlib supports windows of 9 to 15 bits")

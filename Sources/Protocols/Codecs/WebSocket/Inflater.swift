@@ -10,11 +10,17 @@ public final class Inflater {
   // On the heap, because zlib stores the address.
   private let stream: UnsafeMutablePointer<z_stream>
   private var output = ByteBuffer()
+  /// The blocks of the current message so far.
+  private var blockCount = 0
 
   /// How many bytes are decompressed before the text and the limit are checked again.
   private static let chunkSize = 16 << 10
   /// If a message needed more memory than this, the memory is released when the next message arrives.
   private static let retainedCapacity = 1 << 20
+  /// A block can be two bytes, and cost microseconds for its tables or its dictionary. So a message may have only some
+  /// blocks for the flushes of its fragments, and as many as zlib makes when it has the least memory.
+  private static let spareBlocks = 1024
+  private static let bytesPerBlock = 128
 
   public init() {
     stream = .allocate(capacity: 1)
@@ -42,6 +48,7 @@ public final class Inflater {
     _ message: UnsafeRawBufferPointer, limit: Int, isText: Bool
   ) throws(WebSocketError) -> UnsafeRawBufferPointer {
     inflateReset(stream)
+    blockCount = 0
     // Strictly, an empty message is the byte 00. Some encoders send no byte at all, which means the same.
     guard !message.isEmpty else { return message }
     output.removeAll(keepingCapacity: output.capacity <= Inflater.retainedCapacity)
@@ -62,6 +69,8 @@ public final class Inflater {
 
   /// The bit in `data_type` with which zlib reports that the output ends at the end of a block.
   private static let betweenBlocks: Int32 = 128
+  /// The bit that says that this block is marked as final.
+  private static let finalBlock: Int32 = 64
 
   private func inflateChunks(
     _ bytes: UnsafeRawBufferPointer, _ limit: Int, _ isText: Bool, _ text: inout UTF8Validator, _ hasEnded: inout Bool
@@ -76,14 +85,23 @@ public final class Inflater {
       let chunk = output.reserve(capacity)
       stream.pointee.next_out = chunk.assumingMemoryBound(to: UInt8.self)
       stream.pointee.avail_out = UInt32(capacity)
-      let result = CZlib.inflate(stream, Z_SYNC_FLUSH)
+      let result = CZlib.inflate(stream, Z_BLOCK)
       let produced = capacity - Int(stream.pointee.avail_out)
       output.advance(produced)
       hasEnded = result == Z_STREAM_END
       guard result == Z_OK || result == Z_STREAM_END || result == Z_BUF_ERROR else { throw .compressionInvalid }
       if isText, !text.consume(UnsafeRawBufferPointer(start: chunk, count: produced)) { throw .textNotUTF8 }
       guard output.count <= limit else { throw .messageTooBig }
-      if hasEnded ? stream.pointee.avail_in == 0 : stream.pointee.avail_out > 0 { return }
+      let isBetweenBlocks = stream.pointee.data_type & Inflater.betweenBlocks != 0
+      if isBetweenBlocks { blockCount += 1 }
+      guard blockCount <= Inflater.spareBlocks + output.count / Inflater.bytesPerBlock else {
+        throw .compressionInvalid
+      }
+      // After a final block, zlib reports the end in a call of its own.
+      let hasMore =
+        isBetweenBlocks
+        ? stream.pointee.data_type & Inflater.finalBlock != 0 : !hasEnded && stream.pointee.avail_out == 0
+      if stream.pointee.avail_in == 0, !hasMore { return }
     }
   }
 

@@ -134,6 +134,15 @@ import WebSocket
     #expect(other.heldBytes <= 64 << 10)
   }
 
+  @Test(
+    "A message of very many empty blocks fails, because each block costs time",
+    arguments: [[0x03, 0x00], [0x00, 0x00, 0x00, 0xff, 0xff]] as [[UInt8]])
+  func emptyBlocks(block: [UInt8]) {
+    func wire(_ count: Int) -> [UInt8] { Array(repeatElement(block, count: count).joined()) + [0x00] }
+    #expect(receive(message(.binary, wire(1000)), .compressing) == [.binary([])])
+    #expect(receive(message(.binary, wire(2000)), .compressing) == [.failed(.compressionInvalid)])
+  }
+
   @Test("Several connections can share one inflater while their messages arrive interleaved")
   func sharedInflater() {
     let inflater = Inflater()
