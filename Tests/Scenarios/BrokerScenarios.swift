@@ -1,12 +1,11 @@
 import Core
-import Disks
-import Disks
 import Hosting
 import Journal
 import Raft
 import Replica
 import Testing
 
+@testable import Disks
 @testable import World
 
 @Suite("Brokers that come and go")
@@ -17,10 +16,20 @@ struct BrokerScenarios {
     let journal = JournalDisk(
       directory: try DirectoryHandle(path: "/", in: SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles())))
     try journal.perform(.replace(.index(Offset(1)), header: Bytes("entries"), body: Bytes()))
+    try journal.directory.entries.sync()
     try journal.perform(.delete(.index(Offset(1))))
     var random = SeededGenerator(seed: seed)
     disk.restart(afterPowerLoss: true, &random)
     #expect(disk.root.files.isEmpty)
+  }
+
+  @Test("Saving the index of a segment takes no sync, because all commits would wait for it")
+  func savedIndex() throws {
+    let disk = SimulatedDisk(capacity: 1 << 20)
+    let journal = JournalDisk(
+      directory: try DirectoryHandle(path: "/", in: SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles())))
+    try journal.perform(.replace(.index(Offset(1)), header: Bytes("entries"), body: Bytes()))
+    #expect(disk.root.files.count == 1 && disk.syncCount == 0)
   }
 
   @Test("A new broker that is restarted while it copies never leads alone", arguments: [0, 20])

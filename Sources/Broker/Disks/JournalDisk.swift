@@ -66,7 +66,7 @@ public final class JournalDisk: Disk {
       try directory.entries.remove(name.text)
       // Otherwise a power cut could bring back an index or a segment with entries that were truncated.
       if !name.isDisposable { try directory.entries.sync() }
-    case .replace(_, let header, let body) where name.isDisposable:
+    case .replace(_, let header, let body) where !name.isReplacedDurably:
       try directory.replaceWithoutSync(name, with: [header, body])
     case .replace(_, let header, let body):
       closeFile(name)

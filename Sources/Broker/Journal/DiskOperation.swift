@@ -17,7 +17,7 @@ public enum DiskOperation: Hashable, Sendable {
   case truncate(JournalFileName, to: Int)
   /// Deletes the file, durably. It is no error if the file does not exist.
   case delete(JournalFileName)
-  /// Atomically and durably replaces the content of the file with the header and the body.
+  /// Atomically and durably replaces the content of the file with the header and the body, if it `isReplacedDurably`.
   case replace(JournalFileName, header: Bytes, body: Bytes)
 
   public var file: JournalFileName {

@@ -27,6 +27,10 @@ public enum JournalFileName: Hashable, Sendable {
   /// no commit waits for a sync of it.
   public var isDisposable: Bool { if case .topics = self { true } else { false } }
 
+  /// Whether a new version of the file is synced. An index is not: `open` reads its segment instead if a power cut has
+  /// left it missing, older or torn. But its deletion is durable, because it must not outlive its entries.
+  public var isReplacedDurably: Bool { if case .index = self { false } else { !isDisposable } }
+
   static let digits = 20
   /// An offset that no log reaches.
   static let largestOffset: UInt64 = 1 << 62

@@ -79,7 +79,7 @@ struct SimulatedDisk: Disk {
     case .replace(_, let header, let body):
       try checkSpace(header.count + body.count - (files[name]?.bytes.count ?? 0), name)
       let bytes = header.array + body.array
-      files[name] = File(bytes: bytes, durable: bytes)
+      files[name] = File(bytes: bytes, durable: name.isReplacedDurably ? bytes : [])
     }
   }
 
