@@ -24,8 +24,8 @@ extension BrokerReactor {
     store.folders.perform { [postToSelf, postToSlot, store, settings, seed, id = parent.id, files = parent.directory] in
       guard !store.isStopping else { return }
       do throws(BrokerError) {
-        if try store.createFiles(for: birth, from: files) {
-          let created = try store.addReplica(of: birth.child, settings, seed: seed, at: now)
+        if let newborn = try store.createFiles(for: birth, from: files) {
+          let created = try store.addReplica(of: birth.child, settings, seed: seed, newborn: newborn, at: now)
           // Until the child's loop has it, a shard that was split from the child would not wait for its own birth.
           store.share(created.shard.replica.splits.birthProspect, of: created.shard)
           postToSlot(birth.map.slot(of: birth.child), .born(created, campaigns: birth.campaigns))
@@ -84,16 +84,17 @@ extension BrokerStore {
     birthProspects.withLock { [id = shard.id] in $0[id] = prospect }
   }
 
-  /// Returns false if this broker has had the child before.
-  fileprivate func createFiles(for birth: Birth, from parent: DirectoryHandle) throws(BrokerError) -> Bool {
+  /// Returns nil if this broker has had the child before.
+  fileprivate func createFiles(for birth: Birth, from parent: DirectoryHandle) throws(BrokerError) -> NewbornState? {
     do throws(DataDirectoryError) {
       // A second birth would forget votes and entries, and bring back the first members.
-      guard !directory.state.shards.hasEverHeld(birth.child) else { return false }
+      guard !directory.state.shards.hasEverHeld(birth.child) else { return nil }
       try directory.beginCreating(birth.child)
       // That can have found a folder, and set it aside.
-      guard !directory.state.shards.hasEverHeld(birth.child) else { return false }
-      try directory.create(birth.child, from: birth.log, of: parent, state: birth.makeSnapshot(), term: birth.term)
-      return true
+      guard !directory.state.shards.hasEverHeld(birth.child) else { return nil }
+      let newborn = birth.makeState()
+      try directory.create(birth.child, from: birth.log, of: parent, state: newborn.encoded(), term: birth.term)
+      return newborn
     } catch { throw .directory(error) }
   }
 

@@ -108,11 +108,14 @@ extension BrokerReactor {
 
 extension BrokerStore {
   /// Opens a replica that is new here, and adds it to the held shards. Call this on the thread for folders.
-  func addReplica(of id: ShardID, _ settings: BrokerSettings, seed: UInt64, at now: Instant) throws(BrokerError)
+  func addReplica(
+    of id: ShardID, _ settings: BrokerSettings, seed: UInt64, newborn: NewbornState? = nil, at now: Instant
+  ) throws(BrokerError)
     -> CreatedReplica
   {
     var output = ReplicaOutput()
-    let shard = try HostedShard(opening: id, .newHere, in: self, settings, seed: seed, at: now, into: &output)
+    let shard = try HostedShard(
+      opening: id, .newHere, in: self, settings, seed: seed, newborn: newborn, at: now, into: &output)
     do throws(DataDirectoryError) { try directory.hold(id, of: settings.shardMap) } catch { throw .directory(error) }
     return CreatedReplica(shard: shard, output: output)
   }

@@ -48,7 +48,7 @@ final class HostedShard {
   /// Opens the replica's files, and waits for the disk.
   convenience init(
     opening id: ShardID, _ opening: Opening, in store: BrokerStore, _ settings: BrokerSettings, seed: UInt64,
-    at now: Instant, into output: inout ReplicaOutput
+    newborn: NewbornState? = nil, at now: Instant, into output: inout ReplicaOutput
   ) throws(BrokerError) {
     let directory: DirectoryHandle
     do throws(DataDirectoryError) {
@@ -84,7 +84,8 @@ final class HostedShard {
     let replica: ShardReplica
     do throws(ReplicaOpenError) {
       replica = try ReplicaOpener.open(
-        replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), at: now, into: &output)
+        replicaSettings, journal: journal, disk: &disk, seed: seed ^ UInt64(id.value), newborn: newborn, at: now,
+        into: &output)
     } catch { throw .shard(id, error) }
     self.init(id: id, replica: replica, directory: directory)
   }

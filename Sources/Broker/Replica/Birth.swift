@@ -74,8 +74,19 @@ public struct Birth: Sendable {
   public var child: ShardID { unborn.split.child }
   public var term: Term { unborn.term }
 
-  /// The body of the child's first snapshot. This takes time in proportion to the state.
-  public func makeSnapshot() -> Bytes { ReplicaSnapshot.encode(outline, unborn.makeState()) }
+  /// This takes time in proportion to the state.
+  public func makeState() -> NewbornState { NewbornState(ReplicaSnapshot(outline: outline, state: unborn.makeState())) }
+}
+
+/// The content of a child's first snapshot. The child starts with it, so that publishers do not wait until it has
+/// decoded the file.
+public struct NewbornState {
+  let snapshot: ReplicaSnapshot
+
+  fileprivate init(_ snapshot: ReplicaSnapshot) { self.snapshot = snapshot }
+
+  /// The body of the snapshot.
+  public func encoded() -> Bytes { ReplicaSnapshot.encode(snapshot.outline, snapshot.state) }
 }
 
 /// Which children can still be born from a replica.

@@ -26,12 +26,14 @@ public enum ReplicaOpener {
   /// The damaged log of a single replica is opened up to the damage. It can be read and not written. If there are other
   /// replicas, the log is copied from them. If the files of an existing log cannot be read at all, the replica refuses
   /// every request.
+  ///
+  /// `newborn` is the content of the only snapshot, if a birth has just written that.
   public static func open(
     _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64,
-    at now: Instant, into output: inout ReplicaOutput
+    newborn: NewbornState? = nil, at now: Instant, into output: inout ReplicaOutput
   ) throws(ReplicaOpenError) -> ShardReplica {
     do throws(ReplicaOpenError) {
-      return try recover(settings, journal: journal, disk: &disk, seed: seed, at: now, into: &output)
+      return try recover(settings, journal: journal, disk: &disk, seed: seed, newborn, at: now, into: &output)
     } catch {
       guard case .disk(let cause) = error, cause.kind == .failed || cause.kind == .missing else { throw error }
       // If the log is just being created, the node must not start. It would go on as if the log and its first members
@@ -53,14 +55,14 @@ public enum ReplicaOpener {
 
   private static func recover(
     _ settings: ReplicaSettings, journal: JournalSettings, disk: inout some Disk & ~Copyable, seed: UInt64,
-    at now: Instant, into output: inout ReplicaOutput
+    _ newborn: NewbornState?, at now: Instant, into output: inout ReplicaOutput
   ) throws(ReplicaOpenError) -> ShardReplica {
     var opening: OpenedJournal
     do throws(DiskError) {
       opening = try JournalLog.open(disk: &disk, settings: journal)
     } catch { throw .disk(error) }
     let verdict = opening.verdict
-    var history = try LogReplay(settings, opening)
+    var history = try LogReplay(settings, opening, newborn)
     do {
       while let entries = try opening.replay.next(disk: &disk) {
         try entries.forEachPart { try history.replay($0, isSplit: $1) }
@@ -152,7 +154,9 @@ private struct LogReplay {
   private let inherited: Offset
   private var outcomes: [CommandOutcome] = []
 
-  init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal) throws(ReplicaOpenError) {
+  init(_ settings: ReplicaSettings, _ opening: borrowing OpenedJournal, _ newborn: NewbornState?)
+    throws(ReplicaOpenError)
+  {
     state = ShardState(tables: settings.emptyTables)
     node = settings.node
     reportsCommits = settings.reportsCommits
@@ -162,7 +166,8 @@ private struct LogReplay {
     summary = LogSummary(membership: settings.members, time: WallTime(milliseconds: 0))
     defer { summary.provenCommitted = opening.log.provenCommitted }
     guard let snapshot = opening.snapshot else { return }
-    switch ReplicaSnapshot.decode(snapshot.body, tables: settings.emptyTables) {
+    switch newborn.map({ .success($0.snapshot) }) ?? ReplicaSnapshot.decode(snapshot.body, tables: settings.emptyTables)
+    {
     case .success(let known):
       state = known.state
       summary = LogSummary(

@@ -46,7 +46,7 @@ import Testing
       let shared = birth.log.segments + birth.log.indexes
       child.stop(member)
       member.disk.files = parent.members[index].disk.files.filter { shared.contains($0.key) }
-      try birth.log.complete(in: &member.disk, state: birth.makeSnapshot(), term: birth.term)
+      try birth.log.complete(in: &member.disk, state: birth.makeState().encoded(), term: birth.term)
       try child.start(member)
       member.replica!.splits.beginAfterBirth(campaigns: birth.campaigns, at: child.now)
     }
@@ -54,6 +54,22 @@ import Testing
   }
 
   private func hasTopic(_ member: Member) -> Bool { member.replica!.status.topics == 1 }
+
+  @Test("A newborn child starts with the state in memory, and does not decode its snapshot")
+  func notDecoded() throws {
+    let parent = try splitting(1)
+    let birth = try beginBirth(at: parent.members[0], of: parent)
+    var disk = parent.members[0].disk
+    disk.files = disk.files.filter { birth.log.segments.contains($0.key) }
+    try birth.log.complete(in: &disk, state: Bytes("not a state"), term: birth.term)
+    var settings = ReplicaSettings(shard: birth.child, node: parent.members[0].node)
+    (settings.shardMap, settings.features, settings.isClustered) = (birth.map, Harness.features, true)
+    var output = ReplicaOutput()
+    let child = try ReplicaOpener.open(
+      settings, journal: Harness.smallJournal, disk: &disk, seed: 1, newborn: birth.makeState(), at: parent.now,
+      into: &output)
+    #expect(child.status.topics == 1)
+  }
 
   @Test(
     "A child has its topic and a leader long before an election timeout, and completes the split", arguments: [1, 3])
