@@ -12,8 +12,8 @@ internal import ShardAPI
 /// the shards as unproven for which a publish has waited beyond `patience`.
 struct PublishingEvidence {
   private struct Shard {
-    /// When the last confirmed request was made. Its answer can have spent seconds in a link, and proves nothing later.
-    var confirmedAt: Instant?
+    /// When the request after the last confirmed one has run out of patience.
+    var provenUntil = Instant.zero
     var askedAt = Instant.zero
     /// Nil while the router has a request. It answers each one, at the latest when a publish would time out.
     var askAt: Instant? = .zero
@@ -36,7 +36,7 @@ struct PublishingEvidence {
     while shards.count < map.count {
       // Requests wait during a split, so the evidence of the parent holds for the child.
       let parent = map.origin(of: ShardID(shards.count))?.parent
-      shards.append(Shard(confirmedAt: parent.flatMap { shards[$0.index].confirmedAt }))
+      shards.append(Shard(provenUntil: parent.map { shards[$0.index].provenUntil } ?? .zero))
     }
     return shards.indices.compactMap { index in
       guard let due = shards[index].askAt, now >= due else { return nil }
@@ -56,7 +56,10 @@ struct PublishingEvidence {
     guard shards.indices.contains(index) else { return true }
     if case .success = answer.result {
       let askedAt = shards[index].askedAt
-      shards[index] = Shard(confirmedAt: askedAt, askAt: askedAt + interval)
+      // The next request cannot be made before this answer, and needs its whole patience on a slow disk. But an answer
+      // that is late can have spent that time in a link, and proves nothing about the present.
+      let nextAt = now - askedAt < Self.patience ? max(now, askedAt + interval) : askedAt + interval
+      shards[index] = Shard(provenUntil: nextAt + Self.patience, askAt: nextAt)
     } else {
       shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
     }
@@ -71,7 +74,6 @@ struct PublishingEvidence {
   }
 
   func unproven(at now: Instant) -> [ShardID] {
-    shards.indices.filter { index in shards[index].confirmedAt.map { now >= $0 + interval + Self.patience } ?? true }
-      .map { ShardID($0) }
+    shards.indices.filter { now >= shards[$0].provenUntil }.map { ShardID($0) }
   }
 }
