@@ -391,7 +391,7 @@ let testTargets: [Target] =
       "Unit/Node",
       [
         "Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting",
-        "Linux", "Security", "Server", "Replica", "ShardAPI", "FeatureKit",
+        "Linux", "Security", "Server", "Replica", "ShardAPI", "FeatureKit", "Links",
       ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
     tests("Unit/Programs/Bench", ["Bench", "JSON"]),

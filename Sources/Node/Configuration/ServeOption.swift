@@ -6,9 +6,9 @@ public enum ServeOption {
   static let variablePrefix = "TIDINGS_"
 
   /// The allowed range of each value. Limits for memory and time are generous; limits of a format are exact.
-  enum Bounds {
+  package enum Bounds {
     static let shards = 1...Cursor.maximumPositions
-    static let reactors = 1...256
+    package static let reactors = 1...256
     static let brokers = 1...255
     static let connections = 1...10_000_000
     static let memoryBytes = 1 << 20...1 << 50

@@ -167,12 +167,12 @@ final class ClusterService: LinkHost, GossipHost {
     case .heartbeats(let beats): for beat in beats { forward(beat.message, of: beat.shard, from: peer) }
     case .request(let shard, var request):
       guard let port, plan.hasCluster, !peer.dialled, plan.hasShards else { return }
-      guard isValid(shard) else {
-        // The edge has a newer map. Its feed would wait for ever without an answer.
+      guard isValid(shard), let edge = port.remoteEdges.number(of: request.edge, on: peer.connection) else {
+        // The edge has a newer map, or names a loop that cannot exist. Without an answer, it would wait for ever.
         port.links.answer(.reply(edge: request.edge, request.refused(.notLeader(nil), by: shard)), on: peer.connection)
         return
       }
-      request.edge = port.remoteEdges.number(of: request.edge, on: peer.connection)
+      request.edge = edge
       peers.post(.broker(.request(shard, request)), peers.owner(of: shard))
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }

@@ -1,3 +1,4 @@
+internal import Configuration
 internal import Core
 internal import Links
 internal import ShardAPI
@@ -17,7 +18,9 @@ struct RemoteEdges {
   private var numbers: [ConnectionID: [EdgeReactorID: UInt32]] = [:]
   private var nextNumber = EdgeReactorID.firstRemote
 
-  mutating func number(of edge: EdgeReactorID, on connection: ConnectionID) -> EdgeReactorID {
+  /// Nil for a reactor that no node can have. Each number costs the shards a feed, so one node must not get ever more.
+  mutating func number(of edge: EdgeReactorID, on connection: ConnectionID) -> EdgeReactorID? {
+    guard Int(edge.value) < ServeOption.Bounds.reactors.upperBound else { return nil }
     if let known = numbers[connection]?[edge] { return EdgeReactorID(known) }
     defer { nextNumber += 1 }
     addresses[nextNumber] = Address(connection: connection, edge: edge)
