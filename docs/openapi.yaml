@@ -3236,6 +3236,15 @@ components:
             free: {type: integer, description: bytes that messages can use}
             fullIn: {type: integer, description: "seconds until the disk is full; only while it fills"}
             syncMilliseconds: {type: integer, description: "the shortest of the last four syncs; missing in the first seconds"}
+        busiestLoop:
+          type: object
+          description: The event loop that has worked most, in a recent period of ten seconds. Missing in the first one.
+          required: [index, percent, work]
+          additionalProperties: false
+          properties:
+            index: {type: integer}
+            percent: {type: integer, description: how much of the time it has worked}
+            work: {type: string, description: "its largest work, in words that can change"}
         rates: {type: object, required: [published, delivered], additionalProperties: false, properties: {published: {type: number}, delivered: {type: number}}}
         latency: {$ref: "#/components/schemas/Latency"}
     Upgrade:

@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "1 % of the deliveries over {{ $labels.transport }} take longer than 0.5 s: check event loops, disks and slow subscribers"
-          description: If event loops are busy, add edges. If journals wait for disks, use faster disks. If the machines' clocks differ, synchronize them.
+          description: If event loops are busy, `tidings status` says with what, and what helps. If journals wait for disks, use faster disks. If the machines' clocks differ, synchronize them.
 
       - alert: TidingsEventLoopBusy
         expr: rate(tidings_event_loop_busy_seconds_total[5m]) > 0.9

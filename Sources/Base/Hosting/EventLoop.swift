@@ -77,8 +77,11 @@ public final class EventLoop<Application: EventLoopApplication> {
   /// The monotonic time at this moment. Unlike `now`, it advances within a turn.
   public func readClock() -> Instant { machine.monotonicTime() }
 
-  /// Names what the application does from now on, for the report of a long turn.
+  /// Names what the application does from now on, for `workTimes` and the report of a long turn.
   public func beginWork(_ name: StaticString) { turnTimer.begin(name, machine) }
+
+  /// A name can occur several times.
+  public var workTimes: [WorkTime] { turnTimer.totals }
 
   /// How long the turns have taken, in milliseconds.
   public var turnTimes: LatencyHistogram { turnTimer.histogram }

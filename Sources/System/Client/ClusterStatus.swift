@@ -54,6 +54,7 @@ public enum ClusterStatus {
   private static func nodeTable(_ nodes: [JSONValue]) -> TextTable {
     var table = TextTable([
       "node", "role", "state", "http", "up", "connections", "leads", "follows", "disk free", "in", "out",
+      "busiest loop",
     ])
     for node in nodes {
       table.add([
@@ -61,11 +62,13 @@ public enum ClusterStatus {
         ValueText.duration(node["uptime"]?.integer), ValueText.plain(node["connections"]?["total"]),
         ValueText.plain(node["shards"]?["leader"]),
         ValueText.plain(node["shards"]?["follower"]), disk(node["disk"]), clientRate(of: node, "published"),
-        clientRate(of: node, "delivered"),
+        clientRate(of: node, "delivered"), node["busiestLoop"].map(load) ?? "",
       ])
     }
     return table
   }
+
+  private static func load(_ loop: JSONValue) -> String { "at \(text(loop, "percent")) %: \(text(loop, "work"))" }
 
   /// Clients use a broker through the edges. A zero would make the busiest broker look idle.
   private static func clientRate(of node: JSONValue, _ name: String) -> String {

@@ -4,17 +4,41 @@ import Testing
 @testable import Node
 
 @Suite struct LoadWatchTests {
-  @Test("A nearly busy loop names its shard with the most messages, but not if only clients keep it busy")
+  private func load(_ seconds: [LoopWork: Int], leading published: [(ShardID, UInt64)] = []) -> LoopLoad {
+    var watch = LoadWatch(at: .zero)
+    return watch.sample(worked: seconds.mapValues { .seconds($0) }, published: published, at: .zero + LoadWatch.period)
+  }
+
+  @Test("A nearly busy loop names its shard with the most messages in the last period")
   func busy() {
     var watch = LoadWatch(at: .zero)
     var now = Instant.zero
     func sample(worked seconds: Int, _ first: UInt64, _ second: UInt64) -> BusyShard? {
       now = now + LoadWatch.period
-      return watch.sample(busyTime: .seconds(seconds), published: [(ShardID(0), first), (ShardID(3), second)], at: now)
+      let published = [(ShardID(0), first), (ShardID(3), second)]
+      return watch.sample(worked: [.replicas: .seconds(seconds)], published: published, at: now).busyShard
     }
     #expect(sample(worked: 6, 900_000, 0) == nil)
     let notice = sample(worked: 14, 950_000, 300_000)?.notice
     #expect(notice?.hasPrefix("shard 3: its event loop is 80 % busy with 30000 messages a second;") == true)
-    #expect(sample(worked: 24, 951_000, 301_000) == nil)
+  }
+
+  @Test("Copies and reads make a shard busy, however few messages it stores", arguments: [LoopWork.links, .shardJobs])
+  func fewMessages(work: LoopWork) {
+    let notice = load([work: 8], leading: [(ShardID(0), 100)]).busyShard?.notice
+    #expect(notice?.contains("its largest work is \(work);") == true)
+  }
+
+  @Test("A loop that its clients keep busy advises more edges, and no split")
+  func clients() {
+    let load = load([.clientSockets: 2, .delivering: 2, .output: 1, .replicas: 3], leading: [(ShardID(0), 900_000)])
+    #expect(load.busyShard == nil)
+    #expect(load.notice(about: "loop", storesShards: true)?.hasSuffix("more edges would take clients from it") == true)
+  }
+
+  @Test("A broker whose links are busy advises against more edges, and a loop with time left advises nothing")
+  func links() {
+    #expect(load([.links: 7]).notice(about: "loop", storesShards: true)?.contains("edges would add to that") == true)
+    #expect(load([.links: 6]).notice(about: "loop", storesShards: true) == nil)
   }
 }

@@ -22,7 +22,7 @@ extension NodeReactor {
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, readerWait: routing.readerWait(at: loop.now),
-      clusterPort: clusterService?.peers.portReport, busyShard: busyShard,
+      clusterPort: clusterService?.peers.portReport, load: load,
       mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now) + stalled, turnTimes: loop.turnTimes)
   }
 

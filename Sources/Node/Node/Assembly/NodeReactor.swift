@@ -65,7 +65,7 @@ final class NodeReactor: EventLoopApplication {
   var evidence = PublishingEvidence()
   private(set) var threadWatch = ThreadWatch()
   private var loadWatch: LoadWatch
-  private(set) var busyShard: BusyShard?
+  private(set) var load: LoopLoad?
   private var lastSecondAt: Instant
   var statusNotifier: StatusNotifier
   var maintenanceRequests = SafetyCheckQueue<(isWanted: () -> Bool, then: (Result<Bytes, Problem>) -> Void)>()
@@ -147,7 +147,10 @@ final class NodeReactor: EventLoopApplication {
         }
       },
       postToRemoteEdges: { [unowned self] replies in
-        if let port = clusterService?.port { port.answer(replies) } else { outgoing[0].append(.toRemoteEdges(replies)) }
+        guard let port = clusterService?.port else { return outgoing[0].append(.toRemoteEdges(replies)) }
+        begin(.links)
+        port.answer(replies)
+        begin(.shardRequests)
       },
       postToPeer: { [unowned self] node, shard, message in peerOutbox.add(message, of: shard, to: node) },
       postOrder: { [unowned self] node, shard, order in peerOutbox.add(.order(shard, order), to: node) },
@@ -200,17 +203,19 @@ final class NodeReactor: EventLoopApplication {
 
   // MARK: Events
 
+  private func begin(_ work: LoopWork) { loop.beginWork(work.name) }
+
   func ready(_ token: PollToken, _ readiness: Readiness) {
     switch token.kind {
     case EdgeReactor.connectionKind:
-      loop.beginWork("the sockets of clients")
+      begin(.clientSockets)
       clientHost.encryption?.socketReady(token)
       edge.socketReady(of: token.slot, SocketEvents(rawValue: readiness.rawValue))
     case Self.listenerKind:
-      loop.beginWork("accepting clients")
+      begin(.accepting)
       accept(Int(token.slot.index))
     default:
-      loop.beginWork("the links to other nodes")
+      begin(.links)
       clusterService?.port?.ready(token, readiness)
     }
   }
@@ -239,9 +244,9 @@ final class NodeReactor: EventLoopApplication {
     let token = PollToken(rawValue: timer.rawValue)
     switch token.kind {
     case Self.brokerTimer:
-      loop.beginWork("the maintenance of shards")
+      begin(.shardMaintenance)
       broker?.tick(at: loop.now, running: loop.runningTime, wall: loop.wallTime)
-      loop.beginWork("routing, membership and the status")
+      begin(.membership)
       routing.tick(at: loop.now)
       clusterService?.tick()
       requestEvidence()
@@ -264,7 +269,7 @@ final class NodeReactor: EventLoopApplication {
       }
     default:
       let isOfLinks = ClusterPort.ownsTimer(token.kind)
-      loop.beginWork(isOfLinks ? "the links to other nodes" : "the timers and the maintenance of clients")
+      begin(isOfLinks ? .links : .clientTimers)
       if isOfLinks { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
     }
   }
@@ -305,10 +310,10 @@ final class NodeReactor: EventLoopApplication {
   }
 
   private func watchLoad() {
-    guard let broker, loadWatch.isDue(at: loop.now) else { return }
-    let published = broker.statuses().map { ($0.shard, $0.counters.published) }
-    busyShard = loadWatch.sample(busyTime: loop.counters.busyTime, published: published, at: loop.now)
-    if let shard = busyShard?.shard { busyShard?.prefixes = broker.busiestPrefixes(of: shard) }
+    guard loadWatch.isDue(at: loop.now) else { return }
+    let published = (broker?.statuses() ?? []).filter(\.isServing).map { ($0.shard, $0.counters.published) }
+    load = loadWatch.sample(worked: LoopWork.times(in: loop.workTimes), published: published, at: loop.now)
+    if let broker, let shard = load?.busyShard?.shard { load?.busyShard?.prefixes = broker.busiestPrefixes(of: shard) }
   }
 
   /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port,
@@ -324,7 +329,7 @@ final class NodeReactor: EventLoopApplication {
     // A message for a new shard can overtake the news of the map.
     useShardMap()
     for message in messages {
-      loop.beginWork(message.work)
+      begin(message.work)
       handle(message)
     }
   }
@@ -426,11 +431,11 @@ final class NodeReactor: EventLoopApplication {
 
   func turnEnded() {
     if edge.takeDeparture() { routing.withdrawReads { edge.abandonRead($0) } }
-    if broker?.hasJobs == true { loop.beginWork("the reads and jobs of shards") }
+    if broker?.hasJobs == true { begin(.shardJobs) }
     broker?.runJobs(at: loop.now, wall: loop.wallTime)
     var exchanges = 0
     repeat {
-      loop.beginWork("requests to shards")
+      begin(.shardRequests)
       edge.flushRequests()
       routing.flush(at: loop.now)
       // Other event loops may have nothing to do until they get these requests and replies.
@@ -439,29 +444,32 @@ final class NodeReactor: EventLoopApplication {
       // Other nodes must get the map before this turn's messages about a new shard.
       useShardMap()
       flushMailboxes()
-      loop.beginWork("delivering replies and messages")
+      begin(.delivering)
       deliverReplies()
       if routing.isFollowingSplit { adoptSplits() }
       exchanges += 1
     } while (edge.hasRequests || !localReplies.isEmpty || routing.needsFlush)
       && exchanges < Self.maximumExchangesPerTurn
-    loop.beginWork("writing output, and input that has waited")
+    begin(.output)
     flushOutgoing()
     edge.flushOutput()
     flushOutgoing()
-    clusterService?.port?.links.flush()
+    if let port = clusterService?.port {
+      begin(.links)
+      port.links.flush()
+    }
     if !localReplies.isEmpty || routing.hasReplies || broker?.hasJobs == true { loop.requestImmediateTurn() }
   }
 }
 
 extension ReactorMessage {
-  /// See `EventLoop.beginWork`.
-  fileprivate var work: StaticString {
+  fileprivate var work: LoopWork {
     switch self {
-    case .broker: "the logs and replicas of shards"
-    case .accessChanged: "new access rules"
-    case .requestReport, .report: "the status"
-    default: "messages of other threads"
+    case .broker: .replicas
+    case .toPeer, .toRemoteEdges: .links
+    case .accessChanged: .accessRules
+    case .requestReport, .report: .status
+    default: .mailbox
     }
   }
 }

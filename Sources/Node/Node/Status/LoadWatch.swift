@@ -5,45 +5,81 @@ struct BusyShard: Sendable {
   let shard: ShardID
   /// How much of its time the loop works.
   let percent: Int
+  let largestWork: LoopWork
   let messagesPerSecond: Int
   var prefixes: [(name: String, percent: Int)] = []
 
   var notice: String {
     let shares = prefixes.map { "\($0.name) has \($0.percent) %" }.joined(separator: ", ")
     return "shard \(shard): its event loop is \(percent) % busy with \(messagesPerSecond) messages a second"
-      + (shares.isEmpty ? "" : ", of which \(shares)")
+      + (shares.isEmpty ? "" : ", of which \(shares)") + "; its largest work is \(largestWork)"
       + "; unless they are of one topic, 'tidings shards split --shard \(shard)' divides them"
   }
 }
 
-/// Tells when the shards that one event loop leads should be split.
+/// What one event loop has done in the last period.
+struct LoopLoad: Sendable {
+  private static let busyPercent = 70
+
+  let percent: Int
+  let largestWork: LoopWork
+  /// The one whose kinds of work together have taken most time.
+  let cause: LoopWork.Cause
+  var busyShard: BusyShard?
+
+  var isBusy: Bool { percent >= Self.busyPercent }
+
+  /// For a busy loop that a split would not relieve.
+  func notice(about loop: String, storesShards: Bool) -> String? {
+    guard isBusy, busyShard == nil else { return nil }
+    let advice =
+      switch (cause, storesShards) {
+      case (.clients, _), (.shards, false): "; more edges would take clients from it"
+      case (.links, false): "; more edges help if their clients want different topics"
+      case (.links, true): "; more edges would add to that, and more brokers help only if it has several shards"
+      case (.shards, true): "; more brokers help only if it has several shards"
+      case (.node, _): ""
+      }
+    return "\(loop) is \(percent) % busy, and its largest work is \(largestWork)\(advice)"
+  }
+}
+
+/// Tells what keeps an event loop busy, and when the shards that it leads should be split.
 struct LoadWatch {
   static let period = TimeSpan.seconds(10)
-  private static let busyPercent = 70
-  /// Fewer messages a second cannot be what keeps a loop busy. That is its clients, and a split would not help.
-  private static let fewestMessagesPerSecond = 1000
 
   private var sampledAt: Instant
-  private var busyTime = TimeSpan.zero
+  private var worked: [LoopWork: TimeSpan] = [:]
   private var published: [ShardID: UInt64] = [:]
 
   init(at now: Instant) { sampledAt = now }
 
   func isDue(at now: Instant) -> Bool { now - sampledAt >= Self.period }
 
-  /// Takes totals since the start, and returns the shard with the most messages since the last call, if it is busy.
-  mutating func sample(busyTime: TimeSpan, published: [(shard: ShardID, count: UInt64)], at now: Instant) -> BusyShard?
+  /// Takes totals since the start, for the shards that the loop leads, and returns the load since the last call.
+  mutating func sample(worked: [LoopWork: TimeSpan], published: [(shard: ShardID, count: UInt64)], at now: Instant)
+    -> LoopLoad
   {
-    let milliseconds = (now - exchange(&sampledAt, with: now)).milliseconds
-    let worked = busyTime.milliseconds - exchange(&self.busyTime, with: busyTime).milliseconds
-    let before = exchange(&self.published, with: Dictionary(uniqueKeysWithValues: published))
-    let percent = min(100, 100 * worked / milliseconds)
-    guard percent >= Self.busyPercent else { return nil }
-    let shards = published.map { shard, count in
-      let added = Int(count) - Int(before[shard] ?? 0)
-      return BusyShard(shard: shard, percent: percent, messagesPerSecond: 1000 * added / milliseconds)
+    let span = now - exchange(&sampledAt, with: now)
+    let workedBefore = exchange(&self.worked, with: worked)
+    let publishedBefore = exchange(&self.published, with: Dictionary(uniqueKeysWithValues: published))
+    func time(of work: LoopWork) -> Int64 { (worked[work]?.nanoseconds ?? 0) - (workedBefore[work]?.nanoseconds ?? 0) }
+    func total(of cause: LoopWork.Cause) -> Int64 {
+      LoopWork.allCases.filter { $0.cause == cause }.map(time).reduce(0, +)
     }
-    return shards.filter { $0.messagesPerSecond >= Self.fewestMessagesPerSecond }
-      .max { $0.messagesPerSecond < $1.messagesPerSecond }
+    var load = LoopLoad(
+      percent: Int(min(100, 100 * LoopWork.allCases.map(time).reduce(0, +) / span.nanoseconds)),
+      largestWork: LoopWork.allCases.max { time(of: $0) < time(of: $1) } ?? .mailbox,
+      cause: LoopWork.Cause.allCases.max { total(of: $0) < total(of: $1) } ?? .node)
+    // A split also divides the copies for edges and the reads of those who return, however few messages there are.
+    guard load.isBusy, load.cause == .shards || load.cause == .links else { return load }
+    let shards = published.map { shard, count in
+      let added = max(0, Int(count) - Int(publishedBefore[shard] ?? 0))
+      return BusyShard(
+        shard: shard, percent: load.percent, largestWork: load.largestWork,
+        messagesPerSecond: 1000 * added / span.milliseconds)
+    }
+    load.busyShard = shards.max { $0.messagesPerSecond < $1.messagesPerSecond }
+    return load
   }
 }

@@ -301,7 +301,7 @@ struct MetricsPage {
   }
 
   private func load(_ writer: inout MetricsWriter) {
-    let busy = reports.compactMap(\.busyShard)
+    let busy = reports.compactMap(\.load?.busyShard)
     for shard in reports.flatMap(\.shards).map(\.shard).sorted() {
       writer.write(
         .gauge("tidings_shard_busy", "On the leader: 1 while the shard has most messages of a nearly busy event loop."),

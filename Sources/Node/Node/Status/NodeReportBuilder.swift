@@ -66,7 +66,7 @@ struct NodeReportBuilder {
     report.notices = [shortageNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
     report.notices += limitNotices
     report.notices += fitness.setAsideFolders.map(setAsideNotice)
-    report.notices += reports.compactMap(\.busyShard?.notice)
+    report.notices += loadNotices
     report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
     report.memory = UInt64(plan.configuration.memoryBytes)
     report.fitness = fitness.reported
@@ -143,6 +143,18 @@ struct NodeReportBuilder {
       late.append((name, "it is catching up from the log"))
     }
     return late.map { "\($0) delivers messages late, because \($1); see 'Late messages' in docs/operate/operations.md" }
+  }
+
+  private var busiestLoop: (index: Int, load: LoopLoad)? {
+    reports.compactMap { report in report.load.map { (index: report.index, load: $0) } }
+      .max { ($0.load.percent, $1.index) < ($1.load.percent, $0.index) }
+  }
+
+  private var loadNotices: [String] {
+    let ofLoop = busiestLoop.flatMap { index, load in
+      load.notice(about: "\(plan.configuration.name): event loop \(index)", storesShards: plan.store != nil)
+    }
+    return reports.compactMap(\.load?.busyShard?.notice) + [ofLoop].compactMap(\.self)
   }
 
   private func setAsideNotice(_ folder: String) -> String {
@@ -272,6 +284,13 @@ struct NodeReportBuilder {
           if let syncTimes = fitness.reported.syncTimes {
             json.member("syncMilliseconds", syncTimes.shortest.milliseconds)
           }
+        }
+      }
+      if let (index, load) = busiestLoop {
+        json.object("busiestLoop") { json in
+          json.member("index", index)
+          json.member("percent", load.percent)
+          json.member("work", load.largestWork.description)
         }
       }
       json.object("rates") { json in

@@ -23,7 +23,8 @@ struct ReactorReport: Sendable {
   var readerWait = TimeSpan.zero
   /// Only from the reactor that has the cluster port.
   var clusterPort: ClusterPortReport?
-  var busyShard: BusyShard?
+  /// Nil in the first seconds.
+  var load: LoopLoad?
   /// Of the newest map whose shards the reactor's clients can use.
   var mapVersion = 0
   /// See `PublishingEvidence`.

@@ -28,7 +28,7 @@ struct StatusTests {
         """
         {"cluster":{"id":"0123456789ab","state":"degraded","shards":2,"replicas":3,"publishing":"ok","why":["broker-2 is suspect"]},
          "nodes":[{"id":"00000000000000aa","name":"broker-1","role":"all","state":"alive","http":"http://127.0.0.1:8080","uptime":93784,
-                   "disk":{"free":123456,"fullIn":7200},
+                   "disk":{"free":123456,"fullIn":7200},"busiestLoop":{"index":0,"percent":12,"work":"accepting clients"},
                    "connections":{"sse":1,"total":3},"shards":{"leader":1,"follower":1},"rates":{"published":12.4,"delivered":0.25}}],
          "shards":[{"id":0,"leader":"00000000000000aa","term":4,"state":"ok","replicas":[{"node":"00000000000000aa","lag":0},{"node":"bb","lag":7}],
                     "first":1,"committed":1042,"bytes":123456}],
@@ -41,8 +41,8 @@ struct StatusTests {
           broker-2 is suspect
         3 connections, 2 topics, 12/s published, 0/s delivered
 
-        NODE      ROLE  STATE  HTTP                      UP  CONNECTIONS  LEADS  FOLLOWS            DISK FREE    IN    OUT
-        broker-1  all   alive  http://127.0.0.1:8080  1d 2h            3      1        1  121 KiB, full in 2h  12/s  0.3/s
+        NODE      ROLE  STATE  HTTP                      UP  CONNECTIONS  LEADS  FOLLOWS            DISK FREE    IN    OUT  BUSIEST LOOP
+        broker-1  all   alive  http://127.0.0.1:8080  1d 2h            3      1        1  121 KiB, full in 2h  12/s  0.3/s  at 12 %: accepting clients
 
         SHARD  STATE  LEADER    TERM  FIRST  COMMITTED     SIZE  REPLICAS
             0  ok     broker-1     4      1       1042  121 KiB  bb (7 entries behind), broker-1
