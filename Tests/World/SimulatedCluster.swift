@@ -196,7 +196,10 @@ public final class SimulatedCluster {
     startClients()
     do {
       try script()
-      if checkingRecovery { try heal() }
+      if checkingRecovery {
+        try heal()
+        try requireCatchUp()
+      }
       if let sleep = plan.sleep { try requireWholeRetention(after: sleep) }
     } catch {
       let text = (error as? CheckError)?.text ?? "\(error)"
