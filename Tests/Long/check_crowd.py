@@ -2,7 +2,8 @@
 """Fills a cluster with a million topics and 100,000 of everything else, and lets each event happen that a node handles by itself.
 usage: Tests/Long/check_crowd.py [COUNT]
 
-Prints the longest turn of each event, in processor time. It fails if one exceeds the limit, or if a leader loses its office.
+Prints the longest turn of each event, in processor time, and the longest wait of a publisher on the crowded edge.
+It fails if a turn exceeds the limit, or if a leader loses its office.
 """
 
 import pathlib
@@ -12,7 +13,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness.crowd import EVENTS, Crowd
+from harness.crowd import EVENTS, Bystander, Crowd
 from harness.long_turns import LIMIT_MS
 
 # Where the limit is known to be exceeded, and why.
@@ -31,14 +32,16 @@ def check(count=100_000):
     with tempfile.TemporaryDirectory() as folder, Crowd(folder, count) as crowd:
         for event in EVENTS:
             began = time.monotonic()
-            turns, deposed = crowd.watch(event)
+            with Bystander(crowd.edge) as bystander:
+                turns, deposed = crowd.watch(event)
             long = [turn for turn in turns if turn[0] > LIMIT_MS]
             unexpected = [turn for turn in long if (event, turn[2].partition("-")[0]) not in EXPECTED_FAILURES]
             verdict = "FAILED" if deposed or unexpected else "expected" if long else "ok"
             failed += verdict == "FAILED"
             longest = "{} ms for {} on {}".format(*(unexpected or turns)[0]) if turns else "no turn of 10 ms"
             print(
-                f"{verdict:9}{event.__name__.replace('_', ' '):35}{time.monotonic() - began:4.0f} s  {longest}",
+                f"{verdict:9}{event.__name__.replace('_', ' '):35}{time.monotonic() - began:4.0f} s",
+                f"a publisher waited {bystander.longest * 1000:5.0f} ms; {longest}",
                 *(f"({name} stepped down)" for name in deposed),
                 flush=True,
             )

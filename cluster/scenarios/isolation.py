@@ -1,17 +1,23 @@
 """Separate disks and networks for a scenario. They are in namespaces, so they disappear when the scenario's processes end."""
 
+import collections
 import ctypes
 import fcntl
+import multiprocessing
 import os
 import pathlib
+import select
 import shutil
+import signal
 import struct
 import subprocess
 import sys
+import time
 
 CLONE_NEWNS, CLONE_NEWNET = 0x20000, 0x40000000
 MS_REC, MS_PRIVATE = 0x4000, 0x40000
 EXT4_IOC_SHUTDOWN, WITHOUT_FLUSHING_THE_LOG = 0x8004587D, 2
+TUNSETIFF, IFF_TUN, IFF_NO_PI = 0x400454CA, 0x1, 0x1000
 
 # Prefix of a node's command: the node is killed when the scenario ends. Otherwise it would keep the namespace alive.
 KILL_WITH_PARENT = ("setpriv", "--pdeathsig", "KILL")
@@ -68,6 +74,7 @@ class Network:
             run("ip", "-n", space, "route", "add", "default", "via", f"10.77.{number}.1")
             node.prefix = (*KILL_WITH_PARENT, "ip", "netns", "exec", space)
             node.options = (*node.options, "--auth", "none", "--cluster-secret-file", str(secret))
+        self.numbers = {node: number for number, node in enumerate(cluster.nodes, 1)}
         cluster.join[:] = [broker.cluster_address for broker in cluster.brokers]
 
     def cut(self, sources, destinations):
@@ -79,6 +86,33 @@ class Network:
 
     def heal(self):
         run("nft", "flush chain inet cuts forward")
+
+    def move_away(self, far, seconds):
+        """Delays each packet between one node and the others. Not every kernel has netem, so a process holds them."""
+        device = os.open("/dev/net/tun", os.O_RDWR)
+        fcntl.ioctl(device, TUNSETIFF, struct.pack("16sH22x", b"far", IFF_TUN | IFF_NO_PI))
+        # With large packets, that process needs little of the processors.
+        run("ip", "link", "set", "far", "mtu", "32000", "txqueuelen", "10000", "up")
+        run("ip", "route", "add", "default", "dev", "far", "table", "1")
+        for name in ("all", "far"):
+            pathlib.Path(f"/proc/sys/net/ipv4/conf/{name}/rp_filter").write_text("0")
+        for node, number in self.numbers.items():
+            run("ip", "link", "set", f"to{number}", "mtu", "32000")
+            run("ip", "-n", f"tidings-{number}", "link", "set", "eth0", "mtu", "32000")
+            if node is not far:
+                run("ip", "rule", "add", "iif", f"to{number}", "to", far.host, "table", "1")
+                run("ip", "rule", "add", "iif", f"to{self.numbers[far]}", "to", node.host, "table", "1")
+        multiprocessing.get_context("fork").Process(target=delay_packets, args=(device, seconds), daemon=True).start()
+
+
+def delay_packets(device, seconds):
+    signal.signal(signal.SIGTERM, signal.SIG_DFL)
+    held = collections.deque()
+    while True:
+        if select.select([device], [], [], max(0, held[0][0] - time.monotonic()) if held else None)[0]:
+            held.append((time.monotonic() + seconds, os.read(device, 1 << 16)))
+        while held and held[0][0] <= time.monotonic():
+            os.write(device, held.popleft()[1])
 
 
 class Disk:

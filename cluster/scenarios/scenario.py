@@ -1,16 +1,19 @@
 """Shared by all scenarios: imports the test harness, prints progress, and reports the result."""
 
+import contextlib
 import json
 import os
 import pathlib
 import signal
 import sys
+import threading
 import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "Tests" / "System"))
 
 from harness.cluster import Cluster  # noqa: F401
 from harness.node import until  # noqa: F401
+from harness.sse import SSEStream
 from harness.workload import Workload  # noqa: F401
 
 BEGAN = time.monotonic()
@@ -31,6 +34,23 @@ def log(text):
 
 def topics(name, count):
     return [f"{name}/{number}" for number in range(count)]
+
+
+class ByteCounter(threading.Thread):
+    """A subscriber that only counts the bytes that it receives, so that it keeps up with megabytes a second."""
+
+    def __init__(self, edge, topic):
+        super().__init__(daemon=True)
+        self.stream = SSEStream(edge.port, f"/v1/events?topic={topic}", host=edge.host).wait_for_start()
+        self.count = 0
+        self.start()
+
+    def run(self):
+        buffer = bytearray(1 << 20)
+        # The nodes are killed at the end.
+        with contextlib.suppress(ConnectionResetError):
+            while count := self.stream.socket.recv_into(buffer):
+                self.count += count
 
 
 def conclude(report, *failures):

@@ -1,6 +1,7 @@
 """A cluster that is crowded with everything that it can store or hold, and the events that it then has to handle by itself."""
 
 import contextlib
+import itertools
 import json
 import os
 import pathlib
@@ -86,6 +87,34 @@ class Listeners(threading.Thread):
         self.poller.close()
         for connection in self.sockets.values():
             connection.close()
+
+
+class Bystander(threading.Thread):
+    """Publishes one message after the other through a node, and remembers its longest wait for an answer, in seconds."""
+
+    def __init__(self, node):
+        super().__init__(daemon=True)
+        self.node, self.longest, self.stopped = node, 0.0, threading.Event()
+
+    def run(self):
+        headers = bearer("bystander")
+        # With several topics, some are in each half of a split.
+        for number in itertools.cycle(range(16)):
+            if self.stopped.wait(0.02):
+                return
+            began = time.monotonic()
+            # Some events stop the node.
+            with contextlib.suppress(ConnectionError):
+                self.node.request("POST", f"/v1/topics/bystander/{number}", "x", headers, PATIENCE)
+            self.longest = max(self.longest, time.monotonic() - began)
+
+    def __enter__(self):
+        self.start()
+        return self
+
+    def __exit__(self, *_):
+        self.stopped.set()
+        self.join()
 
 
 class Crowd:
