@@ -116,6 +116,96 @@ struct EdgeScenarios {
     }
   }
 
+  @Test("An edge that stops reading is named in the status, delays no other edge, and misses no stored message")
+  func stoppedEdge() {
+    edgeScenario(with: { $0.linkBudget = (100_000, 20_000) }) { cluster in
+      let listeners = cluster.edges.map { ScriptedEventSource("topic=h/all", at: [$0], cluster) }
+      for listener in listeners { listener.widenWindow() }
+      try cluster.wait(.seconds(1))
+      cluster.pause(cluster.edges[1], for: .seconds(10))
+      for number in 0..<60 {
+        cluster.post(number, bytes: 30_000, to: "h/all")
+        try cluster.wait(.milliseconds(20))
+      }
+      try cluster.wait(until: "the other edge is live", within: .seconds(1)) { listeners[0].events.count == 60 }
+      try cluster.retry(until: "the status names the edge", within: .seconds(6)) {
+        let nodes = try SimulatedCluster.list("nodes", in: cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text)
+        return nodes.filter { $0["state"] != "alive" }.map { $0["name"] } == ["edge-2"]
+      }
+      try cluster.wait(until: "all messages arrive") { listeners[1].events.count >= 60 }
+      #expect(listeners[1].events.elementsEqual(listeners[0].events, by: ==))
+    }
+  }
+
+  @Test("The status has the busiest event loop of each node, and its largest work")
+  func busiestLoop() {
+    edgeScenario(with: { _ in }) { cluster in
+      try cluster.wait(.seconds(12))
+      let nodes = try SimulatedCluster.list("nodes", in: cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text)
+      let loops = try nodes.map { try ReceivedJSON.members(of: Bytes($0["busiestLoop"] ?? "{}")).keys.sorted() }
+      #expect(loops == Array(repeating: ["index", "percent", "work"], count: 3))
+    }
+  }
+
+  /// docs/operate/capacity.md multiplies these counts with measured costs.
+  @Test(
+    "A message costs the brokers a copy for each follower and each edge of its room, and they share that evenly",
+    arguments: [(members: 1, edges: 1), (members: 8, edges: 4)])
+  func plannedCopies(members: Int, edges: Int) {
+    edgeScenario(with: { ($0.brokers, $0.replicas, $0.shards, $0.edges, $0.eventLoops) = (4, 3, 4, 4, 2) }) { cluster in
+      try cluster.retry(until: "each broker leads a shard") {
+        Set(cluster.shards.compactMap { cluster.leader(of: $0)?.machine.name }).count == 4
+      }
+      let rooms = cluster.shards.map { shard in
+        (0...).lazy.map { "h/\($0)" }.first { cluster.ledger.map.shard(of: Bytes($0)).index == shard }!
+      }
+      let listeners = try rooms.enumerated().flatMap { index, room in
+        try (0..<edges).flatMap {
+          try cluster.listen(to: room, at: cluster.edges[(index + $0) % 4], count: members / edges)
+        }
+      }
+      let (count, bytes) = (5, 40_000)
+      let before = cluster.brokers.map(\.sent.linkBytes)
+      for _ in 0..<count {
+        for room in rooms {
+          cluster.request(
+            "POST", "/v1/topics/\(room)", body: String(repeating: "x", count: bytes), to: cluster.edges[0])
+        }
+      }
+      try cluster.wait(until: "all have the messages") { listeners.allSatisfy { $0.messages.count == count } }
+      try cluster.wait(.milliseconds(300))
+      for (broker, before) in zip(cluster.brokers, before) {
+        let share = Double(broker.sent.linkBytes - before) / Double(count * bytes * (2 + edges))
+        #expect((0.95...1.2).contains(share))
+      }
+    }
+  }
+
+  @Test("A client that returns to its topic costs the leader at most three requests")
+  func plannedReconnects() {
+    edgeScenario(with: { _ in }) { cluster in
+      let (broker, count) = (cluster.brokers[0], 50)
+      let answer = try cluster.require(200, "POST", "/v1/topics/h/first", body: "x")
+      let cursor = try ReceivedJSON.members(of: answer)["cursor"] ?? ""
+      try cluster.require(200, "POST", "/v1/topics/h/second", body: "x")
+      func received(while body: (Int) throws -> Void) throws -> Int {
+        let name = #"tidings_link_messages_total{direction="in"}"#
+        let before = try cluster.metric(name, of: broker)
+        for number in 0..<count {
+          try body(number)
+          try cluster.wait(.milliseconds(50))
+        }
+        return try cluster.metric(name, of: broker) - before
+      }
+      let idle = try received { _ in }
+      var clients: [ScriptedEventSource] = []
+      let busy = try received {
+        clients.append(ScriptedEventSource("topic=h/user\($0)&cursor=\(cursor)", at: [cluster.edges[0]], cluster))
+      }
+      #expect((count / 2...3 * count).contains(busy - idle))
+    }
+  }
+
   @Test("Twenty subscriptions at once take at most three round trips, and are answered in their order")
   func manySubscriptions() {
     edgeScenario(with: { $0.lastEdge.distance = .milliseconds(100) }) { cluster in
@@ -136,6 +226,31 @@ struct EdgeScenarios {
         Int($0.prefix { $0 != "," })
       }
       #expect(answered == Array(1...20))
+
+      let redis = ScriptedConnection(to: edge, speaking: .redis, cluster)
+      redis.send(Bytes((1...20).map { "SUBSCRIBE h/r\($0)\r\n" }.joined()))
+      try cluster.wait(until: "Redis has all answers", within: limit) { redis.text.contains(":20\r\n") }
+    }
+  }
+
+  @Test("Twenty channels of Pusher at once take at most twice as long as one")
+  func manyChannels() {
+    edgeScenario(with: { ($0.lastEdge.distance, $0.hasAccessRules) = (.milliseconds(100), true) }) { cluster in
+      let page = ScriptedConnection(to: cluster.edges[1], cluster)
+      try page.call(WebSocketInput.upgrade(to: "/app/key?protocol=7", protocol: "pusher"), until: "established")
+      func time(subscribingTo numbers: ClosedRange<Int>) throws -> Int {
+        let start = cluster.now
+        for number in numbers {
+          page.send(WebSocketInput.frame(#"{"event":"pusher:subscribe","data":{"channel":"news-\#(number)"}}"#))
+        }
+        try cluster.wait(until: "the page has all answers") {
+          page.text.split(separator: "subscription_succeeded").count > numbers.upperBound
+        }
+        return (cluster.now - start).milliseconds
+      }
+      let (one, twenty) = (try time(subscribingTo: 1...1), try time(subscribingTo: 2...21))
+      print("at a round trip of 200 ms, one channel of Pusher takes \(one) ms, and twenty take \(twenty) ms")
+      #expect(twenty <= 2 * one)
     }
   }
 }
@@ -190,12 +305,13 @@ extension SimulatedCluster {
   /// All that the broker sends on its links, for each byte of stored and of unstored messages.
   fileprivate func measureCopies() throws -> [Double] {
     let listeners = try listen(to: "h/all", at: edges[1], count: edges[1].loops + 4)
-    let (count, bytes) = (10, 10_000)
+    // The reports for the status are on the links too, and must be a small part.
+    let (count, bytes) = (20, 10_000)
     return try [true, false].map { isStored in
       let (sent, received) = (brokers[0].sent.linkBytes, listeners[0].messages.count)
       for number in 0..<count {
         post(number, bytes: bytes, to: "h/all", isStored: isStored)
-        try wait(.milliseconds(20))
+        try wait(.milliseconds(10))
       }
       try wait(.milliseconds(300))
       let copies = Double(brokers[0].sent.linkBytes - sent) / Double(count * bytes)
