@@ -96,7 +96,7 @@ CHECKS = {
         "breaks real clusters under load",
         "cluster/scenarios/all",
         nightly="",
-        gate="all-power-lost broker-cut-off",
+        gate="all-power-lost broker-cut-off distant-edge edge-bursts",
         packages=f"{Step.packages} iproute2 nftables",
     ),
     "oracle": Step(
