@@ -248,7 +248,8 @@ final class SecureSockets {
   // MARK: Closing
 
   func finishSending(_ socket: FileDescriptor) {
-    guard let session = session(of: socket) else { return }
+    // A second call would shut the socket down before the records that still wait.
+    guard let session = session(of: socket), !session.isFinished else { return }
     session.isFinished = true
     session.connection.finish()
     if !records.output.isEmpty, sendRecords(of: session, to: socket) == .wouldBlock { return }
@@ -259,7 +260,7 @@ final class SecureSockets {
   func close(_ socket: FileDescriptor, discardsOutput: Bool, at now: RunningInstant) -> Bool {
     guard let session = session(of: socket) else { return true }
     if !discardsOutput, !session.hasFailed {
-      if !session.isFinished { finishSending(socket) }
+      finishSending(socket)
       if !session.unsent.isEmpty {
         session.closesAt = now + SecureSockets.lingerTime
         counts.countLingeringSockets(1)
