@@ -207,7 +207,8 @@ class ServerTests(ServerTestCase):
 
     def test_node_down(self):
         """JavaScript: work begins and ends while its node is down, and the readers get all of it when the node is back"""
-        node = self.enterContext(self.create_node())
+        # The node must outlive Node.js. A reader can see the end before the writer has its answer, and the writer would keep trying.
+        node = self.enterClassContext(self.create_node())
         self.js.run(f"""
           Object.assign(globalThis, {{ client: open("{node.url}", {{ retryFor: 1_000 }}), killed: gate() }});
           globalThis.job = async function* () {{

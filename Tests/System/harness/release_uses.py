@@ -247,6 +247,7 @@ class Limited(Use):
     def store(self):
         token = issue_token(self.node.sample, self.name, "--publish", self.topic)
         until(lambda: self.attempt(token, 100_000) == 507, PATIENCE, "the user to reach its limit")
+        self.node.publish(self.topic, "a user far below its limit is counted in another way", ANN)
         return token
 
     def verify(self, token):

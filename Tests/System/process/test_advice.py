@@ -10,7 +10,7 @@ from harness.node import BINARY, ROOT
 # A test of this folder, or a document whose commands test_docs.py runs.
 FOLLOWED_BY = {
     "access convert": "guides/from-mosquitto.md",
-    "access explain": "test_write_limits.test_default",
+    "access explain": "operate/access.md",
     "access open": "test_remedies.test_a_node_opens_only_after_the_command",
     "backup": "operate/backup.md",
     "certificate": "operate/security.md",
