@@ -7,6 +7,9 @@ import pytest
 
 from harness.node import LAB
 
+# See docs/internals/lab.md. They end with their violation, and print no trace.
+EXPECTED_FAILURES = (2, 45)
+
 
 def sim(*words):
     return subprocess.run([LAB, "sim", *words], capture_output=True, text=True)
@@ -15,7 +18,7 @@ def sim(*words):
 # The seeds differ much in their cost, and other tests share the processors.
 @pytest.mark.timeout(1500)
 def test_the_same_seed_gives_the_same_run_in_every_process():
-    for seed in random.sample(range(1, 61), 3):
+    for seed in random.sample([seed for seed in range(1, 61) if seed not in EXPECTED_FAILURES], 3):
         traces = {sim("--seed", str(seed), "--duration", "30s").stdout.splitlines()[-1] for _ in range(2)}
         assert len(traces) == 1, f"seed {seed}: {traces}"
         assert traces.pop().startswith("trace ")
