@@ -57,6 +57,12 @@ struct GroupAssignments {
       oldest.append(offset)
       if oldest.count > GroupLimits.reassigned { sessions[oldest.removeFirst()] = nil }
     }
+
+    mutating func remove(_ offset: Offset) {
+      guard sessions.removeValue(forKey: offset) != nil else { return }
+      // Its old place in the queue would end its next entry too early.
+      oldest.keep { $0 != offset }
+    }
   }
 
   /// What to do with a message that a scan has found.
@@ -206,9 +212,11 @@ struct GroupAssignments {
   mutating func reopen(_ offset: Offset) {
     acknowledged.removeAll { $0 == offset }
     doneAhead.remove(offset)
+    // Otherwise, the session that gets it now would be told after a reconnect that another member has finished it.
+    reassigned.remove(offset)
     let index = pendingIndex(of: offset)
     guard offset > .zero, offset <= scanned, index == pending.count || pending[index].offset != offset else { return }
-    pending.insert(Pending(offset: offset, bytes: 0, edge: nil), at: index)
+    pending.insert(Pending(offset: offset, bytes: 0, edge: nil, wasReassigned: true), at: index)
     position = min(position, Offset(offset.value - 1))
     round += 1
   }

@@ -34,6 +34,20 @@ import Testing
     #expect(assignments.claim(message, by: 20, at: second, owner: owner) == .granted)
   }
 
+  @Test("A message that was given up and sent again stays with the session that claims it, also after a reconnect")
+  func claimOfReopened() {
+    let leader = Leader()
+    leader.join(EdgeIdentity(1), join())
+    #expect(leader.assign(upTo: 1) == [1: [1]])
+    leader.assignments.release(EdgeIdentity(1), [Offset(1)])
+    #expect(leader.assign(upTo: 1) == [1: [1]])
+    leader.assignments.acknowledge([Offset(1)])
+    leader.assignments.reopen(Offset(1))
+    #expect(leader.assign(upTo: 1) == [1: [1]])
+    #expect(leader.claim(1, by: 7, at: 1) == .granted)
+    #expect(leader.claim(1, by: 7, at: 2) == .granted && leader.claim(1, by: 8) == .refused)
+  }
+
   @Test("Edges take turns, in proportion to the number of their members")
   func turns() {
     let leader = Leader()
