@@ -170,8 +170,10 @@ final class SimulatedStreamWriter: SimulatedClient {
       "\(description) receives \(status) for the request '\(request.action)' to stream \(progress.streams[current].topic)"
     )
     if status >= 500 {
+      let outcome = try ReceivedJSON.members(of: body)["outcome"]
+      if outcome == "unknown" { cluster.lastUnconfirmedPublish = cluster.now }
       // If nothing was stored, the request has not been lost.
-      if try ReceivedJSON.members(of: body)["outcome"] != "refused" { requestLost() }
+      if outcome != "refused" { requestLost() }
       return
     }
     progress.request = nil

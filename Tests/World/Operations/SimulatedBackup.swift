@@ -4,6 +4,7 @@ internal import Core
 struct SimulatedBackup {
   let disks: [SimulatedDisk]
   let ledger: Ledger
+  let retentionCheck: RetentionCheck
   let subscriptions: [[SubscriptionProgress]]
   let consumers: [SimulatedConsumer.Progress]
   let streamWriters: [SimulatedStreamWriter.Progress]
@@ -15,7 +16,7 @@ extension SimulatedCluster {
   func makeBackup() -> SimulatedBackup {
     log("the operator copies all data directories")
     return SimulatedBackup(
-      disks: brokers.map { $0.disk.copy() }, ledger: ledger,
+      disks: brokers.map { $0.disk.copy() }, ledger: ledger, retentionCheck: retentionCheck,
       subscriptions: subscribers.map(\.subscriptions), consumers: consumers.map(\.progress),
       streamWriters: streamWriters.map(\.progress), receiver: receiver?.progress)
   }
@@ -34,6 +35,7 @@ extension SimulatedCluster {
       publisher.connectionEnded(self)
     }
     for (broker, disk) in zip(brokers, backup.disks) { broker.disk = disk.copy() }
+    retentionCheck = backup.retentionCheck
     ledger = backup.ledger
     ledger.extendExpiry(by: now - ledger.currentTime)
     for (subscriber, subscriptions) in zip(subscribers, backup.subscriptions) {
