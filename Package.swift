@@ -230,9 +230,9 @@ let strict: [SwiftSetting] = [
 
 /// The three builds. Each has its own folder, see cluster/lib.sh, and `TIDINGS_BUILD` chooses one.
 enum Build: String {
-  /// What `cluster/up` and `Tests/run short` use. It has assertions.
+  /// What `cluster/up` and `Tests/run` use. It has assertions.
   case quick
-  /// What `Tests/run` and the searches for new seeds use. It has assertions.
+  /// What `Tests/run all` and the searches for new seeds use. It has assertions.
   case checked
   /// What is shipped and measured. It omits assertions and the checks of exclusive access, which cost time.
   case release

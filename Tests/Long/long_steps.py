@@ -86,7 +86,7 @@ CHECKS = {
     "system": Step(
         "the tests with real processes",
         "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
-        # These need the modules of Tests/run, compile a program of their own, or would pack the packed one again.
+        # These need the modules of Tests/run all, compile a program of their own, or would pack the packed one again.
         nightly="--ignore=process/test_{long_tests,up}.py -k 'not test_releases.py or test_data_directories'",
         # Each protocol, each library that the tarball carries, and the data of all releases.
         gate="process/test_{backup,http2,link_tls,mqtt,postgres,pusher}.py process/test_releases.py::test_data_directories "

@@ -107,9 +107,9 @@ def test_builds_have_their_own_folders(clone):
     """cluster/up and the short run share the quick build, and the other builds leave it alone"""
     for words, build, folder in [
         (["cluster/up"], "quick", ".build/quick"),
-        (["Tests/run", "short"], "quick", ".build/quick"),
+        (["Tests/run"], "quick", ".build/quick"),
         (["cluster/up", "--release"], "release", ".build"),
-        (["Tests/run"], "checked", ".build/checked"),
+        (["Tests/run", "all"], "checked", ".build/checked"),
     ]:
         clone.fails(*words)
         said = clone.words_in("builds")
@@ -117,7 +117,7 @@ def test_builds_have_their_own_folders(clone):
         (clone.folder / "builds").unlink()
 
 
-@pytest.mark.parametrize("words", [["cluster/up"], ["Tests/run", "short"]])
+@pytest.mark.parametrize("words", [["cluster/up"], ["Tests/run"]])
 def test_trying_installs_no_server(clone, words):
     """cluster/up and the short run name each package that they install, and none is a server"""
     output = clone.fails(*words)
@@ -132,7 +132,7 @@ def test_full_run_asks_about_servers(clone, answer):
     keyboard, terminal = pty.openpty()
     with open(keyboard, "w") as keys, open(terminal) as stdin:
         print(answer, file=keys, flush=True)
-        output = clone.fails("Tests/run", stdin=stdin if answer else subprocess.DEVNULL)
+        output = clone.fails("Tests/run", "all", stdin=stdin if answer else subprocess.DEVNULL)
     assert SERVERS <= set(output.partition("These tests need servers:")[2].splitlines()[0].split())
     assert ("Install them?" in output) == (answer is not None)
     if answer == "n":
@@ -143,17 +143,19 @@ def test_full_run_asks_about_servers(clone, answer):
 
 
 @pytest.mark.parametrize(
-    "full_run, last_line",
+    "short_run, full_run, last_line",
     [
-        ("echo 20 passed, 0 failed", "21 passed, 0 failed"),
-        ("echo 18 passed, 2 failed; exit 1", "19 passed, 2 failed"),
-        ("kill -9 $$", "1 passed, 1 failed"),
+        ("echo 5 passed, 0 failed", "echo 20 passed, 0 failed", "26 passed, 0 failed"),
+        ("echo 5 passed, 0 failed", "echo 18 passed, 2 failed; exit 1", "24 passed, 2 failed"),
+        ("echo 4 passed, 1 failed; exit 1", "echo 20 passed, 0 failed", "25 passed, 1 failed"),
+        ("echo 5 passed, 0 failed", "kill -9 $$", "6 passed, 1 failed"),
+        ("kill -9 $$", "echo 20 passed, 0 failed", "21 passed, 1 failed"),
     ],
 )
-def test_ci_counts_everything(clone, full_run, last_line):
-    """The last line of CI counts the format check and the tests, and fails if they die"""
+def test_ci_counts_everything(clone, short_run, full_run, last_line):
+    """The last line of CI counts the format check and both runs, and fails if one of them dies"""
     clone.imitate("cluster/format", "exit 0")
-    clone.imitate("Tests/run", full_run)
+    clone.imitate("Tests/run", f'if [ "$1" = all ]; then {full_run}; else {short_run}; fi')
     process = clone.start(".ci/run")
     assert process.communicate(timeout=30)[0].splitlines()[-1] == last_line
     assert (process.returncode == 0) == last_line.endswith(" 0 failed")

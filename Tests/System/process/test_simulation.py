@@ -1,4 +1,4 @@
-"""The command that runs whole clusters in simulated time. `Tests/run seeds` and `Tests/Long/seeds` search for violations with it."""
+"""The command that runs whole clusters in simulated time. `Tests/run all seeds` and `Tests/Long/seeds` search for violations with it."""
 
 import random
 import subprocess
@@ -6,9 +6,6 @@ import subprocess
 import pytest
 
 from harness.node import LAB
-
-# See docs/internals/lab.md. They end with their violation, and print no trace.
-EXPECTED_FAILURES = (2, 45)
 
 
 def sim(*words):
@@ -18,14 +15,14 @@ def sim(*words):
 # The seeds differ much in their cost, and other tests share the processors.
 @pytest.mark.timeout(1500)
 def test_the_same_seed_gives_the_same_run_in_every_process():
-    for seed in random.sample([seed for seed in range(1, 61) if seed not in EXPECTED_FAILURES], 3):
+    for seed in random.sample(range(1, 61), 3):
         traces = {sim("--seed", str(seed), "--duration", "30s").stdout.splitlines()[-1] for _ in range(2)}
         assert len(traces) == 1, f"seed {seed}: {traces}"
         assert traces.pop().startswith("trace ")
 
 
 def test_a_seed_takes_the_same_course_in_a_search_and_alone():
-    search, alone = (sim(*words, "--duration", "10s").stdout for words in (["--seeds", "7..7"], ["--seed", "7"]))
+    search, alone = (sim(*words, "--duration", "10s").stdout for words in (["--seeds", "5..5"], ["--seed", "5"]))
     assert search[search.index("\nfaults ") :] in alone
 
 
