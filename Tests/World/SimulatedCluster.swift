@@ -73,7 +73,7 @@ public final class SimulatedCluster {
   /// False while faults stay. The checks of that phase must know all of them.
   var hasPassingFaults = true
   var lastElection = Instant.zero
-  /// When a publisher or the writer of a stream was last told that the outcome of its publish is unknown.
+  /// When a publish last ended with an unknown outcome, or after it had stalled.
   var lastUnconfirmedPublish = Instant.zero
   private var events = PriorityQueue<Event>()
   private var eventCount = 0

@@ -6,6 +6,8 @@ final class ServiceCheck {
   private static let lease = ["Tidings-Lease: 5s"]
   private static let renewalInterval = TimeSpan.milliseconds(1250)
   private static let retryInterval = TimeSpan.milliseconds(250)
+  /// operations.md promises that the status is not `ok` when a publish has waited this long.
+  private static let stalledAfter = TimeSpan.seconds(5)
 
   private let cluster: SimulatedCluster
   /// One topic in each shard that no filter has split off.
@@ -72,10 +74,12 @@ final class ServiceCheck {
   func countAcknowledged(through nodes: [SimulatedMachine]) throws -> [Int] {
     var counts = nodes.map { _ in 0 }
     var waiting = nodes.count * topics.count
+    let start = cluster.now
     for (index, node) in nodes.enumerated() {
       for topic in topics {
-        cluster.request("POST", "/v1/topics/\(topic)", body: "tried", to: node) { response in
+        cluster.request("POST", "/v1/topics/\(topic)", body: "tried", to: node) { [cluster] response in
           waiting -= 1
+          if cluster.now - start >= Self.stalledAfter { cluster.lastUnconfirmedPublish = cluster.now }
           if response?.status == 200 { counts[index] += 1 }
         }
       }

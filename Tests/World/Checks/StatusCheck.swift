@@ -58,8 +58,8 @@ struct StatusCheck {
       }
       if truth.isFit(node), !claims.isAlive { return "\(node.name) works, but says that it is stuck" }
       let isServed = acknowledged[index] == service.topics.count
-      // On very slow disks, the publish of another client can have timed out while those of this check got through.
-      // If no node is unfit, it has failed in its shard, and the status is right to say so.
+      // On very slow disks, a publish can have stalled or timed out although those of this check got through.
+      // If no node is unfit, its shard is the cause, and the status is right to say so.
       let hasOtherFailed = truth.unfit.isEmpty && start < cluster.lastUnconfirmedPublish + Self.newsTime
       let wasLucky = isServed && (hasOtherFailed || truth.erratic.contains { $0 === node })
       // Balancing can move a leader at any time, and a report from that moment truly has none. It is replaced within
