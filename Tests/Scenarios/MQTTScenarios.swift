@@ -162,6 +162,32 @@ struct MQTTScenarios {
     }
   }
 
+  @Test(
+    "A will without retain does not follow the return of its device under another name. All other wills are published",
+    arguments: [true, false])
+  func willsOfRenamedDevices(isKilled: Bool) {
+    scenario(with: { $0.shards = 4 }) { cluster in
+      var connections = 0
+      func connect(_ device: String, at edge: Int) throws {
+        connections += 1
+        let client = try ScriptedMQTTClient("random-\(connections)", at: cluster.edges[edge], cluster) {
+          $0.will = MQTTWill(topic: Bytes("w/all"), payload: Bytes("\(device) offline"))
+        }
+        client.publish("\(device) online", to: "w/all", MQTTPublishHead(qos: .atLeastOnce, packetIdentifier: 1))
+      }
+      // A client with the same will that has been connected for long is another device. So are several new ones.
+      try connect("twin", at: 1)
+      try cluster.wait(.seconds(70))
+      let returning = (0..<6).map { "device-\($0)" }
+      for device in returning + ["gone", "twin", "crowd"] { try connect(device, at: 0) }
+      if isKilled { cluster.kill(cluster.edges[0]) } else { try cluster.stop(cluster.edges[0]) }
+      for device in returning + ["crowd", "crowd"] { try connect(device, at: 1) }
+      try cluster.wait(.seconds(15))
+      let wills = try cluster.stored("w/all").filter { $0.hasSuffix("offline") }
+      #expect(wills.sorted() == ["crowd offline", "gone offline", "twin offline"])
+    }
+  }
+
   @Test("Connected clients notice no split, and their sessions still have their wills", arguments: [true, false])
   func connectedThroughSplits(isStandalone: Bool) {
     scenario(with: {

@@ -1,12 +1,16 @@
 public import Core
 
 /// Describes a will that comes some time after its connection has ended. The client may be back by then, and may have
-/// set the current value that the will would replace. With another client identifier, it has another session, often in
-/// another shard, so only that value can tell.
+/// said so on the will's topic. With another client identifier, it has another session, often in another shard. So a
+/// retained will looks at the value that it would replace, and any other will looks for its `WillHolders`.
 public struct LateWill: Hashable, Sendable {
   /// How long a client can have been back before the shard of its old session learns that the connection has ended. It
   /// covers the grace of a lost edge, and several elections.
   static let longestDetection = TimeSpan.seconds(60)
+
+  /// In milliseconds. After a takeover, the new connection is accepted before the old will only after `willTimeout`.
+  /// Half of that is left for the difference between the clocks of two shards.
+  private static let takeoverPause = Int64(SessionOwnership.willTimeout.milliseconds / 2)
 
   /// An earlier value is not from a later connection.
   var since: WallTime
@@ -17,6 +21,13 @@ public struct LateWill: Hashable, Sendable {
   public func isSuperseded(_ will: RecordView, by value: RecordView) -> Bool {
     value.time >= since && ![0, will.publisher, sessionPublisher].contains(value.publisher)
   }
+
+  /// Whether a later connection has the same will, and may have been accepted. A will that several connected clients
+  /// have is not that of one device.
+  public func isSuperseded(by holders: WillHolders, at now: WallTime) -> Bool {
+    guard now >= since, let connectedAt = holders.onlyConnection else { return false }
+    return connectedAt.milliseconds >= since.milliseconds &- Self.takeoverPause
+  }
 }
 
 extension LateWill {
@@ -26,10 +37,11 @@ extension LateWill {
       sessionPublisher: session.opened.publisher)
   }
 
-  /// The new connection is accepted before this will only after `willTimeout`. Half of that is left for the difference
-  /// between the clocks of two shards.
-  init(takenOverAt time: WallTime) {
-    self.init(since: WallTime(milliseconds: time.milliseconds + Int64(SessionOwnership.willTimeout.milliseconds / 2)))
+  /// Nil if nothing can supersede the will.
+  init?(_ record: Bytes, takenOverAt time: WallTime, by next: SessionWill?) {
+    let isRepeated = next.flatMap { WillIdentity(of: $0.record) }.map { $0 == WillIdentity(of: record) } ?? false
+    guard isRepeated || record.changesCurrentValue else { return nil }
+    self.init(since: WallTime(milliseconds: time.milliseconds + Self.takeoverPause))
   }
 }
 

@@ -12,6 +12,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     case claim(ShardID)
     /// A due will is being published, or the current value of its topic is being read.
     indirect case will(WillDelivery)
+    /// A shard is asked for the holders of a late will. The shards before it have these.
+    indirect case holders(WillDelivery, ShardID, WillHolders)
     /// If it fails, the leader asks again, or stops waiting.
     case answerToLeader
   }

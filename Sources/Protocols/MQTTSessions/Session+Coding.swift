@@ -18,7 +18,7 @@ extension ShardError {
 
 extension ShardRequest.Operation {
   public static func session(_ operation: SessionOperation) -> Self { .feature(FeatureRequest(operation, .attached)) }
-  /// For a request that an administrator waits for.
+  /// For a request that the router may give up.
   public static func sessionQuery(_ operation: SessionOperation) -> Self {
     .feature(FeatureRequest(operation, .forClient))
   }
@@ -27,7 +27,7 @@ extension ShardRequest.Operation {
 extension SessionOperation: FeatureValue {
   public static let feature = FeatureTag.sessions
   public static let blanks: [Self] = [
-    .change(.blank), .unused(.blank), .claim([]), .search(.blank), .find(Bytes()),
+    .change(.blank), .unused(.blank), .claim([]), .search(.blank), .find(Bytes()), .holders(.blank),
   ]
 
   public var home: RequestHome? {
@@ -39,14 +39,14 @@ extension SessionOperation: FeatureValue {
     case .find(let client): .name(client)
     // If the will has moved, its new leader sends it again, and its key keeps it from being stored twice.
     case .change: .sameShard
-    case .claim, .search: nil
+    case .claim, .search, .holders: nil
     }
   }
 
   public var requiredAccess: RequiredAccess {
     switch self {
     case .search, .find: .admin
-    case .change, .unused, .claim: .node
+    case .change, .unused, .claim, .holders: .node
     }
   }
 
@@ -55,7 +55,7 @@ extension SessionOperation: FeatureValue {
     case .change(.open(let opening)): opening.will == nil && opening.expiry == 0 ? .releases : .writes
     case .change(.save(let save)): save.subscriptions == nil ? .releases : .writes
     case .change: .releases
-    case .unused, .claim, .search, .find: .reads
+    case .unused, .claim, .search, .find, .holders: .reads
     }
   }
 
@@ -66,13 +66,14 @@ extension SessionOperation: FeatureValue {
     case .claim(let claims): c.kind(2, .claim(c.claims(claims)))
     case .search(let search): c.kind(3, .search(c.value(search)))
     case .find(let client): c.kind(4, .find(c.client(client)))
+    case .holders(let will): c.kind(5, .holders(c.value(will)))
     }
   }
 }
 
 extension SessionAnswer: FeatureValue {
   public static let feature = FeatureTag.sessions
-  public static let blanks: [Self] = [.opened(.blank), .done, .lost([]), .found([], remaining: 0)]
+  public static let blanks: [Self] = [.opened(.blank), .done, .lost([]), .found([], remaining: 0), .holders(.blank)]
 
   public func coded(by c: Coder) -> Self {
     switch self {
@@ -81,6 +82,7 @@ extension SessionAnswer: FeatureValue {
     case .lost(let claims): c.kind(2, .lost(c.claims(claims)))
     case .found(let sessions, let remaining):
       c.kind(3, .found(c.list(sessions, atMost: OwnedPage.maximumItems), remaining: c.number(remaining)))
+    case .holders(let holders): c.kind(4, .holders(c.value(holders)))
     }
   }
 }
@@ -138,7 +140,11 @@ extension SessionClaim: Coded {
 extension SessionWill: Coded {
   public static let blanks = [Self(record: Bytes(), delay: 0)]
 
-  public func coded(by c: Coder) -> Self { Self(record: c.will(record), delay: c.number(delay)) }
+  public func coded(by c: Coder) -> Self {
+    var will = Self(record: c.will(record), delay: c.number(delay))
+    will.connectedAt = c.added(1, connectedAt)
+    return will
+  }
 }
 
 extension SessionOpening: Coded {

@@ -20,6 +20,8 @@ public struct SessionWill: Hashable, Sendable {
   public var record: Bytes
   /// In seconds.
   public var delay: UInt32
+  /// Only for a will with a `WillIdentity`. It decides no command, and nodes of 0.3.0 drop it.
+  var connectedAt: WallTime?
 
   public init(record: Bytes, delay: UInt32) {
     self.record = record
@@ -29,11 +31,11 @@ public struct SessionWill: Hashable, Sendable {
   /// Follows a record in place of its sender, if the sender's permission is not to be checked again.
   public static let approval = Bytes([0xff] as [UInt8])
 
-  var changesCurrentValue: Bool {
-    record.withUnsafeBytes { bytes in
-      guard RecordView.draftLength(bytes) != nil, let start = bytes.baseAddress else { return false }
-      return !RecordView(trusting: start).flags.isDisjoint(with: [.retain, .clear])
-    }
+  /// The will as a session stores it.
+  func registered(at time: WallTime) -> SessionWill {
+    var will = self
+    will.connectedAt = WillIdentity(of: record) == nil ? nil : time
+    return will
   }
 
   /// The will as `SessionClosing.WillAction.publishNow` publishes it.

@@ -48,6 +48,14 @@ public final class SessionFeature: ShardFeature {
     case .find(let client):
       let session = shard.table[client]?.summary(of: client, withParts: true)
       reply(to: requester, .success(.found(session.map { [$0] } ?? [], remaining: 0)), shard)
+    case .holders(let will):
+      let table = shard.table
+      var holders = WillHolders()
+      for edge in table.owners.keys {
+        let contact = shard.contact(with: edge)
+        if contact == .ready || contact == .busy { holders.add(table.willIndex[will, at: edge]) }
+      }
+      reply(to: requester, .success(.holders(holders)), shard)
     }
   }
 
@@ -172,7 +180,7 @@ public final class SessionFeature: ShardFeature {
     let oldest = table.dueWills.prefix(SessionOwnership.maximumWills)
     ownership.retainWills(oldest.lazy.map(\.number))
     for will in oldest where ownership.shouldSendWill(will.number, at: shard.now) {
-      if let late = table.lateWills[will.number] {
+      if let late = will.late {
         shard.pushToOwnNode(SessionNotice.lateWillDue(shard.id, number: will.number, record: will.record, late))
       } else {
         shard.pushToOwnNode(SessionNotice.willDue(shard.id, number: will.number, record: will.record))

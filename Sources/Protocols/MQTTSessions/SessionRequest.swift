@@ -12,6 +12,8 @@ public enum SessionOperation: Sendable {
   /// For administrators. Both are answered with `found`.
   case search(SessionSearch)
   case find(Bytes)
+  /// Asks which connected clients have this will. A broker of 0.3.0 refuses it.
+  case holders(WillIdentity)
 }
 
 public typealias SessionReply = FeatureAnswer<SessionAnswer>
@@ -23,6 +25,7 @@ public enum SessionAnswer: Sendable, Equatable {
   case lost([SessionClaim])
   /// A search is complete when no sessions remain to be examined.
   case found([SessionSummary], remaining: UInt32)
+  case holders(WillHolders)
 }
 
 /// What a shard reports about its sessions without a request.
@@ -32,7 +35,7 @@ public enum SessionNotice: Sendable, Equatable {
   /// The receiver publishes the will and then reports `SessionChange.removeWill`. The notice goes to the edge on the
   /// node of the shard's leader.
   case willDue(ShardID, number: UInt64, record: Bytes)
-  /// The same for a will that must not replace a newer value. It never leaves the node, so it needs no format level.
+  /// The same for a will whose client may be back. It never leaves the node, so it needs no format level.
   case lateWillDue(ShardID, number: UInt64, record: Bytes, LateWill)
 
   public var shard: ShardID {

@@ -17,7 +17,11 @@ extension SessionTable {
       case .session(let client, let session): c.kind(0, .session(client: c.client(client), c.value(session)))
       case .will(let will):
         c.kind(
-          1, .will(DueWill(number: c.number(will.number), client: c.client(will.client), record: c.will(will.record))))
+          1,
+          .will(
+            DueWill(
+              number: c.number(will.number), client: c.client(will.client), record: c.will(will.record),
+              late: c.added(1, will.late))))
       case .newestWill(let number): c.kind(2, .newestWill(c.number(number)))
       }
     }

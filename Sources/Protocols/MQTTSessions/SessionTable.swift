@@ -21,8 +21,7 @@ public struct SessionTable: FeatureTable {
   /// The loss of an edge makes very many due at once. An array would move all others for each that is published.
   private var wills = Queue<DueWill>()
   private var pendingWillsByClient: [Bytes: Int] = [:]
-  /// By the number of the will. It decides no command, and is not part of snapshots.
-  private(set) var lateWills: [UInt64: LateWill] = [:]
+  private(set) var willIndex = WillIndex()
   private var lastWill: UInt64 = 0
   /// Counts the sessions, and the size of sessions and due wills.
   private var quota = Quota(count: SessionTable.maximumCount, bytes: SessionTable.maximumBytes)
@@ -41,6 +40,8 @@ public struct SessionTable: FeatureTable {
     public var number: UInt64
     public var client: Bytes
     public var record: Bytes
+    /// It decides no command, and nodes of 0.3.0 drop it.
+    var late: LateWill?
 
     var amount: Quota.Amount { Quota.Amount(bytes: StoredSession.baseSize + client.count + record.count) }
   }
@@ -110,7 +111,7 @@ public struct SessionTable: FeatureTable {
       var session = StoredSession(
         epoch: offset.value, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
       session.owner = opening.owner
-      session.will = opening.will
+      session.will = opening.will?.registered(at: time)
       if opening.expiry > 0 { session.terms = opening.terms }
       guard quota.allows(session.amount(of: opening.client), for: Owner(of: opening.client)) else {
         return .failure(.quotaExceeded)
@@ -143,13 +144,13 @@ public struct SessionTable: FeatureTable {
     session.lastSave = 0
     session.owner = opening.owner
     session.expiry = opening.expiry
-    session.will = opening.will
+    session.will = opening.will?.registered(at: time)
     session.willDue = nil
     if opening.expiry > 0 { session.terms = opening.terms }
     guard mayReplace(index, session, adding: dueWill?.amount.bytes ?? 0) else { return .failure(.quotaExceeded) }
-    if let dueWill {
+    if var dueWill {
+      dueWill.late = LateWill(dueWill.record, takenOverAt: time, by: opening.will)
       add(dueWill)
-      if byClient[at: index].will?.changesCurrentValue == true { lateWills[lastWill] = LateWill(takenOverAt: time) }
     }
     replace(index, session)
     return .success(.opened(session.opened, of: opening.client, ended: ended, heldBy: holder))
@@ -250,8 +251,9 @@ public struct SessionTable: FeatureTable {
     guard byClient[at: index].isDue(at: time) else { return }
     var session = byClient[at: index]
     if let will = session.will {
-      add(nextDueWill(will, of: byClient.key(at: index)))
-      if isLate, will.changesCurrentValue { lateWills[lastWill] = LateWill(of: session) }
+      var dueWill = nextDueWill(will, of: byClient.key(at: index))
+      if isLate, will.record.isDraft { dueWill.late = LateWill(of: session) }
+      add(dueWill)
       session.will = nil
       session.willDue = nil
       replace(index, session)
@@ -278,7 +280,6 @@ public struct SessionTable: FeatureTable {
 
   /// Stops counting a will that is no longer in `dueWills`.
   private mutating func release(_ will: DueWill) {
-    lateWills[will.number] = nil
     quota.remove(will.amount, for: Owner(of: will.client))
     pendingWillsByClient[will.client] = pendingWillsByClient[will.client].flatMap { $0 > 1 ? $0 - 1 : nil }
   }
@@ -323,6 +324,7 @@ public struct SessionTable: FeatureTable {
     client.withUnsafeBytes { _ = byClient.insert($0, default: session) }
     quota.add(session.amount(of: client), for: Owner(of: client))
     updateNextDue(session)
+    willIndex.add(session)
     if let owner = session.owner { owners[owner, default: 0] += 1 }
   }
 
@@ -341,6 +343,10 @@ public struct SessionTable: FeatureTable {
       if let owner = before.owner { decrementCount(of: owner) }
       if let owner = session.owner { owners[owner, default: 0] += 1 }
     }
+    if before.owner != session.owner || before.will != session.will {
+      willIndex.remove(before)
+      willIndex.add(session)
+    }
     byClient[at: index] = session
     updateNextDue(session)
   }
@@ -350,6 +356,7 @@ public struct SessionTable: FeatureTable {
     let client = byClient.key(at: index)
     quota.remove(session.amount(of: client), for: Owner(of: client))
     if let owner = session.owner { decrementCount(of: owner) }
+    willIndex.remove(session)
     byClient.remove(at: index)
     // The last session is now at this index, which the current pass may have examined already.
     if index < byClient.count { updateNextDue(byClient[at: index]) }

@@ -6,7 +6,9 @@ from harness import mqtt_packets
 from harness.cluster import Cluster
 from harness.node import until
 
-DEVICES = 100
+DEVICES = 120
+# The wills of the others are not retained.
+RETAINED = 100
 
 
 def test_devices_without_identifiers_stay_online():
@@ -17,19 +19,19 @@ def test_devices_without_identifiers_stay_online():
     expected = {}
     with cluster, contextlib.ExitStack() as connections:
 
-        def connect(edge, topic, is_announced=True):
-            device = mqtt_packets.Client(ports[edge], "", timeout=20, will=(topic, b"offline", 1, True))
+        def connect(edge, topic, is_retained=True, is_announced=True):
+            device = mqtt_packets.Client(ports[edge], "", timeout=20, will=(topic, b"offline", 1, is_retained))
             connections.callback(device.close)
             if is_announced:
-                device.publish(topic, b"online", qos=1, retain=True)
+                device.publish(topic, b"online", qos=1, retain=is_retained)
 
         def move_to(edge, lost=None):
             for number in range(DEVICES):
-                connect(edge, f"status/{number}")
+                connect(edge, f"status/{number}", is_retained=number < RETAINED)
                 expected[f"status/{number}"] = "online"
-            if lost:
-                connect(edge, f"status/{lost}")
-                expected[f"status/{lost}"] = "offline"
+            for is_retained in (True, False) if lost else ():
+                connect(edge, f"status/{lost}/{is_retained}", is_retained)
+                expected[f"status/{lost}/{is_retained}"] = "offline"
 
         move_to(first, lost="in-the-first-restart")
         first.terminate()
@@ -48,5 +50,6 @@ def test_devices_without_identifiers_stay_online():
 
         until(lambda: broker.metric("tidings_mqtt_sessions") == DEVICES, 60, "the old sessions to end")
         until(lambda: len(cluster.read_all("shared")) == 20, 30, "each will of the shared topic")
-        until(lambda: dict(cluster.read_all("status/#"))["status/in-the-scale-down"] == "offline", 30, "the last will")
+        lost = {topic: status for topic, status in expected.items() if status == "offline"}
+        until(lambda: lost.items() <= dict(cluster.read_all("status/#")).items(), 30, "the last wills")
         assert dict(cluster.read_all("status/#")) == expected

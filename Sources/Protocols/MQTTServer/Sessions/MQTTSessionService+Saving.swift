@@ -79,6 +79,10 @@ extension MQTTSessionService {
     case .claim(let shard):
       guard case .success(.lost(let claims)) = reply.result else { return reportAgain(to: shard) }
       for claim in claims { takeOver(claim.client, upTo: claim.epoch) }
+    case .holders(let will, let shard, var holders):
+      // A shard that cannot answer must not hold back the wills of all others.
+      if case .success(.holders(let found)) = reply.result { holders.add(found) }
+      findHolders(of: will, from: ShardID(shard.index + 1), holders)
     // The leader sends the will again until it has been forgotten.
     case .will, .answerToLeader: break
     }

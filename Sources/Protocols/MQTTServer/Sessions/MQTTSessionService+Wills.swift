@@ -7,7 +7,7 @@ internal import ShardAPI
 /// Publishes wills. After a failure, nothing is repeated here: the leader sends a will again until it is removed.
 ///
 /// ```
-///   a late will ─▶ read the current value ─▶ publish, if the topic is unchanged ─▶ remove from the session's shard
+///   a late will ─▶ is its client back? ─▶ publish, if the topic is unchanged ─▶ remove from the session's shard
 /// ```
 extension MQTTSessionService {
   /// Publishes a will that is due. The shard's leader sends it to the edge on its own node.
@@ -32,11 +32,12 @@ extension MQTTSessionService {
       let isFromServer = edge.accessControl.flatMap { sender?.isServer(by: $0) } ?? false
       let will = WillDelivery(
         shard: shard, number: number, record: record.slice(0..<length), isFromServer: isFromServer, late: late)
-      if late == nil { publish(will, expectedHead: nil) } else { readCurrentValue(for: will) }
+      if late == nil { publish(will, expectedHead: nil) } else { checkReturn(for: will) }
     }
   }
 
-  private func readCurrentValue(for will: WillDelivery) {
+  private func checkReturn(for will: WillDelivery) {
+    guard WillIdentity(of: will.record) == nil else { return findHolders(of: will, from: ShardID(0), .blank) }
     let topic = Topic(trusting: will.record.withRecord { Bytes(copying: $0.topic) })
     mqtt.authority.readCurrentValue(of: topic, registry.ticket(for: .will(will)))
   }
@@ -49,7 +50,22 @@ extension MQTTSessionService {
     let value = page.pieces.first { !$0.isEmpty }
     let isSuperseded = will.record.withRecord { own in value?.withRecord { late.isSuperseded(own, by: $0) } }
     if isSuperseded == true { return remove(will) }
-    let head = will.head ?? value?.withRecord { $0.offset } ?? .zero
+    publish(will, ifHeadIs: will.head ?? value?.withRecord { $0.offset } ?? .zero)
+  }
+
+  /// Asks one shard after the other. A client that connects behind this search and publishes moves the topic's head.
+  func findHolders(of will: WillDelivery, from shard: ShardID, _ found: WillHolders) {
+    if shard.index < edge.shardMap.count, let identity = WillIdentity(of: will.record) {
+      edge.ask(
+        shard, registry.ticket(for: .holders(will, shard, found)), .sessionQuery(.holders(identity)), paidBy: .node)
+    } else if will.late?.isSuperseded(by: found, at: edge.wallTime) == true {
+      remove(will)
+    } else {
+      publish(will, ifHeadIs: will.head ?? .zero)
+    }
+  }
+
+  private func publish(_ will: WillDelivery, ifHeadIs head: Offset) {
     publish(will, expectedHead: will.conflicts < WillDelivery.maximumConflicts ? head : nil)
   }
 
@@ -70,7 +86,7 @@ extension MQTTSessionService {
     case .refused(.headMoved(let head)):
       will.head = head
       will.conflicts += 1
-      readCurrentValue(for: will)
+      checkReturn(for: will)
     // A will that its topic will never accept must go too: the wills of other clients wait behind it.
     case .accepted, .duplicate, .refused(.topicClosed), .refused(.memoryFull): remove(will)
     case .refused(let error) where Problem(error).limit != nil:

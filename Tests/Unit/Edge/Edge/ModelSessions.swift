@@ -25,6 +25,7 @@ struct ModelSessions {
     case .unused: return .success(.done)
     case .claim: return .success(.lost([]))
     case .search, .find: return .success(.found([], remaining: 0))
+    case .holders: return .success(.holders(.blank))
     case .change(let change):
       changes.append(change)
       switch change {

@@ -1,0 +1,104 @@
+public import Core
+internal import FeatureKit
+public import ShardAPI
+
+/// What the wills of a device have in common, whichever client identifiers it uses: their owner, topic and payload.
+public struct WillIdentity: Coded, Equatable {
+  public static let blanks = [Self(owner: .blank, digest: 0)]
+
+  /// It is not part of the digest, because a user could then forge the digest of another one.
+  let owner: Owner
+  let digest: UInt64
+
+  public func coded(by c: Coder) -> Self { Self(owner: c.value(owner), digest: c.number(digest)) }
+}
+
+extension WillIdentity {
+  /// Nil for a retained will, because its topic tells whether the device is back.
+  public init?(of record: Bytes) {
+    let identity = record.withDraft { will in
+      WillIdentity(owner: Owner(of: will.key), digest: StableHash.of(will.payload, seed: StableHash.of(will.topic)))
+    }
+    guard let identity, !record.changesCurrentValue else { return nil }
+    self = identity
+  }
+}
+
+extension Bytes {
+  var isDraft: Bool { withDraft { _ in true } ?? false }
+  var changesCurrentValue: Bool { withDraft { !$0.flags.isDisjoint(with: [.retain, .clear]) } ?? false }
+
+  /// Nil unless these bytes begin with an unstamped record.
+  fileprivate func withDraft<Value>(_ body: (RecordView) -> Value) -> Value? {
+    withUnsafeBytes { bytes -> Value? in
+      guard RecordView.draftLength(bytes) != nil, let start = bytes.baseAddress else { return nil }
+      return body(RecordView(trusting: start))
+    }
+  }
+}
+
+/// The connected clients that have one will.
+public struct WillHolders: Coded, Equatable {
+  public static let blanks = [Self()]
+
+  private var count: UInt32 = 0
+  /// The sum of the times at which they have connected. Unlike the newest time, it is still exact after one has left.
+  private var times: Int64 = 0
+
+  var isEmpty: Bool { count == 0 }
+  /// When the only holder has connected. Nil if there is none, or several.
+  var onlyConnection: WallTime? { count == 1 ? WallTime(milliseconds: times) : nil }
+
+  public func coded(by c: Coder) -> Self { Self(count: c.number(count), times: c.number(times)) }
+
+  public mutating func add(_ others: WillHolders) {
+    count &+= others.count
+    times &+= others.times
+  }
+
+  mutating func remove(_ others: WillHolders) {
+    count &-= others.count
+    times &-= others.times
+  }
+}
+
+extension WillHolders {
+  init(connectedAt time: WallTime) { self.init(count: 1, times: time.milliseconds) }
+}
+
+/// Finds the connected sessions of a shard by their will. It follows from the sessions, so snapshots do not contain it.
+struct WillIndex {
+  /// By edge too, because the sessions of a dead edge count as connected for some seconds.
+  private var table = PagedTable<WillHolders>()
+
+  subscript(will: WillIdentity, at edge: EdgeIdentity) -> WillHolders {
+    Self.key(will, edge).withUnsafeBytes { table[$0] } ?? WillHolders()
+  }
+
+  mutating func add(_ session: StoredSession) {
+    guard let (key, holder) = Self.entry(of: session) else { return }
+    let index = key.withUnsafeBytes { table.insert($0, default: WillHolders()).index }
+    table[at: index].add(holder)
+  }
+
+  mutating func remove(_ session: StoredSession) {
+    guard let (key, holder) = Self.entry(of: session), let index = key.withUnsafeBytes({ table.index(of: $0) })
+    else { return }
+    table[at: index].remove(holder)
+    if table[at: index].isEmpty { table.remove(at: index) }
+  }
+
+  private static func entry(of session: StoredSession) -> (Bytes, WillHolders)? {
+    guard let edge = session.owner, let will = session.will, let identity = WillIdentity(of: will.record)
+    else { return nil }
+    return (key(identity, edge), WillHolders(connectedAt: will.connectedAt ?? WallTime(milliseconds: 0)))
+  }
+
+  private static func key(_ will: WillIdentity, _ edge: EdgeIdentity) -> Bytes {
+    var key = ByteBuffer(capacity: 16 + will.owner.bytes.count)
+    key.append(littleEndian: will.digest)
+    key.append(littleEndian: edge.value)
+    key.append(will.owner.bytes)
+    return key.freeze()
+  }
+}
