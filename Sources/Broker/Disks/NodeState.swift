@@ -21,7 +21,7 @@ public struct NodeState: Equatable, Sendable {
     case onThisNode
     /// Only edges have had it. Others without it cannot join.
     case onEdges
-    /// An operator has run `tidings access open`. Edges that still have their rules do not undo that.
+    /// An operator has run `tidings access open`. Only a node that starts with rules afterwards undoes that.
     case opened
   }
 

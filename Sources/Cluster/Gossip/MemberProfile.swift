@@ -18,7 +18,7 @@ public struct MemberProfile: Hashable, Sendable {
   }
 
   public var role: Role
-  /// A random number for each start, which distinguishes a restarted member from one that was only unreachable.
+  /// The time of its start, in milliseconds. It distinguishes a restarted member from one that was only unreachable.
   public var boot: UInt64
   public var name: String
   public var version = ""

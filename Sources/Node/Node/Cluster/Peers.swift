@@ -71,10 +71,16 @@ final class Peers {
     if member.profile.role.ownsShards {
       let voters = voters
       port?.links.own.brokers?.record(member.profile.name, of: member.id, voters: voters)
-    } else if cluster.isBroker, accessHistory == nil, member.profile.accessControl != nil {
+    } else if cluster.isBroker, securesCluster(member.profile) {
       accessHistory = .onEdges
       announceProfile()
     }
+  }
+
+  /// After `tidings access open`, the edges that still run have their old rules. One that starts later has new ones.
+  private func securesCluster(_ edge: MemberProfile) -> Bool {
+    guard edge.accessControl != nil else { return false }
+    return accessHistory == nil || (accessHistory == .opened && edge.boot > profile.boot)
   }
 
   /// The voters that have not run since this node started. One has no name if that is unknown, or if it would also
