@@ -11,7 +11,7 @@ public struct ConfigurationCheck: Sendable {
   /// With any of these, the node does not start.
   public private(set) var mistakes: [UsageError]
   /// The node starts, but the setting is risky.
-  public private(set) var warnings: [UsageError]
+  public var warnings: [UsageError]
 
   /// Checks `reading`. `earlier` are mistakes that were found before, in the command line or in the file as a whole.
   public init(_ reading: ConfigurationResult, earlier: [UsageError] = [], machine: MachineFacts) {

@@ -85,6 +85,12 @@ package enum Setting: String, CaseIterable, Sendable {
       .joined(separator: "; ")
   }
 
+  /// The options for the retention of `settings`, as far as it differs from that of `other`.
+  package static func retentionOptions(of settings: ClusterSettings, against other: ClusterSettings) -> String {
+    [retention, topicRetention].filter { $0.differs(settings, other) }
+      .map { "--\($0.rawValue) '\($0.text(in: settings))'" }.joined(separator: " ")
+  }
+
   /// Names and values as a JSON object.
   package static func json(_ values: [(name: String, text: String)]) -> Bytes {
     Bytes.object { json in

@@ -278,15 +278,13 @@ final class NodeBootstrap {
   /// The old cluster may have ignored these options for years, while `tidings settings` has raised its retention.
   private func requireRetention(ofBackup backup: ClusterSettings) throws(NodeStartError) {
     guard settings.settings.mayKeepLess(than: backup) else { return }
-    let differing = [Setting.retention, .topicRetention].filter { $0.differs(backup, settings.settings) }
-    func options(_ values: ClusterSettings) -> String {
-      differing.map { "--\($0.rawValue) '\($0.text(in: values))'" }.joined(separator: " ")
-    }
+    let restored = Setting.retentionOptions(of: backup, against: settings.settings)
+    let given = Setting.retentionOptions(of: settings.settings, against: backup)
     throw NodeStartError(
       event: "settings",
       message:
-        "This data directory was restored with \(options(backup)), but the node was started with"
-        + " \(options(settings.settings)), which can delete messages. Nothing was changed. Start it with the restored"
+        "This data directory was restored with \(restored), but the node was started with"
+        + " \(given), which can delete messages. Nothing was changed. Start it with the restored"
         + " values. Then 'tidings settings' can change them, and says first what that deletes.", isConfiguration: true)
   }
 

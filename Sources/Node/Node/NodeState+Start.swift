@@ -1,5 +1,5 @@
 package import Configuration
-internal import Core
+package import Core
 package import Disks
 internal import Gossip
 internal import Hosting
@@ -12,6 +12,23 @@ extension NodeState {
   package func objection(to configuration: NodeConfiguration) -> String? {
     do throws(NodeStartError) { try check(configuration) } catch { return error.message }
     return nil
+  }
+
+  /// The settings before and after a start with these options, if they can keep less.
+  ///
+  /// 0.3.0 has promised that an option does not ask, so that holds until its upgrade is finished. A restored directory
+  /// refuses such options altogether.
+  package func lowerRetention(by configuration: NodeConfiguration) -> (old: ClusterSettings, new: ClusterSettings)? {
+    guard cluster != nil, origin != .cluster else { return nil }
+    guard var stored = StoredSettings(self) else {
+      // A restore has found no settings. Without rules, the node does not start anyway.
+      let starts = hasCreatedShards && configuration.givenSettings.contains(.topicRetention)
+      return starts ? (ClusterSettings.unknown, configuration.settings) : nil
+    }
+    guard !optionDigests.isEmpty, stored.settings.level >= .second else { return nil }
+    let old = stored.settings
+    stored.obey(configuration)
+    return stored.settings.mayKeepLess(than: old) ? (old, stored.settings) : nil
   }
 
   func check(_ configuration: NodeConfiguration) throws(NodeStartError) {

@@ -49,6 +49,21 @@ package struct SurvivingShard {
     return (shards, map)
   }
 
+  /// Reads the messages of all shards, and counts those that `old` keeps and `new` does not.
+  package static func countDeletions(
+    in shards: [SurvivingShard], of map: ShardMap, by new: ClusterSettings, replacing old: ClusterSettings,
+    at time: WallTime
+  ) throws -> UInt64 {
+    let oldRules = RetentionRules(old, for: ShardID(0), in: ShardMap(1))
+    var preview = DeletionPreview(of: new, restoringInto: map, at: time)
+    for shard in shards {
+      while let record = try shard.backup.next() {
+        if !oldRules.isTooOld(record, at: time) { preview.add(record, now: time) }
+      }
+    }
+    return preview.deletedMessages(at: time)
+  }
+
   private init<Storage: Disk>(_ id: ShardID, in map: ShardMap, from replicas: [ShardID: [ReplicaFiles<Storage>]]) throws
   {
     let half = ShardHalf(id, in: map)
@@ -87,7 +102,7 @@ package struct SurvivingShard {
     }
     for diverged in candidates where diverged.replica.hasDiverged {
       losses.append(
-        "\(diverged.files.directory): the replica has diverged, and only one version is restored; 'tidings export' prints each"
+        "\(diverged.files.directory): the replica has diverged, and only one version is restored; 'tidings export --data DIR --shard \(id)' prints each"
       )
     }
     self.losses = losses

@@ -50,16 +50,24 @@ enum CheckConfigCommand {
     }
     reading.configuration.clusterSecret = secret
     let facts = MachineFacts.collect(for: reading.configuration, processors: processors)
+    var warnings: [UsageError] = []
     // An invalid option counts as missing, which would cause a follow-up error here.
     if case .usable = facts.folder, reading.configuration.role != .edge, mistakes.isEmpty, reading.mistakes.isEmpty {
       do throws(DataDirectoryError) {
         let state = try DataDirectory.storedState(at: reading.configuration.dataDirectory, in: LinuxFiles())
         if let objection = state?.objection(to: reading.configuration) { mistakes.append(UsageError(objection)) }
+        if !arguments.has("yes"), let (old, new) = state?.lowerRetention(by: reading.configuration) {
+          warnings.append(
+            UsageError(
+              "\(Setting.retentionOptions(of: new, against: old)) can delete messages, and then the start needs --yes",
+              hint: "change it with 'tidings settings' before you restart the node"))
+        }
       } catch {
         mistakes.append(UsageError(error.description))
       }
     }
-    let check = ConfigurationCheck(reading, earlier: mistakes, machine: facts)
+    var check = ConfigurationCheck(reading, earlier: mistakes, machine: facts)
+    check.warnings += warnings
     if arguments.has("json") {
       Console.print(json(check))
     } else {

@@ -206,7 +206,7 @@ class ModelTests(NodeTest):
         self.assertEqual((agent.wait(60), reload("complete", 0)), (0, complete))
 
         node.terminate()
-        node.options = (*node.options, "--retention", "1s")
+        node.options = (*node.options, "--retention", "1s", "--yes")
         node.start()
         until(lambda: not node.json("/v1/history?topic=runs/44")["events"], 60, "the run to expire")
         self.assertEqual(reload("expired", 0)["pieces"], [])

@@ -110,7 +110,7 @@ class StandaloneTests(unittest.TestCase):
                 fill(node)
                 stop(node)
                 disk.fill()
-                node.options = (*options, "--retention", "1MiB")
+                node.options = (*options, "--retention", "1MiB", "--yes")
                 node.start()
                 wait_for_space(node)
 

@@ -19,14 +19,13 @@ struct SurvivingDirectories {
     DataDirectory.stateNames.contains { access("\(path)/\($0)", F_OK) == 0 }
   }
 
-  /// `target` is the directory that the restore creates.
-  init(_ paths: [String], target: String) throws {
+  /// `target` is the directory that a restore creates.
+  init(_ paths: [String], target: String?) throws {
     var directories: [(files: OfflineDirectory, state: NodeState)] = []
     var seen: Set<String> = []
-    let resolvedTarget = Self.resolved(target)
     for path in paths {
       let resolved = Self.resolved(path)
-      guard !resolvedTarget.hasPrefix(resolved) else {
+      if let target, Self.resolved(target).hasPrefix(resolved) {
         throw BackupError("\(target) is within \(path), which must stay as it is; choose another directory for --data")
       }
       guard seen.insert(resolved).inserted else { continue }
@@ -53,7 +52,7 @@ struct SurvivingDirectories {
       return try OfflineDirectory(path: path, in: LinuxFiles())
     } catch {
       guard case .inUse = error else { throw error }
-      throw BackupError("\(error); stop that node first, or use 'tidings backup' if its cluster still works")
+      throw BackupError("\(error); stop that node first, or use 'tidings backup PLACE' if its cluster still works")
     }
   }
 
@@ -72,20 +71,22 @@ struct SurvivingDirectories {
     return resolved
   }
 
-  /// Reads all shards, and says what they may lack. A loss that is certain needs the operator's consent.
-  func read(acceptingLoss: Bool) throws -> RestoreSource {
+  func readShards() throws -> (shards: [SurvivingShard], map: ShardMap) {
     var replicas = [ShardID: [ReplicaFiles<OfflineDisk>]]()
-    var hadOtherBrokers = false
     for (files, state) in directories {
       let broker = state.origin == .standalone ? nil : state.node
-      if broker != nil { hadOtherBrokers = true }
       let losses = files.damagedLogs.map { "\($0) is damaged, so the newest messages may be missing" }
       for shard in try files.shards() {
         replicas[shard, default: []].append(
           ReplicaFiles(directory: files.path, broker: broker, disk: try files.disk(of: shard), losses: losses))
       }
     }
-    let (shards, shardMap) = try SurvivingShard.all(in: savedMap, from: replicas)
+    return try SurvivingShard.all(in: savedMap, from: replicas)
+  }
+
+  /// Reads all shards, and says what they may lack. A loss that is certain needs the operator's consent.
+  func read(acceptingLoss: Bool) throws -> RestoreSource {
+    let (shards, shardMap) = try readShards()
     let hasLosses = showLosses(of: shards)
     guard acceptingLoss || !hasLosses else {
       throw BackupError(
@@ -96,7 +97,7 @@ struct SurvivingDirectories {
       let newest = times.max().map { ", the newest entry is of \($0.timestamp)" } ?? ""
       Console.printNotice("\(files.path): \(times.count) of \(shards.count) shards are taken from here\(newest)")
     }
-    if hadOtherBrokers {
+    if directories.contains(where: { $0.state.origin != .standalone }) {
       Console.show(
         warning:
           "what only the lost brokers had stored is missing: the last moments, or everything since these brokers stopped or fell behind",
