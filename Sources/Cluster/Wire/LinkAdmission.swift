@@ -79,7 +79,8 @@ public struct LinkAdmission: Sendable {
     if let theirs = hello.cluster, let ours = own.cluster, theirs != ours {
       let remedy =
         hello.roles.intersection(own.roles).contains(.broker)
-        ? "start the broker with an empty data directory" : "restart the edge if its cluster was replaced"
+        ? "if one is in the wrong cluster, start it with an empty data directory, and keep the old one for its messages"
+        : "restart the edge if its cluster was replaced"
       throw NodeDisconnect(
         .wrongCluster,
         "\(name) belongs to cluster \(theirs), \(own.name) to \(ours): check the join addresses, or \(remedy)"

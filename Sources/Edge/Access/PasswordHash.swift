@@ -122,7 +122,7 @@ public struct PasswordFile: Sendable {
       guard let hash = PasswordHash(parsing: String(line[line.index(after: colon)...])) else {
         throw AccessFileError(
           index + 1, "the hash of user '\(line[..<colon])' has an unsupported format",
-          hint: "set the password again with 'tidings passwd'")
+          hint: "set the password again with 'tidings passwd FILE NAME'")
       }
       guard hashes.updateValue(hash, forKey: Bytes(String(line[..<colon]))) == nil else {
         throw AccessFileError(index + 1, "user '\(line[..<colon])' exists twice")

@@ -131,7 +131,9 @@ final class Relay: ClientProtocol {
           fail(because: reason)
         }
       } catch {
-        let advice = error.kind == .notFound ? ". Install the schema: tidings postgres schema | psql" : ""
+        let advice =
+          error.kind == .notFound
+          ? ". Install the schema in this database: tidings postgres schema | psql --single-transaction URL" : ""
         fail(because: error.detail + advice)
       }
     }

@@ -125,7 +125,7 @@ struct ConfigurationWarnings {
       found.append(
         UsageError(
           "--retention has no size: the log grows until its messages reach the maximum age or the disk is full",
-          hint: "add a size: --retention 24h,1GiB"))
+          hint: "add a size: --retention \(Setting.retention.text(in: configuration.settings)),1GiB"))
       return found
     }
     let sizes = [bytes] + configuration.settings.rules.map { $0.limits.bytes ?? bytes }

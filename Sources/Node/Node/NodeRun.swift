@@ -156,10 +156,12 @@ final class NodeRun {
       log.warning(
         "durability",
         "--durability is 'memory': if the machine loses power, acknowledged messages that are not on disk yet are lost."
-          + " Use 'fsync' to prevent this.")
+          + " To prevent this, run 'tidings settings set durability fsync'.")
     }
     for option in plan.settings.ignoredOptions {
-      log.warning("settings", "This node was started with \(option). Remove the option, or use 'tidings settings'.")
+      log.warning(
+        "settings", "This node was started with \(option). Remove the option, or use 'tidings settings set NAME VALUE'."
+      )
     }
     for notice in plan.configuration.notices { log.info("notice", notice) }
   }

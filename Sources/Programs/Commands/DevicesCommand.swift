@@ -114,7 +114,7 @@ enum DevicesCommand {
   private static func printSecret(of device: JSONValue, in response: ClientResponse, _ arguments: Arguments) throws {
     let line = "\(ValueText.plain(device["name"])) \(ValueText.plain(device["secret"]))".printable() + "\n"
     guard arguments.has("json") ? Output.print(json: response.body.slice(device.range)) : Console.print(line) else {
-      throw ClientError.output(reason: "the secrets are lost; replace them with 'tidings devices rotate'")
+      throw ClientError.output(reason: "the secrets are lost; replace them with 'tidings devices rotate NAME'")
     }
   }
 }

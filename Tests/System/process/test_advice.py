@@ -95,3 +95,12 @@ def test_a_test_runs_each_advised_command():
             tree = ast.parse((ROOT / "Tests/System/process" / f"{module}.py").read_text())
             code = "".join(ast.unparse(node) for node in ast.walk(tree) if getattr(node, "name", None) == name)
             assert ", ".join(map(repr, command.split())) in code, (command, place)
+
+
+def printed_advice():
+    """Yields the commands in quotes. The help is left out, because it only names commands."""
+    for path, code in sources().items():
+        if path.name != "ServeOption.swift":
+            code = re.sub(r'(?s)notes: \[.*?"\s*,?\s*\]|OptionDescription\(.*?"\)', "", code)
+            for command in re.findall(r"'tidings ((?:\\\(.*?\)+|[^'\n])*)'", code):
+                yield path.name, re.sub(r"\\\(.*?\)+", "1", command)

@@ -12,6 +12,7 @@ import subprocess
 import time
 import unittest
 
+from harness.advice import advice
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 
@@ -119,28 +120,28 @@ class DivergenceTests(unittest.TestCase):
             self.assertEqual(refused.returncode, 1, "broker-2 has not compared its data with the others yet")
             self.assertIn("has not diverged", refused.stderr)
             second.start()
-            why = rf"broker-2, shard {shard}: diverged at offset (\d+)"
-            offset = until(
+            why = rf"broker-2, shard {shard}: diverged at offset .*"
+            text = until(
                 lambda: re.search(why, " ".join(edge.status()["cluster"]["why"])),
                 30,
                 "the status to report the diverged shard",
-            )[1]
+            )[0]
             # Kill it, so that the newest messages may be in the group log only.
             second.kill()
             before = contents(second.data)
-            exported = tidings("export", "--data", second.data, "--shard", str(shard), "--from", offset)
+            exported = tidings(*advice(text, "export"))
             self.assertEqual(exported.returncode, 0, exported.stderr)
             self.assertEqual(contents(second.data), before, "`export` changed the data directory")
             events = [json.loads(line) for line in exported.stdout.splitlines()]
             self.assertEqual([event["data"] for event in events], lost)
             self.assertEqual([event["key"] for event in events], lost)
-            accepted = tidings("rebuild", "--data", second.data, "--shard", str(shard))
+            accepted = tidings(*advice(text, "rebuild"))
             self.assertEqual(accepted.returncode, 0, accepted.stderr)
             second.start()
             cluster.wait_healthy(60)
             self.assertEqual(tidings("rebuild", "--data", cluster.folder, "--shard", str(shard)).returncode, 1)
             for _ in range(2):
-                published = tidings("pub", "--events", "--url", edge.url, input=exported.stdout)
+                published = tidings(*advice(text, "pub"), "--url", edge.url, input=exported.stdout)
                 self.assertEqual(published.returncode, 0, published.stderr)
             self.assertEqual(
                 [data for _, data in cluster.read_all(topic)][2:], ["after 0", "after 1", "after 2", *lost]

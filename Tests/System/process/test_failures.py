@@ -7,6 +7,7 @@ import threading
 
 import pytest
 
+from harness.advice import advice
 from harness.cluster import Cluster
 from harness.guarded import ADMIN, GuardedNode, bearer
 from harness.node import BINARY, Node, until
@@ -69,8 +70,8 @@ def test_one_bad_device_among_200(status):
             for event in found
         ] == [("garbage", "devices/7", "fleet")] * 3
         assert found[0]["properties"]["failed-reason"] == f"The receiver answered with status {status}. not a number"
-        assert "not a number" in run(node, "failures")
-        until(lambda: "tidings failures" in run(node, "status"), 20, "the note in the status")
+        advised = until(lambda: advice(run(node, "status"), "failures"), 20, "the note in the status")
+        assert "not a number" in run(node, *advised)
         until(
             lambda: (shown := call(node, "GET", "/v1/webhooks/fleet", 200))["givenUp"] == 3 and shown["state"] == "ok",
             20,

@@ -203,8 +203,8 @@ def test_installing_mends_a_partial_schema(postgres, damage):
     whole = postgres.query(objects)
     postgres.query(damage)
     with Node(*postgres.options()) as node:
-        until(lambda: "tidings postgres schema | psql" in notice(node), 30, "the advice")
-        postgres.install()
+        [words] = until(lambda: re.findall(r": tidings (postgres schema \| .*) URL", notice(node)), 30, "the advice")
+        subprocess.run(["sh", "-c", f'"$0" {words} "$1"', BINARY, postgres.url], check=True)
         postgres.publish("a", 1)
         postgres.wait_for_nodes()
         assert (data(node, "a"), postgres.query(objects)) == ([1], whole)

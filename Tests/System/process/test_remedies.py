@@ -9,23 +9,13 @@ import shutil
 import pytest
 
 from harness import mqtt_packets
+from harness.advice import advice, follow
 from harness.cluster import Cluster, run_to_exit
-from harness.node import BINARY, Node, until
-from harness.stored import succeed
+from harness.node import BINARY, ROOT, Node, until
+from harness.stored import read, succeed
+from harness.terminal import on_terminal
 
 SMALL = ("--event-loops", "1", "--drain-window", "0s")
-
-
-def advice(text, verb):
-    found = re.search(rf"'tidings ({verb}[^']*)'", text)
-    return found and shlex.split(found[1])
-
-
-def follow(text, verb, *more, **placeholders):
-    words = advice(text, verb)
-    assert words, text
-    code, output = run_to_exit([BINARY, *(placeholders.get(word, word) for word in words), *more], 120)
-    assert code == 0, output
 
 
 def refusal(node):
@@ -78,6 +68,17 @@ def test_a_restore_opens_only_after_the_command(tmp_path, source):
         assert restored.get("/v1/topics/private")[2] == b"secret"
 
 
+def test_a_package_does_not_open_when_its_file_of_options_is_replaced(rules):
+    """`dpkg --force-confnew` brings back the shipped file, and so does a purge and a new installation"""
+    shipped = re.findall(r"(?m)^(TIDINGS_\w+)=(.*)", (ROOT / "cluster/packages/debian/tidings.env").read_text())
+    with Node(*rules) as node:
+        node.kill()
+        variables = [f"{name}={value.replace(':8080', ':0').replace(':1883', ':0')}" for name, value in shipped]
+        code, error = run_to_exit(["env", *variables, f"TIDINGS_DATA={node.data}", BINARY, "serve"], 30)
+        assert advice(error, "access") == ["access", "open", "--data", node.data]
+        assert f"\nRestartPreventExitStatus={code}\n" in (ROOT / "docs/systemd/tidings.service").read_text()
+
+
 def test_opening_needs_a_data_directory(tmp_path):
     (tmp_path / "photo").touch()
     for words, expected in ([], 2), (["--data", tmp_path], 1), (["--data", tmp_path / "missing"], 1):
@@ -100,6 +101,13 @@ def test_a_cluster_admits_open_nodes_only_after_the_command(rules, has_broker_ru
         broker.options = [word for word in broker.options if word not in rules]
         broker.start()
         forgetful.start().publish("public", "1")
+
+        # The old edge has kept its rules all the time. Only new ones secure the cluster again.
+        before = state(broker)
+        cluster.add("secured", "edge", None, *rules).start()
+        until(lambda: state(broker) != before, 30, "the broker to remember the rules")
+        forgetful.kill()
+        assert broker.name in refusal(forgetful)
 
 
 def test_a_directory_that_belongs_elsewhere(tmp_path):
@@ -164,6 +172,47 @@ def test_an_option_that_comes_too_late():
         until(lambda: advice(node.whole_log(), "shards"), 10, "the warning")
         follow(node.whole_log(), "shards", "--url", node.url, "--yes")
         assert node.json("/v1/cluster")["cluster"]["shards"] == 2
+
+
+def test_an_option_asks_before_it_deletes():
+    with Node("--shards", "2", "--retention", "30d", "--topic-retention", "audit/#=1d") as node:
+        for number in range(30):
+            node.publish("audit/large", "x" * 100_000)
+            node.publish(f"chat/{number}", "small")
+        node.kill()
+        node.options, before = ("--retention", "1d", "--topic-retention", "audit/#=1MiB"), state(node)
+        code, report = run_to_exit([BINARY, "check-config", *node.command()[2:]])
+        assert code == 0 and "can delete messages" in report
+        error = refusal(node)
+        announced = int(re.search(r"deletes (\d+) messages", error)[1])
+        code, shown = on_terminal(*node.command()[1:], typed="n\n")
+        assert code == 2 and "[y/N]" in shown and state(node) == before
+
+        lower, node.options = node.options, shlex.split(re.search(r"start the node with (.*) as before", error)[1])
+        assert len(read(node.start(), "audit/large")) == 30
+        node.kill()
+        node.options = (*lower, re.search(r"accept this with (--\w+)", error)[1])
+        node.start()
+        until(lambda: len(read(node, "audit/large")) == 30 - announced, 30, "the announced messages to go")
+        node.kill()
+        # Less retention that deletes nothing needs no consent.
+        node.options = ("--retention", "1h", "--topic-retention", "audit/#=1MiB")
+        assert len(read(node.start(), "chat/#")) == 30
+        assert node.json("/v1/settings")["settings"]["retention"] == "1h"
+
+
+def test_a_risky_durability():
+    with Node("--durability", "memory") as node:
+        until(lambda: advice(node.whole_log(), "settings"), 10, "the warning")
+        follow(node.whole_log(), "settings", "--url", node.url)
+        node.kill()
+        assert node.start().json("/v1/settings")["settings"]["durability"] == "fsync"
+
+
+def test_a_retention_without_a_size(tmp_path):
+    report = run_to_exit([BINARY, "check-config", "--data", tmp_path, "--retention", "365d"])[1]
+    with Node(*re.search(r"add a size: (.*)", report)[1].split()) as node:
+        assert re.fullmatch(r"365d,\d+GiB", node.json("/v1/settings")["settings"]["retention"])
 
 
 def test_an_edge_needs_no_remedy_when_its_brokers_are_created_again():

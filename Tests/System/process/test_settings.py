@@ -12,6 +12,7 @@ import threading
 
 import pytest
 
+from harness.advice import follow
 from harness.cluster import Cluster, replica_counts, run_to_exit
 from harness.mqtt import wire
 from harness.node import BINARY, ROOT, Node, free_port, until
@@ -373,6 +374,10 @@ def test_wrong_flags_are_reported_and_never_obeyed():
         assert len(read(wrong, "bulk")) == 60
         restart(wrong, *right)
         until(lambda: wrong.name not in str(differences(edge)), 30, "the difference to end")
+        difference = wait_for_difference(edge, "max-message")
+        name, value = re.search(r"started with --(\S+) (\S+),", difference).groups()
+        follow(difference, "settings", "--url", edge.url, NAME=name, VALUE=value)
+        until(lambda: name not in str(differences(edge)), 30, "the setting to agree with the option")
 
 
 def test_brokers_with_different_first_values_form_no_cluster():

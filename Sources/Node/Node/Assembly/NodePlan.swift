@@ -139,12 +139,14 @@ final class NodePlan: Sendable {
   }
 
   /// Describes a replica that has committed entries which the leader lacks, and says what to do.
-  func description(of divergence: Divergence) -> String {
+  func description(of divergence: Divergence, in shard: ShardID) -> String {
+    let replica = "--data \(configuration.dataDirectory) --shard \(shard)"
     let location = divergence.offset == .zero ? "" : " at offset \(divergence.offset)"
     let other = divergence.leader == NodeID(0) ? "another broker" : sharedState.name(of: divergence.leader)
     return
       "diverged\(location): \(other) has another version, which lacks acknowledged messages; this broker keeps its own version and does not"
-      + " serve the shard; save it with 'tidings export', then accept the other version with 'tidings rebuild'"
+      + " serve the shard; stop it, save its version with 'tidings export \(replica) --from \(divergence.offset.value)',"
+      + " accept the other one with 'tidings rebuild \(replica)', start it, and pass what you saved to 'tidings pub --events'"
   }
 
   /// Logs an event of a shard, with an explanation for the operator.
@@ -247,7 +249,7 @@ final class NodePlan: Sendable {
       log.info("repaired", "The replica of shard \(shard) is complete again and votes.", ["shard": number])
     case .diverged(let divergence):
       log.error(
-        "diverged", "Shard \(shard) has \(description(of: divergence)).",
+        "diverged", "Shard \(shard) has \(description(of: divergence, in: shard)).",
         [
           "shard": number, "offset": LogValue(Int(divergence.offset.value)), "leader": LogValue(divergence.leader),
           "term": LogValue(Int(clamping: divergence.term)),

@@ -44,7 +44,7 @@ extension StatusPage {
       }
     }
     let options = ignoring.map { option, nodes in
-      "\(names(of: nodes)) \(nodes.count == 1 ? "was" : "were") started with \(option); remove the option, or use 'tidings settings'"
+      "\(names(of: nodes)) \(nodes.count == 1 ? "was" : "were") started with \(option); remove the option, or use 'tidings settings set NAME VALUE'"
     }
     let others = holders.filter { $0.value.count > 1 }.map { name, groups in
       "the nodes differ in \(name): " + groups.values.map { "(\(names(of: $0)))" }.sorted().joined(separator: " and ")

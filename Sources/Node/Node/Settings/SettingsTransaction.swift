@@ -54,7 +54,7 @@ final class SettingsTransaction {
       guard expectedVersion ?? old.version == old.version else { throw Self.overtaken }
       guard old.version > ClusterSettings.unknown.version || replacesAll else {
         throw Problem(
-          .conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply'.")
+          .conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply FILE'.")
       }
       try then()
     }

@@ -38,7 +38,7 @@ struct UpgradeState {
     for node in required {
       let name = names[node] ?? node.description
       if !present.contains(node) || levels[node] == nil {
-        found.append("\(name) is absent: start it with \(release), or remove it with 'tidings leave'")
+        found.append("\(name) is absent: start it with \(release), or remove it with 'tidings leave \(name)'")
       } else if levels[node] != target {
         found.append("\(name) runs an older program: restart it with \(release)")
       }

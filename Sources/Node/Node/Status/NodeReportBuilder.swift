@@ -116,7 +116,8 @@ struct NodeReportBuilder {
       case .full: "\(prefix)shard \(status.shard): the disk is full"
       case .damaged(let reason): "\(prefix)shard \(status.shard): \(reason); see 'Damage' in docs/operate/operations.md"
       case .repairing(let reason): "\(prefix)shard \(status.shard): \(reason); copying it again from the other brokers"
-      case .diverged(let divergence): "\(prefix)shard \(status.shard): \(plan.description(of: divergence))"
+      case .diverged(let divergence):
+        "\(prefix)shard \(status.shard): \(plan.description(of: divergence, in: status.shard))"
       case .failed(let reason): "\(prefix)shard \(status.shard): \(reason)"
       }
     }
