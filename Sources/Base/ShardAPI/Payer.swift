@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 
 /// Who is charged for the time that a request takes: its user, or its machine if the client has not signed in.
 ///
@@ -14,10 +14,17 @@ public struct Payer: Hashable, Sendable {
 
   public init(_ value: UInt32) { self.value = value }
   public init(name: UnsafeRawBufferPointer, isServer: Bool = false) {
-    value = UInt32(truncatingIfNeeded: StableHash.of(name)) & ~Self.serverBit | (isServer ? Self.serverBit : 0)
+    let hash = UInt32(truncatingIfNeeded: StableHash.of(name)) & ~(Self.serverBit | Self.visitorBit)
+    value = hash | (isServer ? Self.serverBit : 0)
   }
 
   private static var serverBit: UInt32 { 1 << 31 }
+  private static var visitorBit: UInt32 { 1 << 30 }
+
+  /// The same address, for a request of a visitor.
+  public var asVisitor: Payer { Payer(value | Self.visitorBit) }
+  /// Whether it is the address of a visitor. Before `FormatLevel.second`, this has no meaning.
+  public var isVisitor: Bool { value & Self.visitorBit != 0 }
 
   /// Whether the request may use what a `Quota` keeps for servers.
   public var isServer: Bool { value & Self.serverBit != 0 }
@@ -29,5 +36,12 @@ public struct Payer: Hashable, Sendable {
   /// is the rule of `Quota`, with `limit` as three quarters of the capacity.
   public static func hasRoom(used: Int, own: @autoclosure () -> Int, limit: Int) -> Bool {
     used < limit || Quota.allows(own() + 1, total: used + 1, of: limit + limit / 3, for: .application, least: limit / 8)
+  }
+}
+
+extension Coder {
+  /// The address that pays for what a visitor stores, as the first addition of a value. It needs `FormatLevel.second`.
+  public func visitor(_ visitor: Payer?) -> Payer? {
+    added(1, visitor?.value, blank: UInt32(0)) { number($0) }.map { Payer($0) }
   }
 }

@@ -111,8 +111,10 @@ public struct PublishEntry: Sendable {
   /// A new topic or value may use what the `Quota` keeps for servers.
   public var isFromServer: Bool
   /// With a payer, the message must fit into its writer's share of the log. It has none if it is the node's own, or a
-  /// server's, or if the operator has given its user a limit `writes`. It needs `FormatLevel.second`.
+  /// server's. It needs `FormatLevel.second`.
   public var payer: Payer?
+  /// The operator has set a limit `writes` in place of that share. The payer then counts only for the memory of topics.
+  public var hasOwnLimit = false
 
   public init(
     ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false,

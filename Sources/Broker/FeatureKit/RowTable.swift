@@ -13,13 +13,17 @@ public protocol Row: Coded {
   var label: (name: Bytes, topic: Bytes) { get }
   /// What it counts in the quota. That must not change.
   var amount: Quota.Amount { get }
+  /// The address of the visitor that has created it, whose quota it then uses. That must not change either.
+  var visitor: Payer? { get }
   /// What an administrator's list tells besides the label.
   var detail: Bytes { get }
 }
 
 extension Row {
   public var amount: Quota.Amount { Quota.Amount(count: 1) }
+  public var visitor: Payer? { nil }
   public var detail: Bytes { Bytes() }
+  public var quotaOwner: Owner { Owner(of: label.name, createdBy: visitor) }
 }
 
 /// Rows by their keys, within the quota of each owner.
@@ -31,6 +35,9 @@ public struct Rows<Element: Row> {
 
   public init() {}
 
+  /// The address of the visitor whose command is being applied.
+  public var visitor: Payer? { quota.memory.visitor }
+
   public subscript(key: Element.Key) -> Element? { index(of: key).map { values[$0] } }
 
   private static func hash(_ key: Element.Key) -> UInt32 { UInt32(truncatingIfNeeded: key.hashValue) }
@@ -39,7 +46,7 @@ public struct Rows<Element: Row> {
 
   /// Adds a row whose key is new.
   public mutating func insert(_ row: Element) -> Result<Element, ShardError> {
-    quota.allows(row.amount, for: Owner(of: row.label.name)) && restore(row) ? .success(row) : .failure(.quotaExceeded)
+    quota.allows(row.amount, for: row.quotaOwner) && restore(row) ? .success(row) : .failure(.quotaExceeded)
   }
 
   /// Returns nil if there is no such row.
@@ -55,7 +62,7 @@ public struct Rows<Element: Row> {
     let row = values.removeUnordered(at: index)
     lookup.remove(index, hash: Self.hash(key))
     if index < values.count { lookup.move(values.count, to: index, hash: Self.hash(values[index].key)) }
-    quota.remove(row.amount, for: Owner(of: row.label.name))
+    quota.remove(row.amount, for: row.quotaOwner)
     return row
   }
 
@@ -67,7 +74,7 @@ public struct Rows<Element: Row> {
   /// Adds a row regardless of the quota: a backup can be restored into fewer shards. Returns false if its key exists.
   public mutating func restore(_ row: Element) -> Bool {
     guard index(of: row.key) == nil else { return false }
-    quota.add(row.amount, for: Owner(of: row.label.name))
+    quota.add(row.amount, for: row.quotaOwner)
     lookup.add(values.count, hash: Self.hash(row.key))
     values.append(row)
     return true

@@ -192,7 +192,9 @@ struct ReplicaFeatureHost: FeatureHost {
       then(.failure(refusal))
       return nil
     }
-    return writer.addCommand(.feature(feature, command, isForServer: payer.isServer), for: purpose, then: then)
+    let visitor = payer.isVisitor && refusal(below: .second) == nil ? payer : nil
+    return writer.addCommand(
+      .feature(feature, command, isForServer: payer.isServer, visitor: visitor), for: purpose, then: then)
   }
 
   func amend(

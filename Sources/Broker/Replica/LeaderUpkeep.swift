@@ -71,7 +71,6 @@ final class LeaderUpkeep {
     if maintenance.needsEmptyEntry(at: role.now), role.appendRefusal == nil {
       writer.appendEmptyEntry(into: &output)
     }
-    writer.fadeShares()
   }
 
   private func propose(sweep command: ShardCommand, into output: inout ReplicaOutput) {

@@ -112,8 +112,6 @@ final class LogWriter {
 
   func removeEdge(_ edge: EdgeReactorID) { admission.order.remove(edge) }
 
-  func fadeShares() { admission.writers.fade(beyond: store.rules.totalBytes) }
-
   // MARK: Commands
 
   var hasCommands: Bool { !commandBatch.isEmpty }

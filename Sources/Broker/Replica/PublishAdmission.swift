@@ -9,7 +9,6 @@ internal import ShardAPI
 struct PublishAdmission {
   var gate = PublishGate()
   var order = BatchOrder()
-  var writers = LargestShares()
   var shares = LogShares()
   /// Whether a share has applied to any message. Otherwise there is nobody whom a full log could slow.
   private(set) var hasPayers = false
@@ -56,7 +55,7 @@ struct PublishAdmission {
         }
         let last = Offset(offset.value + UInt64(parts))
         var share = LogShares.Verdict.withinShare
-        if let payer = entry.payer {
+        if let payer = entry.payer, !entry.hasOwnLimit {
           hasPayers = true
           share = shares.judge(
             record, of: payer, pending: store.pendingBytes + to, under: gate.rules, at: stamped, in: store.state.expiry)
@@ -64,12 +63,11 @@ struct PublishAdmission {
         let outcome: PublishResult.Outcome
         switch gate.admit(
           record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead,
-          isFromServer: entry.isFromServer, share: share, at: last, time: stamped,
+          isFromServer: entry.isFromServer, payer: entry.payer, share: share, at: last, time: stamped,
           over: &store.state)
         {
         case .accept(var previous):
           let length = partBytes + entry.length
-          writers.add(length, by: record.owner)
           if share != .withinShare, let payer = entry.payer {
             shares.charge(record, bytes: length, to: payer, at: last, stamped, in: store.state.expiry)
           }

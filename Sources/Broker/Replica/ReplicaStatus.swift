@@ -33,7 +33,7 @@ public struct ReplicaStatus: Sendable, Equatable {
     }
 
     public var stage: Stage
-    /// The owner that has written most under this leader, and its share. Nil without access control.
+    /// The owner that has most of the rule's messages, and its share. Nil without access control.
     public var writer: String?
     public var percent = 0
   }

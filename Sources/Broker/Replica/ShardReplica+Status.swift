@@ -24,22 +24,18 @@ extension ShardReplica {
       readerWait: role.now - (service.reader.oldestWaitingSince ?? role.now))
   }
 
-  private var shortage: ReplicaStatus.Shortage? {
-    guard let stage = stageOfShortage else { return nil }
-    let largest = service.writer.admission.writers.shares.first
-    return ReplicaStatus.Shortage(stage: stage, writer: largest?.name, percent: largest?.percent ?? 0)
-  }
-
   /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.
-  private var stageOfShortage: ReplicaStatus.Shortage.Stage? {
-    if let (age, time) = store.state.expiry.displacement,
-      role.time.milliseconds - time.milliseconds < max(age, 3_600_000)
-    {
-      return .displacing(ageMilliseconds: age)
+  private var shortage: ReplicaStatus.Shortage? {
+    func shortage(_ stage: ReplicaStatus.Shortage.Stage, _ writer: LargestWriter?) -> ReplicaStatus.Shortage {
+      ReplicaStatus.Shortage(stage: stage, writer: writer?.name, percent: writer?.percent ?? 0)
+    }
+    let expiry = store.state.expiry
+    if let (age, time) = expiry.displacement, role.time.milliseconds - time.milliseconds < max(age, 3_600_000) {
+      return shortage(.displacing(ageMilliseconds: age), expiry.displacingWriter)
     }
     guard service.writer.admission.hasPayers else { return nil }
-    return LogShares.shortage(in: store.state.expiry, under: store.rules, at: role.time).map {
-      .filling($0.filter, bytes: $0.bytes, size: $0.size)
+    return LogShares.shortage(in: expiry, under: store.rules, at: role.time).map {
+      shortage(.filling($0.filter, bytes: $0.bytes, size: $0.size), $0.writer)
     }
   }
 

@@ -70,6 +70,7 @@ public struct Expiry: Equatable, Sendable {
   public private(set) var expiredUpTo = Offset.zero
   /// How old the messages were that a size has deleted last, and when. Snapshots leave it out.
   public private(set) var displacement: (ageMilliseconds: Int64, at: WallTime)?
+  private var displacingTopics: RetentionRules.Topics?
   /// Those of the last change, while every message in them can still be read. Snapshots leave them out, and no command
   /// depends on them.
   private var formerTallies: [FormerTally] = []
@@ -104,7 +105,10 @@ public struct Expiry: Equatable, Sendable {
       let newest = accounts[index].tally.expire(by: rules.all[index], at: time, doubts)
     else { return }
     let age = time.milliseconds &- newest.lastTime.milliseconds
-    if age < rules.all[index].ageMilliseconds { displacement = (age, time) }
+    if age < rules.all[index].ageMilliseconds {
+      displacement = (age, time)
+      displacingTopics = rules.all[index].topics
+    }
     noteExpired(index, at: offset)
   }
 
@@ -316,6 +320,11 @@ public struct Expiry: Equatable, Sendable {
 
   func formerStart(of topic: UnsafeRawBufferPointer) -> Offset {
     formerLosses.reduce(.zero) { $1.start > $0 && $1.topics.contains(topic) ? $1.start : $0 }
+  }
+
+  /// The largest writer under the rule of the `displacement`.
+  public var displacingWriter: LargestWriter? {
+    rules.all.firstIndex { $0.topics == displacingTopics }.flatMap { writers[$0].largest }
   }
 
   /// The records of each rule up to these offsets have expired.

@@ -8,8 +8,9 @@ public import ShardAPI
 /// a fixed part: a writer can have four times what is still free. The largest writer stops first, and always leaves
 /// room for smaller ones.
 ///
-/// A log without an age, or one that a server keeps full, never has free space again. So beyond its share, a writer is
-/// only slowed: it gets a small allowance for each day.
+/// A few accounts can take all shares, and a log without an age, or one that a server keeps full, never has free space
+/// again. So beyond its share, a writer is only slowed: it gets an allowance for each day. Allowances are what can
+/// displace history. Until the log is full, they are so small that the last sixteenth has room for 200 of them.
 ///
 /// Only the leader decides. The shares follow from the state, and a new leader begins with new allowances.
 public struct LogShares {
@@ -24,6 +25,7 @@ public struct LogShares {
     public let filter: Filter?
     public let bytes: Int
     public let size: Int
+    public let writer: LargestWriter?
   }
 
   /// What has been written under one rule beyond the shares.
@@ -35,12 +37,14 @@ public struct LogShares {
   }
 
   private static let sharePerFreeByte = 4
-  private static let periodMilliseconds: Int64 = 86_400_000
+  static let periodMilliseconds: Int64 = 86_400_000
   /// The allowances, as parts of the size. A crowd is one writer with many payers: the guests, or the clients of an
   /// application. Each of these has little, so that one of them cannot use up what the others need.
-  private static let parts = (user: 100, crowd: 16, memberOfCrowd: 1000)
+  private static let parts = (user: 160, crowd: 16, memberOfCrowd: 1000)
   /// One message can be this large by default.
   private static let smallestAllowance = 1 << 20
+  /// By how much the allowances are smaller while the size has not displaced anything that the shares protect.
+  private static let divisorUntilFull = 20
 
   /// For lookups only.
   private var periods: [RetentionRules.Topics: Period] = [:]
@@ -60,14 +64,17 @@ public struct LogShares {
     guard stored > largestShare - pending else { return .withinShare }
     let writer = LogWriters.writer(of: record.owner)
     let protected = expiry.writers[index].protectedBytes(from: writer, largestShare: largestShare)
-    let free = rule.bytes - Quota.reserve(of: rule.bytes, against: .user) - min(protected.all, stored) - pending
+    let room = rule.bytes - min(protected.all, stored)
+    let free = room - Quota.reserve(of: rule.bytes, against: .user) - pending
     let own = min(protected.own, stored)
     guard (own + pending) / Self.sharePerFreeByte > free else { return .withinShare }
     guard let period = periods[rule.topics], time < period.end, expiry.accounts[index].tally.start < period.first else {
       periods[rule.topics] = nil
       return .withinAllowance
     }
-    func isUsedUp(_ bytes: Int, part: Int) -> Bool { bytes >= max(Self.smallestAllowance, rule.bytes / part) }
+    func isUsedUp(_ bytes: Int, part: Int) -> Bool {
+      bytes >= max(Self.smallestAllowance, rule.bytes / part) / (room > 0 ? Self.divisorUntilFull : 1)
+    }
     let isCrowd = Owner.isGuest(record.owner) || Owner.isOfApplication(record.owner)
     guard
       isUsedUp(period.byWriter.bytes(of: writer), part: isCrowd ? Self.parts.crowd : Self.parts.user)
@@ -101,7 +108,8 @@ public struct LogShares {
       guard bytes >= rule.bytes / 2, let oldest = account.tally.stretches.first else { continue }
       let span = max(1, time.milliseconds &- oldest.firstTime.milliseconds)
       if Double(bytes) * max(1, Double(rule.ageMilliseconds) / Double(span)) > Double(largestShare(of: rule.bytes)) {
-        return Shortage(filter: rule.topics.filter, bytes: bytes, size: rule.bytes)
+        return Shortage(
+          filter: rule.topics.filter, bytes: bytes, size: rule.bytes, writer: expiry.writers[index].largest)
       }
     }
     return nil

@@ -55,6 +55,7 @@ public struct PublishGate {
   private var older = Generation()
   private var retryKeys = RetryKeys()
   private var keyName: [UInt8] = []
+  private var visitors = VisitorTopics()
 
   public var memory: ShardMemory
   /// The retention rules of the newest settings. The state gets them only when their entry is committed, but a limit
@@ -74,7 +75,8 @@ public struct PublishGate {
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
     _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, isFromServer: Bool = false,
-    share: LogShares.Verdict = .withinShare, at offset: Offset, time: WallTime, over state: inout ShardState
+    payer: Payer? = nil, share: LogShares.Verdict = .withinShare, at offset: Offset, time: WallTime,
+    over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
     if let use = earlierUse(of: key, on: record.topic, at: time, over: &state) { return .duplicate(use) }
@@ -93,14 +95,15 @@ public struct PublishGate {
       let head = newest(topic, over: &state)
       guard
         let needed = growthIfRoom(
-          for: record, isNewTopic: head == .zero, plus: accountMemory, isFromServer: isFromServer, over: &state)
+          for: record, isNewTopic: head == .zero, plus: accountMemory, isFromServer: isFromServer, payer: payer,
+          at: time, over: &state)
       else { return .memoryFull }
       growth = needed
       if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) {
         return .changeRefused(refusal)
       }
       if record.isSilent {
-        newer.values.add(growth, for: record.owner)
+        charge(growth, for: record, to: payer, at: time, over: &state)
         newer.last = offset
         note(key, at: offset, time)
         // Edges may have the deleted messages in their caches. `previous` tells them the offset of the newest one.
@@ -121,14 +124,15 @@ public struct PublishGate {
     if !hasChange, previous == .zero || record.flags.contains(.retain) || accountMemory > 0 {
       guard
         let needed = growthIfRoom(
-          for: record, isNewTopic: previous == .zero, plus: accountMemory, isFromServer: isFromServer, over: &state)
+          for: record, isNewTopic: previous == .zero, plus: accountMemory, isFromServer: isFromServer, payer: payer,
+          at: time, over: &state)
       else {
         if isNew { newer.heads.remove(topic) }
         return .memoryFull
       }
       growth = needed
     }
-    if growth.own > 0 { newer.values.add(growth, for: record.owner) }
+    if growth.own > 0 { charge(growth, for: record, to: payer, at: time, over: &state) }
     if record.isSilent {
       // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out
       // before the commit.
@@ -188,7 +192,8 @@ public struct PublishGate {
 
   /// The memory that the record adds, or nil if there is no room for it.
   @inline(never) private mutating func growthIfRoom(
-    for record: RecordView, isNewTopic: Bool, plus accountMemory: Int, isFromServer: Bool, over state: inout ShardState
+    for record: RecordView, isNewTopic: Bool, plus accountMemory: Int, isFromServer: Bool, payer: Payer?,
+    at time: WallTime, over state: inout ShardState
   ) -> PendingValues.Growth? {
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
@@ -198,7 +203,22 @@ public struct PublishGate {
     if isNewTopic, !isAnnounced(record, over: &state) { growth.add(TopicHeads.memory(ofTopic: record.topic)) }
     if MessageRemoval(in: record) != nil { growth.add(ShardState.removalBytes) }
     let standing = isFromServer ? .server : Owner.standing(of: record.owner)
-    return hasRoom(for: growth, of: record, standing, over: &state) ? growth : nil
+    return hasRoom(for: growth, of: record, standing, payer: payer, at: time, over: &state) ? growth : nil
+  }
+
+  @inline(never) private mutating func charge(
+    _ growth: PendingValues.Growth, for record: RecordView, to payer: Payer?, at time: WallTime,
+    over state: inout ShardState
+  ) {
+    if let payer, Owner.isGuest(record.owner) {
+      let held = memoryOfGuests(over: &state)
+      visitors.add(growth.own, from: payer, besides: held, within: memory.topics, at: time)
+    }
+    newer.values.add(growth, for: record.owner)
+  }
+
+  private mutating func memoryOfGuests(over state: inout ShardState) -> Int {
+    state.topics.accounts.ofGuests + older.values.growthOfGuests + newer.values.growthOfGuests
   }
 
   /// Whether a record only renews or ends a lease or a stream whose topic has no message yet. The topic looks new, but
@@ -211,7 +231,8 @@ public struct PublishGate {
 
   /// Applies the rule of `Quota`. Only the leader decides, so the limit need not be in the log.
   private mutating func hasRoom(
-    for growth: PendingValues.Growth, of record: RecordView, _ standing: Quota.Standing, over state: inout ShardState
+    for growth: PendingValues.Growth, of record: RecordView, _ standing: Quota.Standing, payer: Payer?,
+    at time: WallTime, over state: inout ShardState
   ) -> Bool {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
@@ -221,6 +242,10 @@ public struct PublishGate {
     if growth.total > 0, total > limit.room(for: standing) { return false }
     let owner = record.owner
     guard growth.own > 0, standing != .server else { return true }
+    if let payer, Owner.isGuest(owner) {
+      let held = memoryOfGuests(over: &state)
+      guard visitors.allows(growth.own, from: payer, besides: held, within: limit, at: time) else { return false }
+    }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
     return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, for: standing)
   }

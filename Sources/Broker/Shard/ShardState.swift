@@ -179,14 +179,16 @@ public struct ShardState {
 
   private mutating func perform(_ command: ShardCommand, at time: WallTime) -> CommandOutcome {
     switch command {
-    case .feature(let tag, let command, let isForServer):
+    case .feature(let tag, let command, let isForServer, let visitor):
       guard let index = tables.index(of: tag) else { preconditionFailure("the command was decoded without its table") }
-      if isForServer {
-        var forServer = memory
-        forServer.isForServer = true
-        tables[index].limit(to: forServer)
+      let changesShares = isForServer || visitor != nil
+      if changesShares {
+        var forCommand = memory
+        forCommand.isForServer = isForServer
+        forCommand.visitor = visitor
+        tables[index].limit(to: forCommand)
       }
-      defer { if isForServer { tables[index].limit(to: memory) } }
+      defer { if changesShares { tables[index].limit(to: memory) } }
       return tables[index].apply(decoded: command, at: applied.next, time: time)
     case .forgetTopics(let first):
       forgetTopics(before: first, at: time)

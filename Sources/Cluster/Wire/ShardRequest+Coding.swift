@@ -18,6 +18,7 @@ private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
 private let isFromServer: UInt8 = 8
 private let hasPayer: UInt8 = 16
+private let hasOwnLimit: UInt8 = 32
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
@@ -144,10 +145,11 @@ extension ByteBuffer {
     try append(count: batch.entries.count, atMost: WireLimits.publishes)
     guard PublishBatch.isWithinLimit(bytes: batch.records.count, records: batch.entries.count) else { throw .tooLong }
     for entry in batch.entries {
+      let payment: UInt8 = (entry.payer != nil ? hasPayer : 0) | (entry.hasOwnLimit ? hasOwnLimit : 0)
       append(
         (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
           | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0)
-          | (entry.payer != nil ? hasPayer : 0))
+          | payment)
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
       if let payer = entry.payer { append(littleEndian: payer.value) }
@@ -197,7 +199,7 @@ extension FieldReader<WireError> {
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPayer else {
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPayer | hasOwnLimit else {
         throw .unknownPart(flags)
       }
       let ticket = try ticket()
@@ -207,6 +209,7 @@ extension FieldReader<WireError> {
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
           continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0, payer: payer))
+      entries[entries.count - 1].hasOwnLimit = flags & hasOwnLimit != 0
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }

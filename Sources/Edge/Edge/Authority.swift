@@ -17,11 +17,11 @@ final class Authority: NodeAuthority {
     let contentType = Bytes("application/json")
     var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, payload: json.bytes)
     message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
-    guard isStored else { return edge.publishing.unstored.append(message, .none, at: edge.wallTime) }
+    guard isStored else { return edge.sendUnstored(message, .none, paidBy: nil) }
     var owner = Owner.implicit
-    if case .client(let access) = payer {
+    if case .client(let access, let visitor) = payer {
       if access.limits.sharesLog { owner = access.owner }
-      access.charge(messages: 0, bytes: message.lengthWithoutKey, on: edge)
+      access.charge(messages: 0, bytes: message.lengthWithoutKey, visitor: visitor, on: edge)
     }
     edge.publishing.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, isServer: true, paidBy: nil, .none)
   }
@@ -29,7 +29,9 @@ final class Authority: NodeAuthority {
   func publish(
     encoded record: RawSpan, paidBy payer: Owner?, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket
   ) {
-    let payer = edge.isAccessEnforced && edge.dividesLog ? payer?.bytes.withUnsafeBytes { Payer(name: $0) } : nil
+    // A will does not know the address of its client. Its guest token must not be a payer of its own.
+    let owner = payer.map { $0.bytes.withUnsafeBytes(Owner.isGuest) && !$0.isAddress ? Owner.anonymous : $0 }
+    let payer = edge.isAccessEnforced && edge.dividesLog ? owner?.bytes.withUnsafeBytes { Payer(name: $0) } : nil
     record.withUnsafeBytes { record in
       precondition(RecordView.draftLength(record) == record.count, "this is not one record")
       assert(

@@ -218,6 +218,12 @@ extension ClientCommands {
     isServer || access.countsAsUser ? quotaOwner : Owner(visitorsAt: address.networkText)
   }
 
+  /// The address that pays for a visitor; nil for a user or a server.
+  public var visitor: Payer? { access.countsAsUser || isServer ? nil : address.network.payer.asVisitor }
+
+  /// Who pays for what a service does for this client, also after it has gone.
+  public var account: Account { .client(access, visitor: visitor) }
+
   /// Only a user may change what others rely on. Reading alone needs no user.
   public func requireUser(_ detail: String) throws(Problem) {
     if context.isAccessEnforced, !access.identity.isSignedIn { throw accessProblem(detail) }
@@ -246,7 +252,7 @@ extension ClientCommands {
   /// recorded yet.
   public func checkRateLimit() throws(Problem) { try access.checkRateLimit(at: context.now) }
   /// The same for the limit `writes`, which `ask` checks too.
-  public func checkWriteLimit() throws(Problem) { try access.checkWriteLimit(on: context) }
+  public func checkWriteLimit() throws(Problem) { try access.checkWriteLimit(visitor: visitor, on: context) }
 
   /// Throws if the user's limits admit no request to publish.
   public func checkLimits(topic: Bytes) throws(Problem) {

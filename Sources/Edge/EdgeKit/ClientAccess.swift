@@ -108,10 +108,26 @@ public final class ClientAccess {
     throw problem("may publish \(rate.amount) messages per second.", wait: seconds, limit: .messages)
   }
 
-  public func checkWriteLimit(on edge: EdgeContext) throws(Problem) {
-    guard let rate = writeLimit(on: edge),
-      let seconds = meter.update({ $0.writes.wait(for: rate, at: edge.now) })
-    else { return }
+  /// A guest can get any number of tokens, and use one from any number of addresses. So its `writes` count for both.
+  private func meterOfAddress(_ visitor: Payer?, on edge: EdgeContext) -> UserMeter? {
+    guard let visitor, identity.isSignedIn, limits.writes != nil else { return nil }
+    return edge.settings.access.meters.meter(of: "\u{0}@\(visitor.value)", at: edge.now)
+  }
+
+  /// In how many seconds this bucket has something left in both meters; nil if it has now.
+  private func wait(
+    for rate: Rate, in bucket: WritableKeyPath<UserMeter.Usage, Bucket>, _ visitor: Payer?, on edge: EdgeContext
+  ) -> Int? {
+    let now = edge.now
+    func wait(_ meter: UserMeter?) -> Int { meter?.update { $0[keyPath: bucket].wait(for: rate, at: now) ?? 0 } ?? 0 }
+    let seconds = max(wait(meter), wait(meterOfAddress(visitor, on: edge)))
+    return seconds > 0 ? seconds : nil
+  }
+
+  public func checkWriteLimit(visitor: Payer?, on edge: EdgeContext) throws(Problem) {
+    guard let rate = writeLimit(on: edge), let seconds = wait(for: rate, in: \.writes, visitor, on: edge) else {
+      return
+    }
     throw problem(
       "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
       wait: seconds, limit: .writes)
@@ -119,12 +135,14 @@ public final class ClientAccess {
 
   /// Like `checkWriteLimit`, for a will or for subscriptions of this size. A device whose messages have used up its
   /// limit must still connect and get its commands, so these have an eighth of the limit in addition.
-  public func admitToSession(bytes: Int, on edge: EdgeContext) throws(Problem) {
+  public func admitToSession(bytes: Int, visitor: Payer?, on edge: EdgeContext) throws(Problem) {
     guard let rate = writeLimit(on: edge) else { return }
-    do { try checkWriteLimit(on: edge) } catch {
+    do { try checkWriteLimit(visitor: visitor, on: edge) } catch {
       let (reserve, now) = (Rate(max(1, rate.amount / 8), per: rate.period), edge.now)
-      guard meter.update({ $0.sessionWrites.wait(for: reserve, at: now) }) == nil else { throw error }
-      meter.update { $0.sessionWrites.charge(bytes, of: reserve, at: now) }
+      guard wait(for: reserve, in: \.sessionWrites, visitor, on: edge) == nil else { throw error }
+      for meter in [meter, meterOfAddress(visitor, on: edge)] {
+        meter?.update { $0.sessionWrites.charge(bytes, of: reserve, at: now) }
+      }
     }
   }
 
@@ -139,7 +157,7 @@ public final class ClientAccess {
   }
 
   /// Charges the user's limits, also into debt. The commands of a `Client` do this themselves.
-  public func charge(messages: Int, bytes: Int, on edge: EdgeContext) {
+  public func charge(messages: Int, bytes: Int, visitor: Payer?, on edge: EdgeContext) {
     let (messageLimit, writeLimit) = (limits.messages, writeLimit(on: edge))
     guard messageLimit != nil || writeLimit != nil else { return }
     let now = edge.now
@@ -147,16 +165,18 @@ public final class ClientAccess {
       if let messageLimit { usage.messages.charge(messages, of: messageLimit, at: now) }
       if let writeLimit { usage.writes.charge(bytes, of: writeLimit, at: now) }
     }
+    guard let writeLimit else { return }
+    meterOfAddress(visitor, on: edge)?.update { $0.writes.charge(bytes, of: writeLimit, at: now) }
   }
 
   /// Charges what a request makes a feature write. The feature's command has about the size of the request.
-  package func charge(for operation: ShardRequest.Operation, on edge: EdgeContext) {
+  package func charge(for operation: ShardRequest.Operation, visitor: Payer?, on edge: EdgeContext) {
     guard let rate = writeLimit(on: edge), let request = operation.featureValue, request.effect != .reads else {
       return
     }
     // A request that cannot be encoded is refused by its shard.
     let bytes = RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0)
-    guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, on: edge) }
+    guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, visitor: visitor, on: edge) }
     meter.update { $0.writes.chargeGently(bytes, of: rate, at: edge.now) }
   }
 }

@@ -78,7 +78,8 @@ public protocol EdgeClock: AnyObject {
 
 /// Who is charged for what the request of a service writes.
 public enum Account {
-  case client(ClientAccess)
+  /// See `Client.account`.
+  case client(ClientAccess, visitor: Payer?)
   /// No client has caused the request, it writes nothing, or its clients were charged before.
   case node
 }

@@ -25,13 +25,17 @@ public struct Consumer: Sendable, Hashable {
   public var cursor: Cursor
   public var created: WallTime
   public var updated: WallTime
+  public var visitor: Payer?
 
-  public init(name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime) {
+  public init(
+    name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime, visitor: Payer? = nil
+  ) {
     self.name = name
     self.filters = filters
     self.cursor = cursor
     self.created = created
     self.updated = updated
+    self.visitor = visitor
   }
 
   /// The approximate memory that the consumer needs. It leaves out the cursor, so that an acknowledgement cannot exceed
@@ -115,7 +119,7 @@ extension Consumer: FeatureValue {
   public func coded(by c: Coder) -> Self {
     Self(
       name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), created: c.value(created),
-      updated: c.value(updated))
+      updated: c.value(updated), visitor: c.visitor(visitor))
   }
 }
 

@@ -11,7 +11,7 @@ public struct ConsumerPlugin: Plugin {
     registry.storeCursor = { name, cursor, payer in
       service.edge.ask(
         service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)),
-        paidBy: .client(payer)
+        paidBy: payer
       )
     }
   }

@@ -23,7 +23,8 @@ public struct ConsumerTable: RowTable {
     case .show(let name): return find(name)
     case .open(let name, let filters, let cursor):
       guard let existing = rows[name] else {
-        return rows.insert(Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time))
+        return rows.insert(
+          Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time, visitor: rows.visitor))
       }
       return Set(existing.filters) == Set(filters) ? .success(existing) : .failure(.consumerDiffers)
     case .acknowledge(let name, let cursor, let reset):

@@ -39,11 +39,14 @@ public final class FailureService {
   ) {
     guard failure.topic != Failure.topic else { return then(.success(())) }
     // A client pays, because a user who may only subscribe could otherwise fill the log with copies.
-    let access: ClientAccess? = if case .client(let access) = payer { access } else { nil }
-    do throws(Problem) { try access?.checkWriteLimit(on: edge) } catch { return then(.failure(error)) }
+    let (access, visitor): (ClientAccess?, Payer?) =
+      if case .client(let access, let visitor) = payer { (access, visitor) } else { (nil, nil) }
+    do throws(Problem) { try access?.checkWriteLimit(visitor: visitor, on: edge) } catch {
+      return then(.failure(error))
+    }
     let owner = access.flatMap { $0.limits.sharesLog ? $0.owner : nil }
     let copy = failure.copy(of: record, key: (owner ?? .implicit).qualify(key.map { Bytes($0) } ?? randomKey()))
-    access?.charge(messages: 0, bytes: copy.count, on: edge)
+    access?.charge(messages: 0, bytes: copy.count, visitor: visitor, on: edge)
     publish(copy, paidBy: owner) { [self] result in
       if case .success = result { stored = (stored.count + 1, edge.now) }
       then(result)

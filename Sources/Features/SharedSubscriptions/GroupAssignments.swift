@@ -41,6 +41,8 @@ struct GroupAssignments {
     var wasReassigned = false
     /// How often workers had it in vain.
     var failures = 0
+    /// See `Overtaking.publisher`. Nil if an edge has reported the message.
+    var publisher: UInt64?
   }
 
   /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other
@@ -99,6 +101,10 @@ struct GroupAssignments {
   private var reassignedAhead: Set<Offset> = []
   /// Increases whenever a scan in progress has become useless.
   private(set) var round = 0
+  private(set) var overtaking = Overtaking()
+  /// For each message that has overtaken and is not done in the log, the offset after the previous message of the
+  /// group. Its range of done offsets begins there, so that it joins that of the previous one. For lookups only.
+  private var rangeStarts: [Offset: Offset] = [:]
 
   /// For a leader that does not know any edge yet.
   init(after cursor: Offset = .zero) {
@@ -108,7 +114,8 @@ struct GroupAssignments {
 
   var members: Int { edges.reduce(0) { $0 + $1.members } }
   var canAssign: Bool {
-    edges.contains(where: \.hasCredit) && (position < scanned || pending.count < GroupLimits.pending)
+    !overtaking.hasPrecedence && edges.contains(where: \.hasCredit)
+      && (position < scanned || pending.count < GroupLimits.pending)
   }
 
   func contains(_ edge: EdgeIdentity) -> Bool { index(of: edge) != nil }
@@ -194,6 +201,7 @@ struct GroupAssignments {
       let index = pendingIndex(of: offset)
       guard index < pending.count, pending[index].offset == offset else { continue }
       pending[index].failures = min(pending[index].failures + 1, GroupLimits.attempts)
+      if let publisher = pending[index].publisher { overtaking.countFailure(of: publisher) }
       hasCounted = true
     }
     return hasCounted
@@ -241,7 +249,10 @@ struct GroupAssignments {
       if first == nil { first = pending[index].offset }
     }
     // A later scan will find these messages.
-    for item in pending where item.edge == nil && item.offset > scanned { reassignedAhead.insert(item.offset) }
+    for item in pending where item.edge == nil && item.offset > scanned {
+      reassignedAhead.insert(item.offset)
+      if item.offset <= overtaking.position { overtaking.move(to: Offset(item.offset.value - 1)) }
+    }
     pending.removeAll { $0.edge == nil && $0.offset > scanned }
     guard let first, first <= position else { return }
     position = Offset(first.value - 1)
@@ -251,7 +262,7 @@ struct GroupAssignments {
   // MARK: Assignment
 
   /// Decides on a message that a scan has found. No other message between `position` and this one matches the filter.
-  mutating func offer(_ offset: Offset, bytes: Int, isDone: Bool) -> Decision {
+  mutating func offer(_ offset: Offset, bytes: Int, publisher: UInt64? = nil, isDone: Bool) -> Decision {
     completeMissing(before: offset)
     let position = pendingIndex(of: offset)
     let isKnown = position < pending.count && pending[position].offset == offset
@@ -265,7 +276,9 @@ struct GroupAssignments {
       advance(to: offset)
       return .skip
     }
-    guard isKnown || pending.count < GroupLimits.pending, let index = nextEdge() else { return .wait }
+    guard isKnown || pending.count < GroupLimits.pending, !overtaking.hasPrecedence, let index = nextEdge() else {
+      return .wait
+    }
     if isKnown {
       pending[position].edge = edges[index].edge
       pending[position].bytes = bytes
@@ -274,6 +287,8 @@ struct GroupAssignments {
       pending.insert(
         Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved), at: position)
     }
+    pending[position].publisher = publisher
+    overtaking.assignedInRow = 0
     edges[index].count += 1
     edges[index].bytes += bytes
     advance(to: offset)
@@ -305,6 +320,7 @@ struct GroupAssignments {
     guard offset > scanned else { return }
     scanned = offset
     if !doneAhead.isEmpty { doneAhead = doneAhead.filter { $0 > offset } }
+    if !rangeStarts.isEmpty { rangeStarts = rangeStarts.filter { $0.key > offset } }
   }
 
   /// Messages that had to be assigned again, and that the scan did not find, have expired. They are done.
@@ -314,6 +330,65 @@ struct GroupAssignments {
     guard from < to else { return }
     for item in pending[from..<to] where item.edge == nil { acknowledged.append(item.offset) }
     pending.removeAll { $0.edge == nil && $0.offset > position && $0.offset < offset }
+  }
+
+  // MARK: Overtaking
+
+  /// Returns the offset after which the second scan must read now, or nil.
+  mutating func beginOvertaking(_ progress: GroupProgress, committed: Offset) -> Offset? {
+    guard overtaking.hasFailures else { return nil }
+    if scanned >= committed, !pending.contains(where: { $0.failures > 0 }) { endOvertaking() }
+    guard overtaking.isActive else { return nil }
+    if overtaking.position < scanned { overtaking.move(to: scanned) }
+    if overtaking.state == .waiting, !edges.contains(where: \.hasCredit) { return nil }
+    // The progress has taken over from these.
+    doneAhead = doneAhead.filter { !progress.isDone($0) }
+    guard overtaking.position < committed, hasRoomToOvertake(progress) else {
+      pauseOvertaking()
+      return nil
+    }
+    return overtaking.position
+  }
+
+  /// The first scan gets all places, until the second one reads again.
+  mutating func pauseOvertaking() { overtaking.state = .idle }
+  mutating func endOvertaking() { overtaking = Overtaking() }
+
+  private func hasRoomToOvertake(_ progress: GroupProgress) -> Bool {
+    progress.doneRanges.count + doneAhead.count + pending.count < Overtaking.maximumRanges
+  }
+
+  /// Like `offer`, for a message that the second scan has found.
+  mutating func offerAhead(_ offset: Offset, bytes: Int, publisher: UInt64?, _ progress: GroupProgress) -> Decision {
+    guard offset > overtaking.position else { return .skip }
+    let position = pendingIndex(of: offset)
+    let isKnown = position < pending.count && pending[position].offset == offset
+    if offset <= scanned || isKnown || overtaking.givesWay(publisher) || doneAhead.contains(offset)
+      || progress.isDone(offset)
+    {
+      overtaking.move(to: offset)
+      return .skip
+    }
+    guard hasRoomToOvertake(progress), let index = nextEdge() else {
+      overtaking.state = .waiting
+      return .wait
+    }
+    let hasMoved = reassignedAhead.remove(offset) != nil
+    pending.insert(
+      Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved, publisher: publisher),
+      at: position)
+    rangeStarts[offset] = overtaking.lastMessage.next
+    edges[index].count += 1
+    edges[index].bytes += bytes
+    overtaking.assignedInRow += 1
+    overtaking.move(to: offset)
+    return .assign(edges[index].edge)
+  }
+
+  /// `committed` is where the log ended when the page was asked for.
+  mutating func finishPageAhead(at offset: Offset, committed: Offset) {
+    overtaking.finishPage(at: offset)
+    overtaking.state = offset < committed ? .reading : .idle
   }
 
   // MARK: Finished messages
@@ -395,7 +470,9 @@ struct GroupAssignments {
         acknowledged.removeFirst(index)
         return ranges
       }
-      ranges.append(doneRange(around: offset, cursor: cursor))
+      let range = doneRange(around: offset, cursor: cursor)
+      ranges.append(OffsetRange(first: max(range.first, ranges.last?.last.next ?? .zero), last: range.last))
+      rangeStarts[offset] = nil
     }
     acknowledged.removeAll(keepingCapacity: true)
     return ranges
@@ -409,9 +486,9 @@ struct GroupAssignments {
 
   private func doneRange(around offset: Offset, cursor: Offset) -> OffsetRange {
     let index = pendingIndex(of: offset)
-    // The message was acknowledged before a scan found it, so nothing is known about its neighbours.
+    // The message was acknowledged before the first scan found it, so little is known about its neighbours.
     guard offset <= scanned, index == pending.count || pending[index].offset != offset else {
-      return OffsetRange(first: offset, last: offset)
+      return OffsetRange(first: rangeStarts[offset] ?? offset, last: offset)
     }
     let first = index == 0 ? cursor.next : max(pending[index - 1].offset.next, cursor.next)
     let last = index == pending.count ? scanned : min(scanned, Offset(pending[index].offset.value - 1))

@@ -6,12 +6,15 @@ internal import ShardAPI
 struct GroupCoordinator {
   struct Entry {
     let group: GroupName
-    let owner: Owner
+    /// Whose share of the `GroupMemory` it uses.
+    var owner: Owner
     var assignments = GroupAssignments()
     /// The group exists in the state, and the assignments start at its cursor.
     var isStarted = false
     /// The read in progress, and the round of the assignments in which it started.
     var reading: (number: UInt64, round: Int)?
+    /// The read in progress for the `Overtaking`. Its page is used at once, and not kept.
+    var readingToOvertake: UInt64?
     /// Records that were read and not assigned yet, and the offset up to which the page reaches.
     var readAhead = Queue<Bytes>()
     var readAheadUpTo = Offset.zero
@@ -32,6 +35,7 @@ struct GroupCoordinator {
 
     var heldBytes: Int {
       assignments.edges.reduce(reading == nil && readAhead.isEmpty ? 0 : lastPageBytes) { $0 + $1.bytes }
+        + (readingToOvertake == nil ? 0 : GroupCoordinator.pageBytes)
     }
 
     var isEmpty: Bool {
@@ -135,6 +139,31 @@ struct GroupCoordinator {
     return lastRead
   }
 
+  /// The same for the `Overtaking`, with the offset after which it reads.
+  mutating func beginReadToOvertake(_ index: Int, _ progress: GroupProgress, committed: Offset) -> (
+    number: UInt64, start: Offset
+  )? {
+    guard entries[index].readingToOvertake == nil,
+      let start = entries[index].assignments.beginOvertaking(progress, committed: committed)
+    else { return nil }
+    guard memory.hasRoom(for: Self.pageBytes, of: entries[index].owner) else {
+      entries[index].assignments.pauseOvertaking()
+      return nil
+    }
+    memory.add(Self.pageBytes, for: entries[index].owner)
+    lastRead += 1
+    entries[index].readingToOvertake = lastRead
+    return (lastRead, start)
+  }
+
+  /// Returns the index of its group, or nil if that has ended.
+  mutating func finishReadToOvertake(_ number: UInt64, of name: GroupName) -> Int? {
+    guard let index = byName[name], entries[index].readingToOvertake == number else { return nil }
+    entries[index].readingToOvertake = nil
+    memory.add(-Self.pageBytes, for: entries[index].owner)
+    return index
+  }
+
   /// Ends a read. Returns the index of its group, or nil if the result is no longer useful.
   mutating func finishRead(_ number: UInt64, of name: GroupName) -> Int? {
     guard let index = byName[name], let reading = entries[index].reading, reading.number == number
@@ -196,28 +225,55 @@ extension GroupCoordinator.Entry {
     var given: [(edge: EdgeIdentity, pieces: [Bytes])] = []
     if readAheadRound != assignments.round { readAhead = Queue() }
     while let record = readAhead.first {
-      let (offset, isDeleted) = record.withUnsafeBytes { bytes in
+      let (offset, publisher, isDeleted) = record.withUnsafeBytes { bytes in
         let view = RecordView(trusting: bytes.baseAddress.unsafelyUnwrapped)
-        return (view.offset, contents.isDeleted(view))
+        return (view.offset, Overtaking.publisher(of: view), contents.isDeleted(view))
       }
       guard !isDeleted else {
         // The next read leaves the message out, and has the gap if there is one.
         readAhead = Queue()
         return given
       }
-      switch assignments.offer(offset, bytes: record.count, isDone: isDone(offset)) {
+      switch assignments.offer(offset, bytes: record.count, publisher: publisher, isDone: isDone(offset)) {
       case .wait: return given
       case .skip: break
-      case .assign(let edge):
-        if let index = given.firstIndex(where: { $0.edge == edge }) {
-          given[index].pieces.append(record)
-        } else {
-          given.append((edge, [record]))
-        }
+      case .assign(let edge): given.add(record, for: edge)
       }
       _ = readAhead.removeFirst()
       if readAhead.isEmpty { assignments.finishScan(at: readAheadUpTo) }
     }
     return given
+  }
+
+  /// Assigns the records of a page that may overtake. Returns the records for each edge.
+  mutating func overtake(
+    with page: LogPage, of contents: any ShardContents, _ progress: GroupProgress, committed: Offset
+  ) -> [(edge: EdgeIdentity, pieces: [Bytes])] {
+    var given: [(edge: EdgeIdentity, pieces: [Bytes])] = []
+    for piece in page.pieces {
+      let isComplete = piece.withUnsafeBytes { memory in
+        for record in RecordSequence(trusting: memory) {
+          // The next read leaves the message out.
+          if contents.isDeleted(record) { return false }
+          let publisher = Overtaking.publisher(of: record)
+          switch assignments.offerAhead(record.offset, bytes: record.length, publisher: publisher, progress) {
+          case .wait: return false
+          case .skip: break
+          case .assign(let edge): given.add(Bytes(copying: record.encoded), for: edge)
+          }
+        }
+        return true
+      }
+      guard isComplete else { return given }
+    }
+    assignments.finishPageAhead(at: page.upTo, committed: committed)
+    return given
+  }
+}
+
+extension [(edge: EdgeIdentity, pieces: [Bytes])] {
+  fileprivate mutating func add(_ record: Bytes, for edge: EdgeIdentity) {
+    guard let index = firstIndex(where: { $0.edge == edge }) else { return append((edge, [record])) }
+    self[index].pieces.append(record)
   }
 }

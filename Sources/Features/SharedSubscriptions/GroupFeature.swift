@@ -204,7 +204,7 @@ public final class GroupFeature: ShardFeature {
   private func finishJoining(_ name: GroupName, at edge: EdgeIdentity, isAccepted: Bool, _ shard: Shard) {
     if let index = groups.index(of: name) {
       if let progress = shard.table[name], isAccepted {
-        if !groups[index].isStarted { groups[index].begin(after: progress.cursor) }
+        if !groups[index].isStarted { groups[index].begin(progress) }
       } else {
         groups[index].assignments.remove(edge)
         // The group was refused, so nothing is stored about it.
@@ -224,6 +224,7 @@ public final class GroupFeature: ShardFeature {
     let first = groups.beginTurn(with: shard.memory)
     for step in groups.entries.indices {
       let index = (first + step) % groups.entries.count
+      readToOvertake(index, table, shard)
       sendAssigned(index, table, shard)
       readNextPage(index, committed: committed, shard)
     }
@@ -241,6 +242,30 @@ public final class GroupFeature: ShardFeature {
       groups.store(page, index)
       sendAssigned(index, shard.table, shard)
       if groups[index].assignments.position != start { readNextPage(index, committed: shard.log.committed, shard) }
+    }
+  }
+
+  private func readToOvertake(_ index: Int, _ table: GroupTable, _ shard: Shard) {
+    guard groups[index].assignments.overtaking.hasFailures, let progress = table[groups[index].group],
+      groups[index].assignments.updateContacts(shard.contact)
+    else { return }
+    let (name, committed) = (progress.group, shard.log.committed)
+    guard let (number, start) = groups.beginReadToOvertake(index, progress, committed: committed) else { return }
+    let known = max(groups[index].known, progress.known)
+    shard.read([name.filter], after: start, known: known, maximumBytes: GroupCoordinator.pageBytes) { [self] result in
+      guard let index = groups.finishReadToOvertake(number, of: name), let progress = shard.table[name] else { return }
+      // No message may overtake the notice of a gap, which the first scan sends.
+      guard case .success(let page) = result, page.gap == nil else { return groups[index].assignments.endOvertaking() }
+      // The scan goes back if a message is returned meanwhile.
+      guard groups[index].assignments.overtaking.position == start,
+        groups[index].assignments.updateContacts(shard.contact)
+      else { return }
+      for (edge, pieces) in groups[index].overtake(with: page, of: shard.contents, progress, committed: committed) {
+        shard.push(GroupPush.assigned(name, gap: nil), pieces: pieces, to: edge)
+      }
+      if groups[index].assignments.overtaking.position != start { readToOvertake(index, shard.table, shard) }
+      sendAssigned(index, shard.table, shard)
+      readNextPage(index, committed: shard.log.committed, shard)
     }
   }
 
@@ -353,8 +378,9 @@ public final class GroupFeature: ShardFeature {
 }
 
 extension GroupCoordinator.Entry {
-  fileprivate mutating func begin(after cursor: Offset) {
-    assignments.begin(after: cursor)
+  fileprivate mutating func begin(_ progress: GroupProgress) {
+    assignments.begin(after: progress.cursor)
+    owner = progress.quotaOwner
     isStarted = true
   }
 

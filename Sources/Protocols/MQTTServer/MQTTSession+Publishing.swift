@@ -102,8 +102,11 @@ extension MQTTService {
 
 extension MQTTPublishOutcome {
   init(_ problem: Problem) {
-    let reason = MQTTReasonCode(problem)
-    self = problem.cause == .writeLimit ? .refusedTemporarily(reason, problem.detail) : .refused(reason, problem.detail)
+    self = problem.cause == .writeLimit ? Self(overLimit: problem) : .refused(MQTTReasonCode(problem), problem.detail)
+  }
+
+  private init(overLimit problem: Problem) {
+    self = .overLimit(problem.detail, wait: .seconds(problem.retryAfterSeconds ?? 0))
   }
 
   init(_ outcome: PublishResult.Outcome) {
@@ -118,7 +121,7 @@ extension MQTTPublishOutcome {
           .quotaExceeded, "Your topics and retained messages, or all together, have reached their limit. Remove some.")
       case .ownerFull:
         self = .refused(.quotaExceeded, "Your stored messages have reached their limit. Wait until some expire.")
-      case .shareOfLogUsed: self = .refusedTemporarily(.quotaExceeded, Problem(refusal).detail)
+      case .shareOfLogUsed: self = Self(overLimit: Problem(refusal))
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
@@ -168,7 +171,7 @@ extension MQTTSession {
     client.recorded(problem, topic: request.topic)
     // After a refusal, the client would use the packet identifier for another message, which would count as a
     // duplicate.
-    if persistence?.isRepeated(request) == true {
+    if channel.version == .v5, persistence?.isRepeated(request) == true {
       return withChannel(client) { $0.end(.quotaExceeded, problem.detail, at: edge.runningTime, into: &$1) }
     }
     completePublish(request.ticket, MQTTPublishOutcome(problem), client)
@@ -254,6 +257,8 @@ extension MQTTSession {
   /// Returns whether the client may be told the refusal, after which it uses the identifier for another message.
   private func releaseNumber(_ packetIdentifier: UInt16, refused refusal: ShardError, _ client: Client) -> Bool {
     guard packetIdentifier != 0, let persistence = self.persistence else { return true }
+    // Before MQTT 5, the client is not told of a limit, and keeps its message. So the number stays too.
+    if channel.version != .v5, [.writes, .retention].contains(Problem(refusal).limit) { return true }
     guard persistence.forgetNumber(packetIdentifier, refused: refusal, in: channel.version) else { return false }
     mqtt.sessions.requestSave(self, client)
     return true
@@ -312,6 +317,7 @@ extension MQTTSession {
   func completePublish(_ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, _ client: Client) {
     let wasPaused = channel.isPaused
     withChannel(client) { $0.published(ticket, outcome, at: edge.runningTime, into: &$1) }
+    if client.isMQTT, channel.waitsForLimit { scheduleMQTTTimer(client) }
     guard wasPaused, client.isMQTT, !channel.isPaused else { return }
     // While the channel was paused it had no deadline.
     scheduleMQTTTimer(client)

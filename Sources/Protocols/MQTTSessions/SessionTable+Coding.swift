@@ -1,4 +1,5 @@
 public import Core
+internal import ShardAPI
 
 extension SessionTable {
   /// A part of a snapshot. The due wills follow the sessions, oldest first. Each is an item, because all together can
@@ -45,6 +46,7 @@ extension StoredSession: Coded {
     if session.will != nil { session.willDue = c.optional(willDue) }
     session.subscriptions = c.part(subscriptions)
     session.progress = c.part(progress)
+    if let visitor = c.visitor(visitor) { session.visitor = visitor }
     return session
   }
 }

@@ -113,7 +113,8 @@ public struct SessionTable: FeatureTable {
       session.owner = opening.owner
       session.will = opening.will?.registered(at: time)
       if opening.expiry > 0 { session.terms = opening.terms }
-      guard quota.allows(session.amount(of: opening.client), for: Owner(of: opening.client)) else {
+      if let visitor = quota.memory.visitor { session.visitor = visitor }
+      guard quota.allows(session.amount(of: opening.client), for: session.quotaOwner(of: opening.client)) else {
         return .failure(.quotaExceeded)
       }
       insert(opening.client, session)
@@ -135,6 +136,7 @@ public struct SessionTable: FeatureTable {
     if !isResumed {
       session = StoredSession(
         epoch: session.epoch, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
+      if let visitor = byClient[at: index].visitor { session.visitor = visitor }
     }
     session.epoch += 1
     session.nonce = opening.nonce
@@ -322,7 +324,7 @@ public struct SessionTable: FeatureTable {
 
   private mutating func insert(_ client: Bytes, _ session: StoredSession) {
     client.withUnsafeBytes { _ = byClient.insert($0, default: session) }
-    quota.add(session.amount(of: client), for: Owner(of: client))
+    quota.add(session.amount(of: client), for: session.quotaOwner(of: client))
     updateNextDue(session)
     willIndex.add(session)
     if let owner = session.owner { owners[owner, default: 0] += 1 }
@@ -330,13 +332,14 @@ public struct SessionTable: FeatureTable {
 
   private func mayReplace(_ index: Int, _ session: StoredSession, adding bytes: Int = 0) -> Bool {
     let growth = session.size + bytes - byClient[at: index].size
-    return growth <= 0 || quota.allows(Quota.Amount(bytes: growth), for: byClient.withKey(at: index) { Owner(of: $0) })
+    return growth <= 0
+      || quota.allows(Quota.Amount(bytes: growth), for: session.quotaOwner(of: byClient.key(at: index)))
   }
 
   private mutating func replace(_ index: Int, _ session: StoredSession) {
     let before = byClient[at: index]
     if session.size != before.size {
-      let owner = byClient.withKey(at: index) { Owner(of: $0) }
+      let owner = session.quotaOwner(of: byClient.key(at: index))
       quota.add(Quota.Amount(bytes: session.size - before.size), for: owner)
     }
     if before.owner != session.owner {
@@ -354,7 +357,7 @@ public struct SessionTable: FeatureTable {
   private mutating func remove(_ index: Int) {
     let session = byClient[at: index]
     let client = byClient.key(at: index)
-    quota.remove(session.amount(of: client), for: Owner(of: client))
+    quota.remove(session.amount(of: client), for: session.quotaOwner(of: client))
     if let owner = session.owner { decrementCount(of: owner) }
     willIndex.remove(session)
     byClient.remove(at: index)

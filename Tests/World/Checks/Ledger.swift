@@ -251,7 +251,7 @@ struct Ledger {
 
   private mutating func applyCommands(of entry: RecordView, _ shard: Int) -> CheckError? {
     do {
-      for case .feature(.sessions, let command, _) in try ShardCommand.decode(entry.body) {
+      for case .feature(.sessions, let command, _, _) in try ShardCommand.decode(entry.body) {
         sessionChecker.apply(
           try command.decode(as: SessionChange.self), of: ShardHalf(ShardID(shard), in: map), at: entry.offset,
           entry.time)

@@ -35,7 +35,7 @@ struct NextRelease: Plugin {
       for entry in RecordSequence(trusting: memory) where entry.kind == .command {
         // The ledger reports a command that does not decode.
         let commands = (try? ShardCommand.decode(entry.body)) ?? []
-        for case .feature(Count.feature, _, _) in commands { usesFeature = true }
+        for case .feature(Count.feature, _, _, _) in commands { usesFeature = true }
       }
     }
     guard usesFeature, let saved = broker.disk.nodeState?.level, saved < level else { return }

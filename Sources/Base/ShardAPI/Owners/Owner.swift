@@ -39,11 +39,15 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     self = Owner((isAnonymous ? "anonymous:" : "application:") + name) ?? .anonymous
   }
 
-  /// The visitors at one address. What they have also counts for `anonymous`. Replicated tables must not get such an
-  /// owner, because 0.3.0 would decide differently about it.
+  /// The visitors at one address. What they have also counts for `anonymous`.
   public init(visitorsAt address: String) { self = Owner("anonymous@" + address) ?? .anonymous }
 
-  var isAddress: Bool { bytes.withUnsafeBytes { $0.starts(with: "anonymous@".utf8) } }
+  /// Whose quota a stored name uses. A visitor's name has no address, because it must work from the next one too.
+  public init(of name: Bytes, createdBy visitor: Payer?) {
+    self = visitor.map { Owner(visitorsAt: String($0.value, radix: 16)) } ?? Owner(of: name)
+  }
+
+  public var isAddress: Bool { bytes.withUnsafeBytes { $0.starts(with: "anonymous@".utf8) } }
 
   public static func isOfApplication(_ owner: UnsafeRawBufferPointer) -> Bool {
     owner.starts(with: "application:".utf8) || owner.starts(with: "anonymous:".utf8)

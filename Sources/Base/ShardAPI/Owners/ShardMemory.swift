@@ -40,6 +40,8 @@ public struct ShardMemory: Equatable, Sendable {
   /// Lifts the shares of owners while the command of a server is applied. It is false between commands, so snapshots
   /// need not store it.
   public var isForServer = false
+  /// In the same way, the address that pays for what the command of a visitor creates.
+  public var visitor: Payer?
 
   public init(bytes: Int, shards: Int = 1) {
     self.shards = min(max(1, shards), ShardMap.maximumCount)
@@ -49,7 +51,7 @@ public struct ShardMemory: Equatable, Sendable {
   public func limit(_ part: Part) -> MemoryLimit {
     MemoryLimit(
       bytes: bytes / shards / part.divisor, whole: min(bytes, Self.bytesPerShard) / part.divisor,
-      isForServer: isForServer)
+      isForServer: isForServer, visitor: visitor)
   }
 
   public var topics: MemoryLimit { limit(.topics) }
@@ -78,6 +80,7 @@ public struct MemoryLimit: Equatable, Sendable {
   /// What `bytes` would be if the cluster had only one shard.
   fileprivate let whole: Int
   fileprivate(set) var isForServer = false
+  public fileprivate(set) var visitor: Payer?
 
   /// Whether less than a quarter is free.
   public func isInReserve(_ used: Int) -> Bool { used > bytes - bytes / 4 }

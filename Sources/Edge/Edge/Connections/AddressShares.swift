@@ -30,8 +30,8 @@ final class AddressShares: EdgeService {
     }
   }
 
-  /// For one resource in one turn.
-  private static let mostClosed = 256
+  /// For one resource. More would make the turn long, so the next one continues.
+  static let closedPerTurn = 256
 
   unowned let edge: EdgeReactor
   private var holdings = Resource.allCases.map { Holdings($0.order) }
@@ -88,7 +88,7 @@ final class AddressShares: EdgeService {
 
   /// Closes connections of the addresses that have most, while `isScarce`. `closed` runs after each.
   func makeRoom(_ resource: Resource, while isScarce: () -> Bool, closed: (Audience?) -> Void = { _ in }) {
-    for _ in 0..<Self.mostClosed {
+    for _ in 0..<Self.closedPerTurn {
       guard count(resource) > 0, isScarce(), hasMost(resource), let next = next(resource) else { return }
       let audience = next.sharedAudience
       displace(next, for: resource)

@@ -184,8 +184,18 @@ extension EdgeReactor {
     return consumed
   }
 
-  private func endInput(of connection: Connection) {
-    let published = publishing.endInput()
+  /// The only way to send an unstored message. It takes no room in a log, so its payer pays with its turns: while the
+  /// queues are full, one that has sent much waits. The node's own events have none.
+  func sendUnstored(_ message: borrowing NewMessage, _ ticket: Ticket, paidBy payer: Connection?) {
+    let before = publishing.unstored.byteCount
+    publishing.unstored.append(message, ticket, at: wallTime)
+    // `endInput` charges all messages of an input at once.
+    if let payer, !publishing.isReceiving { charge(publishing.unstored.byteCount - before, to: payer) }
+  }
+
+  private func endInput(of connection: Connection) { charge(publishing.endInput(), to: connection) }
+
+  private func charge(_ published: Int, to connection: Connection) {
     guard published > 0 else { return }
     connectionBudget.establish(connection)
     if isCongested { turns.countDuringCongestion(published, of: connection) }

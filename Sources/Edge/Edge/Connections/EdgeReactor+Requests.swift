@@ -33,7 +33,7 @@ extension Connection {
     let question = Question(number: edge.requestNumbers.next(), then: then)
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
-    access.charge(for: operation, on: edge)
+    access.charge(for: operation, visitor: visitor, on: edge)
     let ticket = edge.ticket(question.number, of: self)
     edge.send(ShardRequest(edge: edge.id, ticket: ticket, payer: payer, operation), to: shard)
   }
@@ -101,9 +101,9 @@ extension EdgeReactor {
   public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account) {
     var request = ShardRequest(edge: id, ticket: ticket, operation)
     precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")
-    if case .client(let access) = payer {
-      access.charge(for: operation, on: self)
-      if access.identity.isSignedIn { request.payer = access.payer }
+    if case .client(let access, let visitor) = payer {
+      access.charge(for: operation, visitor: visitor, on: self)
+      request.payer = visitor ?? (access.identity.isSignedIn ? access.payer : .node)
     }
     send(request, to: shard)
   }

@@ -87,5 +87,5 @@ struct InputTurns {
 
 extension Connection {
   fileprivate var isUser: Bool { access.countsAsUser }
-  var payer: Payer { isUser ? access.payer : address.network.payer }
+  var payer: Payer { isUser ? access.payer : visitor ?? address.network.payer }
 }

@@ -169,7 +169,7 @@ final class MemoryBudgets: EdgeService {
       && !mayOverdraw(by: 0, connection)
   }
 
-  /// Ranks a visitor by the audience that it uses, whoever has created it. Otherwise an address could keep audiences
+  /// Ranks a visitor by the audience that it uses, also if another client has created it. Otherwise an address could keep audiences
   /// that count for no connection.
   func countFilters(of connection: Connection, in audience: Audience?) {
     guard connection.paysAsVisitor else { return }

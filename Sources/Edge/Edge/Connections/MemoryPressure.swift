@@ -28,7 +28,7 @@ final class MemoryPressure: EdgeService {
   private static let largeConnectionBytes = 64 << 10
   /// For one step.
   private static let mostExamined = 16_384
-  private static let mostClosed = 256
+  private static let closedPerStep = 256
   /// An event loop with this many reads in one interval has served a crowd. The interval is longer than the audiences
   /// of that crowd linger.
   static let readsOfCrowd = 1000
@@ -122,7 +122,7 @@ final class MemoryPressure: EdgeService {
     // Closing those with most may be enough, also if another event loop has them. The next step shows that.
     let most = max(
       candidates.first?.rank.holder ?? 0, edge.addressShares.largestOnOtherLoops(.sockets) * Self.visitorFactor)
-    for candidate in candidates.prefix(Self.mostClosed) where isCritical || 2 * candidate.rank.holder >= most {
+    for candidate in candidates.prefix(Self.closedPerStep) where isCritical || 2 * candidate.rank.holder >= most {
       let connection = candidate.connection
       guard remaining > 0, !connection.isClosed, !isSigningIn(connection) else { continue }
       remaining -= candidate.bytes

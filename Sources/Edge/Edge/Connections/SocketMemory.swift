@@ -9,7 +9,7 @@ internal import EdgeKit
 final class SocketMemory: EdgeService {
   private static let interval = TimeSpan.milliseconds(250)
   /// How many sockets are measured again in one step.
-  private static let mostMeasured = 2048
+  static let measuredPerStep = 2048
 
   unowned let edge: EdgeReactor
   /// It has the same keys as `order`.
@@ -40,7 +40,7 @@ final class SocketMemory: EdgeService {
 
   /// Measures the sockets again that were not empty. Returns whether all that are due are done.
   @discardableResult func measureAgain(evenIfRecent: Bool = false) -> Bool {
-    for _ in 0..<min(order.count, Self.mostMeasured) {
+    for _ in 0..<min(order.count, Self.measuredPerStep) {
       guard let first = order.first, evenIfRecent || now - first.measuredAt >= Self.interval else { return true }
       order.removeFirst()
       if let connection = connections[first.key] { measure(connection) }

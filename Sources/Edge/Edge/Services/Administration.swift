@@ -8,7 +8,8 @@ internal import ShardAPI
 struct Administration: AdministrationCommands {
   func record(_ command: String, by administrator: Client) {
     let access = administrator.access
-    administrator.connection.edge.access.record(.command, user: access.identity.user, command, paidBy: .client(access))
+    administrator.connection.edge.access.record(
+      .command, user: access.identity.user, command, paidBy: administrator.account)
   }
 
   func disconnect(_ client: Client) {

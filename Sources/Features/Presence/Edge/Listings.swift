@@ -65,7 +65,7 @@ final class Listings {
       collector.next = (page, edge.shardMap.count)
       let ticket = edge.makePresenceTicket()
       inProgress[ticket.number] = collector
-      edge.ask(ShardID(collector.shard), ticket, .presence(.page(page)), paidBy: .client(collector.client.access))
+      edge.ask(ShardID(collector.shard), ticket, .presence(.page(page)), paidBy: collector.client.account)
       return false
     }
   }

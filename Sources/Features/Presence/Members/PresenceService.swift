@@ -135,7 +135,7 @@ public final class PresenceService: TopicHolder {
   private func enter(_ topic: Topic, _ id: Bytes, data: Bytes, _ presence: ConnectionPresence, _ client: Client) -> Seat
   {
     var member = Holding(
-      kind: .member, topic: topic, key: id, value: data, since: edge.wallTime, owner: client.quotaOwner)
+      kind: .member, topic: topic, key: id, value: data, since: edge.wallTime, owner: client.holdingOwner)
     if let announcer = announcerOfMembers(topic) {
       member.announces = .presence
       member.announcer = announcer

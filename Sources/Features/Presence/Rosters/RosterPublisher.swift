@@ -4,17 +4,22 @@ internal import ShardAPI
 
 /// Publishes the rounds of the leaders on this event loop. A leader repeats its round until it is told that all is stored.
 final class RosterPublisher {
-  private struct Attempt {
+  private struct Round: Hashable {
     let shard: ShardID
-    let round: String
-    /// The owners of the rows, by the number of the ticket.
-    var unanswered: [UInt32: Owner] = [:]
+    let id: String
+  }
+
+  private struct Attempt {
+    var unanswered = 0
     var failure: ShardError?
   }
 
   private unowned let edge: EdgeContext
   private let node: any NodeAuthority
-  private var attempts: [Attempt] = []
+  /// Both are for lookups only.
+  private var attempts: [Round: Attempt] = [:]
+  /// By the number of the ticket, with the owner of the row.
+  private var announcements: [UInt32: (round: Round, owner: Owner)] = [:]
   private let leftOut: LeftOutRows
 
   init(_ registry: Registry, _ leftOut: LeftOutRows) {
@@ -24,10 +29,8 @@ final class RosterPublisher {
   }
 
   func publish(_ changes: [RosterChange], of shard: ShardID, with announcers: [UInt8: (Holding) -> RosterMessage?]) {
-    guard let round = changes.first?.id, !attempts.contains(where: { $0.shard == shard && $0.round == round }) else {
-      return
-    }
-    var attempt = Attempt(shard: shard, round: round)
+    guard let round = changes.first.map({ Round(shard: shard, id: $0.id) }), attempts[round] == nil else { return }
+    var attempt = Attempt()
     for change in changes {
       guard let message = announcers[change.row.announcer]?(change.row) else { continue }
       let ticket = edge.makePresenceTicket()
@@ -36,16 +39,18 @@ final class RosterPublisher {
       let record = message.encoded(key: Bytes(owner.qualify(change.id)))
       // The client that has come or gone pays, so that its announcements cannot crowd out those of the others.
       let payer = change.row.owner.isImplicit ? nil : change.row.owner
-      attempt.unanswered[ticket.number] = change.row.owner
+      announcements[ticket.number] = (round, change.row.owner)
+      attempt.unanswered += 1
       node.publish(encoded: record.bytes, paidBy: payer, isFromServer: false, expectedHead: nil, ticket)
     }
-    continueWith(attempt)
+    continueWith(attempt, of: round)
   }
 
   func receive(_ result: PublishResult) {
-    guard let index = attempts.firstIndex(where: { $0.unanswered[result.ticket.number] != nil }) else { return }
-    var attempt = attempts.remove(at: index)
-    let owner = attempt.unanswered.removeValue(forKey: result.ticket.number) ?? .implicit
+    guard let (round, owner) = announcements.removeValue(forKey: result.ticket.number),
+      var attempt = attempts.removeValue(forKey: round)
+    else { return }
+    attempt.unanswered -= 1
     if case .refused(let error) = result.outcome {
       switch error {
       // One topic must not stop the rosters of all others.
@@ -58,14 +63,14 @@ final class RosterPublisher {
       default: attempt.failure = error
       }
     }
-    continueWith(attempt)
+    continueWith(attempt, of: round)
   }
 
-  private func continueWith(_ attempt: Attempt) {
-    guard attempt.unanswered.isEmpty else { return attempts.append(attempt) }
+  private func continueWith(_ attempt: Attempt, of round: Round) {
+    guard attempt.unanswered == 0 else { return attempts[round] = attempt }
     guard attempt.failure == nil || attempt.failure == .diskFull else { return }
-    let outcome: RosterOperation = attempt.failure == nil ? .published(attempt.round) : .diskFull(round: attempt.round)
-    edge.ask(attempt.shard, edge.makePresenceTicket(), .presence(.roster(outcome), .forClient), paidBy: .node)
+    let outcome: RosterOperation = attempt.failure == nil ? .published(round.id) : .diskFull(round: round.id)
+    edge.ask(round.shard, edge.makePresenceTicket(), .presence(.roster(outcome), .forClient), paidBy: .node)
   }
 }
 

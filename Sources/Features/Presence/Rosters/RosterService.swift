@@ -146,6 +146,6 @@ extension ClientCommands {
   /// Coming and going can each write a command and a message.
   func chargeForAnnouncements(of row: Holding) {
     let bytes = RecordLayout.headerSize + PresenceLimits.listedRowBytes + row.byteCount
-    access.charge(messages: 0, bytes: 4 * bytes, on: context)
+    access.charge(messages: 0, bytes: 4 * bytes, visitor: visitor, on: context)
   }
 }

@@ -14,10 +14,9 @@ extension GroupService {
   func fail(_ lease: WorkerLease, of group: SharedGroup) {
     let message = lease.message
     let (attempts, allowed) = (message.failures + 1, lease.worker.options.attempts)
-    guard allowed > 0, attempts >= allowed else {
-      group.memberships[group.shardIndex(of: message)].failed.append(message.offset)
-      return group.release(message)
-    }
+    // The last attempt counts too, because it tells the leader whose messages fail.
+    group.memberships[group.shardIndex(of: message)].failed.append(message.offset)
+    guard allowed > 0, attempts >= allowed else { return group.release(message) }
     message.record.withRecord { record in
       let failure = Failure(
         of: record, at: group.position(of: message), group.name.asReceiver, attempts: attempts,
@@ -39,7 +38,7 @@ extension GroupService {
     guard topic.bytes.withUnsafeBytes(name.filter.matches) else {
       return then(.failure(Problem(.badRequest, "The filter of this group does not match the topic '\(topic)'.")))
     }
-    let (key, payer) = (client.key, Account.client(client.access))
+    let (key, payer) = (client.key, client.account)
     // Each step needs the client, and nothing is lost if it goes in between.
     func next<Value>(_ step: @escaping (Value, Client) -> Void) -> (Result<Value, Problem>) -> Void {
       { [self] result in

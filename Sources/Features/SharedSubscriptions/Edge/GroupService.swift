@@ -87,7 +87,7 @@ public final class GroupService: AttachedService {
     }
     let group = group(name)
     group.join(client.key, as: member)
-    group.payer = .client(client.access)
+    group.payer = client.account
     group.expiry = max(group.expiry, expiry)
     schedule(group)
     return group

@@ -20,7 +20,7 @@ struct PostQueue {
   static let mostTopicsAhead = 1 << 16
   /// After this much was left out, reading continues at the frontier. While a receiver is down, each reading would
   /// otherwise go through the whole log.
-  static let mostLeftOutBytes = 64 << 20
+  static let leftOutBytesPerReading = 64 << 20
   /// How many topics with posts that are left out the queue remembers by name.
   static let mostCutLanes = 4096
 
@@ -278,8 +278,8 @@ struct PostQueue {
   mutating func makeRoom(isFailing: (_ firstOfLane: WebhookPost) -> Bool) -> [WebhookPost.Lane] {
     // Posts that wait for a gap would follow those that are left out.
     guard held.isEmpty else { return [] }
-    let failing = lanes.values.lazy.filter { !$0.isRunning }.map(\.first).sorted { $0.number < $1.number }
-      .map(\.post).filter { isFailing($0) || isCrowdedOut($0) }
+    let oldestFirst = lanes.values.map(\.first).sorted { $0.number < $1.number }.map(\.post)
+    let failing = oldestFirst.filter { lanes[$0.lane]?.isRunning == false && (isFailing($0) || isCrowdedOut($0)) }
     var kept: (total: Int, own: [Owner: Int]) = (0, [:])
     var gone: [WebhookPost.Lane] = []
     for first in failing {
@@ -292,9 +292,11 @@ struct PostQueue {
     }
     guard !gone.isEmpty else { return [] }
     isCrowded = true
-    (ready, turns, waiting) = ([:], Queue(), PriorityQueue())
-    for lane in lanes.values.sorted(by: { $0.first.number < $1.first.number }) {
-      schedule(lane.first.post.lane, lane.state)
+    ready = [:]
+    turns = Queue()
+    waiting = PriorityQueue()
+    for first in oldestFirst {
+      if let state = lanes[first.lane]?.state { schedule(first.lane, state) }
     }
     return gone
   }
@@ -315,7 +317,7 @@ struct PostQueue {
 
   /// Moves `end` to the frontier, if enough was left out. Returns whether it has moved.
   mutating func skipToFrontier() -> Bool {
-    guard leftOutBytes >= Self.mostLeftOutBytes, held.isEmpty, let frontier else { return false }
+    guard leftOutBytes >= Self.leftOutBytesPerReading, held.isEmpty, let frontier else { return false }
     guard frontier.positions.contains(where: { $0.offset > end[$0.shard] }) else { return false }
     for position in frontier.positions { end.advance(to: position) }
     knowsAllCutLanes = false
@@ -325,7 +327,9 @@ struct PostQueue {
   /// Discards all posts, so that they are read again. No request must be running.
   mutating func discard(isFailing: (_ firstOfLane: WebhookPost) -> Bool) {
     var next = PostQueue(after: oldest?.cursor ?? end, capacity: capacity, offset: offset)
-    (next.done, next.farAhead, next.frontier) = (done, farAhead, frontier)
+    next.done = done
+    next.farAhead = farAhead
+    next.frontier = frontier
     if let firstLeftOut {
       let untried = lanes.values.filter { !isFailing($0.first.post) }.flatMap { lane in
         (0..<lane.entries.count).map { lane.entries[$0] }.filter { $0.number > firstLeftOut.number }

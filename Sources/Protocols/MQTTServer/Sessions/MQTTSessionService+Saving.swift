@@ -208,7 +208,7 @@ extension MQTTSessionService {
     guard save.isStorable else { return handleSaveResult(client.key, persistence.nonce, .failure(.quotaExceeded)) }
     request(
       shard(of: save.claim.client), .change(.save(save)), for: .save(client.key, persistence.nonce),
-      paidBy: .client(client.access))
+      paidBy: client.account)
   }
 
   /// Fills in the current state of the session.

@@ -40,7 +40,7 @@ final class MQTTSessionService: AttachedService {
   func open(_ opening: SessionOpening, _ client: Client) {
     request(
       shard(of: opening.client), .change(.open(opening)), for: .open(client.key, opening),
-      paidBy: .client(client.access))
+      paidBy: client.account)
   }
 
   /// Handles the shard's reply to opening a session.
@@ -190,7 +190,7 @@ extension MQTTSessionService {
     do throws(Problem) {
       if let will {
         try client.checkRateLimit()
-        try client.access.admitToSession(bytes: will.record.count, on: edge)
+        try client.access.admitToSession(bytes: will.record.count, visitor: client.visitor, on: edge)
       }
     } catch {
       return rejectConnect(session, client, .quotaExceeded, client.recorded(error).detail)
@@ -201,7 +201,7 @@ extension MQTTSessionService {
     session.sessionName = name
     clients[name] = client.key
     // The will is written a second time when it is published, by a node that does not know the client.
-    if let will { client.access.charge(messages: 1, bytes: will.record.count, on: edge) }
+    if let will { client.access.charge(messages: 1, bytes: will.record.count, visitor: client.visitor, on: edge) }
     guard !isAssigned || expiry > 0 || will != nil else {
       var acceptance = MQTTConnectAcceptance()
       acceptance.assignedClientIdentifier = identifier
@@ -340,6 +340,6 @@ extension MQTTSessionService {
     markLost(persistence)
     let closing = SessionClosing(save, expiry: expiry, will: willAction)
     if isKept { mqtt.groups.transferHoldings(session, closing) }
-    close(closing, paidBy: .client(client.access))
+    close(closing, paidBy: client.account)
   }
 }

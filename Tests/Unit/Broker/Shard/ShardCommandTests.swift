@@ -21,7 +21,7 @@ import Testing
     let commands = try all()
     let found = try decoded(encoded(commands))
     #expect(try encoded(found) == encoded(commands))
-    guard case .feature(.consumers, let last, _) = found[3],
+    guard case .feature(.consumers, let last, _, _) = found[3],
       case .delete(name: "n") = try last.decode(as: ConsumerOperation.self)
     else {
       throw ShardError.invalid("\(found[3])")

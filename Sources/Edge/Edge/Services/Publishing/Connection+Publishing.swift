@@ -63,7 +63,7 @@ extension Connection {
         && !message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }
       do {
         if !waits { try access.checkRateLimit(at: edge.now) }
-        if isStored { try access.checkWriteLimit(on: edge) }
+        if isStored { try checkWriteLimit() }
       } catch { throw refused(message, error) }
     }
     try enqueueAndCharge(&message, messages: 1)
@@ -73,7 +73,7 @@ extension Connection {
   func enqueueAndCharge(_ message: inout NewMessage, messages: Int) throws(Problem) {
     let before = edge.publishing.unsentBytes
     try enqueue(&message)
-    access.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, on: edge)
+    access.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, visitor: visitor, on: edge)
   }
 
   @inline(__always) private func enqueue(_ message: inout NewMessage) throws(Problem) {
@@ -82,10 +82,14 @@ extension Connection {
       return try publishUnstored(&message, ticket)
     }
     edge.publishing.enqueue(
-      &message, hasOwner: edge.isAccessEnforced, owner: owner, isServer: isServer, paidBy: payerOfLog, ticket)
+      &message, hasOwner: edge.isAccessEnforced, owner: owner, isServer: isServer, paidBy: payerOfLog,
+      hasOwnLimit: !access.limits.sharesLog, ticket)
   }
 
-  @inline(__always) private var payerOfLog: Payer? { access.limits.sharesLog && edge.dividesLog ? payer : nil }
+  @inline(__always) private var payerOfLog: Payer? {
+    guard edge.dividesLog else { return nil }
+    return access.limits.sharesLog ? payer : visitor
+  }
 
   /// Returns whether the rule `--unstored` applies.
   @inline(never) private func examine(_ message: inout NewMessage) -> Bool {
@@ -96,7 +100,7 @@ extension Connection {
   @inline(never) private func publishUnstored(_ message: inout NewMessage, _ ticket: Ticket) throws(Problem) {
     if let need = message.needOfStorage { throw refused(message, Problem(needsStorage: need)) }
     message.draft.flags.insert(.unstored)
-    edge.publishing.unstored.append(message, ticket, at: edge.wallTime)
+    edge.sendUnstored(message, ticket, paidBy: self)
     edge.counters.unstored += 1
   }
 

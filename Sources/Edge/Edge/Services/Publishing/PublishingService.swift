@@ -38,6 +38,7 @@ final class PublishingService {
   var isFull: Bool { collectedBytes >= Self.bytesPerTurn }
   /// The connection whose input is being processed, and when the input arrived.
   private var receiving: (connection: SlotKey, at: Instant)?
+  var isReceiving: Bool { receiving != nil }
   /// Whether that input contained a message.
   private var hasReceivedMessage = false
   private var bytesBeforeInput = 0
@@ -105,7 +106,7 @@ final class PublishingService {
   /// `owner`, who pays for a new topic and a current value.
   @inline(__always) func enqueue(
     _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, isServer: @autoclosure () -> Bool,
-    paidBy payer: Payer?, _ ticket: Ticket
+    paidBy payer: Payer?, hasOwnLimit: Bool = false, _ ticket: Ticket
   ) {
     let shard = message.topic.withUnsafeBytes { shardMap.shard(of: $0) }
     let isOwned = hasOwner || !message.key.isEmpty
@@ -121,6 +122,7 @@ final class PublishingService {
       ticket: ticket, length: 0, expectedHead: message.expectedHead,
       wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest,
       isFromServer: hasOwner && isServer(), payer: payer)
+    entry.hasOwnLimit = hasOwnLimit && payer != nil
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {

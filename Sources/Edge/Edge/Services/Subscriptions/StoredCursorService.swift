@@ -49,6 +49,6 @@ final class StoredCursorService: EdgeService {
     let cursor = Cursor(cluster: settings.cluster, positions: edge.shardMap.cursorPositions(positions))
     guard known.acknowledged != cursor else { return }
     stored?.acknowledged = cursor
-    edge.registry.storeCursor?(known.name, cursor, connection.access)
+    edge.registry.storeCursor?(known.name, cursor, connection.account)
   }
 }

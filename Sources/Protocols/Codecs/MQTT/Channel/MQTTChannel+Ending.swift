@@ -7,6 +7,7 @@ extension MQTTChannel {
   public mutating func tick(at now: RunningInstant, into output: inout MQTTChannelOutput) {
     // Packets wait for the results of earlier ones, but not longer than this.
     if let orderDeadline = activity?.order.deadline, now >= orderDeadline { active.order.releaseAll(into: &output) }
+    if isConnected, let closesAt = activity?.closesAt, now >= closesAt { return close(into: &output) }
     guard let inactivityDeadline, now >= inactivityDeadline else { return }
     if isConnected {
       endWithError(.keepAliveTimeout, "No packet arrived for 1.5 times the keep-alive interval.", into: &output)

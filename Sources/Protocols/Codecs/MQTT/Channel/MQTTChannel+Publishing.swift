@@ -27,7 +27,7 @@ extension MQTTChannel {
       // Only before 5.0. In 5.0, the decoder has already reported this.
       return fail(.topicNameInvalid, "The topic of the message is not valid.", into: &output)
     }
-    guard publish.qos == .atMostOnce || isNewMessage(publish, into: &output) else { return }
+    guard publish.qos == .atMostOnce || (!waitsForLimit && isNewMessage(publish, into: &output)) else { return }
     if problem != nil {
       return refuse(
         publish, .topicNameInvalid, "Topics have at most 1,024 bytes and no control characters.",
@@ -127,6 +127,9 @@ extension MQTTChannel {
     output.actions.append(.dropped(reason, text))
   }
 
+  /// The client needs time to subscribe and to receive its commands, and must notice soon that its limit was raised.
+  private static let waitForLimit = (shortest: TimeSpan.seconds(5), longest: TimeSpan.seconds(60))
+
   /// Reports the result of a message. Acknowledgements are sent in the order of the messages.
   public mutating func published(
     _ ticket: MQTTTicket, _ outcome: MQTTPublishOutcome, at now: RunningInstant, into output: inout MQTTChannelOutput
@@ -136,6 +139,12 @@ extension MQTTChannel {
     switch outcome {
     case .accepted: active.incoming.answer(ticket, .success, nil)
     case .acceptedWithoutSubscribers: active.incoming.answer(ticket, .noMatchingSubscribers, nil)
+    case .overLimit(let text, let wait):
+      output.counters.count(.quotaExceeded)
+      active.incoming.answer(ticket, .quotaExceeded, Bytes.reason(text))
+      if !isVersion5, ticket.kind == .message, !waitsForLimit {
+        active.closesAt = now + min(max(wait, Self.waitForLimit.shortest), Self.waitForLimit.longest)
+      }
     case .refused(let reason, let text) where !isVersion5 || ticket.kind == .qos0Message:
       recordDropped(reason, Bytes.reason(text), into: &output)
       active.incoming.answer(ticket, .success, nil)
@@ -163,7 +172,8 @@ extension MQTTChannel {
         preconditionFailure("the result must be a reason code")
       }
       active.incoming.end(entry, isFailure: code.isFailure)
-      guard isConnected else { continue }
+      if code.isFailure, waitsForLimit { active.withholdsAcknowledgements = true }
+      guard isConnected, !active.withholdsAcknowledgements else { continue }
       if isVersion5 {
         send(entry.isExactlyOnce ? .received : .acknowledged, entry.identifier, code, reason, into: &output)
       } else if code.isFailure {

@@ -124,9 +124,16 @@ public struct MQTTChannel: ~Copyable {
   /// When to call `tick`: when the client has been silent for too long, or when a waiting packet must not wait any
   /// longer. Do not call `tick` while you have stopped reading for other reasons.
   public var deadline: RunningInstant? {
-    guard let held = activity?.order.deadline else { return inactivityDeadline }
-    return inactivityDeadline.map { min($0, held) } ?? held
+    guard let activity else { return inactivityDeadline }
+    return [inactivityDeadline, activity.order.deadline, isClosed ? nil : activity.closesAt].compactMap { $0 }.min()
   }
+
+  /// Whether a limit has refused a message of a client before 5.0. If so, `deadline` is affected.
+  ///
+  /// Such a client cannot be told, and repeats a message only on a new connection. If the channel closed at once, the
+  /// client would be refused again before it could receive anything. So the connection stays for as long as the client
+  /// has to wait. Meanwhile the channel ignores its QoS 1 and 2 messages, which it then repeats in their order.
+  public var waitsForLimit: Bool { activity?.closesAt != nil }
 
   /// The end of the connect timeout, or of 1.5 times the keep-alive ([MQTT-3.1.2-22]).
   var inactivityDeadline: RunningInstant? {

@@ -1,3 +1,5 @@
+internal import Core
+
 /// The packets of a channel that are in progress, and its topic aliases. Most clients are idle most of the time, and
 /// have none.
 final class MQTTChannelActivity {
@@ -7,11 +9,15 @@ final class MQTTChannelActivity {
   var order = MQTTActionOrder()
   var outgoing = MQTTOutgoingMessages()
   var outgoingAliases = MQTTOutgoingAliases(limit: 0)
+  /// See `MQTTChannel.waitsForLimit`.
+  var closesAt: RunningInstant?
+  /// Whether a message was left unacknowledged. Acknowledgements keep their order, so no later one gets any.
+  var withholdsAcknowledgements = false
 
   /// Waiting actions count as messages or requests without an answer.
   var isIdle: Bool {
     incoming.unansweredCount == 0 && incoming.unreleased.isEmpty && requests.count == 0 && outgoing.count == 0
-      && incomingAliases.isEmpty && outgoingAliases.isEmpty
+      && incomingAliases.isEmpty && outgoingAliases.isEmpty && closesAt == nil
   }
 
   /// Whether so much is unanswered that the client must wait.

@@ -1,3 +1,5 @@
+public import Core
+
 /// Identifies a message, SUBSCRIBE or UNSUBSCRIBE that a channel has passed to the caller. The caller must answer each
 /// ticket exactly once.
 public struct MQTTTicket: Hashable, Sendable {
@@ -25,6 +27,8 @@ public enum MQTTPublishOutcome: Equatable, Sendable {
   case refused(MQTTReasonCode, String?)
   /// The message cannot be stored at the moment, for a reason that may pass.
   case refusedTemporarily(MQTTReasonCode, String?)
+  /// The client has reached a limit on its writes, which can last for hours. It should try again after `wait`.
+  case overLimit(String?, wait: TimeSpan)
   /// The message cannot be accepted at the moment.
   case retryLater
 }

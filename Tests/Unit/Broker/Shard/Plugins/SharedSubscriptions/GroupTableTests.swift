@@ -172,7 +172,7 @@ import Testing
     let bytes = try encoded(commands)
     let values = try [commands, decoded(bytes)].map { list in
       try list.map {
-        if case .feature(_, let message, _) = $0 {
+        if case .feature(_, let message, _, _) = $0 {
           try message.decode(as: GroupCommand.self)
         } else {
           GroupCommand?.none

@@ -1,0 +1,71 @@
+internal import Core
+internal import ShardAPI
+
+/// Lets the messages of other publishers overtake those of a publisher whose messages fail.
+///
+/// A bad message keeps a worker busy for all its attempts. In the order of the log, thousands of them would stop a group
+/// for hours. So a second scan runs ahead of the first, and assigns only the messages of the others. The first scan
+/// gets the places that it leaves, and skips what it has assigned.
+///
+/// ```
+///   cursor ········ scanned ························ position ········ committed
+///                           done, assigned, or of a
+///                           publisher that gives way
+/// ```
+///
+/// Only the leader's memory has this. A new leader begins in the order of the log again.
+struct Overtaking {
+  static let failuresToGiveWay = 3
+  /// Beyond this number, the failures of further publishers are not counted.
+  static let maximumPublishers = 1024
+  /// After this many, the first scan gets a place, so that a group that always has a backlog starves no publisher.
+  static let maximumInRow = 256
+  /// Each message that is passed over can add a range to the group's progress. The first scan needs the rest.
+  static let maximumRanges = GroupLimits.doneRanges - GroupLimits.pending
+
+  enum State {
+    /// It has found nothing to assign.
+    case idle
+    case reading
+    /// It has found a message, and no edge accepts one.
+    case waiting
+  }
+
+  /// For lookups only.
+  private var failures: [UInt64: Int] = [:]
+  /// Whether any publisher gives way.
+  private(set) var isActive = false
+  var state = State.idle
+  private(set) var position = Offset.zero
+  /// No message between this offset and `position` matches the filter.
+  private(set) var lastMessage = Offset.zero
+  var assignedInRow = 0
+
+  /// Nil without access control. A client can get any number of guest tokens, so all guests are one publisher.
+  static func publisher(of record: RecordView) -> UInt64? {
+    let owner = record.owner
+    return owner.isEmpty ? nil : Owner.isGuest(owner) ? 0 : StableHash.of(owner)
+  }
+
+  var hasFailures: Bool { !failures.isEmpty }
+  /// Whether the first scan must leave the free places to this one.
+  var hasPrecedence: Bool { state != .idle && assignedInRow < Self.maximumInRow }
+
+  func givesWay(_ publisher: UInt64?) -> Bool { publisher.flatMap { failures[$0] } ?? 0 >= Self.failuresToGiveWay }
+
+  mutating func countFailure(of publisher: UInt64) {
+    guard failures[publisher] != nil || failures.count < Self.maximumPublishers else { return }
+    failures[publisher, default: 0] += 1
+    guard !isActive, givesWay(publisher) else { return }
+    isActive = true
+    state = .reading
+  }
+
+  /// Continues after this offset, which can be a message.
+  mutating func move(to offset: Offset) {
+    position = offset
+    lastMessage = offset
+  }
+
+  mutating func finishPage(at offset: Offset) { position = max(position, offset) }
+}
