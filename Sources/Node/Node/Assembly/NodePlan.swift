@@ -140,13 +140,15 @@ final class NodePlan: Sendable {
 
   /// Describes a replica that has committed entries which the leader lacks, and says what to do.
   func description(of divergence: Divergence, in shard: ShardID) -> String {
-    let replica = "--data \(configuration.dataDirectory) --shard \(shard)"
+    let data = configuration.dataDirectory
     let location = divergence.offset == .zero ? "" : " at offset \(divergence.offset)"
     let other = divergence.leader == NodeID(0) ? "another broker" : sharedState.name(of: divergence.leader)
     return
       "diverged\(location): \(other) has another version, which lacks acknowledged messages; this broker keeps its own version and does not"
-      + " serve the shard; stop it, save its version with 'tidings export \(replica) --from \(divergence.offset.value)',"
-      + " accept the other one with 'tidings rebuild \(replica)', start it, and pass what you saved to 'tidings pub --events'"
+      + " serve the shard; stop it, save its version with"
+      + " 'tidings export --data \(data) --shard \(shard) --from \(divergence.offset.value)',"
+      + " accept the other one with 'tidings rebuild --data \(data) --shard \(shard)',"
+      + " start it, and pass what you saved to 'tidings pub --events'"
   }
 
   /// Logs an event of a shard, with an explanation for the operator.

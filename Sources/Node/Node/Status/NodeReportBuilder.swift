@@ -174,7 +174,7 @@ struct NodeReportBuilder {
     let name = Self.name(shard, among: affected.count)
     let writer =
       worst.writer.map { "\($0) has written most: at least \(worst.percent) %" }
-      ?? "'tidings topics' shows the largest topics"
+      ?? "'tidings topics --sort bytes' shows the largest topics"
     switch worst.stage {
     case .displacing(let milliseconds):
       let age = TimeSpan.seconds(Int(min(max(1, milliseconds / 1000), 1 << 32)))
