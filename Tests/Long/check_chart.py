@@ -153,6 +153,27 @@ def check_applications():
         assert {"name": "TIDINGS_APPLICATIONS", "value": "/run/secrets/access/applications"} in container["env"], kind
 
 
+def check_opening():
+    """Only access.confirmOpening lifts the guard of the brokers' directories, and a rollback never opens a cluster."""
+    for access, opens, guarded in (
+        ({}, False, None),
+        ({"enabled": False}, False, "pre-upgrade,pre-rollback"),
+        ({"enabled": False, "confirmOpening": True}, True, "pre-rollback"),
+    ):
+        objects = render(EVERYTHING | {"access": access})
+        steps = only(objects, "StatefulSet")["template"]["spec"]["initContainers"]
+        assert ("tidings access open" in " ".join(steps[-1]["command"])) == opens, access
+        assert opens or "access open" not in " ".join(word for step in steps for word in step["command"]), access
+        hooks = {
+            each["metadata"]["name"]: each["metadata"].get("annotations") for each in objects if each["kind"] == "Job"
+        }
+        assert next((hook["helm.sh/hook"] for name, hook in hooks.items() if name.endswith("-access")), None) == guarded
+        for kind in ("StatefulSet", "Deployment"):
+            [container] = only(objects, kind)["template"]["spec"]["containers"]
+            variables = {each["name"] for each in container["env"]}
+            assert variables & {"TIDINGS_AUTH", "TIDINGS_ACCESS"} == {"TIDINGS_AUTH" if guarded else "TIDINGS_ACCESS"}
+
+
 def main():
     run("helm", "lint", "--strict", CHART)
     for values, peers in (
@@ -168,6 +189,7 @@ def main():
     check_alerts(objects)
     check_settings()
     check_applications()
+    check_opening()
     for advice, values in MISTAKES.items():
         done = helm(values)
         assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"

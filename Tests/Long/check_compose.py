@@ -11,6 +11,7 @@ import collections
 import contextlib
 import hmac
 import http.client
+import itertools
 import json
 import os
 import pathlib
@@ -301,8 +302,16 @@ def check_page(release, other):
         log(f"the commands of the page work with '{COMPOSE}'")
 
 
+def node_addresses():
+    listing = ["--format", "{{.Names}}", "--filter", f"label=com.docker.compose.project={PROJECT}"]
+    nodes = [name for name in run("docker", "ps", *listing).split() if "broker" in name or "edge" in name]
+    return run(
+        "docker", "inspect", "--format", "{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}", *nodes
+    ).split()
+
+
 def check_secured(release, _):
-    """Adds everything to a secured cluster, and then forgets its files. The added services only wait."""
+    """Adds each combination to a secured cluster, and then forgets its files. The added services only wait."""
     balancer, idle = Port(), build("tidings-check-idle", IDLE)
     variables = PROJECT_VARIABLES | published(balancer, Port())
     variables |= {f"{name}_IMAGE": idle for name in ("CADDY", "POSTGRES", "PROMETHEUS", "GRAFANA")}
@@ -331,6 +340,12 @@ def check_secured(release, _):
                 return statuses[0] == "401"
 
             until(is_refused, 120, "the cluster to refuse a stranger")
+            # The load balancer reaches only some edges, and no broker.
+            addresses = node_addresses()
+            assert len(addresses) >= 5, addresses
+            for address, path in itertools.product(addresses, ("settings", "history?topic=private")):
+                curl = f"curl -s --retry 30 --retry-connrefused --retry-delay 1 -o /dev/null -w '%{{http_code}}' 'http://{address}:8080/v1/{path}'"
+                assert shell(curl).stdout == "401", f"{address} does not refuse a stranger"
 
         def check_forgetting():
             assert shell(f"docker compose {compose.FORGETFUL} up -d").returncode != 0
@@ -342,12 +357,24 @@ def check_secured(release, _):
                 until(lambda: "has been secured" in shell(logs).stdout, 60, f"{service} to refuse")
             assert "200" not in (stranger("https"), stranger("http"))
 
-        do(compose.additions()["secure"])
+        additions = compose.additions()
+        do(additions.pop("secure") + " && cp .env secured.env")
+        for count in range(len(additions) + 1):
+            for names in itertools.combinations(additions, count):
+                do(
+                    " && ".join(
+                        ["cp secured.env .env", *map(additions.get, names), "docker compose up -d --remove-orphans"]
+                    )
+                )
+                await_refusal()
+                log(f"a stranger is refused with: {' '.join(['secure', *names])}")
         for change, options in compose.choices_of_files():
-            if options != compose.SINGLE_NODE and "brokers" not in change:
+            if options != compose.SINGLE_NODE:
                 do(f"{change or 'true'} && docker compose {options} up -d")
                 await_refusal()
                 log(f"a stranger is refused after: {change or 'up'} {options}")
+        # Compose leaves the containers of a profile alone that is no longer chosen.
+        do("docker compose --profile five-brokers rm --stop --force broker-4 broker-5")
 
         done = shell("COMPOSE_FILE=compose.yaml ./upgrade")
         assert done.returncode == 1 and "has been secured" in done.stdout and "Nothing was changed" in done.stdout

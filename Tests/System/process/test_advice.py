@@ -31,6 +31,7 @@ FOLLOWED_BY = {
     "serve": "tutorials/start.md",
     "settings": "operate/settings.md",
     "settings apply": "operate/settings.md",
+    "settings set": "operate/settings.md",
     "shards": "operate/splitting.md",
     "shards split": "operate/splitting.md",
     "status": "test_remedies.test_a_broker_that_was_lost_before_all_others_restarted",
@@ -97,10 +98,36 @@ def test_a_test_runs_each_advised_command():
             assert ", ".join(map(repr, command.split())) in code, (command, place)
 
 
-def printed_advice():
-    """Yields the commands in quotes. The help is left out, because it only names commands."""
+def printed_commands():
+    """Yields the commands in quotes, with 1 for what is inserted. The help is left out, because it only names commands."""
     for path, code in sources().items():
-        if path.name != "ServeOption.swift":
+        if path.name not in ("ServeOption.swift", "CommandTable.swift"):
             code = re.sub(r'(?s)notes: \[.*?"\s*,?\s*\]|OptionDescription\(.*?"\)', "", code)
             for command in re.findall(r"'tidings ((?:\\\(.*?\)+|[^'\n])*)'", code):
-                yield path.name, re.sub(r"\\\(.*?\)+", "1", command)
+                yield re.sub(r"\\\(.*?\)+", "1", command)
+
+
+def test_advised_commands_are_complete(tmp_path):
+    """Without a node or data they can fail, but not for lack of an operand or an option"""
+    variables = {"TIDINGS_URL": "http://127.0.0.1:1", "HOME": str(tmp_path)}
+    # These do not end.
+    for command in sorted(set(printed_commands()) - {"serve", "status --wait 10m"}):
+        (tmp_path / "FILE").write_text("{}" if "settings" in command else "")
+        words = command.replace("NAME VALUE", "retention 1d").split()
+        done = subprocess.run(
+            [BINARY, *words],
+            cwd=tmp_path,
+            env=variables,
+            input="a password\n",
+            capture_output=True,
+            text=True,
+            timeout=30,
+        )
+        assert done.returncode in (0, 1), (command, done.stderr)
+
+
+def test_advised_sections_exist():
+    advised = {found for code in sources().values() for found in re.findall(r"'([^'\n]+)' in (docs/\S+?\.md)", code)}
+    assert advised
+    for heading, path in advised:
+        assert f"# {heading}\n" in (ROOT / path).read_text(), (heading, path)

@@ -209,6 +209,20 @@ def test_a_risky_durability():
         assert node.start().json("/v1/settings")["settings"]["durability"] == "fsync"
 
 
+def test_a_size_that_ends_the_history():
+    with Node("--retention", "1d,1MiB") as node:
+        node.publish("a/small", "1", method="PUT")
+        for _ in range(30):
+            node.publish("z/large", "x" * 100_000)
+
+        def notices():
+            text = " ".join(node.status()["cluster"]["notices"])
+            return advice(text, "topics") and text
+
+        largest = follow(until(notices, 30, "the notice"), "topics", "--url", node.url, "-n", "1")
+        assert "z/large" in largest and "a/small" not in largest
+
+
 def test_a_retention_without_a_size(tmp_path):
     report = run_to_exit([BINARY, "check-config", "--data", tmp_path, "--retention", "365d"])[1]
     with Node(*re.search(r"add a size: (.*)", report)[1].split()) as node:

@@ -8,6 +8,7 @@ import tempfile
 import unittest
 
 from harness.access import create_token
+from harness.advice import follow
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
 from harness.pusher_clients import SHOP
@@ -100,6 +101,8 @@ class WriteLimitTests(unittest.TestCase):
         self.assertRegex(json.loads(body)["detail"], r"retention, 16.0 MiB, .* your share of it: about 13")
         self.assertIn(int(headers["Retry-After"]), range(86_000, 86_402))
         until(lambda: "the limit 'retention' has refused user:eve" in self.notices(), 20, "the notice")
+        token = create_token(SECRET, "root", 600, tidings={"admin": True})
+        self.assertIn("eve", follow(self.notices(), "refusals", "--url", self.node.url, "--token", token))
         metrics = self.node.get("/metrics", bearer("root", admin=True))[2].decode()
         self.assertRegex(metrics, r'tidings_payer_refusals{limit="retention",payer="user:eve"} [1-9]')
 
