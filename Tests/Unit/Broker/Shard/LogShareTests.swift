@@ -53,8 +53,8 @@ private struct Leader {
   }
 
   /// Writes until it is refused, or has written twice the default size.
-  mutating func flood(by owner: String, from address: String? = nil) {
-    for _ in 0..<2048 { guard write(16 << 20, by: owner, from: address) else { return } }
+  mutating func flood(by owner: String, from address: String? = nil, megabytes: Int = 16) {
+    for _ in 0..<32_768 / megabytes { guard write(megabytes << 20, by: owner, from: address) else { return } }
   }
 
   mutating func run(steps: Int, _ each: (inout Leader) -> Void) {
@@ -118,6 +118,60 @@ private enum HonestUser: String, CaseIterable {
     #expect(Array(leader.refusals.keys) == ["eve"] && !leader.hasDisplaced)
   }
 
+  /// In 0.3.0, each account could write 100 MiB at once, and as much again in a day. So 160 could fill the log at once,
+  /// and 80 within its age.
+  @Test(
+    "As many accounts as 0.3.0 has withstood displace nothing, and a small writer is served beside them",
+    arguments: [(160, 1), (80, 2 * Leader.day)])
+  func manyAccounts(accounts: Int, steps: Int) {
+    var leader = Leader()
+    leader.write(200, by: "user:ann")
+    var step = 0
+    leader.run(steps: steps) {
+      if step % 24 == 0 { for account in 0..<accounts { $0.flood(by: "user:eve-\(account)", megabytes: 1) } }
+      $0.write(20_000, by: "user:ann")
+      step += 1
+    }
+    #expect(!leader.hasDisplaced && leader.refusals.count == accounts && leader.refusals["user:ann"] == nil)
+  }
+
+  @Test("A fleet of small writers that outgrows the size is not slowed: the size ends its history") func fleet() {
+    var leader = Leader()
+    for _ in 0..<32 { for device in 0..<400 { leader.write(2 << 20, by: "user:\(device)") } }
+    #expect(leader.refusals.isEmpty && leader.hasDisplaced)
+  }
+
+  @Test("The warning names the largest writer with its part of the log, also after a restart") func largest() throws {
+    var leader = Leader()
+    for _ in 0..<100 {
+      for (user, megabytes) in [("ann", 30), ("eve", 44), ("bob", 26)] {
+        leader.write(megabytes << 20, by: "user:\(user)")
+      }
+    }
+    leader.expiry = try Expiry(decoding: leader.expiry.encodedWithinLimits())
+    leader.write(200, by: "user:bob")
+    #expect(leader.shortage?.writer == LargestWriter(name: "user:eve", percent: 43))
+  }
+
+  @Test("The slices and their counters are bounded, and still count a large writer") func bounds() throws {
+    var leader = Leader()
+    for number in 0..<4000 {
+      leader.write(1000, by: "user:\(number)")
+      leader.write(1000, by: "user:eve")
+    }
+    let writers = leader.expiry.writers[0]
+    #expect(writers.slices.count == LogWriters.maximumSlices)
+    #expect((49...50).contains(try #require(writers.largest).percent))
+
+    var counts = WriterCounts()
+    for number in 1...4 * UInt64(WriterCounts.maximumCounters) {
+      counts.add(1, by: number)
+      counts.add(1, by: 0)
+    }
+    #expect(counts.memory <= 16 * WriterCounts.maximumCounters)
+    #expect((counts.total * 49 / 100...counts.total / 2).contains(counts.bytes(of: 0)))
+  }
+
   @Test("The status warns hours before a user that outgrows the size is refused, who then learns how much it has")
   func outgrowing() throws {
     var leader = Leader()
@@ -170,15 +224,14 @@ private enum HonestUser: String, CaseIterable {
     #expect(Array(leader.refusals.keys) == ["user:eve"] && !leader.hasDisplaced)
   }
 
-  @Test("On a log that stays full, a writer is slowed to a hundredth of it a day, and never stopped") func withoutAge()
-  {
+  @Test("On a log that stays full, a writer is slowed to a 160th of it a day, and never stopped") func withoutAge() {
     var leader = Leader { $0.retention.age = ClusterSettings.Limits.forever }
     for _ in 0..<64 {
       leader.write(200, by: "user:ann")
       leader.write(size / 64, by: "user:application", isServer: true)
     }
     leader.run(steps: 10 * Leader.day) { $0.write(4 << 20, by: "user:eve") }
-    #expect((size / 11..<size / 9).contains(leader.written["user:eve", default: 0]))
+    #expect((size / 17..<size / 15).contains(leader.written["user:eve", default: 0]))
   }
 
   @Test("A new rule for other topics does not make the writers unknown") func newRule() throws {

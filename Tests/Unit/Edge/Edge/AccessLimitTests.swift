@@ -115,6 +115,22 @@ struct AccessLimitTests {
     #expect(refused() == ["writes user:ann"])
   }
 
+  @Test("The writes of guests count for their token and for their address")
+  func guestWrites() throws {
+    let fixture = try AccessFixture("anyone publish a, writes 10kB/day")
+    func publish(token number: Int, from address: String) throws -> Int? {
+      let token = try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"jti\":\"\(number)\"}"))
+      let client = try fixture.harness.connect(from: address)
+      client.send(post("/v1/topics/a", String(repeating: "x", count: 11_000), "Authorization: Bearer \(token ?? "")"))
+      fixture.harness.settle()
+      return client.responses().first?.status
+    }
+    #expect(try publish(token: 1, from: "203.0.113.66") == 200)
+    #expect(try publish(token: 2, from: "203.0.113.66") == 429)
+    #expect(try publish(token: 1, from: "198.51.100.7") == 429)
+    #expect(try publish(token: 2, from: "198.51.100.7") == 200)
+  }
+
   @Test("Wills and subscriptions beyond the limit on writes are bounded too")
   func sessionWrites() throws {
     let fixture = try AccessFixture("users subscribe #, publish a, writes 10kB/day")

@@ -137,6 +137,21 @@ import Testing
   }
 
   @Test(
+    "Before 5.0, a client beyond a limit stays connected while it must wait. Its messages are left for it to repeat",
+    arguments: [(0, 5), (20, 20), (86_400, 60)])
+  func overLimitBefore5(wait: Int, seconds: Int) {
+    let scene = ChannelHarness.connected(.v311)
+    _ = scene.receive((1...3).flatMap { publish(.v311, "a", qos: .atLeastOnce, id: $0) })
+    #expect(scene.published(.overLimit("no", wait: .seconds(wait)), after: 1) == .nothing)
+    #expect(scene.published() == ChannelResponse([0x40, 2, 0, 1]))
+    #expect(scene.published() == .nothing, "acknowledgements keep their order")
+    #expect(scene.receive(publish(.v311, "a", qos: .atLeastOnce, id: 4)) == .nothing)
+    #expect(scene.receive(subscribe(.v311, 5, ("commands", 1))).actions.count == 1)
+    #expect(scene.wait(milliseconds: seconds * 1000 - 1) == .nothing)
+    #expect(scene.wait(milliseconds: 1) == ChannelResponse([], "close"))
+  }
+
+  @Test(
     "[MQTT-3.3.4-7] Exceeding the receive maximum ends the connection with 0x93",
     arguments: [MQTTQoS.atLeastOnce, .exactlyOnce])
   func receiveMaximum(qos: MQTTQoS) {
