@@ -119,6 +119,14 @@ struct VisitorTests {
     #expect(crowded.count(where: isServed) == 149 && isNamed(Self.attacker))
   }
 
+  @Test("One turn closes a bounded number of connections")
+  func closedPerTurn() throws {
+    let loop = try AccessFixture(Self.rules).harness
+    for _ in 0..<AddressShares.closedPerTurn + 5 { _ = try loop.connect(from: Self.attacker) }
+    loop.edge.addressShares.makeRoom(.arrivals, while: { true })
+    #expect(loop.edge.addressShares.count(.arrivals) == 5)
+  }
+
   // MARK: Memory
 
   /// They weigh about 160 KiB, of which 64 are free.
