@@ -27,8 +27,8 @@ final class MemoryPressure: EdgeService {
   /// So does one connection with this much. A TLS handshake needs less.
   private static let largeConnectionBytes = 64 << 10
   /// For one step.
-  private static let mostExamined = 16_384
-  private static let closedPerStep = 256
+  private static let examinedPerStep = 16_384
+  static let closedPerStep = 256
   /// An event loop with this many reads in one interval has served a crowd. The interval is longer than the audiences
   /// of that crowd linger.
   static let readsOfCrowd = 1000
@@ -154,7 +154,7 @@ final class MemoryPressure: EdgeService {
     let areVisitorsMany = visitors * Self.connectionBytes * Self.visitorFactor >= much
     var found: [Candidate] = []
     var networks: [RemoteAddress: Int] = [:]
-    for _ in 0..<min(connections.slotCount, Self.mostExamined) {
+    for _ in 0..<min(connections.slotCount, Self.examinedPerStep) {
       nextSlot = (nextSlot + 1) % connections.slotCount
       guard let connection = connections[slot: nextSlot], !connection.traits.contains(.isOfNode) else { continue }
       let known = connection.knownMemory

@@ -177,6 +177,36 @@ struct VisitorTests {
     #expect(viewers.allSatisfy(isServed) && isNamed(Self.attacker))
   }
 
+  @Test("Near its memory, a node closes a bounded number of connections in one step")
+  func closedPerStep() throws {
+    let loop = try EdgeHarness(shards: 1) {
+      $0.access = first.edge.settings.access
+      $0.memory = Self.memory
+    }
+    for _ in 0..<MemoryPressure.closedPerStep + 5 { _ = try view(from: Self.attacker, on: loop) }
+    loop.loop.residentSize = 2 * Self.memory
+    while loop.edge.connectionCount > MemoryPressure.closedPerStep { loop.advance(by: .milliseconds(1)) }
+    #expect(loop.edge.connectionCount == 5)
+  }
+
+  @Test("One step measures a bounded number of sockets, and the next one continues")
+  func measuredPerStep() throws {
+    let loop = try EdgeHarness(shards: 1)
+    loop.loop.countsSockets = true
+    let stream = request("/v1/events?topic=news", eventStream)
+    let clients = try (0...SocketMemory.measuredPerStep).map { _ in try loop.connect(sending: stream) }
+    for client in clients { client.isStalled = true }
+    loop.publish("news", String(repeating: "x", count: 5000))
+    loop.advance(by: .seconds(1))
+    for client in clients { client.isStalled = false }
+    func holding() -> Int { loop.edge.socketMemory.ofNode / 5000 }
+    #expect(holding() >= clients.count)
+    loop.edge.socketMemory.measureAgain(evenIfRecent: true)
+    #expect(holding() == 1)
+    loop.edge.socketMemory.measureAgain(evenIfRecent: true)
+    #expect(holding() == 0)
+  }
+
   @Test(
     "A connection ends when its client has the last response, or has read nothing for too long",
     arguments: [true, false])

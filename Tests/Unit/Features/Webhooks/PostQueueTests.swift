@@ -139,6 +139,21 @@ struct PostQueueTests {
     #expect(queue.needsReadingAgain && queue.oldest?.cursor[.blank].value ?? .max < topics)
   }
 
+  @Test("A reading skips what it has read before, once it has left out enough")
+  func skipping() {
+    let body = Bytes([UInt8](repeating: 0, count: 1 << 20))
+    let megabytes = PostQueue.leftOutBytesPerReading >> 20
+    let log = (1...2 * megabytes).map { WebhookPost($0, "t\($0)", by: "eve", body: body) }
+    var queue = makeQueue([])
+    for post in log { queue.append(post, at: .zero, givesWay: true) }
+    queue.discard { _ in true }
+    let read = log.firstIndex { post in
+      queue.append(post, at: .zero, givesWay: true)
+      return queue.skipToFrontier()
+    }
+    #expect(read == megabytes && queue.end[.blank] == Offset(UInt64(log.count)))
+  }
+
   @Test("A publisher that gives way gets a quarter of the queue, and a gap waits for what it has left out")
   func givingWay() {
     var queue = makeQueue([])
