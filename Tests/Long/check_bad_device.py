@@ -1,11 +1,11 @@
 #!/usr/bin/python3 -B
 """One device publishes bad readings on 10,000 topics. A webhook, a consumer and a group must go on for 200 other devices.
 
-The receiver refuses the bad readings, and the worker gives them up. TIDINGS_BINARY selects the program.
+The receiver refuses the bad readings. The worker of one group gives them up, and that of another never answers them.
+ TIDINGS_BINARY selects the program.
 """
 
 import argparse
-import concurrent.futures
 import json
 import pathlib
 import sys
@@ -31,8 +31,9 @@ def post(node, path, headers, value):
 
 def read(node, query, handle):
     """Polls until it has the readings of all devices."""
-    good = set()
+    good, end = set(), time.monotonic() + DELAY
     while len(good) < DEVICES:
+        assert time.monotonic() < end, f"{query} has {len(good)} of {DEVICES} good readings after {DELAY} s"
         events = node.json(f"/v1/events?topic=devices/%23&{query}&wait={DELAY}", ADMIN)["events"]
         good |= {event["topic"] for event in events if event["data"] == "good"}
         handle(events)
@@ -43,18 +44,19 @@ def main():
         prog="Tests/Long/check_bad_device.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument("--topics", type=int, default=10_000, help="default: 10000")
-    count = parser.parse_args().topics
+    parser.add_argument("--memory", default="256MiB", help="default: 256MiB")
+    arguments = parser.parse_args()
+    count = arguments.topics
 
-    def finish(event):
-        if event["data"] == "good":
-            post(node, "/v1/groups/fleet/ack?topic=devices/%23", ADMIN, {"positions": [event["position"]]})
-        else:
-            post(node, "/v1/groups/fleet/fail?topic=devices/%23", ADMIN, event)
+    def acknowledge(group, events):
+        if positions := [event["position"] for event in events if event["data"] == "good"]:
+            post(node, f"/v1/groups/{group}/ack?topic=devices/%23", ADMIN, {"positions": positions})
 
-    def work(events):
-        """Each answer waits for the next tick of the shard, so one request at a time would take 17 minutes."""
-        with concurrent.futures.ThreadPoolExecutor(32) as pool:
-            list(pool.map(finish, events))
+    def give_up(events):
+        acknowledge("fleet", events)
+        for event in events:
+            if event["data"] == "bad":
+                post(node, "/v1/groups/fleet/fail?topic=devices/%23", ADMIN, event)
 
     def report(what):
         print(f"{what} after {time.monotonic() - began:.1f} s", flush=True)
@@ -62,10 +64,12 @@ def main():
     with (
         tempfile.TemporaryDirectory() as folder,
         receiver(lambda event: 204 if event["data"] == "good" else 400) as (url, accepted),
-        GuardedNode(folder, "--memory", "256MiB", rules="users publish devices/#\nuser admin writes unlimited") as node,
+        GuardedNode(
+            folder, "--memory", arguments.memory, rules="users publish devices/#\nuser admin writes unlimited"
+        ) as node,
     ):
         post(node, "/v1/webhooks/fleet", ADMIN, {"url": url, "topics": ["devices/#"]})
-        for query in ("consumer=fleet", "group=fleet"):
+        for query in ("consumer=fleet", "group=fleet", "group=silent"):
             assert node.get(f"/v1/events?topic=devices/%23&{query}", ADMIN)[0] < 300
         for first in range(0, count, 10_000):
             readings = [{"topic": f"devices/eve/{n}", "data": "bad"} for n in range(first, min(count, first + 10_000))]
@@ -77,10 +81,12 @@ def main():
         report("the webhook has posted the good readings")
         read(node, "consumer=fleet&limit=1000", lambda events: None)
         report("the consumer has read them")
+        read(node, "group=fleet&limit=16&ackWait=600", give_up)
+        report("the worker that gives up has had them")
+        read(node, "group=silent&limit=256&ackWait=2", lambda events: acknowledge("silent", events))
+        report("the worker that does not answer has had them")
         until(lambda: node.json("/v1/webhooks/fleet", ADMIN)["givenUp"] >= count, PATIENCE, "the failures")
         report("the webhook has given up the bad ones")
-        read(node, "group=fleet&limit=256&ackWait=600", work)
-        report("the group has finished all")
 
 
 if __name__ == "__main__":

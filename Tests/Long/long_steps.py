@@ -168,6 +168,12 @@ CHECKS = {
         nightly="",
         gate="",
     ),
+    "attacks": Step(
+        "runs the attacks on the limits beside honest users, on nodes with 256 and 512 MiB",
+        "Tests/Long/check_attacks.py",
+        nightly="",
+        gate="--memory 256",
+    ),
     "chat-users": Step(
         "lets 100,000 users write under a limit for each, on a node with 256 MiB",
         "Tests/Long/check_chat_users.py",

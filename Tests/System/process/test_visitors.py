@@ -8,9 +8,9 @@ import urllib.parse
 
 import pytest
 
-from harness import mercure
+from harness import mercure, mqtt_packets
 from harness.access import create_token
-from harness.guarded import ADMIN, TEXT, GuardedNode, bearer
+from harness.guarded import ADMIN, SECRET, TEXT, GuardedNode, bearer
 from harness.node import until
 from harness.sse import SSE
 from harness.wire import Wire, request
@@ -93,6 +93,36 @@ def test_guests(start):
     ]
     assert set(statuses[:490]) == {200} and 503 in statuses
     page.check()
+
+
+def store(node, kind, address, number):
+    """Stores something large with a new guest token if it is the attacker's, and else something small. Returns whether that
+    was accepted."""
+    allowed = {"subscribe": ["own/#"], "publish": ["own/#"]}
+    guest = create_token(SECRET, None, 600, jti=f"{address} {number}", tidings=allowed)
+    scale = 100 if address == ATTACKER else 1
+    with mqtt_packets.RawConnection(
+        node.ports["mqtt" if kind == "session" else "http"], timeout=30, source=address
+    ) as wire:
+        if kind == "session":
+            will = ("own/will", b"x" * (600 * scale), 0, False, {"will_delay": 600})
+            wire.send(mqtt_packets.connect("d", user="", password=guest, session_expiry=600, will=will))
+            return wire.packet().code == 0
+        topics = urllib.parse.urlencode({"topic": [f"own/{n}/" + "x" * 50 for n in range(scale)]}, doseq=True)
+        method, path, body = {
+            "consumer": ("GET", f"/v1/events?consumer=c&{topics}", None),
+            "group": ("GET", "/v1/events?group=g&topic=own/jobs", None),
+            "value": ("PUT", f"/v1/topics/own/{address}/{number}", "x" * (2000 * scale)),
+        }[kind]
+        return wire.send(request(method, path, {"Authorization": f"Bearer {guest}"}, body)).response().status < 300
+
+
+@pytest.mark.parametrize("kind", ["session", "consumer", "group", "value"])
+def test_stored_state(start, kind):
+    """The attacker stores as much as it can, with a new guest token each time. A guest at another address still can"""
+    node = start(256).node
+    assert not all(store(node, kind, ATTACKER, number) for number in range(2000))
+    assert store(node, kind, HOME, 0)
 
 
 @pytest.mark.parametrize("memory", [256, 512])

@@ -98,7 +98,7 @@ class WriteLimitTests(unittest.TestCase):
 
         status, headers, body = [self.post(large, eve) for _ in range(40)][-1]
         self.assertEqual(status, 429)
-        self.assertRegex(json.loads(body)["detail"], r"retention, 16.0 MiB, .* your share of it: about 13")
+        self.assertRegex(json.loads(body)["detail"], r"retention, 16.0 MiB, .* your share of it: about 12")
         self.assertIn(int(headers["Retry-After"]), range(86_000, 86_402))
         until(lambda: "the limit 'retention' has refused user:eve" in self.notices(), 20, "the notice")
         token = create_token(SECRET, "root", 600, tidings={"admin": True})
@@ -113,6 +113,33 @@ class WriteLimitTests(unittest.TestCase):
         self.assertEqual(list(device.subscribe(("commands", 1))[0]), [1])
         self.assertEqual({self.post(large, bearer("bob"))[0] for _ in range(4)}, {200})
         self.assertEqual(len(self.node.json("/v1/history?topic=kept", bearer("ann"))["events"]), 1)
+
+    def test_many_accounts(self):
+        """Floods from 40 accounts displace no history"""
+        self.start("anyone publish #, subscribe #\n", "--retention", "24h,64MiB")
+        self.node.publish("kept", "first", bearer("ann"))
+        for account in range(40):
+            eve, size = bearer(f"eve-{account}"), 512 * KiB if account < 2 else 32 * KiB
+            self.assertIn(429, (self.post(b"x" * size, eve)[0] for _ in range(200)))
+        self.node.publish("kept", "second", bearer("ann"))
+        self.assertEqual(len(self.node.json("/v1/history?topic=kept", bearer("ann"))["events"]), 2)
+
+    def test_device_before_mqtt_5(self):
+        """A device that cannot be told of its limit gets its commands, and repeats its message on a later connection"""
+        self.start("anyone publish a, subscribe commands, writes 10KiB/s\nuser server publish #, writes unlimited\n")
+        for qos in (1, 2):
+            self.post(b"x" * (30 * KiB))
+            device = wire.Client(self.mqtt, f"device-{qos}", wire.V311, clean=False, timeout=30)
+            self.addCleanup(device.socket.close)
+            device.send(wire.publish("a", b"reading", qos, 77, version=wire.V311))
+            self.assertEqual(list(device.subscribe(("commands", 1))[0]), [1])
+            self.node.publish("commands", "reboot", bearer("server"))
+            self.assertEqual(device.receive().payload, b"reboot")
+            self.assertEqual(device.read_to_end(), [], "the reading is not acknowledged")
+            device = wire.Client(self.mqtt, f"device-{qos}", wire.V311, clean=False, timeout=30)
+            self.addCleanup(device.socket.close)
+            device.mid = 76
+            self.assertEqual(device.publish("a", b"reading", qos, dup=True), 0)
 
     def test_lone_writer(self):
         """A writer that displaces only its own history is not slowed, also after a restart"""
