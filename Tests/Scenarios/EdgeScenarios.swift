@@ -233,6 +233,69 @@ struct EdgeScenarios {
     }
   }
 
+  /// Each of twenty rooms gets two messages. Returns the cursor of each room between its two.
+  private func fillRooms(_ cluster: SimulatedCluster) throws -> [String] {
+    let cursors = try (0..<20).map { room in
+      try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat?retain=true", body: "first")
+      let answer = try cluster.require(200, "GET", "/v1/events?topic=h/\(room)/%23&since=earliest")
+      return try #require(ReceivedJSON.members(of: answer)["cursor"])
+    }
+    for room in 0..<20 { try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat?retain=true", body: "second") }
+    return cursors
+  }
+
+  /// Three round trips of 200 ms, and the work between them.
+  private let threeRoundTrips = TimeSpan.milliseconds(700)
+
+  @Test(
+    "Twenty subscriptions of a WebSocket that start in the past take at most three round trips, and keep their order",
+    arguments: [1, 4])
+  func manyInThePast(shards: Int) {
+    edgeScenario(with: { ($0.lastEdge.distance, $0.shards) = (.milliseconds(100), shards) }) { cluster in
+      let cursors = try fillRooms(cluster)
+      let starts: [(start: (Int) -> String, messages: Int)] = [
+        ({ _ in #""since":"earliest""# }, 2), ({ _ in #""since":"1h""# }, 2), ({ _ in #""last":1"# }, 1),
+        ({ _ in #""retained":true"# }, 1), ({ #""cursor":"\#(cursors[$0])""# }, 1),
+      ]
+      for (start, messages) in starts {
+        let page = ScriptedConnection(to: cluster.edges[1], cluster)
+        page.widenWindow()
+        try page.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), until: "welcome")
+        for room in 0..<20 {
+          page.send(
+            WebSocketInput.frame(#"{"op":"subscribe","id":\#(room),"topics":["h/\#(room)/+"],\#(start(room))}"#))
+        }
+        try cluster.wait(until: "the page has all messages for \(start(0))", within: threeRoundTrips) {
+          page.text.contains(#""id":19,"#) && page.text.split(separator: "second").count == 21
+        }
+        let parts = page.text.split(separator: #""op":"subscribed","id":"#).dropFirst()
+        #expect(parts.compactMap { Int($0.prefix { $0 != "," }) } == Array(0..<20))
+        #expect(parts.allSatisfy { $0.split(separator: #""op":"event""#).count == 1 + messages })
+        page.close()
+        try cluster.wait(.seconds(3))
+      }
+    }
+  }
+
+  @Test(
+    "Twenty subscriptions of an MQTT client with different cursors take at most three round trips", arguments: [1, 4])
+  func manyCursors(shards: Int) {
+    edgeScenario(with: { ($0.lastEdge.distance, $0.shards) = (.milliseconds(100), shards) }) { cluster in
+      let cursors = try fillRooms(cluster)
+      let device = try ScriptedMQTTClient("device", at: cluster.edges[1], cluster)
+      device.widenWindow()
+      for room in 0..<20 {
+        var packet = MQTTSubscribe(UInt16(room + 1), [MQTTSubscription(Bytes("h/\(room)/chat"), .atLeastOnce)])
+        packet.properties.appendUserProperty(Bytes("tidings-cursor"), Bytes(cursors[room]))
+        device.send(packet)
+      }
+      try cluster.wait(until: "the device has all answers and messages", within: threeRoundTrips) {
+        device.subscriptions == 20 && device.messages.count >= 20
+      }
+      #expect(device.payloads == Array(repeating: "second", count: 20))
+    }
+  }
+
   @Test("Twenty channels of Pusher at once take at most twice as long as one")
   func manyChannels() {
     edgeScenario(with: { ($0.lastEdge.distance, $0.hasAccessRules) = (.milliseconds(100), true) }) { cluster in

@@ -36,8 +36,8 @@ public protocol SubscriptionCommands {
     throws(Problem)
   /// Throws if `subscribe` would refuse these filters now.
   func check(_ filters: [Filter], as name: String, hasStoredCursor: Bool) throws(Problem)
-  /// Says that the client will subscribe to these filters next. The shards hear of them now, which saves a round trip then.
-  func expect(_ filters: [Filter])
+  /// Says that the client will subscribe to this next. The shards are asked now, which saves the round trips then.
+  func expect(_ query: ReadQuery)
 
   /// For protocols that answer each filter of a request on its own.
   func makeRequest() -> SubscriptionRequest

@@ -57,7 +57,7 @@ public struct ReadingLimits: Sendable {
   public var heldPushBytes = 16 << 20
   /// How many filters and reads an event loop sends before their subscriptions have their turn.
   public var headStartsPerSecond = 1024
-  /// How many first pages of current values are read for one client together.
+  /// How many first pages are read for one client together. Smaller ones count less; see `EarlyPages`.
   public var startsAtOnce = 32
 
   public init() {}

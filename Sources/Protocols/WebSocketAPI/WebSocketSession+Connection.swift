@@ -15,8 +15,6 @@ enum WebSocketLimits {
   /// is accepted.
   static let deferredOperations = 256
   static let deferredBytes = 1 << 20
-  /// How many filters of such an operation the shards hear of meanwhile.
-  static let expectedFilters = 32
   /// The groups that it is a worker of.
   static let workers = 64
   /// Bytes of an `id` or a `ref`.

@@ -14,7 +14,7 @@ extension WebSocketSession {
     if message.kind == .binary { return handleBinaryPublish(message.bytes, client) }
     let text = message.bytes.bytes
     do throws(JSONError) {
-      try handleOperation(text, client)
+      try handleOperation(text, receivedAt: edge.wallTime, client)
     } catch {
       // All members are read before anything happens, so only a message that fails needs this pass.
       if let error = JSONValidator.validate(text) {
@@ -27,7 +27,7 @@ extension WebSocketSession {
     }
   }
 
-  func handleOperation(_ text: RawSpan, _ client: Client) throws(JSONError) {
+  func handleOperation(_ text: RawSpan, receivedAt time: WallTime, _ client: Client) throws(JSONError) {
     var operation: String?
     var id: Bytes?
     var reference: Bytes?
@@ -49,13 +49,13 @@ extension WebSocketSession {
       else {
         return client.closeWebSocket(.policyViolation, "too many operations at once")
       }
-      if operation == "subscribe" { client.subscriptions.expect(try firstFilters(in: text)) }
-      pending.deferredOperations.append(Bytes(copying: text))
+      if operation == "subscribe" { try expectSubscription(text, receivedAt: time, client) }
+      pending.deferredOperations.append((Bytes(copying: text), time))
       pending.deferredBytes += text.byteCount
       return client.reserve(pending.deferredBytes, in: &pending.deferredMemory)
     }
     switch operation {
-    case "subscribe": try subscribe(text, id, client)
+    case "subscribe": try subscribe(text, id, receivedAt: time, client)
     case "unsubscribe": unsubscribe(id, client)
     case "publish": handlePublish(text, reference, client)
     case "ack": try handleAcknowledge(text, id, reference, client)
@@ -77,20 +77,6 @@ extension WebSocketSession {
       sendError(
         client, OperationError(code: "bad-message", detail: "The message has no 'op'."), id: id, reference: reference)
     }
-  }
-
-  /// The first valid filters of a `subscribe` that must wait. What is wrong with the others is reported in its turn.
-  private func firstFilters(in text: RawSpan) throws(JSONError) -> [Filter] {
-    var names: [String] = []
-    var members = JSONObjectReader(text)
-    while let member = try members.next() {
-      guard member.kind == .array, JSONText.member(member, in: text, isNamed: "topics") else { continue }
-      var elements = JSONArrayReader(text, in: member.value)
-      while names.count < WebSocketLimits.expectedFilters, let element = try elements.next(), element.kind == .string {
-        names.append(try JSONText.string(text, element.range))
-      }
-    }
-    return names.compactMap { try? Filter($0) }
   }
 
   /// Reports an error if a name that the client has chosen is too long to be kept.

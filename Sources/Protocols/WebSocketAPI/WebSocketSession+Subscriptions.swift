@@ -15,12 +15,9 @@ internal import WebSocket
 extension WebSocketSession: Subscriber {
   var namesSubscriptions: Bool { true }
 
-  func subscribe(_ text: RawSpan, _ id: Bytes?, _ client: Client) throws(JSONError) {
+  private func readParameters(in text: RawSpan) throws(JSONError) -> Result<ReadParameters, Problem> {
     var parameters = ReadParameters()
     var members = JSONObjectReader(text)
-    func refuse(_ problem: Problem) {
-      sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id)
-    }
     while let member = try members.next() {
       let name = try JSONText.name(of: member, in: text)
       if name == "op" || name == "id" || name == "ref" { continue }
@@ -28,10 +25,10 @@ extension WebSocketSession: Subscriber {
         var elements = JSONArrayReader(text, in: member.value)
         while let element = try elements.next() {
           guard element.kind == .string else {
-            return refuse(Problem(.badRequest, "'\(name)' must be an array of strings."))
+            return .failure(Problem(.badRequest, "'\(name)' must be an array of strings."))
           }
           let value = try JSONText.string(text, element.range)
-          do { try parameters.apply(name, value) } catch { return refuse(error) }
+          do { try parameters.apply(name, value) } catch { return .failure(error) }
         }
         continue
       }
@@ -40,9 +37,32 @@ extension WebSocketSession: Subscriber {
       case .string: value = try JSONText.string(text, member.value)
       case .number, .boolean: value = text.text(member.value)
       case .null: continue
-      default: return refuse(Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object."))
+      default: return .failure(Problem(.badRequest, "'\(name.prefix(64))' must not be an array or an object."))
       }
-      do { try parameters.apply(name, value) } catch { return refuse(error) }
+      do { try parameters.apply(name, value) } catch { return .failure(error) }
+    }
+    return .success(parameters)
+  }
+
+  /// Lets the edge prepare a `subscribe` that must wait. What is wrong with it is reported in its turn.
+  func expectSubscription(_ text: RawSpan, receivedAt time: WallTime, _ client: Client) throws(JSONError) {
+    guard case .success(var parameters) = try readParameters(in: text) else { return }
+    do throws(Problem) {
+      guard try parameters.workerOptions() == nil else { return }
+      // A consumer has a start of its own.
+      if parameters.consumer == nil { try parameters.resolveStart(lastEventID: nil, now: time) }
+    } catch { return }
+    client.subscriptions.expect(parameters.query)
+  }
+
+  func subscribe(_ text: RawSpan, _ id: Bytes?, receivedAt time: WallTime, _ client: Client) throws(JSONError) {
+    func refuse(_ problem: Problem) {
+      sendError(client, OperationError(code: "bad-request", detail: problem.detail), id: id)
+    }
+    var parameters: ReadParameters
+    switch try readParameters(in: text) {
+    case .success(let found): parameters = found
+    case .failure(let problem): return refuse(problem)
     }
     if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
     guard let id, !id.isEmpty else {
@@ -60,7 +80,7 @@ extension WebSocketSession: Subscriber {
         return join(options, id, client)
       }
     } catch { return refuse(error) }
-    do { try parameters.resolveStart(lastEventID: nil, now: edge.wallTime) } catch { return refuse(error) }
+    do { try parameters.resolveStart(lastEventID: nil, now: time) } catch { return refuse(error) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
     subscribe(to: parameters.query, id, advancing: nil, client)
   }
@@ -132,11 +152,11 @@ extension WebSocketSession: Subscriber {
     while !pending.deferredOperations.isEmpty, client.readingState != .individual, !isOpeningConsumer, !client.isClosed
     {
       guard client.session === self else { return }
-      let text = pending.deferredOperations.removeFirst()
+      let (text, time) = pending.deferredOperations.removeFirst()
       pending.deferredBytes -= text.count
       client.reserve(pending.deferredBytes, in: &pending.deferredMemory)
       do throws(JSONError) {
-        try handleOperation(text.bytes, client)
+        try handleOperation(text.bytes, receivedAt: time, client)
       } catch {
         sendError(client, OperationError(code: "bad-message", detail: "\(error.description)."))
       }

@@ -22,7 +22,7 @@ final class WebSocketSession {
     /// The client receives a response only if they fail.
     var acknowledgements = 0
     /// Operations that arrived while a subscription was being set up, in order.
-    var deferredOperations: [Bytes] = []
+    var deferredOperations: [(text: Bytes, receivedAt: WallTime)] = []
     var deferredBytes = 0
     var deferredMemory: Reservation?
     /// The client's ID of an `auth` that waits for its result.

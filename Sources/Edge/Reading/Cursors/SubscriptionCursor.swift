@@ -359,5 +359,5 @@ public struct StoredCursor {
 
 extension ReadReply.Page {
   /// The offset before the first message, where a cursor stays until the messages have been written.
-  fileprivate var startOffset: Offset { isCurrentValues ? upTo : pieces.offsetBeforeFirstRecord ?? upTo }
+  var startOffset: Offset { isCurrentValues ? upTo : pieces.offsetBeforeFirstRecord ?? upTo }
 }

@@ -12,37 +12,47 @@ extension ReadingService {
     let number = edge.requestNumbers.next()
     let ticket = edge.ticket(number, of: connection)
     // A poll sends its own read, so that a client that has published reads its own message.
-    if case .subscribe? = connection.reader?.goal, case .after(let offset) = read.start, !read.isProbe,
-      read.filters.count <= RequestLimits.filters
-    {
-      switch sharedReads.lookUp(
-        to: SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known),
-        ticket, at: now
-      )
-      {
+    let mayShare = if case .subscribe? = connection.reader?.goal { true } else { false }
+    if let page = headStarts.answer(read, for: connection) ?? ask(for: read, ticket, mayShare: mayShare, connection) {
+      cachedReplies.append(ReadReply(shard: read.shard, ticket: ticket, result: .success(page)))
+    }
+    return number
+  }
+
+  /// Returns the page if another reader has just got it. Otherwise the ticket gets a reply.
+  func ask(for read: LogReader.Read, _ ticket: Ticket, mayShare: Bool, _ connection: Connection) -> ReadReply.Page? {
+    if mayShare, case .after(let offset) = read.start, !read.isProbe, read.filters.count <= RequestLimits.filters {
+      let key = SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known)
+      switch sharedReads.lookUp(to: key, ticket, at: now) {
       case .mustRead: break
       case .pending:
         counters.sharedReads += 1
-        return number
+        return nil
       case .page(let page):
         counters.sharedReads += 1
-        cachedReplies.append(ReadReply(shard: read.shard, ticket: ticket, result: .success(page)))
-        return number
+        return page
       }
     }
     counters.reads += 1
     let request = ReadRequest(
       filters: read.filters, start: read.start, maximumBytes: read.maximumBytes, known: read.known)
     ask(read.shard, ShardRequest(edge: id, ticket: ticket, payer: connection.payer, .read(request)))
-    return number
+    return nil
+  }
+
+  /// Removes the pages that wait for later reads.
+  func removeKeptPages() {
+    sharedReads.removePages()
+    headStarts.removePages()
   }
 
   /// Handles a reply for the reader that sent the request, and for those that wait for an identical one.
   func handle(_ reply: ReadReply) {
     let others = sharedReads.handleReply(reply, at: now)
-    deliverOrQueue(reply, isShared: false)
+    if !headStarts.receive(reply) { deliverOrQueue(reply, isShared: false) }
     for ticket in others {
-      deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result), isShared: true)
+      let copy = ReadReply(shard: reply.shard, ticket: ticket, result: reply.result)
+      if !headStarts.receive(copy) { deliverOrQueue(copy, isShared: true) }
     }
   }
 
