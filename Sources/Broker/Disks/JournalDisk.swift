@@ -51,8 +51,10 @@ public final class JournalDisk: Disk {
       closeFile(name)
       openFiles[name] = try directory.create(name.text, .createNew) { file throws(DiskError) in
         try grow(file, to: reserve)
-        try file.sync(withMetadata: true)
+        // All commits wait for this thread. Either sync may end first: opening accepts an empty file, and a missing one.
+        let size = file.beginSync()
         try directory.entries.sync()
+        try size.wait()
       }
     case .reserve(_, let upTo): try grow(file(name), to: upTo)
     case .write(_, let position, let bytes): try file(name).write(bytes, at: position)
@@ -61,6 +63,9 @@ public final class JournalDisk: Disk {
       try file(name).truncate(to: length)
       try file(name).sync(withMetadata: true)
       closeFile(name) // A segment is truncated when it is complete and is not written again.
+    case .release(_, let length):
+      try file(name).truncate(to: length)
+      closeFile(name)
     case .delete:
       closeFile(name)
       try directory.entries.remove(name.text)

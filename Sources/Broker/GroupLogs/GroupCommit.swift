@@ -24,6 +24,8 @@ package struct GroupCommit<Files: GroupLogFiles> {
   var log: GroupLog<Files.Log>?
   /// The journals with writes in the log's current epoch.
   var loggedShards: [Shard] = []
+  /// The journals with `waitingReleases`.
+  private var releasingShards: [Shard] = []
   /// A log has failed and is still on the disk. All journals with writes in it have failed too, and nothing may change
   /// their files before it is replayed.
   var needsReplay = false
@@ -71,6 +73,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     collectResults(of: shard)
     journals[key] = nil
     if !shard.loggedFiles.isEmpty { checkpoint() }
+    performDueReleases()
   }
 
   /// Does with a failed log what the next start would do: its writes reach the files, and it is removed. Returns nil if
@@ -144,14 +147,31 @@ package struct GroupCommit<Files: GroupLogFiles> {
         if shard.needsLog { failLog(because: error.caused(by: shard.shard)) }
         throw error
       }
+    case .release(let file, _):
+      guard shard.isLogged(file) else { return try shard.perform(operation) }
+      // A checkpoint now would hold up all commits, so it waits for the next one.
+      shard.waitingReleases.append(operation)
+      if !releasingShards.contains(where: { $0 === shard }) { releasingShards.append(shard) }
     case .create, .truncate, .delete, .replace:
       if operation.isBarrier { commit([shard]) }
+      if case .truncate = operation, shard.waitingReleases.contains(where: { shard.isLogged($0.file) }) {
+        checkpoint(isEarly: true)
+      }
       // Other files of this journal can stay in the log. Writes to this file must not, because the replay would apply
       // them to its new content.
       if shard.isLogged(operation.file) { checkpoint(isEarly: true) }
       if let failure = shard.failure { throw failure }
+      // A later release would cut what is written after this operation.
+      shard.waitingReleases.removeAll { $0.file == operation.file }
       try shard.perform(operation)
     }
+  }
+
+  /// A release can fail its journal, so this must not run while a round is being logged.
+  private mutating func performDueReleases() {
+    guard !releasingShards.isEmpty else { return }
+    for shard in releasingShards { shard.performDueReleases() }
+    releasingShards.removeAll { $0.waitingReleases.isEmpty }
   }
 
   /// Makes the round durable. Afterwards its results can be fetched.
@@ -165,6 +185,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
     roundShards.clear()
     let isUnused = !loggedShards.isEmpty && now - lastUsefulAt >= settings.checkpointAfter
     if isUnused || now - epochStartedAt >= settings.longestEpoch { checkpoint() }
+    performDueReleases()
   }
 
   private mutating func collectResults(of shard: Shard) {
@@ -193,11 +214,13 @@ package struct GroupCommit<Files: GroupLogFiles> {
   /// Call this when there was no work for `idleAfter`.
   package mutating func handleIdle() {
     if let log, log.isMarkStale { writeMark(of: log) } else { checkpoint() }
+    performDueReleases()
   }
 
   /// Removes the log. After an orderly stop there is nothing to replay.
   package mutating func stop() {
     checkpoint()
+    performDueReleases()
     guard log != nil else { return }
     removeLog(because: nil)
   }

@@ -20,6 +20,8 @@ package final class ShardWriter {
   private(set) var loggedFiles: [JournalFileName] = []
   /// Files with writes that are neither logged nor synced. Only a sync makes them durable.
   private var dirtyFiles: [JournalFileName] = []
+  /// The operations `release` whose files are still logged. A replay would take their shorter files for damaged.
+  var waitingReleases: [DiskOperation] = []
   /// Whether the sync of a logged file failed. A second sync could wrongly succeed, so only the log has the correct
   /// data.
   private(set) var needsLog = false
@@ -168,6 +170,17 @@ package final class ShardWriter {
   func beginSync(_ file: JournalFileName) throws(DiskError) -> PendingSync {
     try finishDelayedWrites()
     return try disk.beginSync(file)
+  }
+
+  /// Frees the space of the files that have left the log. After a failure, the next opening does that.
+  func performDueReleases() {
+    for operation in exchange(&waitingReleases, with: []) where failure == nil {
+      guard !isLogged(operation.file) else {
+        waitingReleases.append(operation)
+        continue
+      }
+      do throws(DiskError) { try perform(operation) } catch { fail(with: error) }
+    }
   }
 
   /// Call this when the log has no more writes of this journal, or was removed.

@@ -13,8 +13,11 @@ public enum DiskOperation: Hashable, Sendable {
   case reserve(JournalFileName, upTo: Int)
   case write(JournalFileName, at: Int, Bytes)
   case sync(JournalFileName)
-  /// Truncates the file to this length, durably.
+  /// Truncates the file to this length, durably. Afterwards, neither it nor a released file needs the group log.
   case truncate(JournalFileName, to: Int)
+  /// Frees the space beyond this length, now or later. A power cut can bring it back. All writes to the file must have
+  /// been completed, and only a `truncate` lets it get further ones.
+  case release(JournalFileName, after: Int)
   /// Deletes the file, durably. It is no error if the file does not exist.
   case delete(JournalFileName)
   /// Atomically and durably replaces the content of the file with the header and the body, if it `isReplacedDurably`.
@@ -23,7 +26,7 @@ public enum DiskOperation: Hashable, Sendable {
   public var file: JournalFileName {
     switch self {
     case .create(let name, _), .reserve(let name, _), .write(let name, _, _), .sync(let name), .truncate(let name, _),
-      .delete(let name), .replace(let name, _, _):
+      .release(let name, _), .delete(let name), .replace(let name, _, _):
       name
     }
   }
@@ -32,7 +35,7 @@ public enum DiskOperation: Hashable, Sendable {
   public var mayRunOutOfSpace: Bool {
     switch self {
     case .create, .reserve, .replace: true
-    case .write, .sync, .truncate, .delete: false
+    case .write, .sync, .truncate, .release, .delete: false
     }
   }
 
@@ -40,7 +43,7 @@ public enum DiskOperation: Hashable, Sendable {
   public var isBarrier: Bool {
     switch self {
     case .create, .truncate, .delete, .replace: !file.isDisposable
-    case .reserve, .write, .sync: false
+    case .reserve, .write, .sync, .release: false
     }
   }
 

@@ -21,8 +21,9 @@ public struct InheritedLog: Sendable {
 
 extension JournalLog {
   /// Makes the newest entry the last one of its segment.
-  public mutating func endSegment(into output: inout JournalOutput) {
+  public mutating func endSegment(forInheritance: Bool = false, into output: inout JournalOutput) {
     guard failure == nil, damage == nil, !segments[segments.count - 1].isEmpty else { return }
+    segments[segments.count - 1].endsInheritance = forInheritance
     segments.append(Segment(first: next))
     submitHeldWrites(into: &output)
   }
@@ -39,15 +40,10 @@ extension JournalLog {
       reservedBytes: Self.rounded(min(settings.firstReserveBytes, growthBytes)))
   }
 
-  /// Whether a segment may not be ready for sharing. Until closing has truncated it, its last writes may be only in the
+  /// Whether a segment may not be ready for sharing. Until closing has truncated the last one, writes may be only in the
   /// group log. After a crash, that replays them into this journal's directory, and knows nothing of the child's.
   private var isClosingSegment: Bool {
-    for index in 0..<pendingBatches.count {
-      switch pendingBatches[index].purpose {
-      case .close, .mark: return true
-      default: continue
-      }
-    }
+    for index in 0..<pendingBatches.count { if case .close = pendingBatches[index].purpose { return true } }
     return false
   }
 }

@@ -94,19 +94,17 @@ extension JournalLog {
     sendSpaceRequest(for: request, into: &output)
   }
 
-  /// Closes a segment: releases its unused space, saves the new active segment in the mark, and saves the index.
+  /// Closes a segment: releases its unused space, saves its index, and saves the new active segment in the mark.
+  ///
+  /// The first entries of the next segment wait behind this, so it has no sync of its own. Opening shortens a closed
+  /// segment that is too long, and the mark comes last, so that it shares the sync of those entries.
   private mutating func close(segment number: Int, into output: inout JournalOutput) {
     let segment = segments[number]
     precondition(segment.durableEnd == segment.end, "the segment is closed before it is durable")
-    var operations: [DiskOperation] = [.truncate(segment.file, to: segment.end)]
-    if marksInFlight > 0 {
-      markIsStale = true
-      emit(.close, operations + [saveIndex(of: number)], into: &output)
-    } else {
-      operations += nextMark()
-      operations.append(saveIndex(of: number))
-      emit(.mark, operations, into: &output)
-    }
+    let shortening: DiskOperation =
+      segment.endsInheritance ? .truncate(segment.file, to: segment.end) : .release(segment.file, after: segment.end)
+    emit(.close, [shortening, saveIndex(of: number)], into: &output)
+    if marksInFlight > 0 { markIsStale = true } else { emit(.mark, nextMark(), into: &output) }
   }
 
   mutating func saveIndex(of number: Int) -> DiskOperation {

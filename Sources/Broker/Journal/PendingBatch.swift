@@ -38,10 +38,8 @@ extension PendingBatch.Purpose {
     guard error.kind == .noSpace else { return false }
     switch self {
     case .space, .snapshot, .replacement, .hardState, .divergence, .close, .index, .topics: return true
-    // Only the index was not saved. It is created again when the journal is opened.
-    case .mark: return error.file != .mark
     case .reset(let restart): return error.file != .mark || restart.replacesMark
-    case .write, .trim, .cleanup, .truncation: return false
+    case .write, .mark, .trim, .cleanup, .truncation: return false
     }
   }
 }

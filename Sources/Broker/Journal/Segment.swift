@@ -47,6 +47,8 @@ struct Segment: Sendable {
   var reserved = 0
   /// Whether the file exists.
   var isCreated = false
+  /// Whether another journal will share the files up to this one; see `InheritedLog`.
+  var endsInheritance = false
   var firstTime = WallTime.distantPast
   /// The latest time of all entries. The clocks of leaders can differ, so it need not be the time of the last entry.
   var latestTime = WallTime.distantPast

@@ -109,7 +109,7 @@ public enum ReplicaOpener {
     // so assume it.
     store.births.mapWhileCopying = store.map
     // The last run can have ended before it created the next segment.
-    if history.endsWithSplit, history.damage == nil { store.log.endSegment(into: &output.disk) }
+    if history.endsWithSplit, history.damage == nil { store.log.endSegment(forInheritance: true, into: &output.disk) }
     let replica = ShardReplica(settings, store, group: group, seed: random.next(), at: now)
     output.commits += history.commits
     output.facts.append(.opened(verdict, first: store.log.first, committed: store.committed))

@@ -113,7 +113,7 @@ final class ReplicaStore {
     let first = log.next
     let cost = entries.capacity
     let bytes = log.append(entries, into: &output)
-    if isSplit { log.endSegment(into: &output) }
+    if isSplit { log.endSegment(forInheritance: true, into: &output) }
     enqueue(
       PendingAppend(
         first: first, last: lastAppended, bytes: bytes, cost: cost, pendingReplies: replies, isSplit: isSplit))

@@ -376,7 +376,7 @@ private struct MemoryDisk: Disk {
     case .reserve(let name, let size): files[name]! += [UInt8](repeating: 0, count: max(0, size - files[name]!.count))
     case .write(let name, let position, let bytes):
       files[name]!.replaceSubrange(position..<position + bytes.count, with: bytes.array)
-    case .truncate(let name, let size): files[name] = Array(files[name]!.prefix(size))
+    case .truncate(let name, let size), .release(let name, let size): files[name] = Array(files[name]!.prefix(size))
     case .delete(let name): files[name] = nil
     case .replace(let name, let header, let body): files[name] = header.array + body.array
     case .sync: break

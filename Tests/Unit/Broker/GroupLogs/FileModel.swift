@@ -24,7 +24,7 @@ struct FileModel {
     // Reserved space reads as zeroes, and so does space beyond the end of the file.
     case .reserve: return
     case .create(_, let reserve): edit = .replace { _ in [UInt8](repeating: 0, count: reserve) }
-    case .truncate(_, let length): edit = .replace { $0.map { Array($0.prefix(length)) } }
+    case .truncate(_, let length), .release(_, let length): edit = .replace { $0.map { Array($0.prefix(length)) } }
     case .delete: edit = .replace { _ in nil }
     case .replace(_, let header, let body):
       let all = header.array + body.array

@@ -174,7 +174,7 @@ final class PowerLossDisk: GroupLogFiles {
     case .reserve(_, let length):
       guard let count = files[place]?.cached.count else { throw missing(place) }
       if length > count { try write(place, [UInt8](repeating: 0, count: length - count), at: count) }
-    case .truncate(_, let length):
+    case .truncate(_, let length), .release(_, let length):
       guard files[place] != nil else { throw missing(place) }
       try performAtomically(place, "truncate") {
         files[place] = files[place].map { File(Array($0.cached.prefix(length))) }

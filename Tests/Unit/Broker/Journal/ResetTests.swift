@@ -40,6 +40,8 @@ import Testing
     bench.collect()
     bench.runUntilIdle()
     #expect(bench.log.first > Offset(1) && bench.log.segmentCount > 2)
+    // An end that came back would give the same damage another description.
+    bench.disk.settleReleases()
     damage.apply(to: &bench.disk)
     try bench.reopen()
     guard case .corrupt = bench.verdict else { throw Unexpected(what: "\(damage): \(bench.verdict)") }

@@ -22,6 +22,9 @@ struct SimulatedDisk: Disk {
   var defersSyncs = false
   private var deferredSyncs: [JournalFileName] = []
 
+  /// What a power cut can bring back.
+  private var releasedEnds: [JournalFileName: [UInt8]] = [:]
+
   var used: Int { files.values.reduce(0) { $0 + $1.bytes.count } }
 
   func list() throws(DiskError) -> [DiskFile] {
@@ -53,6 +56,7 @@ struct SimulatedDisk: Disk {
 
   private mutating func apply(_ operation: DiskOperation) throws(DiskError) {
     let name = operation.file
+    releasedEnds[name] = nil
     switch operation {
     case .create(_, let reserve):
       guard files[name] == nil else { throw DiskError(.failed, operation: "create", file: name) }
@@ -75,6 +79,12 @@ struct SimulatedDisk: Disk {
       precondition(length <= files[name]!.bytes.count, "a truncation cannot extend the file")
       files[name]!.bytes.removeLast(files[name]!.bytes.count - length)
       files[name]!.durable = files[name]!.bytes
+    case .release(_, let length):
+      let kept = [files[name]!.bytes, files[name]!.durable].map { Array($0.prefix(length)) }
+      precondition(kept[0].isSame(as: kept[1]), "a released file has unsynced writes")
+      let end = Array(files[name]!.bytes[length...])
+      try apply(.truncate(name, to: length))
+      releasedEnds[name] = end
     case .delete: files[name] = nil
     case .replace(_, let header, let body):
       try checkSpace(header.count + body.count - (files[name]?.bytes.count ?? 0), name)
@@ -92,6 +102,11 @@ struct SimulatedDisk: Disk {
   /// In the mark, which does not rely on whole sectors, a sector can also be new only up to some byte.
   mutating func crash(_ generator: inout TestGenerator) {
     deferredSyncs = []
+    for (name, end) in releasedEnds.sorted(by: { $0.key.text < $1.key.text }) where generator.below(2) == 0 {
+      files[name]?.bytes += end
+      files[name]?.durable += end
+    }
+    releasedEnds = [:]
     for (name, file) in files.sorted(by: { $0.key.text < $1.key.text }) where !file.bytes.isSame(as: file.durable) {
       var old = file.durable
       if generator.below(2) == 0 || old.count == file.bytes.count {
@@ -107,6 +122,9 @@ struct SimulatedDisk: Disk {
       files[name] = File(bytes: old, durable: old)
     }
   }
+
+  /// The file system has saved the shorter lengths by itself, as it does after some seconds.
+  mutating func settleReleases() { releasedEnds = [:] }
 
   /// Flips one bit, as on a failing disk.
   mutating func flip(_ name: JournalFileName, bit: Int) {

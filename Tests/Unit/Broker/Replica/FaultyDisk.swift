@@ -44,7 +44,7 @@ struct FaultyDisk: Disk {
     case .sync:
       if failsSync { throw DiskError(.failed, operation: "sync", file: name, code: 5) }
       files[name]!.synced = files[name]!.content
-    case .truncate(_, let length):
+    case .truncate(_, let length), .release(_, let length):
       files[name]!.content.removeLast(files[name]!.content.count - length)
       files[name]!.synced = files[name]!.content
     case .delete: files[name] = nil
