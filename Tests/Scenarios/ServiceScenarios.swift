@@ -95,7 +95,7 @@ struct ServiceScenarios {
       for thread in node.process?.threads ?? [] where thread.name != "resolver" {
         thread.isStuck = true
         try cluster.wait(.seconds(12))
-        if thread.name == "journal-folders" {
+        if ["journal-folders", "journal-splits"].contains(thread.name) {
           #expect(try cluster.ask(node, "GET", "/healthz").status == 200)
           try cluster.wait(.seconds(115))
         }

@@ -419,7 +419,8 @@ public final class BrokerReactor {
   }
 
   private func submit(_ work: any BackgroundWork, of id: ShardID) {
-    store.folders.perform { [postToSelf, store] in
+    let worker = work.isForChild ? store.splits : store.folders
+    worker.perform { [postToSelf, store] in
       guard !store.isStopping else { return }
       work.run()
       postToSelf(.computed(id, work))

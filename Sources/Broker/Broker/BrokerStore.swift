@@ -13,6 +13,8 @@ public final class BrokerStore: Sendable {
   let readers: ReadingThreads
   /// Creates, reopens and deletes replicas, so that no read waits for their syncs. Also runs their `BackgroundWork`.
   let folders: Worker
+  /// Computes the child of a split, while `folders` computes the parent.
+  let splits: Worker
   private let watch: DiskWatch
   public let probe: DiskProbe
   private let stopping = Atomic(false)
@@ -28,19 +30,21 @@ public final class BrokerStore: Sendable {
     self.init(
       directory, try JournalThread.start(on: machine, logsIn: directory, settings.groupLog, onEvent: onEvent),
       try ReadingThreads(count: settings.readingThreads, on: machine),
-      try Worker(named: "journal-folders", on: machine), try DiskWatch(directory.reserve, on: machine),
+      try Worker(named: "journal-folders", on: machine), try Worker(named: "journal-splits", on: machine),
+      try DiskWatch(directory.reserve, on: machine),
       try DiskProbe(in: directory, on: machine))
   }
 
   private init(
     _ directory: DataDirectory, _ journals: JournalThread, _ readers: ReadingThreads, _ folders: Worker,
-    _ watch: DiskWatch,
+    _ splits: Worker, _ watch: DiskWatch,
     _ probe: DiskProbe
   ) {
     self.directory = directory
     self.journals = journals
     self.readers = readers
     self.folders = folders
+    self.splits = splits
     self.watch = watch
     self.probe = probe
   }
@@ -73,6 +77,7 @@ public final class BrokerStore: Sendable {
     journals.stop()
     readers.stop()
     folders.stop()
+    splits.stop()
     watch.stop()
     probe.stop()
   }

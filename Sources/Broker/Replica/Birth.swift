@@ -9,6 +9,9 @@ struct UnbornChild: @unchecked Sendable {
   let split: ShardSplit
   private let entry: Bytes
   private let parent: ShardState
+  /// The half of a large state is computed while the parent's is. Only the event loop may use this.
+  private var computation: Computation<ShardState?>?
+  private var computed: ShardState?
 
   /// Nil unless the next entry for this state is the split.
   init?(of parent: ShardState, at appended: PendingAppend) {
@@ -32,8 +35,25 @@ struct UnbornChild: @unchecked Sendable {
     return applied.map { state }
   }
 
+  /// The result is nil if the entry is invalid. Then the split is not applied.
+  mutating func beginComputing() -> any BackgroundWork {
+    let work = Computation<ShardState?>(isForChild: true) { [parent, entry] in
+      entry.withUnsafeBytes { try? parent.child(applying: RecordView(trusting: $0.baseAddress!)) }
+    }
+    computation = work
+    return work
+  }
+
+  /// Returns false while the other thread is still computing.
+  mutating func finishComputing() -> Bool {
+    guard computation?.isDone != false else { return false }
+    if let finished = computation.take() { computed = finished.removeResult() ?? nil }
+    return true
+  }
+
   func makeState() -> ShardState {
-    entry.withUnsafeBytes { memory in
+    if let computed { return computed }
+    return entry.withUnsafeBytes { memory in
       do throws(ShardStateError) { return try parent.child(applying: RecordView(trusting: memory.baseAddress!)) } catch
       {
         preconditionFailure("the parent has applied the same entry: \(error)")

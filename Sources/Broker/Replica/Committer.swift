@@ -39,8 +39,10 @@ final class Committer {
   /// Begins to compute the parent's half of the state, unless a received snapshot already contains the split.
   private func beginDivision() {
     assert(store.queue[0].first == store.queue[0].last, "a split must be alone in its append")
-    guard let child = UnbornChild(of: store.state, at: store.queue[0]) else { return }
-    store.births.division = (child, store.compute { child.makeParentState() })
+    guard var child = UnbornChild(of: store.state, at: store.queue[0]) else { return }
+    let half = store.compute { [child] in child.makeParentState() }
+    if !half.isDone { store.backgroundWork.append(child.beginComputing()) }
+    store.births.division = (child, half)
     // The child has no majority until the followers have divided, too. They should not wait for the next heartbeat.
     role.group.announceCommit(into: &role.consensus)
   }

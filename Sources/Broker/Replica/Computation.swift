@@ -1,6 +1,8 @@
 /// Work on a large state, which would keep an event loop waiting. The owner of the replica gets it from
 /// `removeBackgroundWork`, runs it on another thread, and then passes it to `finish`.
 public protocol BackgroundWork: AnyObject, Sendable {
+  /// Whether it computes the child of a split. Publishers wait for that, so it must not wait for other work.
+  var isForChild: Bool { get }
   func run()
   /// Only for the replica, on its event loop.
   func markDone()
@@ -11,11 +13,15 @@ public protocol BackgroundWork: AnyObject, Sendable {
 /// The other thread uses only `work` and `result`, and the event loop reads the result only after the message that
 /// `run` has returned. That makes `@unchecked Sendable` correct.
 final class Computation<Value>: BackgroundWork, @unchecked Sendable {
+  let isForChild: Bool
   private var work: (() -> Value)?
   private var result: Value?
   private(set) var isDone = false
 
-  init(_ work: @escaping () -> Value) { self.work = work }
+  init(isForChild: Bool = false, _ work: @escaping () -> Value) {
+    self.isForChild = isForChild
+    self.work = work
+  }
 
   /// The copies are released here too, which can take as long as the work.
   func run() { result = work.take()?() }

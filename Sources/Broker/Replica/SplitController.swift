@@ -114,12 +114,13 @@ public final class SplitController {
       removeFirstChild()
       return nil
     }
+    guard store.births.children[0].finishComputing() else { return nil }
     guard store.births.retry.isDue(at: now), let log = store.log.inheritance(upTo: child.split.offset) else {
       return nil
     }
     store.births.isInProgress = true
     return Birth(
-      unborn: child, outline: outline, log: log, map: store.map, settings: store.cluster,
+      unborn: store.births.children[0], outline: outline, log: log, map: store.map, settings: store.cluster,
       campaigns: role.group.role == .leader)
   }
 

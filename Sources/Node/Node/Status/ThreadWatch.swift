@@ -12,8 +12,8 @@ struct ThreadWatch {
   private static let checksUntilWaking = 3
   private static let checksUntilStuck = 10
   /// The thread that reopens replicas also encodes states of gigabytes, without a step. It can take hours for the files of
-  /// a large log, but each read, write and sync counts as a step.
-  private static let slowThread = (name: "journal-folders", checksUntilStuck: 120)
+  /// a large log, but each read, write and sync counts as a step. The other one divides such states.
+  private static let slowThreads = (names: ["journal-folders", "journal-splits"], checksUntilStuck: 120)
 
   private var progress: [ObjectIdentifier: (steps: Int, idleChecks: Int)] = [:]
   /// The names of the stuck threads.
@@ -29,7 +29,8 @@ struct ThreadWatch {
       let idleChecks = before[id].map { $0.steps == running.steps ? $0.idleChecks + 1 : 0 } ?? 0
       progress[id] = (running.steps, idleChecks)
       if idleChecks == Self.checksUntilWaking { running.thread.wake() }
-      let limit = running.name == Self.slowThread.name ? Self.slowThread.checksUntilStuck : Self.checksUntilStuck
+      let limit =
+        Self.slowThreads.names.contains(running.name) ? Self.slowThreads.checksUntilStuck : Self.checksUntilStuck
       if idleChecks >= limit { stuck.append(running.name) }
     }
   }

@@ -162,6 +162,26 @@ import Testing
     #expect(others[0].replica!.state.snapshot() == others[1].replica!.state.snapshot())
   }
 
+  @Test("The halves of a large state are computed side by side, and only the child waits for its own")
+  func sideBySide() throws {
+    let parent = try splitting(1) { $0.largestStateInTurn = 0 }
+    let member = parent.members[0]
+    member.isBusy = true
+    #expect(parent.run { member.replica!.store.isDividing })
+    let work = member.replica!.removeBackgroundWork()
+    #expect(work.count { $0.isForChild } == 1)
+    for isForChild in [false, true] {
+      for part in work where part.isForChild == isForChild {
+        part.run()
+        member.replica!.finish(part, at: parent.now, into: &member.output)
+      }
+      parent.run(milliseconds: 200)
+      #expect(member.replica!.splits.hasUnbornChild)
+      let birth = member.replica!.splits.beginBirth(at: parent.now)
+      #expect(birth?.makeState().snapshot.state.topics.count == (isForChild ? 1 : nil))
+    }
+  }
+
   @Test("A replica that fails while it decodes a received snapshot does not install it")
   func failingWhileDecoding() throws {
     let child = try child(of: splitting(3), bornOn: 2)
