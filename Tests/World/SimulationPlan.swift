@@ -523,7 +523,7 @@ struct NodeSizes {
   }
 
   func adjust(_ settings: inout BrokerSettings) {
-    if hasShortTurns { settings.jobTime = .zero }
+    if hasShortTurns { (settings.jobTime, settings.commitTime) = (.zero, .zero) }
     settings.groupLog.length = groupLog
     settings.groupLog.checkpointAfter = checkpointAfter
     settings.journal.segmentBytes = segment

@@ -52,6 +52,7 @@ public final class BrokerReactor {
   private var checkPace = CheckPace()
   private var indexPace = IndexPace()
   private let jobs: Jobs
+  private let commitSlice: TimeSlice
   /// The times of the turn in which the jobs run.
   private var turn = (now: Instant.zero, wall: WallTime(milliseconds: 0))
   let seed: UInt64
@@ -111,6 +112,7 @@ public final class BrokerReactor {
     self.postOrder = postOrder
     self.onFact = onFact
     jobs = Jobs(slice: settings.jobTime, clock: clock)
+    commitSlice = TimeSlice(settings.commitTime, clock: clock)
     journals = store.journals.group { results in postToSelf(.written(results)) }
   }
 
@@ -141,6 +143,7 @@ public final class BrokerReactor {
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: jobs.slice)
+    shard.replica.limitCommits(to: commitSlice)
     shard.replica.learn(settings.cluster)
     shard.replica.learn(settings.shardMap)
     shard.replica.use(memoryBytes: memoryBytes)
@@ -248,7 +251,17 @@ public final class BrokerReactor {
   /// Call this once in every turn.
   public func runJobs(at now: Instant, wall: WallTime) {
     turn = (now, wall)
+    commitSlice.renew()
     jobs.run()
+  }
+
+  private func startCommitting(_ shard: HostedShard) {
+    jobs.start(for: shard.replica) { [unowned self] in
+      guard self.shard(shard.id) === shard else { return false }
+      shard.replica.continueCommit(at: turn.now, wall: turn.wall, into: &output)
+      collectOutput(of: shard)
+      return shard.replica.hasCommitBacklog
+    }
   }
 
   /// The queue of a shard is one job. Within it, the payers of reads and the node's own loops take turns.
@@ -380,6 +393,7 @@ public final class BrokerReactor {
       changedShards.append(shard)
     }
     if shard.replica.hasQueuedReads { startReading(shard) }
+    if shard.replica.hasCommitBacklog { startCommitting(shard) }
     if let observer = settings.observer {
       observer.produced(output, by: shard.id, committed: shard.replica.committed)
       output.commits.clear()

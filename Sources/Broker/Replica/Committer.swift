@@ -6,7 +6,13 @@ internal import Shard
 internal import ShardAPI
 
 /// Applies committed entries. Before this, an appended entry has no visible effect.
+///
+/// One commit can cover a second of work: a replica catches up, or thousands of clients have waited for one sync. So it
+/// pauses when the time of the turn is used up, and the owner lets it continue in the next.
 final class Committer {
+  /// With more, it does not pause. A follower acknowledges what it has not applied, so nothing else would slow its leader.
+  private static var largestBacklogBytes: Int { 16 << 20 }
+
   private let store: ReplicaStore
   private let role: ReplicaRole
   private let service: ShardService
@@ -25,6 +31,13 @@ final class Committer {
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
   func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
     precondition(offset <= role.group.committed, "subscribers would see entries that a new leader can replace")
+    store.hasCommitBacklog = false
+    store.commitSlice.measure { commitWithSplits(upTo: offset, into: &output) }
+  }
+
+  private var mustPause: Bool { store.pendingBytes <= Self.largestBacklogBytes && store.commitSlice.isUsedUp }
+
+  private func commitWithSplits(upTo offset: Offset, into output: inout ReplicaOutput) {
     commitUntilSplit(upTo: offset, into: &output)
     while store.hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
       if !store.isDividing { beginDivision() }
@@ -51,6 +64,10 @@ final class Committer {
     var moved = false
     var hasCommands = false
     while !store.queue.isEmpty, store.queue[0].last <= offset, !store.queue[0].isSplit {
+      if moved, mustPause {
+        store.hasCommitBacklog = true
+        break
+      }
       moved = true
       let appended = store.dequeue()
       guard appended.bytes.isEmpty || apply(appended, into: &output) else { return }
@@ -76,7 +93,8 @@ final class Committer {
     }
     // A child that replayed the entries from before its split would get its parent's state. It needs a snapshot, as if
     // they were erased.
-    let problem = before < role.settings.inherited ? .erased(before.next) : applyEntries(appended.bytes)
+    var appended = appended
+    let problem = before < role.settings.inherited ? .erased(before.next) : applyEntries(of: &appended)
     if let problem {
       if case .erased = problem {
         answers.refuse(appended.pendingReplies, .unknownOutcome)
@@ -92,7 +110,12 @@ final class Committer {
     return true
   }
 
-  private func applyEntries(_ bytes: Bytes) -> ShardStateError? {
+  /// The appends of a follower can have many commands, each with milliseconds of work. If it pauses after one, `appended`
+  /// ends there, and the rest is in the queue again.
+  private func applyEntries(of appended: inout PendingAppend) -> ShardStateError? {
+    let bytes = appended.bytes
+    let isDivisible = if case .noReply = appended.pendingReplies { true } else { false }
+    var pausedAt: Int?
     let hasFeeds = !feeds.isEmpty
     if hasFeeds { feeds.beginBatch() }
     let problem: ShardStateError? = bytes.withUnsafeBytes { memory in
@@ -110,10 +133,15 @@ final class Committer {
         if hasFeeds, entry.kind == .record { feeds.offer(entry.topic, at: at..<end, of: bytes) }
         if hasFeeds, entry.kind == .record, entry.isSilent { feeds.offer(silent: entry) }
         at = end
+        if entry.kind == .command, isDivisible, end < memory.count, mustPause {
+          pausedAt = end
+          break
+        }
       }
       return nil
     }
     if hasFeeds { feeds.endBatch(bytes) }
+    if let pausedAt { store.putBack(appended.removeEntries(after: store.committed, at: pausedAt)) }
     return problem
   }
 }

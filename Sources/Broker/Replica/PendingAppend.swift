@@ -27,6 +27,17 @@ struct PendingAppend {
   /// Whether its only entry splits the shard.
   var isSplit = false
 
+  /// Removes the entries after an offset, which begin at this position of `bytes`, and returns them.
+  mutating func removeEntries(after offset: Offset, at position: Int) -> PendingAppend {
+    let rest = PendingAppend(
+      first: offset.next, last: last, bytes: bytes.slice(position..<bytes.count), cost: cost - position,
+      pendingReplies: .noReply)
+    last = offset
+    bytes = bytes.slice(0..<position)
+    cost = position
+    return rest
+  }
+
   /// The position in `bytes` at which an entry starts.
   func byteIndex(of offset: Offset) -> Int {
     bytes.withUnsafeBytes { memory in

@@ -26,6 +26,10 @@ final class ReplicaStore {
   private(set) var queue = Queue<PendingAppend>()
   private(set) var pendingBytes = 0
   private var pendingSplits = 0
+  /// Without limit, until the owner of the replica shares one among its shards.
+  var commitSlice = TimeSlice.unlimited
+  /// Whether committed entries wait for the next turn. Until then, the replica is as if it had not learned of their commit.
+  var hasCommitBacklog = false
   /// The orderly shutdown has begun.
   var isClosing = false
   var counters = ReplicaCounters()
@@ -82,6 +86,13 @@ final class ReplicaStore {
     assert(!queue.isEmpty || pendingBytes == 0, "bytes that stay counted would block publishes for good")
     assert(!queue.isEmpty || pendingSplits == 0, "a split that stays counted would block all appends for good")
     return oldest
+  }
+
+  /// Returns the end of the append that was dequeued last to the queue.
+  func putBack(_ rest: PendingAppend) {
+    var later = exchange(&queue, with: Queue())
+    enqueue(rest)
+    while !later.isEmpty { queue.append(later.removeFirst()) }
   }
 
   /// Keeps an append that was just applied in memory for subscribers, and counts its new entries.

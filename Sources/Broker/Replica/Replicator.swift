@@ -164,7 +164,7 @@ final class Replicator {
       step.removeAll()
       spareConsensus = consume step
     }
-    if !role.isServing, role.group.isReadyToServe, role.isParticipating, !store.isDividing {
+    if !role.isServing, role.group.isReadyToServe, role.isParticipating, !store.isDividing, !store.hasCommitBacklog {
       service.beginServing(into: &output)
     }
   }
@@ -333,12 +333,16 @@ final class Replicator {
 
   /// Continues a split or the installation of a snapshot, if it has waited for another thread.
   func resumeAfterBackgroundWork(into output: inout ReplicaOutput) {
-    if store.isDividing, role.isParticipating {
-      committer.commit(upTo: role.group.committed, into: &output)
-      processConsensus(into: &output)
-    }
+    if store.isDividing { continueCommit(into: &output) }
     installDecodedSnapshot(into: &output)
     maintenance.finishIndexing(isParticipating: role.isParticipating, into: &output.disk)
+  }
+
+  func continueCommit(into output: inout ReplicaOutput) {
+    store.hasCommitBacklog = false
+    guard role.isParticipating else { return }
+    committer.commit(upTo: role.group.committed, into: &output)
+    processConsensus(into: &output)
   }
 
   private func installDecodedSnapshot(into output: inout ReplicaOutput) {

@@ -133,6 +133,18 @@ public final class ShardReplica {
     replicator.processEvents(into: &output)
   }
 
+  /// From now on, committed entries wait for `continueCommit` when this slice is used up.
+  public func limitCommits(to slice: TimeSlice) { store.commitSlice = slice }
+
+  public var hasCommitBacklog: Bool { store.hasCommitBacklog }
+
+  /// Applies at least one of the committed entries that wait.
+  public func continueCommit(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
+    role.advance(to: now, wall: wall)
+    replicator.continueCommit(into: &output)
+    replicator.processEvents(into: &output)
+  }
+
   /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
   public func removeEdge(_ edge: EdgeReactorID) { service.removeEdge(edge) }
 
