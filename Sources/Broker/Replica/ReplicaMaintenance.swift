@@ -206,7 +206,7 @@ final class ReplicaMaintenance {
     precondition(!store.isBackfilling, "a snapshot must not be newer than its log")
     let outline = group.logMetadata(at: store.committed)
     let prepare = store.stateBytes > store.largestStateInTurn ? settings.prepareSnapshot : nil
-    let snapshot = store.compute { [state = store.state, lastSize = store.log.snapshotBytes] in
+    let snapshot = store.compute { [state = store.state.copyForSnapshot, lastSize = store.log.snapshotBytes] in
       let snapshot = Snapshot(offset: state.applied, body: ReplicaSnapshot.encode(outline, state, lastSize: lastSize))
       prepare?(snapshot)
       return snapshot

@@ -325,6 +325,14 @@ public struct SnapshotEncoder {
 }
 
 extension ShardState {
+  /// A copy that can only be encoded. New topics are spread over all pages of the lookups, so if the copy shared those,
+  /// the next batch of them would copy megabytes in one turn.
+  public var copyForSnapshot: ShardState {
+    var copy = self
+    copy.topics.dropLookups()
+    return copy
+  }
+
   /// Encodes a complete snapshot.
   public func snapshot() -> Bytes {
     var encoder = SnapshotEncoder(self)

@@ -249,6 +249,12 @@ public struct TopicHeads {
     }
   }
 
+  /// Afterwards, topics can only be read by their indices.
+  mutating func dropLookups() {
+    table.dropLookup()
+    byPrefix = TopicsByPrefix()
+  }
+
   mutating func dropValue(of topic: UnsafeRawBufferPointer) {
     if let index = table.index(of: topic) { dropRetained(at: index) }
   }

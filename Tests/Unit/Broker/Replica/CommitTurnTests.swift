@@ -6,9 +6,9 @@ import Testing
 @testable import Replica
 @testable import Shard
 
-@Suite("A commit that is too long for one turn")
+@Suite("Commits that would make a long turn")
 struct CommitTurnTests {
-  @Test("Those who wait for it are answered in their order, over several turns")
+  @Test("Those who wait for a long commit are answered in their order, over several turns")
   func publishers() throws {
     let harness = try Harness()
     harness.settle()
@@ -28,6 +28,16 @@ struct CommitTurnTests {
       #expect(order == Array(0..<count))
     }
     #expect(!harness.replica.hasCommitBacklog)
+  }
+
+  @Test("The copy for a snapshot shares no lookup of topics with the state, and gives the same bytes")
+  func snapshotCopy() throws {
+    let harness = try Harness()
+    harness.publish((0..<300).map { Draft("t/\($0)", "x") })
+    harness.settle()
+    let (state, copy) = (harness.replica.state, harness.replica.state.copyForSnapshot)
+    #expect([state, copy].map { each in Bytes("t/7").withUnsafeBytes { each.topics.index(of: $0) } } == [7, nil])
+    #expect(copy.snapshot() == state.snapshot())
   }
 
   @Test("A follower that catches up applies one command at a time, and ends with the state of its leader")

@@ -1,5 +1,3 @@
-public import Core
-
 /// A hash table for large state, with byte strings as keys. It is to `ByteKeyTable` what `PagedArray` is to an array:
 /// no change moves or copies more than a few pages.
 ///
@@ -121,6 +119,9 @@ public struct PagedTable<Value> {
     used = last
     return removed
   }
+
+  /// For a copy that is only read by index. The original then copies no page when it gets new rows.
+  public mutating func dropLookup() { lookup = PagedLookup() }
 
   /// For a table whose keys are topics. Removes those of other shards, and passes each of them to `release`.
   ///

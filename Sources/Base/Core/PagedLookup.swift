@@ -2,7 +2,7 @@
 ///
 /// One large hash table would have to move all its slots when it grows. So there are many small ones, and the growth
 /// divides one of them at a time (linear hashing). Each uses open addressing with linear probing.
-@usableFromInline struct PagedLookup {
+@usableFromInline package struct PagedLookup {
   /// A row, and the hash of its key. Most lookups can skip a row with another key without reading it.
   @usableFromInline struct Slot: Equatable {
     @usableFromInline var hash: UInt32
@@ -24,7 +24,7 @@
   @usableFromInline var mask = 0
   private var count = 0
 
-  @usableFromInline init() {}
+  @usableFromInline package init() {}
 
   /// The lowest 12 bits of the hash are left for the position in the bucket.
   @inlinable @inline(__always) func bucket(of hash: UInt32) -> Int {
@@ -32,7 +32,7 @@
     return number < buckets.count ? number : number & (mask &>> 1)
   }
 
-  @inlinable @inline(__always) func row(withHash hash: UInt32, where hasKey: (Int) -> Bool) -> Int? {
+  @inlinable @inline(__always) package func row(withHash hash: UInt32, where hasKey: (Int) -> Bool) -> Int? {
     let bucket = bucket(of: hash)
     let last = buckets[bucket].slots.count &- 1
     var position = Int(hash) & last
@@ -44,7 +44,7 @@
     }
   }
 
-  @usableFromInline mutating func add(_ row: Int, hash: UInt32) {
+  @usableFromInline package mutating func add(_ row: Int, hash: UInt32) {
     buckets[bucket(of: hash)].add(Slot(row, hash))
     count += 1
     guard count > buckets.count * Self.averageRows.upperBound else { return }
@@ -55,7 +55,7 @@
     distribute(exchange(&buckets[new & (mask >> 1)], with: empty))
   }
 
-  @usableFromInline mutating func remove(_ row: Int, hash: UInt32) {
+  @usableFromInline package mutating func remove(_ row: Int, hash: UInt32) {
     buckets[bucket(of: hash)].remove(Slot(row, hash))
     count -= 1
     guard buckets.count > 1, count < buckets.count * Self.averageRows.lowerBound else { return }
@@ -64,7 +64,7 @@
     distribute(last)
   }
 
-  @usableFromInline mutating func move(_ row: Int, to other: Int, hash: UInt32) {
+  @usableFromInline package mutating func move(_ row: Int, to other: Int, hash: UInt32) {
     let bucket = bucket(of: hash)
     let position = buckets[bucket].position(of: Slot(row, hash))
     buckets[bucket].slots[position] = Slot(other, hash)
