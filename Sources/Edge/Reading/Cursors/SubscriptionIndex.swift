@@ -10,14 +10,8 @@ public final class SubscriptionIndex {
     var filters: CompactList<Filter>
     /// `SubscriptionCursor.startOffsets`. Subscriptions without a name have only those of the common cursor.
     var starts = CompactList<Position>()
-  }
-
-  private struct Shard {
-    /// The number of filters that can match in it.
-    var count = 0
-    /// The offset after which its feed has pushed everything that they match. It is valid until the feed is opened
-    /// again.
-    var coverage: (offset: Offset, reopenings: Int)?
+    /// The number of shards when the starts were noted.
+    var shardCount = 0
   }
 
   private var shardMap: ShardMap
@@ -26,13 +20,17 @@ public final class SubscriptionIndex {
   private var byName: [CompactBytes: UInt32] = [:]
   private var trie = FilterTrie()
   private var matched: [UInt32] = []
-  private var shards: [Shard]
+  private var counts: ShardCounts
+  /// For each shard, the offset after which its feed has pushed everything that the filters match. It is valid until the
+  /// feed is opened again.
+  private var coverages: [(offset: Offset, reopenings: Int)?]
   /// The distinct filters of each shard. Only a client that is behind the feeds needs them. A change removes them.
   private var lists: [[Filter]]?
 
   init(_ shardMap: ShardMap) {
     self.shardMap = shardMap
-    shards = [Shard](repeating: Shard(), count: shardMap.count)
+    counts = ShardCounts(shardMap)
+    coverages = Array(repeating: nil, count: shardMap.count)
   }
 
   // MARK: Looking up
@@ -57,18 +55,20 @@ public final class SubscriptionIndex {
   }
 
   /// O(subscriptions).
-  var filters: [Filter] { entries.lazy.compactMap(\.self).flatMap(\.filters) }
+  var filters: [Filter] { Array(lazyFilters) }
+
+  private var lazyFilters: some Sequence<Filter> { entries.lazy.flatMap { $0?.filters ?? CompactList<Filter>() } }
 
   /// O(subscriptions) after a change.
   func filters(in shard: ShardID) -> [Filter] {
     if let lists { return lists[shard.index] }
-    var made = [[Filter]](repeating: [], count: shards.count)
+    var made = [[Filter]](repeating: [], count: shardMap.count)
     for filter in filters.distinct { for shard in shardMap.shards(of: filter) { made[shard.index].append(filter) } }
     lists = made
     return made[shard.index]
   }
 
-  func hasFilters(in shard: ShardID) -> Bool { shards[shard.index].count > 0 }
+  func hasFilters(in shard: ShardID) -> Bool { counts.contains(shard) }
 
   func matches(_ topic: UnsafeRawBufferPointer) -> Bool {
     matched.clear()
@@ -79,34 +79,36 @@ public final class SubscriptionIndex {
   /// Whether a subscription matches the record, and has started before it.
   func includes(_ record: RecordView, _ shard: ShardID) -> Bool {
     matches(record.topic)
-      && matched.contains {
-        entries[Int($0)]?.starts.contains { $0.shard == shard && $0.offset >= record.offset } == false
+      && matched.contains { number in
+        guard let entry = entries[Int(number)] else { return false }
+        return !starts(of: entry).contains { $0.shard == shard && $0.offset >= record.offset }
       }
+  }
+
+  private func starts(of entry: Entry) -> CompactList<Position> {
+    guard entry.shardCount != shardMap.count else { return entry.starts }
+    return CompactList(entry.starts.flatMap { shardMap.successors(of: $0, since: entry.shardCount) })
   }
 
   /// `FeedClient.coverage` for the filters of a shard.
   func coverage(in shard: ShardID, _ feeds: FeedClients) -> Offset? {
     let reopenings = feeds[shard].reopenings
-    if let known = shards[shard.index].coverage, known.reopenings == reopenings {
+    if let known = coverages[shard.index], known.reopenings == reopenings {
       return max(known.offset, feeds[shard].cache.floor)
     }
     guard let offset = feeds[shard].coverage(of: filters(in: shard)) else { return nil }
-    shards[shard.index].coverage = (offset, reopenings)
+    coverages[shard.index] = (offset, reopenings)
     return offset
   }
 
   // MARK: Changing
 
-  /// Continues with a newer map. O(subscriptions).
+  /// Continues with a newer map.
   func use(_ map: ShardMap) {
-    let known = exchange(&shardMap, with: map).count
-    shards = [Shard](repeating: Shard(), count: map.count)
+    shardMap = map
+    coverages = Array(repeating: nil, count: map.count)
     lists = nil
-    for number in entries.indices {
-      guard let entry = entries[number] else { continue }
-      entries[number]?.starts = CompactList(entry.starts.flatMap { map.successors(of: $0, since: known) })
-      for filter in entry.filters { count(filter, 1) }
-    }
+    counts.split(lazyFilters, in: map)
   }
 
   /// Adds the subscription of a cursor, or its filters one by one.
@@ -114,7 +116,7 @@ public final class SubscriptionIndex {
     for part in cursor.shardCursors {
       let before = hasFilters(in: part.shard) ? coverage(in: part.shard, feeds) : Offset.zero
       let added = feeds[part.shard].coverage(of: part.filters)
-      shards[part.shard.index].coverage = before.flatMap { before in
+      coverages[part.shard.index] = before.flatMap { before in
         added.map { (max(before, $0), feeds[part.shard].reopenings) }
       }
     }
@@ -128,7 +130,7 @@ public final class SubscriptionIndex {
     insert(
       Entry(
         name: CompactBytes(Bytes(cursor.subscriptionID)), filters: CompactList(cursor.filters),
-        starts: CompactList(starts)))
+        starts: CompactList(starts), shardCount: shardMap.count))
   }
 
   /// Removes a subscription, and returns its filters.
@@ -151,24 +153,19 @@ public final class SubscriptionIndex {
     if let name = entry.name { byName[name] = number }
     for filter in entry.filters {
       trie.insert(filter, number)
-      count(filter, 1)
+      counts.add(filter, in: shardMap)
     }
+    lists = nil
   }
 
   private func remove(at number: UInt32) -> Entry? {
     guard let entry = entries[Int(number)].take() else { return nil }
     vacant.append(number)
     if let name = entry.name { byName[name] = nil }
-    for filter in entry.filters {
-      trie.remove(filter, number)
-      count(filter, -1)
-    }
-    return entry
-  }
-
-  private func count(_ filter: Filter, _ change: Int) {
+    for filter in entry.filters { trie.remove(filter, number) }
+    counts.remove(entry.filters, in: shardMap, leaving: lazyFilters)
     lists = nil
-    for shard in shardMap.shards(of: filter) { shards[shard.index].count += change }
+    return entry
   }
 }
 

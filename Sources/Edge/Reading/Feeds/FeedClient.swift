@@ -25,6 +25,7 @@ public struct FeedClient {
     /// The number of the change that has added it at the shard; nil if none has yet.
     var request: UInt32?
     private var phase = Phase.requested
+    private var interruptions: UInt32 = 0
 
     /// The shard pushes all matching messages after this offset. Nil until the shard has confirmed the filter.
     var liveFrom: Offset? { phase == .live ? offset : nil }
@@ -35,9 +36,14 @@ public struct FeedClient {
       offset = start
       phase = .live
     }
-    mutating func interrupt() {
-      request = nil
-      if phase == .live { phase = .interrupted }
+    /// The state when the feed has been interrupted so often.
+    func after(_ count: UInt32) -> FilterState {
+      guard count != interruptions else { return self }
+      var state = self
+      state.interruptions = count
+      state.request = nil
+      if phase == .live { state.phase = .interrupted }
+      return state
     }
     mutating func abandonResuming() { if phase == .interrupted { phase = .requested } }
   }
@@ -48,7 +54,7 @@ public struct FeedClient {
   public internal(set) var upTo: Offset = .zero
   public internal(set) var cache: RecentCache
 
-  var filterStates = ByteKeyTable<FilterState>()
+  var filterStates = FilterStates()
   /// The filters that have subscribers.
   public private(set) var heldFilters = 0
   private(set) var liveFilterCount = 0
@@ -96,17 +102,17 @@ public struct FeedClient {
 
   public var areAllFiltersLive: Bool { liveFilterCount == filterStates.count }
 
-  private func index(of filter: Filter) -> Int? { filter.bytes.withUnsafeBytes { filterStates.index(of: $0) } }
+  private func index(of filter: Filter) -> Int? { filterStates.index(of: filter) }
 
   func state(of filter: Filter) -> FilterState? { index(of: filter).map { filterStates[at: $0] } }
 
-  func filter(at index: Int) -> Filter { filterStates.withKey(at: index) { try! Filter(Bytes(copying: $0)) } }
+  func filter(at index: Int) -> Filter { filterStates.filter(at: index) }
 
   func isOwn(_ filter: Filter) -> Bool { half?.overlaps(filter) ?? true }
 
   /// Adds a subscriber to `filter`. The shard is only told of the first one.
   public mutating func hold(_ filter: Filter) {
-    let index = filter.bytes.withUnsafeBytes { filterStates.insert($0, default: FilterState()).index }
+    let index = filterStates.insert(filter)
     filterStates[at: index].holders += 1
     guard filterStates[at: index].holders == 1 else { return }
     heldFilters += 1
@@ -184,7 +190,7 @@ public struct FeedClient {
   }
 
   private mutating func remove(_ filter: Filter) {
-    if filter.bytes.withUnsafeBytes({ filterStates.remove($0) })?.liveFrom != nil { liveFilterCount -= 1 }
+    if filterStates.remove(filter)?.liveFrom != nil { liveFilterCount -= 1 }
     closedTopics.remove(filter)
   }
 
@@ -311,7 +317,7 @@ public struct FeedClient {
     wasInterrupted = true
     liveFilterCount = 0
     catchUp = nil
-    for index in 0..<filterStates.count { filterStates[at: index].interrupt() }
+    filterStates.interruptAll()
     unrequested = filterStates.count
   }
 }

@@ -8,17 +8,17 @@ final class OwnFilters {
   /// Whether subscriptions have names, so that several can have the same filter.
   let countsRepetitions: Bool
   fileprivate var holders: [Filter: Int32] = [:]
-  /// The number of distinct filters in each shard.
-  fileprivate var shardCounts: [Int]
+  /// Of the distinct filters.
+  fileprivate var shardCounts: ShardCounts
   fileprivate(set) var load = FilterLoad()
   /// Filters whose subscriptions may have ended with their topics.
   var possiblyClosed: Set<Filter> = []
   /// Whether the budget of the user was found to cover the filters that the audience began with.
   var isCovered = false
 
-  init(countsRepetitions: Bool, shardCount: Int) {
+  init(countsRepetitions: Bool, shardMap: ShardMap) {
     self.countsRepetitions = countsRepetitions
-    shardCounts = [Int](repeating: 0, count: shardCount)
+    shardCounts = ShardCounts(shardMap)
   }
 
   func contains(_ filter: Filter) -> Bool { holders[filter] != nil }
@@ -28,12 +28,9 @@ final class OwnFilters {
   /// In no particular order.
   var all: some Collection<Filter> { holders.keys }
 
-  var shards: [ShardID] { shardCounts.indices.filter { shardCounts[$0] > 0 }.map { ShardID($0) } }
+  var shards: [ShardID] { shardCounts.shards }
 
-  func recount(in map: ShardMap) {
-    shardCounts = [Int](repeating: 0, count: map.count)
-    for filter in all { for shard in map.shards(of: filter) { shardCounts[shard.index] += 1 } }
-  }
+  func split(in map: ShardMap) { shardCounts.split(all, in: map) }
 }
 
 /// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each
@@ -49,7 +46,7 @@ extension Fanout {
       own.load.add(filter)
       guard before == 0 else { continue }
       register(filter, for: audience)
-      for shard in shardMap.shards(of: filter) { own.shardCounts[shard.index] += 1 }
+      own.shardCounts.add(filter, in: shardMap)
     }
     if own.countsRepetitions, let first = filters.first { own.possiblyClosed.insert(first) }
   }
@@ -65,7 +62,7 @@ extension Fanout {
       guard left == 0 else { continue }
       own.possiblyClosed.remove(filter)
       unregister(filter, for: audience)
-      for shard in shardMap.shards(of: filter) { own.shardCounts[shard.index] -= 1 }
+      own.shardCounts.remove(CollectionOfOne(filter), in: shardMap, leaving: own.all)
     }
   }
 

@@ -104,7 +104,7 @@ final class Fanout {
   func makeOwnAudience(countsRepetitions: Bool, now: Instant) -> Audience {
     let audience = Audience(
       .individual, [], index: vacantAudiences.last ?? audiences.count, shards: singleShards[0], now: now)
-    audience.own = OwnFilters(countsRepetitions: countsRepetitions, shardCount: shardMap.count)
+    audience.own = OwnFilters(countsRepetitions: countsRepetitions, shardMap: shardMap)
     insert(audience)
     return audience
   }
@@ -128,12 +128,21 @@ final class Fanout {
     singleShards = map.all.map { Audience.ShardList([$0], among: map.count) }
     for case let audience? in audiences {
       let before = audience.shardIndices
-      audience.own?.recount(in: map)
-      setShards(of: audience, to: audience.own?.shards ?? map.shards(of: audience.filters))
+      audience.own?.split(in: map)
+      setShards(of: audience, to: audience.own?.shards ?? shards(of: audience, afterSplitOf: parent, child))
       let sources = audience.shards.map { Int(before[($0 == child ? parent : $0).index]) }
       audience.stream.renumberShards(from: sources, cursor: cursor(of: audience))
       if let offsets = audience.parkedOffsets { audience.parkedOffsets = sources.map { offsets[$0] } }
     }
+  }
+
+  /// A first filter in each half is enough, so most filters are not looked at.
+  private func shards(of audience: Audience, afterSplitOf parent: ShardID, _ child: ShardID) -> [ShardID] {
+    guard audience.shardIndices[parent.index] >= 0 else { return audience.shards }
+    func overlaps(_ shard: ShardID) -> Bool { audience.filters.contains { shardMap.overlaps($0, shard) } }
+    var shards = overlaps(parent) ? audience.shards : audience.shards.filter { $0 != parent }
+    if overlaps(child) { shards.append(child) }
+    return shards
   }
 
   func register(_ filter: Filter, for audience: Audience) {
