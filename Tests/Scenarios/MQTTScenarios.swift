@@ -65,19 +65,23 @@ struct MQTTScenarios {
     }
   }
 
-  @Test("An edge that hung until its clients' wills were sent disconnects them, because others may use their names now")
+  @Test("An edge that hung until its clients' wills were sent disconnects them, and tells each the true cause")
   func sessionsOfHangingEdge() {
     scenario { cluster in
       let clients = try ["plain", "kept"].map {
         try ScriptedMQTTClient($0, at: cluster.edges[0], isPersistent: $0 == "kept", willDelay: 0, cluster)
       }
+      let moved = try ScriptedMQTTClient("moved", at: cluster.edges[0], isPersistent: true, cluster)
       let wills = try cluster.watchWills()
       cluster.pause(cluster.edges[0], for: .seconds(15))
-      try cluster.wait(.seconds(15))
+      try cluster.wait(.seconds(12))
+      _ = try ScriptedMQTTClient("moved", at: cluster.edges[1], isPersistent: true, cluster)
+      try cluster.wait(.seconds(3))
       #expect(wills.payloads.sorted() == ["kept", "plain"])
-      try cluster.wait(until: "both are disconnected", within: .seconds(10)) {
-        clients.allSatisfy { $0.disconnectReason == .sessionTakenOver }
+      try cluster.wait(until: "all are disconnected", within: .seconds(10)) {
+        (clients + [moved]).allSatisfy { $0.disconnectReason != nil }
       }
+      #expect(clients.allSatisfy { $0.disconnectReason == .serverBusy } && moved.disconnectReason == .sessionTakenOver)
     }
   }
 

@@ -39,10 +39,10 @@ public final class SessionFeature: ShardFeature {
       guard let owner = requester.identity else { return reply(to: requester, .failure(.notAttached), shard) }
       // The loss of this owner may be proposed and not applied yet.
       shard.afterProposals { [self] refusal in
-        let table = shard.table
-        reply(
-          to: requester, refusal.map { .failure($0) } ?? .success(.lost(claims.filter { !table.holds($0, owner) })),
-          shard)
+        if let refusal { return reply(to: requester, .failure(refusal), shard) }
+        let lost = claims.filter { !shard.table.holds($0, owner) }
+        for claim in lost { repeatTakeover(of: claim, to: owner, shard) }
+        reply(to: requester, .success(.lost(lost)), shard)
       }
     case .search(let search): reply(to: requester, .success(shard.table.run(search)), shard)
     case .find(let client):
@@ -119,6 +119,9 @@ public final class SessionFeature: ShardFeature {
     shard.propose(patched?.change ?? change, for: purpose, by: requester) { [self] result in
       if case .open(let opening) = change, opening.will != nil { openingWithWill.remove(opening.client) }
       if let patched { patches.finished(patched.client) }
+      if case .save(let save) = change, result.refusal == .sessionLost, let edge = requester.identity {
+        repeatTakeover(of: save.claim, to: edge, shard)
+      }
       guard case .success(.opened(let opened, let client, let ended, let holder)) = result else {
         return reply(to: requester, result.map { _ in .done }, shard)
       }
@@ -150,6 +153,11 @@ public final class SessionFeature: ShardFeature {
       // The answer to a repeated opening may have reached the edge meanwhile.
       if result.refusal == nil { notifyTakeover(edge, of: claim, shard) }
     }
+  }
+
+  /// An edge that was out of reach has missed the notice. Without it, its client would not learn of the other connection.
+  private func repeatTakeover(of lost: SessionClaim, to edge: EdgeIdentity, _ shard: Shard) {
+    if let session = shard.table[lost.client], session.epoch > lost.epoch { notifyTakeover(edge, of: lost, shard) }
   }
 
   /// Informs the previous owner that the client has connected elsewhere.

@@ -36,7 +36,7 @@ extension MQTTSessionService {
     case .failure(.sessionLost):
       mqtt.groups.releaseUnsavedHoldings(session)
       markLost(persistence)
-      takeOver(persistence.claim.client, upTo: persistence.epoch)
+      disconnectLost(persistence.claim)
     case .failure(.quotaExceeded):
       persistence.saveFailed()
       session.withChannel(client) {
@@ -78,7 +78,7 @@ extension MQTTSessionService {
     case .close(let closing): handleCloseResult(closing, reply.result.refusal)
     case .claim(let shard):
       guard case .success(.lost(let claims)) = reply.result else { return reportAgain(to: shard) }
-      for claim in claims { takeOver(claim.client, upTo: claim.epoch) }
+      for claim in claims { disconnectLost(claim) }
     case .holders(let will, let shard, var holders):
       // A shard that cannot answer must not hold back the wills of all others.
       if case .success(.holders(let found)) = reply.result { holders.add(found) }

@@ -105,6 +105,17 @@ final class MQTTSessionService: AttachedService {
   /// Disconnects a client because another connection uses its client identifier ([MQTT-3.1.4-3]), or has done so since
   /// `epoch`.
   func takeOver(_ identifier: Bytes, upTo epoch: UInt64? = nil) {
+    disconnect(identifier, upTo: epoch, .sessionTakenOver, "Another connection uses this client identifier.")
+  }
+
+  /// Disconnects a client whose session the shard has closed. If another connection had it, `takeOver` has come first.
+  func disconnectLost(_ claim: SessionClaim) {
+    disconnect(
+      claim.client, upTo: claim.epoch, .serverBusy,
+      "The brokers lost contact with this node, and closed the session. Connect again.")
+  }
+
+  private func disconnect(_ identifier: Bytes, upTo epoch: UInt64?, _ reason: MQTTReasonCode, _ text: String) {
     for closing in registry.removeRefusedClosings(of: identifier) { close(closing, paidBy: .node) }
     let name = CompactBytes(identifier)
     guard let key = clients[name], let client = edge.client(key), let session = client.mqttSession else { return }
@@ -112,10 +123,8 @@ final class MQTTSessionService: AttachedService {
       guard let persistence = session.persistence, persistence.epoch > 0, persistence.epoch <= epoch else { return }
     }
     clients[name] = nil
-    session.withChannel(client) {
-      $0.end(.sessionTakenOver, "Another connection uses this client identifier.", at: edge.runningTime, into: &$1)
-    }
-    // The session must be closed first, so that the new connection receives its state.
+    session.withChannel(client) { $0.end(reason, text, at: edge.runningTime, into: &$1) }
+    // The session must be closed first, so that a new connection receives its state.
     endSession(session, client)
   }
 
