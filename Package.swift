@@ -369,7 +369,7 @@ let testTargets: [Target] =
     tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit", "EdgeKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "ShardAPI", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "ShardAPI", "Journal", "Raft", "Replica", "Placement"] + features),
-    tests("Scenarios", ["World", "Disks"]),
+    tests("Scenarios", ["World", "Disks", "GroupLogs"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
     tests(
       "Unit/Cluster/Links",

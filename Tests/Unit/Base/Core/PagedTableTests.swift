@@ -1,7 +1,6 @@
-import Core
 import Testing
 
-@testable import FeatureKit
+@testable import Core
 
 @Suite struct PagedTableTests {
   private func key(_ number: Int) -> Bytes { Bytes(String(repeating: "k", count: number % 7) + "\(number)") }
