@@ -53,6 +53,7 @@ public final class BrokerReactor {
   private var indexPace = IndexPace()
   private let jobs: Jobs
   private let commitSlice: TimeSlice
+  private var hasCommitBacklog = false
   /// The times of the turn in which the jobs run.
   private var turn = (now: Instant.zero, wall: WallTime(milliseconds: 0))
   let seed: UInt64
@@ -246,22 +247,19 @@ public final class BrokerReactor {
   }
 
   /// While this is true, the next turn should follow at once.
-  public var hasJobs: Bool { !jobs.isEmpty }
+  public var hasJobs: Bool { !jobs.isEmpty || hasCommitBacklog }
 
   /// Call this once in every turn.
   public func runJobs(at now: Instant, wall: WallTime) {
     turn = (now, wall)
     commitSlice.renew()
-    jobs.run()
-  }
-
-  private func startCommitting(_ shard: HostedShard) {
-    jobs.start(for: shard.replica) { [unowned self] in
-      guard self.shard(shard.id) === shard else { return false }
-      shard.replica.continueCommit(at: turn.now, wall: turn.wall, into: &output)
-      collectOutput(of: shard)
-      return shard.replica.hasCommitBacklog
+    if exchange(&hasCommitBacklog, with: false) {
+      for shard in hosted where shard.replica.hasCommitBacklog {
+        shard.replica.continueCommit(at: now, wall: wall, into: &output)
+        collectOutput(of: shard)
+      }
     }
+    jobs.run()
   }
 
   /// The queue of a shard is one job. Within it, the payers of reads and the node's own loops take turns.
@@ -393,7 +391,7 @@ public final class BrokerReactor {
       changedShards.append(shard)
     }
     if shard.replica.hasQueuedReads { startReading(shard) }
-    if shard.replica.hasCommitBacklog { startCommitting(shard) }
+    if shard.replica.hasCommitBacklog { hasCommitBacklog = true }
     if let observer = settings.observer {
       observer.produced(output, by: shard.id, committed: shard.replica.committed)
       output.commits.clear()

@@ -15,8 +15,9 @@ public struct BrokerSettings: Sendable {
   public var features: [any ShardFeature.Type] = []
   /// What the reads and jobs that wait get in a turn. Those that arrive get as much again.
   package var jobTime = TimeSpan.milliseconds(1)
-  /// What applying committed entries gets in a turn. Their answers can take the edge several times as long.
-  package var commitTime = TimeSpan.milliseconds(4)
+  /// What the committed entries that wait get in a turn. Those that arrive get as much again. Their answers can take
+  /// the edge several times as long.
+  package var commitTime = TimeSpan.milliseconds(2)
   /// With more than one, a slow read does not hold up all others.
   public var readingThreads = 2
   package var groupLog = GroupLogSettings()

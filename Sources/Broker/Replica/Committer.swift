@@ -29,23 +29,24 @@ final class Committer {
   private var feeds: FeedService { service.feeds }
 
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
-  func commit(upTo offset: Offset, into output: inout ReplicaOutput) {
+  /// In its own turn, it `hasTime` for one append, so it advances however short the slice is.
+  func commit(upTo offset: Offset, hasTime: Bool = false, into output: inout ReplicaOutput) {
     precondition(offset <= role.group.committed, "subscribers would see entries that a new leader can replace")
     store.hasCommitBacklog = false
-    store.commitSlice.measure { commitWithSplits(upTo: offset, into: &output) }
+    store.commitSlice.measure { commitWithSplits(upTo: offset, hasTime: hasTime, into: &output) }
   }
 
   private var mustPause: Bool { store.pendingBytes <= Self.largestBacklogBytes && store.commitSlice.isUsedUp }
 
-  private func commitWithSplits(upTo offset: Offset, into output: inout ReplicaOutput) {
-    commitUntilSplit(upTo: offset, into: &output)
+  private func commitWithSplits(upTo offset: Offset, hasTime: Bool, into output: inout ReplicaOutput) {
+    commitUntilSplit(upTo: offset, hasTime: hasTime, into: &output)
     while store.hasUnappliedSplit, store.queue[0].isSplit, store.queue[0].last <= offset {
       if !store.isDividing { beginDivision() }
       guard store.births.division?.half.isDone != false else { return }
       let division = store.births.division.take()
       guard apply(store.dequeue(), resultingIn: division?.half.removeResult() ?? nil, into: &output) else { return }
       if let child = division?.child { splits.splitApplied(child, into: &output) }
-      commitUntilSplit(upTo: offset, into: &output)
+      commitUntilSplit(upTo: offset, hasTime: false, into: &output)
     }
   }
 
@@ -60,11 +61,11 @@ final class Committer {
     role.group.announceCommit(into: &role.consensus)
   }
 
-  private func commitUntilSplit(upTo offset: Offset, into output: inout ReplicaOutput) {
+  private func commitUntilSplit(upTo offset: Offset, hasTime: Bool, into output: inout ReplicaOutput) {
     var moved = false
     var hasCommands = false
     while !store.queue.isEmpty, store.queue[0].last <= offset, !store.queue[0].isSplit {
-      if moved, mustPause {
+      if moved || !hasTime, mustPause {
         store.hasCommitBacklog = true
         break
       }

@@ -341,7 +341,7 @@ final class Replicator {
   func continueCommit(into output: inout ReplicaOutput) {
     store.hasCommitBacklog = false
     guard role.isParticipating else { return }
-    committer.commit(upTo: role.group.committed, into: &output)
+    committer.commit(upTo: role.group.committed, hasTime: true, into: &output)
     processConsensus(into: &output)
   }
 

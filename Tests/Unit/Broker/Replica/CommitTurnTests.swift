@@ -20,14 +20,15 @@ struct CommitTurnTests {
     for number in 0..<3 { harness.replica.service.writer.afterProposals { _ in order.append(number) } }
     slice.limit = .zero
     harness.settle()
-    #expect(harness.takeResults().map(\.ticket) == first && order.isEmpty)
+    #expect(harness.takeResults().isEmpty)
     var output = ReplicaOutput()
-    for count in 1...3 {
+    for count in 0...3 {
       #expect(harness.replica.hasCommitBacklog)
       harness.replica.continueCommit(at: harness.now, wall: harness.wall, into: &output)
       #expect(order == Array(0..<count))
     }
-    #expect(!harness.replica.hasCommitBacklog)
+    harness.replies += output.replies
+    #expect(!harness.replica.hasCommitBacklog && harness.takeResults().map(\.ticket) == first)
   }
 
   @Test("The copy for a snapshot shares no lookup of topics with the state, and gives the same bytes")
