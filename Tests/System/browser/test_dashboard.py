@@ -133,19 +133,31 @@ class DashboardTests(BrowserTestCase):
             self.assertEqual(dashboard.texts("#home h2"), ["Nodes", "Busiest topics", "Shards", "Transports"])
             self.assertRegex(" ".join(dashboard.texts(".scale .top")), r"^([125]0* ){4}m?s$")
 
+    def test_busiest_loop(self):
+        """Each node shows how busy its busiest event loop is, and its largest work"""
+        with Node() as node:
+            status = node.json("/v1/cluster")
+            status["nodes"][0]["busiestLoop"] = {"index": 1, "percent": 83, "work": "the links to other nodes"}
+            page = self.open_with_status(node, status)
+            Dashboard(page).wait_for("%, mostly for the links to other nodes", "#nodes .load")
+            self.assertRegex(Dashboard(page).texts("#nodes .load")[0], r"^Busiest loop: 83\s%")
+
+    def open_with_status(self, node, status):
+        event = json.dumps(f"data: {json.dumps(status)}\n\n")
+        return self.browser.open(
+            node.url + "/",
+            before=f"""
+              const plain = fetch;
+              fetch = async (url, init) => (url.endsWith("/v1/cluster/events") ? new Response({event}) : plain(url, init));
+            """,
+        )
+
     def test_any_state(self):
         """The page shows a node's state even if it does not know the word, and counts the node's replicas as down"""
         with Node() as node:
             status = node.json("/v1/cluster")
             status["nodes"][0]["state"] = "hibernating"
-            event = json.dumps(f"data: {json.dumps(status)}\n\n")
-            page = self.browser.open(
-                node.url + "/",
-                before=f"""
-              const plain = fetch;
-              fetch = async (url, init) => (url.endsWith("/v1/cluster/events") ? new Response({event}) : plain(url, init));
-            """,
-            )
+            page = self.open_with_status(node, status)
             Dashboard(page).wait_for("hibernating", "#nodes .state")
             self.assertEqual(
                 set(page.evaluate("[...document.querySelectorAll('#shards .pip')].map((pip) => pip.dataset.is)")),

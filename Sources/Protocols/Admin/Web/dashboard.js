@@ -317,13 +317,24 @@ const FIGURES = [
   ["Connections", (node) => count(node.connections?.total)],
 ];
 
+/** A node measures this for ten seconds first. What a dead one has reported last says nothing. */
+function loadOf(node) {
+  const loop = node.busiestLoop;
+  return loop && !isDown(node) ? `Busiest loop: ${loop.percent}\u00a0%, mostly for ${loop.work}` : "";
+}
+
 function makeNode() {
   const row = element("tr");
   row.setAttribute("role", "row");
   const head = element("th");
   head.setAttribute("role", "rowheader");
   head.scope = "row";
-  head.append(element("span", "name"), element("span", "here", "this page"), element("span", "address"));
+  head.append(
+    element("span", "name"),
+    element("span", "here", "this page"),
+    element("span", "address"),
+    element("span", "load"),
+  );
   row.append(head, element("td", "role"), element("td", "state"));
   for (const [label] of FIGURES) {
     row.append(element("td", "number"));
@@ -348,6 +359,7 @@ function showNodes(nodes, here, hues) {
       mark(name, "hue", hues.get(node.id));
       row.querySelector(".here").hidden = node !== here;
       say(row.querySelector(".address"), node.http ?? "");
+      say(row.querySelector(".load"), loadOf(node));
       say(row.querySelector(".role"), node.role);
       say(row.querySelector(".state"), node.state);
       row.querySelectorAll(".number").forEach((cell, place) => {
