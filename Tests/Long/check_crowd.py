@@ -16,16 +16,6 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.crowd import EVENTS, Bystander, Crowd
 from harness.long_turns import LIMIT_MS
 
-# Where the limit is known to be exceeded, and why.
-EXPECTED_FAILURES = {
-    (
-        Crowd.clients_arrive,
-        "broker",
-    ): "the first batch of new topics during a snapshot copies a page of the table for each of them",
-    (Crowd.a_split, "broker"): "a new replica applies all that its shard has committed during its birth",
-    (Crowd.a_split, "edge"): "an edge moves all its subscriptions to the new shards",
-}
-
 
 def check(count=100_000):
     failed = 0
@@ -34,11 +24,9 @@ def check(count=100_000):
             began = time.monotonic()
             with Bystander(crowd.edge) as bystander:
                 turns, deposed = crowd.watch(event)
-            long = [turn for turn in turns if turn[0] > LIMIT_MS]
-            unexpected = [turn for turn in long if (event, turn[2].partition("-")[0]) not in EXPECTED_FAILURES]
-            verdict = "FAILED" if deposed or unexpected else "expected" if long else "ok"
+            verdict = "FAILED" if deposed or any(turn[0] > LIMIT_MS for turn in turns) else "ok"
             failed += verdict == "FAILED"
-            longest = "{} ms for {} on {}".format(*(unexpected or turns)[0]) if turns else "no turn of 10 ms"
+            longest = "{} ms for {} on {}".format(*turns[0]) if turns else "no turn of 10 ms"
             print(
                 f"{verdict:9}{event.__name__.replace('_', ' '):35}{time.monotonic() - began:4.0f} s",
                 f"a publisher waited {bystander.longest * 1000:5.0f} ms; {longest}",
