@@ -1,6 +1,6 @@
 public import Core
 internal import FeatureKit
-public import ShardAPI
+internal import ShardAPI
 
 /// What the wills of a device have in common, whichever client identifiers it uses: their owner, topic and payload.
 public struct WillIdentity: Coded, Equatable {
