@@ -17,7 +17,8 @@ import tempfile
 import threading
 import time
 
-sys.path[:0] = [str(pathlib.Path(__file__).resolve().parents[1] / folder) for folder in ("System", "System/process")]
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System/process"))
 
 import test_visitors as visitors
 from harness.guarded import ADMIN, TEXT, bearer, token

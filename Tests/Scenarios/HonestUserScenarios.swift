@@ -10,7 +10,8 @@ import Testing
 /// part of the size as it does in a real day.
 @Suite("Honest users outlast the retention")
 struct HonestUserScenarios {
-  private static let (daySeconds, size) = (12, 1 << 20)
+  private static let daySeconds = 12
+  private static let size = 1 << 20
   /// What a record has besides its payload.
   private static let overhead = 110
 

@@ -9,7 +9,8 @@ import Testing
 @testable import Shard
 
 @Suite("What visitors store is divided by their addresses") struct VisitorStateTests {
-  private let (attacker, office) = (Payer(1).asVisitor, Payer(2).asVisitor)
+  private let attacker = Payer(1).asVisitor
+  private let office = Payer(2).asVisitor
 
   /// The attacker has a new guest token for each name, or none.
   private func name(_ number: Int, hasTokens: Bool) -> String {
