@@ -1,5 +1,5 @@
 public import Core
-internal import FeatureKit
+public import FeatureKit
 internal import ShardAPI
 
 /// What a shard stores for each topic: the newest offset and its time, the number, size and rate of its messages, the
