@@ -54,6 +54,9 @@ struct FollowerProgress {
   private(set) var isBehind = false
   /// For how long the member has lacked a committed entry, or how long it took to store the last one that was measured.
   private(set) var lag = TimeSpan.zero
+  /// Whether the member has stored a `goal` in time, and has not fallen behind since. A new one is not `isBehind` either,
+  /// but nothing is known about it.
+  private(set) var keepsUp = false
   /// What was committed at a heartbeat. It is replaced when the member has it.
   private var goal: (offset: Offset, since: Instant)
 
@@ -69,6 +72,7 @@ struct FollowerProgress {
     let waited = now - goal.since
     lag = match >= goal.offset ? waited : max(lag, waited)
     isBehind = lag >= limit
+    keepsUp = !isBehind && (keepsUp || (goal.offset > .zero && match >= goal.offset))
     if match >= goal.offset { goal = (committed, now) }
   }
 

@@ -45,12 +45,13 @@ struct FollowerSet: ~Copyable {
   /// The first entry to send to a new follower: the newest one, so that the follower can compare it with its own.
   private func firstProbeOffset(in log: borrowing RaftLog) -> Offset { max(log.last, log.base.offset.next) }
 
-  /// Whether `node` lacks few enough entries to become a voter.
+  /// Whether `node` can become a voter. If another voter is down, each commit then waits for it. The number of entries
+  /// that it lacks does not say for how long, so it must also have shown that it stores them in time (§4.2.1).
   func isCaughtUp(_ node: NodeID, with log: borrowing RaftLog) -> Bool {
     guard let index = index(of: node) else { return false }
     let match = progress[index].match
     return match.value + settings.promotionLagEntries >= log.last.value && match > log.erasedUpTo
-      && match >= settings.inherited
+      && match >= settings.inherited && (match >= log.committed || progress[index].keepsUp)
   }
 
   /// The voter with the longest log. Of two, the one that answered last.
