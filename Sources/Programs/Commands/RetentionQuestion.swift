@@ -1,3 +1,4 @@
+import Client
 import Configuration
 package import Core
 import Linux
