@@ -216,7 +216,7 @@ def test_a_size_that_ends_the_history():
             node.publish("z/large", "x" * 100_000)
 
         def notices():
-            text = " ".join(node.status()["cluster"]["notices"])
+            text = " ".join(node.json("/v1/cluster")["cluster"]["notices"])
             return advice(text, "topics") and text
 
         largest = follow(until(notices, 30, "the notice"), "topics", "--url", node.url, "-n", "1")

@@ -56,8 +56,7 @@ extension MQTTSessionService {
   /// Asks one shard after the other. A client that connects behind this search and publishes moves the topic's head.
   func findHolders(of will: WillDelivery, from shard: ShardID, _ found: WillHolders) {
     if shard.index < edge.shardMap.count, let identity = WillIdentity(of: will.record) {
-      edge.ask(
-        shard, registry.ticket(for: .holders(will, shard, found)), .sessionQuery(.holders(identity)), paidBy: .node)
+      query(shard, .holders(identity), for: .holders(will, shard, found))
     } else if will.late?.isSuperseded(by: found, at: edge.wallTime) == true {
       remove(will)
     } else {

@@ -163,6 +163,11 @@ final class MQTTSessionService: AttachedService {
   ) {
     edge.ask(shard, registry.ticket(for: call), .session(operation), paidBy: payer)
   }
+
+  /// Unlike a request, it fails if the shard has no leader for long.
+  func query(_ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest) {
+    edge.ask(shard, registry.ticket(for: call), .sessionQuery(operation), paidBy: .node)
+  }
 }
 
 extension MQTTSessionService {
