@@ -236,11 +236,13 @@ struct EdgeScenarios {
   /// Each of twenty rooms gets two messages. Returns the cursor of each room between its two.
   private func fillRooms(_ cluster: SimulatedCluster) throws -> [String] {
     let cursors = try (0..<20).map { room in
-      try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat?retain=true", body: "first")
+      try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat", body: "first")
       let answer = try cluster.require(200, "GET", "/v1/events?topic=h/\(room)/%23&since=earliest")
       return try #require(ReceivedJSON.members(of: answer)["cursor"])
     }
-    for room in 0..<20 { try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat?retain=true", body: "second") }
+    for room in 0..<20 {
+      try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat", headers: ["Tidings-Retain: true"], body: "second")
+    }
     return cursors
   }
 
@@ -251,7 +253,8 @@ struct EdgeScenarios {
     "Twenty subscriptions of a WebSocket that start in the past take at most three round trips, and keep their order",
     arguments: [1, 4])
   func manyInThePast(shards: Int) {
-    edgeScenario(with: { ($0.lastEdge.distance, $0.shards) = (.milliseconds(100), shards) }) { cluster in
+    edgeScenario(with: { ($0.lastEdge.distance, $0.shards, $0.sizes.page) = (.milliseconds(100), shards, 256 << 10) }) {
+      cluster in
       let cursors = try fillRooms(cluster)
       let starts: [(start: (Int) -> String, messages: Int)] = [
         ({ _ in #""since":"earliest""# }, 2), ({ _ in #""since":"1h""# }, 2), ({ _ in #""last":1"# }, 1),
@@ -265,12 +268,10 @@ struct EdgeScenarios {
           page.send(
             WebSocketInput.frame(#"{"op":"subscribe","id":\#(room),"topics":["h/\#(room)/+"],\#(start(room))}"#))
         }
-        try cluster.wait(until: "the page has all messages for \(start(0))", within: threeRoundTrips) {
-          page.text.contains(#""id":19,"#) && page.text.split(separator: "second").count == 21
-        }
+        try cluster.wait(threeRoundTrips)
         let parts = page.text.split(separator: #""op":"subscribed","id":"#).dropFirst()
-        #expect(parts.compactMap { Int($0.prefix { $0 != "," }) } == Array(0..<20))
-        #expect(parts.allSatisfy { $0.split(separator: #""op":"event""#).count == 1 + messages })
+        #expect(parts.compactMap { Int($0.prefix { $0 != "," }) } == Array(0..<20), "\(start(0))")
+        #expect(parts.allSatisfy { $0.split(separator: #""op":"event""#).count == 1 + messages }, "\(start(0))")
         page.close()
         try cluster.wait(.seconds(3))
       }
@@ -280,7 +281,8 @@ struct EdgeScenarios {
   @Test(
     "Twenty subscriptions of an MQTT client with different cursors take at most three round trips", arguments: [1, 4])
   func manyCursors(shards: Int) {
-    edgeScenario(with: { ($0.lastEdge.distance, $0.shards) = (.milliseconds(100), shards) }) { cluster in
+    edgeScenario(with: { ($0.lastEdge.distance, $0.shards, $0.sizes.page) = (.milliseconds(100), shards, 256 << 10) }) {
+      cluster in
       let cursors = try fillRooms(cluster)
       let device = try ScriptedMQTTClient("device", at: cluster.edges[1], cluster)
       device.widenWindow()
