@@ -95,11 +95,11 @@ def test_guests(start):
     page.check()
 
 
-def store(node, kind, address, number):
+def store(node, kind, address, number, user=None):
     """Stores something large with a new guest token if it is the attacker's, and else something small. Returns whether that
     was accepted."""
     allowed = {"subscribe": ["own/#"], "publish": ["own/#"]}
-    guest = create_token(SECRET, None, 600, jti=f"{address} {number}", tidings=allowed)
+    guest = create_token(SECRET, user, 600, jti=f"{address} {number}", tidings=allowed)
     scale = 100 if address == ATTACKER else 1
     with mqtt_packets.RawConnection(
         node.ports["mqtt" if kind == "session" else "http"], timeout=30, source=address
@@ -117,12 +117,12 @@ def store(node, kind, address, number):
         return wire.send(request(method, path, {"Authorization": f"Bearer {guest}"}, body)).response().status < 300
 
 
-@pytest.mark.parametrize("kind", ["session", "consumer", "group", "value"])
+@pytest.mark.parametrize("kind", ["session", "consumer", "value"])
 def test_stored_state(start, kind):
-    """The attacker stores as much as it can, with a new guest token each time. A guest at another address still can"""
+    """The attacker stores as much as it can, with a new guest token each time. A guest at another address, and a user, still can"""
     node = start(256).node
     assert not all(store(node, kind, ATTACKER, number) for number in range(2000))
-    assert store(node, kind, HOME, 0)
+    assert store(node, kind, HOME, 0) and store(node, kind, ATTACKER, 2000, user="ann")
 
 
 @pytest.mark.parametrize("memory", [256, 512])

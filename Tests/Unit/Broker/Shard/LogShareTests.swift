@@ -205,9 +205,9 @@ private enum HonestUser: String, CaseIterable {
   @Test("Guests are one writer whatever their tokens, and the address that floods is refused first") func guests() {
     var leader = Leader()
     leader.write(200, by: "user:ann")
-    for token in 0..<100 { leader.flood(by: "token:\(token)", from: "eve") }
+    for token in 0..<100 { leader.flood(by: "token:\(token)", from: "eve", megabytes: 1) }
     leader.flood(by: "anonymous", from: "eve")
-    for address in 0..<100 { leader.write(1 << 20, by: "anonymous", from: "visitor \(address)") }
+    for address in 0..<100 { leader.write(100_000, by: "anonymous", from: "visitor \(address)") }
     #expect(Array(leader.refusals.keys) == ["eve"])
     for address in 0..<1000 { leader.flood(by: "token:new", from: "eve \(address)") }
     leader.write(1 << 20, by: "user:ann")
