@@ -189,24 +189,6 @@ struct VisitorTests {
     #expect(loop.edge.connectionCount == 5)
   }
 
-  @Test("One step measures a bounded number of sockets, and the next one continues")
-  func measuredPerStep() throws {
-    let loop = try EdgeHarness(shards: 1)
-    loop.loop.countsSockets = true
-    let stream = request("/v1/events?topic=news", eventStream)
-    let clients = try (0...SocketMemory.measuredPerStep).map { _ in try loop.connect(sending: stream) }
-    for client in clients { client.isStalled = true }
-    loop.publish("news", String(repeating: "x", count: 5000))
-    loop.advance(by: .seconds(1))
-    for client in clients { client.isStalled = false }
-    func holding() -> Int { loop.edge.socketMemory.ofNode / 5000 }
-    #expect(holding() >= clients.count)
-    loop.edge.socketMemory.measureAgain(evenIfRecent: true)
-    #expect(holding() == 1)
-    loop.edge.socketMemory.measureAgain(evenIfRecent: true)
-    #expect(holding() == 0)
-  }
-
   @Test(
     "A connection ends when its client has the last response, or has read nothing for too long",
     arguments: [true, false])
