@@ -241,7 +241,7 @@ struct EdgeScenarios {
       return try #require(ReceivedJSON.members(of: answer)["cursor"])
     }
     for room in 0..<20 {
-      try cluster.require(200, "POST", "/v1/topics/h/\(room)/chat", headers: ["Tidings-Retain: true"], body: "second")
+      try cluster.require(200, "PUT", "/v1/topics/h/\(room)/chat", body: "second")
     }
     return cursors
   }
@@ -261,12 +261,15 @@ struct EdgeScenarios {
         ({ _ in #""retained":true"# }, 1), ({ #""cursor":"\#(cursors[$0])""# }, 1),
       ]
       for (start, messages) in starts {
+        // A wildcard reads every shard. Last messages need whole pages, and a client gets only 32 of those at once.
+        let level = start(0).contains("last") ? "chat" : "+"
         let page = ScriptedConnection(to: cluster.edges[1], cluster)
         page.widenWindow()
         try page.call(WebSocketInput.upgrade(to: "/v1/ws", protocol: "tidings.v1"), until: "welcome")
         for room in 0..<20 {
           page.send(
-            WebSocketInput.frame(#"{"op":"subscribe","id":\#(room),"topics":["h/\#(room)/+"],\#(start(room))}"#))
+            WebSocketInput.frame(#"{"op":"subscribe","id":\#(room),"topics":["h/\#(room)/\#(level)"],\#(start(room))}"#)
+          )
         }
         try cluster.wait(threeRoundTrips)
         let parts = page.text.split(separator: #""op":"subscribed","id":"#).dropFirst()

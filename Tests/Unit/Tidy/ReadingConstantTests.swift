@@ -13,7 +13,7 @@ struct ReadingConstantTests {
   private static let reasons: KeyValuePairs<String, [String]> = [
     "It is the default of a limit that is drawn.": ["defaultMaximumBytes", "filtersPerChange"],
     "It is a weight or a divisor for a limit that is drawn.": [
-      "overhead", "partsPerPage", "bytesPerMessageBesideBurst", "nanosecondsPerSubscriber",
+      "overhead", "partsPerPage", "earlyPagesPerPage", "bytesPerMessageBesideBurst", "nanosecondsPerSubscriber",
     ],
     "It only decides how memory is allocated.": [
       "chunkSize", "largestShared", "keptChunks", "keptContents", "keptCapacity",
