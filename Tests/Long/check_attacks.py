@@ -92,7 +92,7 @@ def unstored(start):
 
 def many_users(start):
     """check_chat_users.py has 100,000 of them, and restarts the node."""
-    page = start(0, "--topic-retention", "own/rooms/#=forever,10GiB:100MiB/user")
+    page = start(0, "--topic-retention", "own/rooms/#=365d:10GiB:100MiB/user")
     with Wire(page.node.port, 60) as wire:
         for first in range(0, 40_000, 50):
             for user in range(first, first + 50):
