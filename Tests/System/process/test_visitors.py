@@ -114,7 +114,9 @@ def store(node, kind, address, number, user=None):
             "group": ("GET", "/v1/events?group=g&topic=own/jobs", None),
             "value": ("PUT", f"/v1/topics/own/{address}/{number}", "x" * (2000 * scale)),
         }[kind]
-        return wire.send(request(method, path, {"Authorization": f"Bearer {guest}"}, body)).response().status < 300
+        # A worker's poll would wait for a job.
+        headers = {"Authorization": f"Bearer {guest}"} | (SSE if kind == "group" else {})
+        return wire.send(request(method, path, headers, body)).head().status < 300
 
 
 @pytest.mark.parametrize("kind", ["session", "consumer", "value"])
