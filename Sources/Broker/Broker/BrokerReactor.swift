@@ -54,6 +54,7 @@ public final class BrokerReactor {
   private let jobs: Jobs
   private let commitSlice: TimeSlice
   private var hasCommitBacklog = false
+  private var commitTurns = 0
   /// The times of the turn in which the jobs run.
   private var turn = (now: Instant.zero, wall: WallTime(milliseconds: 0))
   let seed: UInt64
@@ -254,7 +255,11 @@ public final class BrokerReactor {
     turn = (now, wall)
     commitSlice.renew()
     if exchange(&hasCommitBacklog, with: false) {
-      for shard in hosted where shard.replica.hasCommitBacklog {
+      // The first one can use up the slice, which leaves one append for each of the others. So they take turns at that.
+      let waiting = hosted.filter { $0.replica.hasCommitBacklog }
+      commitTurns += 1
+      for number in waiting.indices {
+        let shard = waiting[(commitTurns + number) % waiting.count]
         shard.replica.continueCommit(at: now, wall: wall, into: &output)
         collectOutput(of: shard)
       }

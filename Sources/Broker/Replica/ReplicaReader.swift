@@ -62,7 +62,10 @@ final class ReplicaReader {
     switch request.start {
     case .after(let offset):
       guard offset <= store.committed else {
-        guard context.doubt == nil else { return answer(requester, .failure(context.refusal), into: &output) }
+        // A follower can have applied, and served, what still waits for its turn here.
+        guard context.doubt == nil, !store.hasCommitBacklog else {
+          return answer(requester, .failure(context.refusal), into: &output)
+        }
         var page = ReadReply.Page(
           pieces: [], upTo: store.committed, committed: store.committed,
           gap: ReadGap(reason: .future, from: offset, to: store.committed), isBehind: context.isBehind,
@@ -108,7 +111,7 @@ final class ReplicaReader {
       findValues(
         request, after: .zero, upTo: upTo, isBeforeEnding: ending != nil, for: requester, context, into: &output)
     case .values(let after, let upTo):
-      guard upTo <= store.committed || context.doubt == nil else {
+      guard upTo <= store.committed || (context.doubt == nil && !store.hasCommitBacklog) else {
         return answer(requester, .failure(context.refusal), into: &output)
       }
       findValues(request, after: after, upTo: min(upTo, store.committed), for: requester, context, into: &output)

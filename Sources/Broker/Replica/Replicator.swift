@@ -79,7 +79,8 @@ final class Replicator {
       if case .append(let append) = message, !compare(append, from: node, incarnation: incarnation, into: &output) {
         break
       }
-      if case .snapshotChunk = message, splits.isLogNeededForBirth { break }
+      // Committed entries that wait would be applied while the snapshot replaces their log, and one can be a split.
+      if case .snapshotChunk = message, splits.isLogNeededForBirth || store.hasCommitBacklog { break }
       if case .timeoutNow(let term) = message, term == role.group.term, role.group.membership.voters.isEmpty {
         // The leader takes this replica for a voter with the whole log, but it knows no members, and could never
         // campaign. The first members are only in the first snapshot. This replica has lost that, or its broker was

@@ -31,6 +31,20 @@ struct CommitTurnTests {
     #expect(!harness.replica.hasCommitBacklog && harness.takeResults().map(\.ticket) == first)
   }
 
+  @Test("A cursor that a follower may have issued meanwhile is not taken for one from the future")
+  func cursorInBacklog() throws {
+    let harness = try Harness()
+    harness.settle()
+    let slice = TimeSlice.unlimited
+    harness.replica.limitCommits(to: slice)
+    harness.publish([Draft("t", "1")])
+    for _ in 0..<8 { harness.replica.service.writer.afterProposals { _ in } }
+    slice.limit = .zero
+    harness.settle()
+    try #require(harness.replica.hasCommitBacklog)
+    #expect(throws: ShardError.self) { try harness.page(.after(harness.replica.committed.next), ["#"]) }
+  }
+
   @Test("The copy for a snapshot shares no lookup of topics with the state, and gives the same bytes")
   func snapshotCopy() throws {
     let harness = try Harness()
