@@ -16,6 +16,15 @@ final class MemberLists {
       self.slot = slot
     }
 
+    /// The members of an address also count for all visitors together.
+    fileprivate func count(_ change: Int, for owner: Owner) {
+      guard owners != nil else { return }
+      for counted in owner.isAddress ? [owner, Owner.anonymous] : [owner] {
+        let sum = (owners?[counted] ?? 0) + change
+        owners?[counted] = sum > 0 ? sum : nil
+      }
+    }
+
     fileprivate func index(of id: Bytes) -> Int { rows.lowerBound { $0.holding.key.precedes(id) } }
 
     func rows(after id: Bytes?) -> ArraySlice<HoldingTable.Row> {
@@ -36,15 +45,25 @@ final class MemberLists {
     guard let list = self[member.topic] else { return true }
     guard list.rows.count < capacity else { return false }
     let share = Quota.share(of: capacity, total: list.rows.count + 1, for: member.owner.standing)
-    guard list.rows.count >= share else { return true }
-    if list.owners == nil { list.owners = list.rows.reduce(into: [:]) { $0[$1.holding.owner, default: 0] += 1 } }
-    return list.owners?[member.owner] ?? 0 < share
+    let half = Quota.share(of: capacity, total: 0, for: .anonymous)
+    func shareOfAddress(among visitors: Int) -> Int {
+      member.owner.isAddress ? Quota.share(of: half, total: visitors + 1, for: .application) : capacity
+    }
+    guard list.rows.count >= min(share, shareOfAddress(among: list.rows.count)) else { return true }
+    if list.owners == nil {
+      list.owners = [:]
+      for row in list.rows { list.count(1, for: row.holding.owner) }
+    }
+    let own = list.owners?[member.owner] ?? 0
+    guard member.owner.isAddress else { return own < share }
+    let visitors = list.owners?[Owner.anonymous] ?? 0
+    return visitors < half && own < min(share, shareOfAddress(among: visitors))
   }
 
   func insert(_ row: HoldingTable.Row) {
     let list = self[row.holding.topic] ?? addList(for: row.holding.topic)
     list.rows.insert(row, at: list.index(of: row.holding.key))
-    list.owners?[row.holding.owner, default: 0] += 1
+    list.count(1, for: row.holding.owner)
   }
 
   private func addList(for topic: Topic) -> List {
@@ -57,7 +76,7 @@ final class MemberLists {
   func remove(_ row: HoldingTable.Row) {
     guard let list = self[row.holding.topic] else { preconditionFailure("every member is in a list") }
     list.rows.remove(at: list.index(of: row.holding.key))
-    if let count = list.owners?[row.holding.owner] { list.owners?[row.holding.owner] = count > 1 ? count - 1 : nil }
+    list.count(-1, for: row.holding.owner)
     guard list.rows.isEmpty else { return }
     byTopic[named: list.topic.bytes] = nil
     slots[list.slot] = nil

@@ -70,6 +70,14 @@ extension HoldingTable {
     #expect(table.memberCount == 5)
   }
 
+  @Test("Visitors from any number of addresses leave half of a topic to the users")
+  func visitors() {
+    let table = makeSettledTable { $0.members.capacity = 20 }
+    table.report(1, (0..<20).map { entry("visitor\($0)", owner: Owner(visitorsAt: "10.0.0.\($0)")) })
+    #expect(table.memberCount == 10)
+    #expect(table.report(1, [entry("ann", owner: Owner("ann")!)]).isEmpty)
+  }
+
   @Test("A member that is connected to two edges counts once, and is present until both have removed it")
   func mergesConnections() throws {
     let table = makeSettledTable()
