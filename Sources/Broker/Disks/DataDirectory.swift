@@ -147,6 +147,7 @@ public final class DataDirectory: Sendable {
     guard var version = try readState(in: root).newest, version.state.access != .opened else { return }
     version.number += 1
     version.state.access = .opened
+    version.state.openedSince = nil
     try mappingDiskErrors(path) { () throws(DiskError) in try StateCopies.write(version, in: root) }
   }
 

@@ -57,6 +57,8 @@ public struct NodeState: Equatable, Sendable {
   public var access: AccessHistory?
   /// The names of the brokers, as the node encodes them.
   public var brokerNames: Bytes?
+  /// The `incarnation` of the first start after `tidings access open`.
+  public var openedSince: UInt64?
 
   /// Nothing in the directory is of a higher level.
   public var level: FormatLevel { settings?.level ?? .first }
@@ -112,6 +114,7 @@ extension NodeState: Coded {
     state.clusterName = c.added(2, clusterName, blank: "") { c.text($0, atMost: Int(UInt8.max)) }
     state.access = c.added(3, access, blank: .onThisNode) { c.choice($0) }
     state.brokerNames = c.added(4, brokerNames, blank: Bytes()) { c.bytes($0, atMost: StateCopies.maximumBytes) }
+    state.openedSince = c.added(5, openedSince, blank: 0) { c.number($0) }
     return state
   }
 }

@@ -397,6 +397,7 @@ final class NodeBootstrap {
     try changeState { state in
       // It rises even if the clock was set back, so that other nodes can tell which run is the later one.
       state.incarnation = max(time, state.incarnation + 1)
+      if state.access == .opened, state.openedSince == nil { state.openedSince = state.incarnation }
       state.clusterName = configuration.clusterName
       state.move(to: address, joining: configuration.join)
     }

@@ -110,6 +110,23 @@ def test_a_cluster_admits_open_nodes_only_after_the_command(rules, has_broker_ru
         assert broker.name in refusal(forgetful)
 
 
+def test_the_guard_returns_also_if_the_edge_with_new_rules_starts_before_the_broker(rules):
+    with Cluster(brokers=1, edges=1, options=SMALL, edge_options=rules) as cluster:
+        [broker], [edge], forgetful = cluster.brokers, cluster.edges, cluster.add("forgetful", "edge", None)
+        error = refusal(forgetful)
+        for node in edge, broker:
+            node.kill()
+        follow(error, "access", DIR=broker.data)
+        broker.start().kill()
+
+        failures = edge.whole_log().count("Cannot join")
+        edge.start(wait=False)
+        until(lambda: edge.whole_log().count("Cannot join") > failures, 30, "the edge to miss the broker")
+        broker.start()
+        edge.wait_ready()
+        assert broker.name in refusal(forgetful)
+
+
 def test_a_directory_that_belongs_elsewhere(tmp_path):
     with Cluster(brokers=1, edges=1, options=(*SMALL, "--cluster-name", "production")) as cluster:
         [broker] = cluster.brokers

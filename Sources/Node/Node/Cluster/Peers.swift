@@ -23,6 +23,7 @@ final class Peers {
   var shardMap: ShardMap
   /// What the data directory has, or will have soon. Nil on an edge.
   private(set) var accessHistory: NodeState.AccessHistory?
+  private let openedSince: UInt64?
   private let loop: EventLoop<NodeReactor>
   /// How often this edge has requested the reports.
   private var statusRequests = 0
@@ -36,6 +37,7 @@ final class Peers {
     self.post = post
     shardMap = plan.broker.shardMap
     accessHistory = plan.store?.directory.state.access
+    openedSince = plan.store?.directory.state.openedSince
   }
 
   var now: Instant { loop.now }
@@ -80,7 +82,7 @@ final class Peers {
   /// After `tidings access open`, the edges that still run have their old rules. One that starts later has new ones.
   private func securesCluster(_ edge: MemberProfile) -> Bool {
     guard edge.accessControl != nil else { return false }
-    return accessHistory == nil || (accessHistory == .opened && edge.boot > profile.boot)
+    return accessHistory == nil || (accessHistory == .opened && edge.boot > (openedSince ?? profile.boot))
   }
 
   /// The voters that have not run since this node started. One has no name if that is unknown, or if it would also
