@@ -1,7 +1,7 @@
 #!/usr/bin/python3 -B
 """Upgrades what the previous release has used for a while, goes back, lets it write, erase and split, upgrades again and finishes.
 
-Tests/Long/rehearsal/run does that with an empty cluster under load. Here the log is old, and all that a release can store is in use.
+Tests/Long/rehearsal/run does that with an empty cluster. Here the log is old, all that a release can store is in use, and visitors go on chatting.
 At each stage, the clients of the earlier stages continue, and what an index finds is compared with what was published.
 """
 
@@ -11,20 +11,26 @@ import pathlib
 import random
 import tempfile
 import time
+import types
 import urllib.parse
 
 from check_oracle import unpack_first_release
 from release_checks import log
 
 from harness import release_uses, releases, traffic
+from harness.mqtt_publisher import MQTTPublisher
 from harness.node import BINARY, until
 from harness.oracle.story import INTERPRETED, Story
 from harness.release_uses import PATIENCE
 from harness.splitting import split
+from harness.workload import Workload
 
 UPGRADE = "/v1/cluster/upgrade"
 MEMBERS = 20
-SLOWEST_ERASING = 5000  # messages a second
+SLOWEST_ERASING = SLOWEST_INDEXING = 5000  # messages a second
+UNINDEXED = "tidings_journal_unindexed_bytes"
+MUCH_UNINDEXED = 128 << 20  # From here on, the status shows the progress.
+LATE_DELIVERY = 3  # seconds, after which the status calls live messages late
 
 
 def finish(node):
@@ -34,11 +40,28 @@ def finish(node):
     until(lambda: node.json(UPGRADE)["finished"], PATIENCE, "the upgrade to finish")
 
 
+def longest_delivery(workload, since):
+    """Returns the longest time from a publish to its first subscriber. The others may be reconnecting."""
+    workload.wait_for_publishes(PATIENCE)
+    arrivals = {}
+    for subscriber in workload.subscribers:
+        for (topic, _, data), moment in zip(list(subscriber.events), subscriber.received_at):
+            arrivals[topic, int(data)] = min(moment, arrivals.get((topic, int(data)), moment))
+    return max(
+        arrivals.get((publisher.topic, number), time.monotonic()) - sent
+        for publisher in workload.publishers
+        for number, sent in zip(publisher.acknowledged, list(publisher.sent_at))
+        if sent >= since
+    )
+
+
 class UsedSite:
     def __init__(self, stack, old, names):
         self.sample = releases.Sample(pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory())), time.time())
         self.sample.program = old
         release_uses.write_access_files(self.sample)
+        with open(self.sample.access / "access", "a") as rules:
+            rules.write("anyone publish load/#, subscribe load/#\n")
         self.node, self.brokers = stack.enter_context(releases.running_with_database(self.sample, names))
         self.nodes = list(dict.fromkeys([*self.brokers, self.node]))
         releases.change_settings(
@@ -47,6 +70,18 @@ class UsedSite:
         self.log, self.days, self.deleted = traffic.Log(), 0, set()
         self.cursors = {}  # by the number of the first message after them
         self.notes = {}  # of the uses that wait to be continued
+        self.workload = None
+
+    def chat(self, stack):
+        device = MQTTPublisher([types.SimpleNamespace(port=self.node.mqtt)], "load/device", 5, 0)
+        topics = [f"load/{number}" for number in range(3)]
+        self.workload = stack.enter_context(Workload(None, topics, 5, edges=[self.node], more_publishers=[device]))
+
+    def check_chat(self):
+        self.workload.wait_for_publishes(PATIENCE)
+        report = self.workload.finish().check()
+        print(report, flush=True)
+        assert not report.unknown
 
     def write(self, count):
         self.cursors[self.log.count] = traffic.cursor_at_end(self.node)
@@ -97,11 +132,34 @@ class UsedSite:
             events = self.node.json(f"/v1/events?topic={topic}&last=50")["events"]
             assert traffic.numbers_in(repr(events).encode()) == self.log.matching([topic])[-50:], topic
 
+    def watch_indexing(self):
+        """While brokers index the old log, the status shows the progress, readers return, and live messages are not late."""
+        began, shown, rounds = time.monotonic(), set(), 0
+
+        def is_indexed():
+            nonlocal rounds
+            left = max(broker.metric(UNINDEXED) for broker in self.brokers)
+            shown.update(each for each in self.node.json("/v1/cluster")["cluster"]["notices"] if "no index" in each)
+            self.check_readers()
+            rounds += 1
+            return left < MUCH_UNINDEXED // 100
+
+        first = max(broker.metric(UNINDEXED) for broker in self.brokers)
+        until(is_indexed, PATIENCE + self.log.count / SLOWEST_INDEXING, "the index of the old log")
+        # The status is a moment behind the metric.
+        assert shown or first < 4 * MUCH_UNINDEXED, "the status has not shown the progress"
+        longest = longest_delivery(self.workload, began)
+        log(
+            f"indexed {first / 1e6:.0f} MB in {time.monotonic() - began:.0f} s; all readers returned {rounds} times, "
+            f"the status had {len(shown)} notices, and the slowest live message took {longest:.2f} s"
+        )
+        assert longest < LATE_DELIVERY
+
     def start(self, node):
         node.start(wait=False)
         releases.wait_healthy(self.nodes)
 
-    def roll(self, nodes, program):
+    def roll(self, nodes, program, watch=False):
         self.sample.program = self.node.database.program = program
         if program == BINARY:
             self.node.database.install()
@@ -109,6 +167,8 @@ class UsedSite:
             assert node.terminate(PATIENCE) == 0, f"{node.name} did not stop cleanly"
             node.program = program
             self.start(node)
+            if watch and node in self.brokers:
+                self.watch_indexing()
             self.check_readers()
             log(f"{node.name} runs {program}")
 
@@ -126,11 +186,12 @@ def check_used_site(old, names, messages):
         site = UsedSite(stack, old, names)
         site.write(messages)
         site.use("old")
+        site.chat(stack)
         early = list(dict.fromkeys([site.brokers[0], site.node]))
-        site.roll(early, BINARY)
+        site.roll(early, BINARY, watch=True)
         site.continue_uses()
         site.kill_each_broker()
-        site.roll([node for node in site.nodes if node not in early], BINARY)
+        site.roll([node for node in site.nodes if node not in early], BINARY, watch=True)
         site.write(messages // 10)
         site.use("new")
 
@@ -145,6 +206,7 @@ def check_used_site(old, names, messages):
         finish(site.node)
         site.continue_uses()
         site.check_readers()
+        site.check_chat()
         log(f"{', '.join(names)}: the upgrade is finished, and no reader has missed a message")
 
 
