@@ -1,9 +1,10 @@
 #!/usr/bin/python3 -B
 """Runs the Compose commands of README.md and docs/install/docker.md. Then scales, configures, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Long/check_compose.py RELEASE NEXT [readme | page | secured | scale | settings | upgrade]…
+usage: Tests/Long/check_compose.py RELEASE NEXT [readme | page | secured | scale | settings | upgrade | releases]…
 
-RELEASE and NEXT are folders that cluster/release has written. NEXT needs only the image, of a higher version. The check needs Docker,
+RELEASE and NEXT are folders that cluster/release has written. NEXT needs only the image, of a higher version. Only `releases` also takes its
+Compose files and finishes the upgrade, and it runs only if it is named. The check needs Docker,
 Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
 """
 
@@ -25,7 +26,7 @@ import time
 
 from release_checks import Page, log, run, succeeds
 
-from harness import compose
+from harness import compose, documents
 from harness.mqtt_publisher import MQTTPublisher
 from harness.node import ROOT, Node, free_port, until
 from harness.tools import installed
@@ -34,6 +35,8 @@ from harness.workload import Workload
 PROJECT = f"tidings-check-{os.getpid()}"
 PROJECT_VARIABLES = {"COMPOSE_PROJECT_NAME": PROJECT, "CLUSTER_NETWORK": f"10.75.{os.getpid() % 256}"}
 COMPOSE = "docker compose" if succeeds("docker", "compose", "version") else "docker-compose"
+UPGRADE = "/v1/cluster/upgrade"
+NEW_FILES = "../tidings-NEW-compose.tar.gz"
 IDLE = 'FROM debian:bookworm-slim\nSTOPSIGNAL SIGKILL\nENTRYPOINT ["sh", "-c", "sleep infinity"]\n'
 # Debian's Prometheus has the same options and user as the official image. Debian has no Grafana, so its container only waits.
 STAND_INS = {
@@ -630,6 +633,34 @@ def check_upgrades(release, other):
         upgrade(containers, workload, own, 3)
 
 
+def replace_files(containers, archive):
+    """Runs the command of the page that takes the files of a new release."""
+    (command,) = [
+        block.lines[0] for block in documents.blocks(ROOT / "docs/install/docker.md") if NEW_FILES in block.lines[0]
+    ]
+    run("sh", "-c", command.replace(NEW_FILES, shlex.quote(str(archive))), cwd=containers.folder)
+
+
+def check_releases(release, other):
+    """The new files run both images, because whoever goes back has replaced the old ones."""
+    with under_load(release, 2) as (containers, workload):
+        own = containers.image
+        replace_files(containers, next(pathlib.Path(sys.argv[2]).resolve().glob("tidings-*-compose.tar.gz")))
+        for image in (other, own, other):
+            upgrade(containers, workload, image, 2)
+        with no_request_fails(containers.balancer, workload, "finishing"):
+            until(lambda: not containers.balancer.json(UPGRADE)["obstacles"], 60, "the reports of all nodes")
+            containers.compose("run", "--rm", "-T", "cli", "upgrade", "finish")
+            until(lambda: containers.balancer.json(UPGRADE)["finished"], 60, "the upgrade to finish")
+        needed = f"release {containers.balancer.json(UPGRADE)['targetRelease']} or newer"
+        others = containers.of("broker-2", "broker-3", "edge")
+        with no_request_fails(containers.balancer, workload, "going back too late"):
+            done = containers.upgrade(own)
+        assert done.returncode == 1 and needed in done.stdout, done.stdout
+        assert containers.of("broker-2", "broker-3", "edge") == others
+        upgrade(containers, workload, other, 2)
+
+
 def apply(containers, *words):
     done = containers.upgrade(*words)
     assert done.returncode == 0, done.stdout
@@ -722,6 +753,7 @@ def main():
         "scale": check_scaling,
         "settings": check_settings,
         "upgrade": check_upgrades,
+        "releases": check_releases,
     }
     if (
         len(sys.argv) < 3
@@ -730,7 +762,7 @@ def main():
     ):
         sys.exit(__doc__.strip())
     other = load_image(pathlib.Path(sys.argv[2]))
-    for name in sys.argv[3:] or checks:
+    for name in sys.argv[3:] or [name for name in checks if name != "releases"]:
         checks[name](sys.argv[1], other)
 
 

@@ -27,6 +27,10 @@ def clean_commit():
     return None if git("status", "--porcelain") else git("rev-parse", "HEAD")
 
 
+def steps_of(mode):
+    return {name for name, step in STEPS.items() if getattr(step, mode) is not None}
+
+
 def with_builds(names):
     return {needed for name in names for needed in (name, *with_builds(STEPS[name].after))}
 
@@ -133,14 +137,15 @@ class Run:
         subject = f"commit {self.commit}" if self.commit else "no commit, because files have changed"
         counts = (
             f"{len(self.wanted - self.failed)} passed ({len(self.resumed)} in earlier runs), {len(self.failed)} failed, "
-            f"{len(STEPS) - len(self.wanted)} left out"
+            f"{len(steps_of(self.mode) - self.wanted)} left out"
         )
         return "\n".join([f"The {self.mode} of {subject}", *lines, counts]) + "\n"
 
 
 def main(mode, description):
+    known = steps_of(mode)
     listed = [
-        f"{title}:\n" + "".join(f"  {name:12}{step.about}\n" for name, step in steps.items())
+        f"{title}:\n" + "".join(f"  {name:12}{step.about}\n" for name, step in steps.items() if name in known)
         for title, steps in (("builds", BUILDS), ("checks", CHECKS))
     ]
     parser = argparse.ArgumentParser(
@@ -157,9 +162,9 @@ def main(mode, description):
         "--alone", action="store_true", help="use the builds that earlier runs have left, also those of other commits"
     )
     arguments = parser.parse_args()
-    chosen = set(arguments.steps or STEPS)
-    if unknown := chosen - set(STEPS):
-        parser.error(f"unknown step '{min(unknown)}'; choose from {', '.join(STEPS)}")
+    chosen = set(arguments.steps or known)
+    if unknown := chosen - known:
+        parser.error(f"unknown step '{min(unknown)}'; choose from {', '.join(sorted(known))}")
     run = Run(mode, chosen if arguments.alone else with_builds(chosen))
     (run.out / "summary.txt").unlink(missing_ok=True)
     if arguments.again:

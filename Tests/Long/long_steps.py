@@ -1,4 +1,4 @@
-"""The steps of Tests/Long/nightly and Tests/Long/gate. Each says what both of them run, so a new check cannot be left out of a release.
+"""The steps of Tests/Long/nightly and Tests/Long/gate. Each says what both of them run, so no check is left out of a release unnoticed.
 
 The scripts run with bash in the root of the repository, with the functions of cluster/lib.sh. `$out` is the folder of the run. In a check,
 TIDINGS_BINARY is the program out of the released tarball.
@@ -13,7 +13,7 @@ class Step:
     script: str
     _: dataclasses.KW_ONLY
     nightly: str  # What the nightly appends to the script.
-    gate: str  # What the gate appends, to take a sample.
+    gate: str | None  # What the gate appends, to take a sample. With None, only the nightly runs the step.
     after: tuple = ("files",)  # The builds that it uses.
     packages: str = "$(grep -v '^#' Tests/System/packages)"  # From Debian.
     tools: str = ""  # From conda-forge.
@@ -40,41 +40,49 @@ NEXT = """
 """
 # A tag never changes, so its build is kept. Release 0.3.0 was not published, and has only its commit.
 PREVIOUS = """
-    rm -f "$out/previous"
+    rm -f "$out"/previous{,-dist}
     tag=$(git tag --list 'v*' --merged HEAD --no-contains HEAD --sort=-version:refname | sed -n 1p)
     tag=${tag:-f3ae85a1}
     mkdir -p ".build/$tag" && git archive "$tag" | tar -xC ".build/$tag" && cd ".build/$tag"
-    [ -d .build/dist ] || cluster/release tarball
+    [ -d .build/dist ] || cluster/release tarball image compose chart
     tar -xzf .build/dist/tidings-*-linux-*.tar.gz --strip-components=1
     ln -s "$PWD/bin/tidings" "$out/previous"
+    ln -s "$PWD/.build/dist" "$out/previous-dist"
 """
-UPGRADE = """
-    Tests/Long/rehearsal/run "$TIDINGS_BINARY" "$out/next/tidings"
-    Tests/Long/rehearsal/run "$out/previous" "$TIDINGS_BINARY"
-"""
+KUBERNETES = {
+    "packages": "containerd runc containernetworking-plugins nftables iproute2 openssl python3-websockets",
+    "tools": "kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server",
+}
 # Decoders for clients, peers and disks that need only a few small modules. The other targets would compile the whole server once more.
 SMALL_FUZZERS = "http_request websocket_frame mqtt_packet json cursor gossip_packet journal_recovery"
 
 BUILDS = {
     "programs": build("compiles the programs as for a release", "build_optimised --static-swift-stdlib", shares=False),
     "files": build("packs the files of a release into the folder dist", FILES, after=("programs",), shares=False),
-    "next": build("a program and an image as the next release might be", NEXT, packages="patch rsync"),
+    "next": build("a program and an image as the next release might be", NEXT, gate=None, packages="patch rsync"),
     "sanitized": build("the program with ThreadSanitizer", "Tests/Long/threads/run --build", packages=Step.packages),
     "simulator": build("the simulator with assertions", "choose_build checked; build_optimised --product tidings-lab"),
     "previous": build("the previous release", PREVIOUS),
     "with-bugs": build(
-        "the simulator with the known bugs", "Tests/Long/bugs/run --build", gate="--unoptimised", packages="patch rsync"
+        "the simulator with the known bugs", "Tests/Long/bugs/run --build", gate=None, packages="patch rsync"
     ),
     "fuzzers": build("the targets for libFuzzer", "Tests/Long/fuzz/run --build", gate=SMALL_FUZZERS),
 }
 
 CHECKS = {
     "upgrade": Step(
-        "upgrades a cluster under load: to the next release, and from the previous one",
-        UPGRADE,
+        "upgrades a cluster of the previous release under load from all protocols",
+        'Tests/Long/rehearsal/run "$out/previous" "$TIDINGS_BINARY"',
         nightly="",
         gate="",
-        after=("files", "next", "previous"),
+        after=("files", "previous"),
+    ),
+    "rehearsal": Step(
+        "upgrades a cluster in the same way to what the next release might be",
+        'Tests/Long/rehearsal/run "$TIDINGS_BINARY" "$out/next/tidings"',
+        nightly="",
+        gate=None,
+        after=("files", "next"),
     ),
     "used": Step(
         "upgrades an old log and everything that the previous release can store, goes back, and finishes",
@@ -129,7 +137,7 @@ CHECKS = {
         "finds the known bugs with the simulator",
         "Tests/Long/bugs/run",
         nightly="",
-        gate="--unoptimised --seeds 40 cursor-one-too-far resumed-one-too-high",
+        gate=None,
         after=("with-bugs",),
         packages="",
     ),
@@ -202,16 +210,30 @@ CHECKS = {
         "runs the chart and the image on a real Kubernetes",
         'Tests/Long/kubernetes/run "$out/dist" "$out/next"',
         nightly="",
-        gate="install upgrade",
+        gate=None,
         after=("files", "next"),
-        packages="containerd runc containernetworking-plugins nftables iproute2 openssl python3-websockets",
-        tools="kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server",
+        **KUBERNETES,
+    ),
+    "old-chart": Step(
+        "upgrades the chart and the image of the previous release on a real Kubernetes, goes back, and finishes",
+        'Tests/Long/kubernetes/run "$out/previous-dist" "$out/dist" install releases',
+        nightly="",
+        gate="",
+        after=("files", "previous"),
+        **KUBERNETES,
+    ),
+    "old-compose": Step(
+        "upgrades the Compose files and the image of the previous release, goes back, and finishes",
+        'Tests/Long/check_compose.py "$out/previous-dist" "$out/dist" releases',
+        nightly="",
+        gate="",
+        after=("files", "previous"),
     ),
     "compose": Step(
         "runs the Compose pages; scales, upgrades and breaks a cluster",
         'Tests/Long/check_compose.py "$out/dist" "$out/next"',
         nightly="",
-        gate="upgrade",
+        gate=None,
         after=("files", "next"),
         tools="caddy=2.11",
         shares=True,
@@ -235,7 +257,7 @@ CHECKS = {
         "webhooks write to InfluxDB and ClickHouse",
         "Tests/Long/check_databases.py",
         nightly="",
-        gate="",
+        gate=None,
         packages=f"{Step.packages} influxdb clickhouse-server",
         shares=True,
     ),

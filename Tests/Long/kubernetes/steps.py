@@ -328,16 +328,40 @@ def fewer_replicas(follow_page, service):
     assert processes() < before, "a node has restarted"
 
 
-@step("Upgrade")
-def upgrade(follow_page, service):
+def images():
+    return {pod["spec"]["containers"][0]["image"] for pod in get("pods")["items"]}
+
+
+def replace_nodes(command, image, service):
     before = service.brokers()
-    follow_page()
-    until(
-        lambda: {pod["spec"]["containers"][0]["image"] for pod in get("pods")["items"]} == {"tidings:next"},
-        "the old pods to end",
-    )
+    command()
+    until(lambda: images() == {image}, "the old pods to end")
     service.await_balance(3)
     assert service.brokers() == before
+
+
+@step("Upgrade")
+def upgrade(follow_page, service):
+    replace_nodes(follow_page, "tidings:next", service)
+
+
+@step("Upgrade")
+def releases(follow_page, service):
+    """Runs only if it is named, because the other steps could not start their release afterwards."""
+
+    def state():
+        return service.json("/v1/cluster/upgrade", service.credentials)
+
+    (old,) = images()
+    shell('rm -r cluster/chart/*\ntar -xzf "$NEXT"/tidings-*-chart.tgz -C cluster/chart --strip-components=1')
+    replace_nodes(follow_page, "tidings:next", service)
+    replace_nodes(lambda: shell("helm rollback tidings -n tidings --wait --timeout 10m"), old, service)
+    replace_nodes(follow_page, "tidings:next", service)
+    until(lambda: not state()["obstacles"], "the reports of all nodes")
+    token = service.credentials["Authorization"].removeprefix("Bearer ")
+    shell(f"kubectl -n tidings exec deploy/tidings-edge -- tidings upgrade finish --token {token}")
+    until(lambda: state()["finished"], "the upgrade to finish")
+    assert service.request("POST", "/v1/topics/news/a", "anonymous")[0] == 401
 
 
 @step(None)
@@ -537,7 +561,7 @@ def main(names):
     assert not (untested := set(sections()) - {heading for heading, _ in STEPS.values()}), (
         f"no step runs the commands of {untested}"
     )
-    for name in names or STEPS:
+    for name in names or [name for name in STEPS if name != "releases"]:
         try:
             print(f"{name}: {STEPS[name][1]()}", flush=True)
         except Exception:

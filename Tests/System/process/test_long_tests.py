@@ -11,7 +11,7 @@ import pytest
 import yaml
 
 from harness.node import BINARY
-from long_run import with_builds
+from long_run import steps_of, with_builds
 from long_steps import STEPS
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
@@ -71,6 +71,11 @@ def test_nightly_is_complete():
     assert named == {str(path.relative_to(ROOT)) for path in programs if not path.name.startswith(others)}
     jobs = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]
     assert with_builds(" ".join(jobs["long"]["strategy"]["matrix"]["steps"]).split()) == set(STEPS)
+
+
+def test_gate_has_its_builds():
+    """No step of the gate needs a build that only the nightly makes"""
+    assert with_builds(steps_of("gate")) == steps_of("gate")
 
 
 @pytest.fixture
