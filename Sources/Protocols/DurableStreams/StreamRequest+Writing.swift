@@ -55,7 +55,8 @@ extension StreamRequest {
       case .alreadyAppended(let last):
         respond(.noContent) { buffer in
           buffer.append(nextOffset: end)
-          if status?.isClosed == true { buffer.appendStreamClosed() }
+          // The stream may have expired since the shard has answered. The earlier attempt has closed it all the same.
+          if status?.isClosed ?? headers.closes { buffer.appendStreamClosed() }
           if let producer = headers.producer { buffer.append(producer, lastSequence: last) }
         }
       case .closed:
