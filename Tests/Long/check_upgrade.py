@@ -7,6 +7,8 @@ At each stage, the clients of the earlier stages continue, and what an index fin
 
 import argparse
 import contextlib
+import itertools
+import json
 import pathlib
 import random
 import tempfile
@@ -26,7 +28,9 @@ from harness.splitting import split
 from harness.workload import Workload
 
 UPGRADE = "/v1/cluster/upgrade"
-MEMBERS = 20
+READERS = [*traffic.CLIENTS.values(), *map(traffic.member, range(20)), ["devices/7", "users/7/#"]]
+# Without an index, each reader scans the whole log. So at each stage, as many return as scan this many messages together.
+SCANNED_MESSAGES = 10_000_000
 SLOWEST_ERASING = SLOWEST_INDEXING = 5000  # messages a second
 UNINDEXED = "tidings_journal_unindexed_bytes"
 MUCH_UNINDEXED = 128 << 20  # From here on, the status shows the progress.
@@ -70,7 +74,7 @@ class UsedSite:
         self.log, self.days, self.deleted = traffic.Log(), 0, set()
         self.cursors = {}  # by the number of the first message after them
         self.notes = {}  # of the uses that wait to be continued
-        self.workload = None
+        self.workload, self.readers = None, itertools.cycle(enumerate(READERS))
 
     def chat(self, stack):
         device = MQTTPublisher([types.SimpleNamespace(port=self.node.mqtt)], "load/device", 5, 0)
@@ -114,17 +118,19 @@ class UsedSite:
     def missed(self, filters, cursor):
         numbers, query = [], urllib.parse.urlencode([("topic", each) for each in filters])
         while True:
-            page = self.node.json(f"/v1/events?{query}&cursor={cursor}")
+            status, _, body = self.node.request("GET", f"/v1/events?{query}&cursor={cursor}", timeout=5 * PATIENCE)
+            assert status == 200, body
+            page = json.loads(body)
             assert "gap" not in page, f"{filters[:3]} got {page['gap']}"
             if not page["events"] and page["cursor"] == cursor:
                 return numbers
             numbers += traffic.numbers_in(repr(page["events"]).encode())
             cursor = page["cursor"]
 
-    def check_readers(self):
+    def check_readers(self, count=None):
         """They return with a cursor of each stage. A split ends the common order of topics."""
-        clients = [*traffic.CLIENTS.values(), *map(traffic.member, range(MEMBERS)), ["devices/7", "users/7/#"]]
-        for number, filters in enumerate(clients):
+        count = count or max(1, min(len(READERS), SCANNED_MESSAGES // self.log.count))
+        for number, filters in itertools.islice(self.readers, count):
             first = list(self.cursors)[number % len(self.cursors)]
             found, expected = sorted(self.missed(filters, self.cursors[first])), self.log.matching(filters, first)
             assert found == expected, f"{filters[:3]} differ in the messages {sorted({*found} ^ {*expected})[:10]}"
@@ -150,7 +156,7 @@ class UsedSite:
         assert shown or first < 4 * MUCH_UNINDEXED, "the status has not shown the progress"
         longest = longest_delivery(self.workload, began)
         log(
-            f"indexed {first / 1e6:.0f} MB in {time.monotonic() - began:.0f} s; all readers returned {rounds} times, "
+            f"indexed {first / 1e6:.0f} MB in {time.monotonic() - began:.0f} s; readers returned {rounds} times, "
             f"the status had {len(shown)} notices, and the slowest live message took {longest:.2f} s"
         )
         assert longest < LATE_DELIVERY
@@ -205,7 +211,7 @@ def check_used_site(old, names, messages):
         site.roll(site.nodes, BINARY)
         finish(site.node)
         site.continue_uses()
-        site.check_readers()
+        site.check_readers(len(READERS))
         site.check_chat()
         log(f"{', '.join(names)}: the upgrade is finished, and no reader has missed a message")
 
