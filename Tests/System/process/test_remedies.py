@@ -229,10 +229,10 @@ def test_a_risky_durability():
 def test_a_size_that_ends_the_history():
     with Node("--retention", "1d,1MiB") as node:
         node.publish("a/small", "1", method="PUT")
-        for _ in range(30):
-            node.publish("z/large", "x" * 100_000)
 
+        # What goes when a new node first applies its rule counts as a change of the rules. So the writer goes on.
         def notices():
+            node.publish("z/large", "x" * 100_000)
             text = " ".join(node.json("/v1/cluster")["cluster"]["notices"])
             return advice(text, "topics") and text
 
