@@ -25,6 +25,7 @@ final class StreamScanner {
   private var known: Offset
   /// Retention has deleted a part of the log after `last`. The next record shows whether the stream had messages there.
   private var mayHaveGap = false
+  private var hasAwaitedLeader = false
 
   /// Whether nothing follows at the moment.
   private(set) var isAtEnd = false
@@ -57,7 +58,8 @@ final class StreamScanner {
       after = max(after, page.upTo)
       guard page.upTo >= page.committed else { return run(into: sink, then: then) }
       // This broker has less than the leader, which has described the stream. Nobody may take that for the end.
-      guard page.upTo >= status.newest else { return request.fail(Problem(ShardError.electing)) }
+      guard page.upTo >= status.newest else { return readAgainFromLeader(into: sink, then: then) }
+      hasAwaitedLeader = false
       isAtEnd = true
       guard last < status.newest else { return then() }
       // Messages are missing at the end. They have expired, or the stream was deleted.
@@ -66,6 +68,14 @@ final class StreamScanner {
       last = status.newest
       confirmExistence(then: then)
     }
+  }
+
+  /// The question for the stream waits until the shard has a leader, which then also gets the read. So a client does
+  /// not notice that the leadership is handed over.
+  private func readAgainFromLeader(into sink: any StreamSink, then: @escaping () -> Void) {
+    guard !hasAwaitedLeader else { return request.fail(Problem(ShardError.electing)) }
+    hasAwaitedLeader = true
+    confirmExistence { [self] in run(into: sink, then: then) }
   }
 
   /// Returns false if the scan stops before this record.

@@ -44,6 +44,8 @@ final class ModelShard {
   private var groupRequests: [GroupRequest] = []
   var repliesToGroups = true
   var hasStreams = true
+  /// So many of the next reads are answered by a replica that has no message yet, as during an election.
+  var readsBehind = 0
   /// Since its last split.
   private var half: ShardHalf?
 
@@ -74,7 +76,11 @@ final class ModelShard {
     case .read(let read):
       reads += 1
       filtersRead += read.filters.count
-      let result = refusal.map { Result<ReadReply.Page, ShardError>.failure($0) } ?? .success(self.read(read))
+      var result = refusal.map { Result<ReadReply.Page, ShardError>.failure($0) } ?? .success(self.read(read))
+      if readsBehind > 0 {
+        readsBehind -= 1
+        result = .success(ReadReply.Page(pieces: [], upTo: .zero, committed: .zero, isBehind: true))
+      }
       outbox.append(.read(ReadReply(shard: id, ticket: ticket, result: result)))
     case .history(let history):
       outbox.append(.history(HistoryReply(shard: id, ticket: ticket, result: .success(self.history(history)))))
