@@ -180,7 +180,7 @@ let modules: [Module] = [
       "Shard", "Broker", "Logging", "Configuration", "Reading",
     ]),
   Module(
-    path: "Tests/World", kind: .pure,
+    path: "Tests/Simulation/Simulator", kind: .pure,
     imports: [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal",
       "GroupLogs",
@@ -202,7 +202,7 @@ let modules: [Module] = [
       "Client", "SecureLinks", "CPostgres",
     ]),
   Module(
-    path: "Sources/Programs/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
+    path: "Tests/Tools/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
   Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration"]),
   Module(
     path: "Sources/Programs/Commands", kind: .shell, heat: .cold,
@@ -217,8 +217,8 @@ let modules: [Module] = [
       "Commands",
     ]),
   Module(
-    path: "Sources/Programs/tidings-lab", kind: .program, heat: .cold,
-    imports: ["Core", "Linux", "Configuration", "Terminal", "Bench", "World"]),
+    path: "Tests/Tools/tidings-lab", kind: .program, heat: .cold,
+    imports: ["Core", "Linux", "Configuration", "Terminal", "Bench", "Simulator"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -369,7 +369,7 @@ let testTargets: [Target] =
     tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit", "EdgeKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "ShardAPI", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "ShardAPI", "Journal", "Raft", "Replica", "Placement"] + features),
-    tests("Scenarios", ["World", "Disks", "GroupLogs"]),
+    tests("Simulation/Scenarios", ["Simulator", "Disks", "GroupLogs"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
     tests(
       "Unit/Cluster/Links",
@@ -394,7 +394,7 @@ let testTargets: [Target] =
         "Linux", "Security", "Server", "Replica", "ShardAPI", "FeatureKit", "Links",
       ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
-    tests("Unit/Programs/Bench", ["Bench", "JSON"]),
+    tests("Unit/Tools/Bench", ["Bench", "JSON"]),
     // With Node, the program contains every module that has a coded type.
     tests(
       "Unit/Formats",

@@ -3,7 +3,7 @@
 #     docker build -f docker/Dockerfile -t tidings .
 #
 # It uses no feature of BuildKit, which the Docker of Debian 12 does not turn on.
-# cluster/release has built the program already, and passes it in with PROGRAM=packed.
+# cluster/maintainers/release has built the program already, and passes it in with PROGRAM=packed.
 
 ARG SWIFT=swift:6.3-bookworm
 ARG BASE=debian:bookworm-slim

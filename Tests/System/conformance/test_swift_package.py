@@ -55,7 +55,7 @@ def test_by_url(tmp_path, monkeypatch):
     monkeypatch.setenv("GIT_CONFIG_GLOBAL", str(tmp_path / "gitconfig"))
     repository, project = tmp_path / "tidings-swift.git", tmp_path / "shop"
     run("git", "init", "--bare", repository)
-    publish = [ROOT / "cluster/publish-swift", repository.as_uri()]
+    publish = [ROOT / "cluster/maintainers/publish-swift", repository.as_uri()]
     dependency = run(*publish).strip()
     assert subprocess.run(publish, capture_output=True).returncode == 1
 

@@ -52,7 +52,6 @@ def sources():
     return {
         path: re.sub(r'"\s*\+\s*"', "", re.sub(r"(?m)^\s*//.*", "", path.read_text()))
         for path in (ROOT / "Sources").rglob("*.swift")
-        if not {"tidings-lab", "Bench"} & set(path.parts)
     }
 
 

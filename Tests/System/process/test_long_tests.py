@@ -1,4 +1,4 @@
-"""What Tests/Long compiles is not part of the package. These tests notice when a change leaves it behind."""
+"""What Tests/Nightly compiles is not part of the package. These tests notice when a change leaves it behind."""
 
 import json
 import pathlib
@@ -19,7 +19,7 @@ ROOT = pathlib.Path(__file__).resolve().parents[3]
 
 def test_patches_apply(tmp_path):
     """Each patch says what its bug is, and all still apply together"""
-    patches = sorted((ROOT / "Tests/Long/bugs").glob("*.patch"))
+    patches = sorted((ROOT / "Tests/Nightly/bugs").glob("*.patch"))
     assert patches
     for patch in patches:
         assert patch.read_text().splitlines()[0].endswith("."), f"{patch.name} must begin with a sentence"
@@ -27,18 +27,18 @@ def test_patches_apply(tmp_path):
             f"{patch.name} only inserts, which applies anywhere; let it replace a line too"
         )
         assert "BUG" in patch.read_text(), f"{patch.name} must put its bug under the condition BUG"
-    runpy.run_path(str(ROOT / "Tests/Long/bugs/run"))["write_sources"](tmp_path)
+    runpy.run_path(str(ROOT / "Tests/Nightly/bugs/run"))["write_sources"](tmp_path)
 
 
 def test_rehearsal_applies(tmp_path):
     """The patch for the rehearsal of an upgrade still applies"""
-    runpy.run_path(str(ROOT / "Tests/Long/rehearsal/build"))["write_project"](tmp_path)
+    runpy.run_path(str(ROOT / "Tests/Nightly/rehearsal/build"))["write_project"](tmp_path)
 
 
 def test_fuzz_targets_compile():
     """The fuzz targets fit the modules"""
     result = subprocess.run(
-        [ROOT / "Tests/Long/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True
+        [ROOT / "Tests/Nightly/fuzz/run", "--check", BINARY.parent / "Modules"], capture_output=True, text=True
     )
     assert result.returncode == 0, result.stderr
 
@@ -56,7 +56,7 @@ def test_costs_are_measured():
         "connections": {"repeat": 40, "of": [request]},
     }
     done = subprocess.run(
-        [ROOT / "Tests/Long/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True
+        [ROOT / "Tests/Nightly/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True
     )
     assert re.fullmatch(r"stall \d+ ms, memory [1-9]\d* MiB, written .* for 38\d{3} KiB .*\n", done.stdout), (
         done.stdout + done.stderr
@@ -64,10 +64,10 @@ def test_costs_are_measured():
 
 
 def test_nightly_is_complete():
-    """The nightly command runs every check of Tests/Long, and the workflow runs all its steps"""
-    named = set(re.findall(r"Tests/Long/\S+", " ".join(step.script for step in STEPS.values())))
-    programs = [path for path in (ROOT / "Tests/Long").rglob("*") if path.is_file() and path.stat().st_mode & 0o100]
-    others = ("measure_", "count_", "nightly", "gate", "steps.py")
+    """The nightly command runs every check of Tests/Nightly, and the workflow runs all its steps"""
+    named = set(re.findall(r"Tests/Nightly/\S+", " ".join(step.script for step in STEPS.values())))
+    programs = [path for path in (ROOT / "Tests/Nightly").rglob("*") if path.is_file() and path.stat().st_mode & 0o100]
+    others = ("nightly", "gate", "steps.py")
     assert named == {str(path.relative_to(ROOT)) for path in programs if not path.name.startswith(others)}
     jobs = yaml.safe_load((ROOT / ".github/workflows/nightly.yml").read_text())["jobs"]
     assert with_builds(" ".join(jobs["long"]["strategy"]["matrix"]["steps"]).split()) == set(STEPS)
@@ -86,11 +86,11 @@ def shell(tmp_path):
         script = f'commit() {{ git add . && git -c user.name=Test -c user.email=test@example.com commit -qm Test; }}; {script}; echo "exit $?"'
         return subprocess.run(["bash", "-c", script], cwd=tmp_path, stdout=subprocess.PIPE, text=True).stdout
 
-    shutil.copytree(ROOT / "Tests/Long", tmp_path / "Tests/Long")
+    shutil.copytree(ROOT / "Tests/Nightly", tmp_path / "Tests/Nightly")
     shutil.copy(ROOT / ".gitignore", tmp_path)
     (tmp_path / "cluster").mkdir()
     (tmp_path / "cluster/lib.sh").write_text("""
-        need_packages() { :; }; choose_build() { :; }; Tests/Long/fuzz/run() { :; }; Tests/Long/seeds() { echo "$1 seeds"; ${MEANWHILE:-}; }
+        need_packages() { :; }; choose_build() { :; }; Tests/Nightly/fuzz/run() { :; }; Tests/Nightly/seeds() { echo "$1 seeds"; ${MEANWHILE:-}; }
         build_optimised() { echo 'no compiler'; [ -z "${BROKEN:-}" ]; }""")
     run("git init -q && commit")
     return run
@@ -98,7 +98,7 @@ def shell(tmp_path):
 
 def test_failed_step(shell):
     """A step that fails is reported, and stops only the steps that need it"""
-    output = shell("BROKEN=1 Tests/Long/gate seeds fuzz")
+    output = shell("BROKEN=1 Tests/Nightly/gate seeds fuzz")
     assert (
         output.startswith("no compiler\n")
         and f"The gate of commit {shell('git rev-parse HEAD').split()[0]}\n" in output
@@ -107,26 +107,26 @@ def test_failed_step(shell):
         r"builds.*\n  simulator .* FAILED.*\n  fuzzers .* passed\nchecks.*\n  seeds .* needs the step simulator\n  fuzz .* passed\n2 passed .* 2 failed.*\nexit 1",
         output,
     )
-    assert re.search(r"1 passed .* 0 failed.*\nexit 0", shell("Tests/Long/gate --alone seeds"))
-    assert "4 passed (2 in earlier runs)" in shell("Tests/Long/gate seeds fuzz")
+    assert re.search(r"1 passed .* 0 failed.*\nexit 0", shell("Tests/Nightly/gate --alone seeds"))
+    assert "4 passed (2 in earlier runs)" in shell("Tests/Nightly/gate seeds fuzz")
 
 
 def test_resuming(shell):
     """A step is skipped only if it has passed at the same depth, on the same commit and with the same builds"""
     for script, skipped in (
-        ("Tests/Long/gate seeds", 0),
-        ("Tests/Long/gate seeds", 2),
-        ("Tests/Long/nightly seeds", 0),
-        ("Tests/Long/gate --again seeds", 1),
-        ("Tests/Long/gate --again simulator; Tests/Long/gate seeds", 1),
-        ("touch a; commit; Tests/Long/gate seeds", 0),
-        ("touch b; Tests/Long/gate seeds", 0),
-        ("Tests/Long/gate seeds", 0),
-        ("rm b; MEANWHILE='touch b' Tests/Long/gate seeds", 0),
-        ("rm b; Tests/Long/gate seeds", 1),
+        ("Tests/Nightly/gate seeds", 0),
+        ("Tests/Nightly/gate seeds", 2),
+        ("Tests/Nightly/nightly seeds", 0),
+        ("Tests/Nightly/gate --again seeds", 1),
+        ("Tests/Nightly/gate --again simulator; Tests/Nightly/gate seeds", 1),
+        ("touch a; commit; Tests/Nightly/gate seeds", 0),
+        ("touch b; Tests/Nightly/gate seeds", 0),
+        ("Tests/Nightly/gate seeds", 0),
+        ("rm b; MEANWHILE='touch b' Tests/Nightly/gate seeds", 0),
+        ("rm b; Tests/Nightly/gate seeds", 1),
     ):
         assert f"2 passed ({skipped} in earlier runs)" in shell(script), script
-    assert "The gate of no commit" in shell("touch b; Tests/Long/gate seeds")
+    assert "The gate of no commit" in shell("touch b; Tests/Nightly/gate seeds")
     assert shell("cat .build/{gate,nightly}/seeds.log") == "20 seeds\n2000 seeds\nexit 0\n"
 
 

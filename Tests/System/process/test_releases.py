@@ -1,4 +1,4 @@
-"""This build reads the data directories and backups of all releases, and cluster/release packs it into files that work."""
+"""This build reads the data directories and backups of all releases, and cluster/maintainers/release packs it into files that work."""
 
 import json
 import os
@@ -42,10 +42,10 @@ def test_data_directories(request, version, start):
 
 @pytest.fixture(scope="module")
 def release(tmp_path_factory):
-    """The files that need no Docker. Tests/Long/check_install.py installs them in a fresh Debian."""
+    """The files that need no Docker. Tests/Nightly/check_install.py installs them in a fresh Debian."""
     folder = tmp_path_factory.mktemp("release") / "files"
     run(
-        ROOT / "cluster/release",
+        ROOT / "cluster/maintainers/release",
         "tarball",
         "deb",
         "wheel",
@@ -172,16 +172,20 @@ def test_version(tmp_path):
         "docs/openapi.yaml",
     ]
     run("cp", "--recursive", "--dereference", "--parents", "cluster", *names, tmp_path, cwd=ROOT)
-    run(tmp_path / "cluster/version", "98.7.6")
+    run(tmp_path / "cluster/maintainers/version", "98.7.6")
     for name in (*names, "cluster/chart/Chart.yaml"):
         assert "98.7.6" in (tmp_path / name).read_text(), name
-    done = subprocess.run([tmp_path / "cluster/release", "chart", "--binary", BINARY], capture_output=True, text=True)
-    assert done.returncode == 1 and "cluster/version" in done.stderr, done.stderr
+    done = subprocess.run(
+        [tmp_path / "cluster/maintainers/release", "chart", "--binary", BINARY], capture_output=True, text=True
+    )
+    assert done.returncode == 1 and "cluster/maintainers/version" in done.stderr, done.stderr
 
 
 def test_used_folder(release):
     """A folder that has files is refused"""
     done = subprocess.run(
-        [ROOT / "cluster/release", "tarball", "--binary", BINARY, "--out", release], capture_output=True, text=True
+        [ROOT / "cluster/maintainers/release", "tarball", "--binary", BINARY, "--out", release],
+        capture_output=True,
+        text=True,
     )
     assert done.returncode == 1 and "not an empty folder" in done.stderr

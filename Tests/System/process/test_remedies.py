@@ -70,7 +70,9 @@ def test_a_restore_opens_only_after_the_command(tmp_path, source):
 
 def test_a_package_does_not_open_when_its_file_of_options_is_replaced(rules):
     """`dpkg --force-confnew` brings back the shipped file, and so does a purge and a new installation"""
-    shipped = re.findall(r"(?m)^(TIDINGS_\w+)=(.*)", (ROOT / "cluster/packages/debian/tidings.env").read_text())
+    shipped = re.findall(
+        r"(?m)^(TIDINGS_\w+)=(.*)", (ROOT / "cluster/maintainers/packages/debian/tidings.env").read_text()
+    )
     with Node(*rules) as node:
         node.kill()
         variables = [f"{name}={value.replace(':8080', ':0').replace(':1883', ':0')}" for name, value in shipped]

@@ -20,7 +20,7 @@ struct CodedTypes {
       let metadata = unsafeBitCast((descriptor + 12).relative, to: (@convention(c) (Int) -> UnsafeRawPointer).self)
       let type = unsafeBitCast(metadata(0), to: Any.Type.self) as! any Coded.Type
       // The modules of the tests and the simulator are in the same program.
-      if !["About", "World."].contains(where: Self.name(of: type).hasPrefix) { concrete.append(type) }
+      if !["About", "Simulator."].contains(where: Self.name(of: type).hasPrefix) { concrete.append(type) }
     }
   }
 

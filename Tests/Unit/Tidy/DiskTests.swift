@@ -7,7 +7,7 @@ struct DiskTests {
   @Test("The simulator can make every operation of the file system fail")
   func everyOperationCanFail() throws {
     let interface = try #require(SourceTree.here.file("Sources/Broker/Disks/FileSystem.swift"))
-    let simulated = try #require(SourceTree.here.file("Tests/World/Machines/SimulatedDisk.swift"))
+    let simulated = try #require(SourceTree.here.file("Tests/Simulation/Simulator/Machines/SimulatedDisk.swift"))
     let required = interface.lines.filter {
       $0.hasPrefix("  func ") && $0.contains("throws(DiskError)") && !$0.contains("{")
     }

@@ -5,16 +5,16 @@ import Testing
 struct UncheckedConcurrencyTests {
   /// The files that may use `@unchecked Sendable` or `nonisolated(unsafe)`, and why this is safe there.
   static let allowedFiles: [String: String] = [
-    "Sources/Base/Core/ByteBuffer.swift": "the memory has one owner, the value itself, which cannot be copied",
-    "Sources/Base/Core/Bytes.swift": "nothing writes to the memory once it is shared",
+    "Sources/Base/Core/Bytes/ByteBuffer.swift": "the memory has one owner, the value itself, which cannot be copied",
+    "Sources/Base/Core/Bytes/Bytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Clients/Swift/Sources/Tidings/Sessions.swift":
       "a lock protects all variables; Mutex would need newer systems of Apple",
     "Sources/Clients/Swift/Sources/Tidings/PathWatch.swift":
       "a lock protects all variables; Mutex would need newer systems of Apple",
-    "Sources/Base/Core/CompactBytes.swift": "nothing writes to the memory once it is shared",
+    "Sources/Base/Core/Bytes/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Base/ShardAPI/ShardRequest.swift": "a batch is passed on, never shared",
     "Sources/Broker/Broker/BrokerMessage.swift": "a new replica is passed on, never shared",
-    "Sources/Broker/Replica/Birth.swift": "the state is a value, and nothing changes this copy of it",
+    "Sources/Broker/Replica/Splitting/Birth.swift": "the state is a value, and nothing changes this copy of it",
     "Sources/Broker/Replica/Computation.swift":
       "the event loop reads the result only after the other thread has returned it",
     "Sources/Protocols/Codecs/HTTP2/HTTP2Server.swift":

@@ -1,0 +1,80 @@
+#!/usr/bin/python3 -B
+"""Counts the instructions that a node executes for one publish, without those of the kernel. They include its timers, so use an idle machine.
+usage: Tests/Benchmarks/count_instructions.py [FOLDER FOR THE PROFILES]
+
+This is not a test; docs/internals/lab.md contains earlier results. It needs valgrind. `callgrind_annotate` shows a profile.
+"""
+
+import pathlib
+import re
+import subprocess
+import sys
+import tempfile
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
+
+from harness.bursts import BURST, batch, http, mqtt, subscribe
+from harness.node import BINARY, Node, free_port
+
+BURSTS = 100
+
+
+class CountedNode(Node):
+    """A cluster of one broker, so that each message passes through consensus and gets a key for retries."""
+
+    shards = 16  # A burst to many shards must stay cheap too.
+
+    def __init__(self, folder):
+        self.mqtt = free_port()
+        self.profile = pathlib.Path(folder) / "profile"
+        self.profile.parent.mkdir(parents=True, exist_ok=True)
+        self.profiles = 0
+        super().__init__(
+            "--event-loops", "1", "--mqtt", f"127.0.0.1:{self.mqtt}", "--cluster", f"127.0.0.1:{free_port()}"
+        )
+
+    def command(self):
+        # Valgrind 3.19 cannot read the debug information of Swift 6.
+        program = self.profile.with_name("tidings")
+        subprocess.run(["objcopy", "--strip-debug", BINARY, program], check=True)
+        return ["valgrind", "--tool=callgrind", f"--callgrind-out-file={self.profile}", program, *super().command()[1:]]
+
+    def wait_ready(self, seconds=120.0):
+        super().wait_ready(seconds)
+
+    def count(self, name, publish_burst):
+        # The first messages also create topics and buffers.
+        for _ in range(10):
+            publish_burst()
+        self.control("zero")
+        for _ in range(BURSTS):
+            publish_burst()
+        self.control("dump")
+        self.profiles += 1
+        total = int(re.search(r"^summary: (\d+)", self.profile.with_suffix(f".{self.profiles}").read_text(), re.M)[1])
+        print(f"{total // (BURST * BURSTS):7,} instructions per publish: {name}")
+
+    def control(self, command):
+        subprocess.run(
+            ["vgdb", f"--pid={self.process.pid}", "--max-invoke-ms=0", command],
+            check=True,
+            capture_output=True,
+            timeout=60,
+        )
+
+
+def main(folder):
+    with CountedNode(folder) as node:
+        node.count("HTTP, one topic", http(node, ["one"] * BURST))
+        node.count("HTTP, one topic, in a batch", batch(node, ["one"] * BURST))
+        node.count("MQTT with QoS 1, one topic", mqtt(node))
+        topics = [f"each/{number}" for number in range(BURST)]
+        node.count(
+            f"HTTP, {BURST} topics with one SSE subscriber each",
+            http(node, topics, [subscribe(node, topic) for topic in topics]),
+        )
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory(prefix="tidings-profiles-") as temporary:
+        main(sys.argv[1] if len(sys.argv) > 1 else temporary)

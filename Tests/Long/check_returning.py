@@ -1,9 +1,0 @@
-#!/usr/bin/python3 -B
-"""Lets a crowd return to a cluster after a day, while the leader is killed. It takes the further options of measure_returning.py."""
-
-import sys
-
-from measure_returning import measure, parse_options
-
-if __name__ == "__main__":
-    measure(parse_options(["--away=1", "--cluster", "--kill-leader", "--without-postgres", "--rest=0", *sys.argv[1:]]))

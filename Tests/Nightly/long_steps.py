@@ -1,0 +1,284 @@
+"""The steps of Tests/Nightly/nightly and Tests/Nightly/gate. Each says what both of them run, so no check is left out of a release unnoticed.
+
+The scripts run with bash in the root of the repository, with the functions of cluster/lib.sh. `$out` is the folder of the run. In a check,
+TIDINGS_BINARY is the program out of the released tarball.
+"""
+
+import dataclasses
+
+
+@dataclasses.dataclass
+class Step:
+    about: str
+    script: str
+    _: dataclasses.KW_ONLY
+    nightly: str  # What the nightly appends to the script.
+    gate: str | None  # What the gate appends, to take a sample. With None, only the nightly runs the step.
+    after: tuple = ("files",)  # The builds that it uses.
+    packages: str = "$(grep -v '^#' Tests/System/packages)"  # From Debian.
+    tools: str = ""  # From conda-forge.
+    shares: bool = (
+        False  # It often leaves a processor idle. Such steps run side by side, after the others of their phase.
+    )
+
+
+def build(about, script, *, gate="", after=(), packages="", shares=True):
+    return Step(about, script, nightly="", gate=gate, after=after, packages=packages, shares=shares)
+
+
+FILES = """
+    rm -rf "$out"/{dist,unpacked} && mkdir "$out/unpacked"
+    cluster/maintainers/release --out "$out/dist"
+    tar -xzf "$out"/dist/tidings-*-linux-*.tar.gz -C "$out/unpacked" --strip-components=1
+    cp .build/release/tidings-lab "$out/unpacked/bin"
+"""
+NEXT = """
+    Tests/Nightly/rehearsal/build
+    rm -rf "$out/next"
+    .build/rehearsal/cluster/maintainers/release image --binary .build/rehearsal/.build/release/tidings --out "$out/next"
+    cp .build/rehearsal/.build/release/tidings "$out/next"
+"""
+# A tag never changes, so its build is kept. Release 0.3.0 was not published, and has only its commit.
+PREVIOUS = """
+    rm -f "$out"/previous{,-dist}
+    tag=$(git tag --list 'v*' --merged HEAD --no-contains HEAD --sort=-version:refname | sed -n 1p)
+    tag=${tag:-f3ae85a1}
+    mkdir -p ".build/$tag" && git archive "$tag" | tar -xC ".build/$tag" && cd ".build/$tag"
+    [ -d .build/dist ] || cluster/maintainers/release tarball image compose chart
+    tar -xzf .build/dist/tidings-*-linux-*.tar.gz --strip-components=1
+    ln -s "$PWD/bin/tidings" "$out/previous"
+    ln -s "$PWD/.build/dist" "$out/previous-dist"
+"""
+KUBERNETES = {
+    "packages": "containerd runc containernetworking-plugins nftables iproute2 openssl python3-websockets",
+    "tools": "kubernetes-server=1.34 kubernetes-client kubernetes-helm etcd coredns minio-server",
+}
+# Decoders for clients, peers and disks that need only a few small modules. The other targets would compile the whole server once more.
+SMALL_FUZZERS = "http_request websocket_frame mqtt_packet json cursor gossip_packet journal_recovery"
+
+BUILDS = {
+    "programs": build("compiles the programs as for a release", "build_optimised --static-swift-stdlib", shares=False),
+    "files": build("packs the files of a release into the folder dist", FILES, after=("programs",), shares=False),
+    "next": build("a program and an image as the next release might be", NEXT, gate=None, packages="patch rsync"),
+    "sanitized": build("the program with ThreadSanitizer", "Tests/Nightly/threads/run --build", packages=Step.packages),
+    "simulator": build("the simulator with assertions", "choose_build checked; build_optimised --product tidings-lab"),
+    "previous": build("the previous release", PREVIOUS),
+    "with-bugs": build(
+        "the simulator with the known bugs", "Tests/Nightly/bugs/run --build", gate=None, packages="patch rsync"
+    ),
+    "fuzzers": build("the targets for libFuzzer", "Tests/Nightly/fuzz/run --build", gate=SMALL_FUZZERS),
+}
+
+CHECKS = {
+    "upgrade": Step(
+        "upgrades a cluster of the previous release under load from all protocols",
+        'Tests/Nightly/rehearsal/run "$out/previous" "$TIDINGS_BINARY"',
+        nightly="",
+        gate="",
+        after=("files", "previous"),
+    ),
+    "rehearsal": Step(
+        "upgrades a cluster in the same way to what the next release might be",
+        'Tests/Nightly/rehearsal/run "$TIDINGS_BINARY" "$out/next/tidings"',
+        nightly="",
+        gate=None,
+        after=("files", "next"),
+    ),
+    "used": Step(
+        "upgrades an old log and everything that the previous release can store, goes back, and finishes",
+        'Tests/Nightly/check_upgrade.py "$out/previous"',
+        nightly="10000000",
+        gate="300000",
+        after=("files", "previous"),
+    ),
+    "system": Step(
+        "the tests with real processes",
+        "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
+        # These need the modules of Tests/run all, compile a program of their own, or would pack the packed one again.
+        nightly="--ignore=process/test_{long_tests,up}.py -k 'not test_releases.py or test_data_directories'",
+        # Each protocol, each library that the tarball carries, and the data of all releases.
+        gate="process/test_{backup,http2,link_tls,mqtt,postgres,pusher}.py process/test_releases.py::test_data_directories "
+        "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
+    ),
+    "scenarios": Step(
+        "breaks real clusters under load",
+        "Tests/ClusterFailures/all",
+        nightly="",
+        gate="all-power-lost broker-cut-off distant-edge edge-bursts",
+        packages=f"{Step.packages} iproute2 nftables",
+    ),
+    "oracle": Step(
+        "judges what real clients get, also the libraries of 0.3.0, while they sleep and messages are lost",
+        "Tests/Nightly/check_oracle.py",
+        nightly="40",
+        gate="2 --seed 4",
+    ),
+    "rules": Step(
+        "changes the retention rules as fast as it can, on a large log with slow syncs",
+        "Tests/Nightly/check_rules.py",
+        nightly="300 300",
+        gate="30 30",
+    ),
+    "postgres": Step(
+        "compares pages with their database, after failovers, recoveries, dumps and refused rows",
+        "Tests/Nightly/check_postgres.py",
+        nightly="10",
+        gate="1 --seed 2",
+    ),
+    "seeds": Step(
+        "simulates new clusters with failures",
+        "Tests/Nightly/seeds",
+        nightly="2000",
+        gate="20",
+        after=("simulator",),
+        packages="",
+    ),
+    "bugs": Step(
+        "finds the known bugs with the simulator",
+        "Tests/Nightly/bugs/run",
+        nightly="",
+        gate=None,
+        after=("with-bugs",),
+        packages="",
+    ),
+    "fuzz": Step(
+        "fuzzes the decoders, and a node",
+        'Tests/Nightly/fuzz/run --jobs "$(nproc)"',
+        nightly="--seconds 600",
+        gate=f"--seconds 10 {SMALL_FUZZERS}",
+        after=("fuzzers",),
+        packages="",
+    ),
+    "threads": Step(
+        "looks for data races in real nodes",
+        "Tests/Nightly/threads/run",
+        nightly="",
+        after=("sanitized",),
+        # Nearly all of these have one node, and so pass on a busy machine too.
+        gate="Tests/System/process/test_{access.py,access_application.py,unstored.py,link_tls.py::test_pre_shared_key,webhooks.py::test_only_stored_messages} "
+        "Tests/System/conformance/test_{mqtt_publishing,mqtt_sharing,publishing,socket_protocol}.py",
+    ),
+    "costs": Step(
+        "searches for requests that cost a node too much",
+        "Tests/Nightly/costs/run",
+        nightly="--minutes 30",
+        gate="--minutes 1",
+    ),
+    "sizing": Step(
+        "fills a node with each kind of state that sizing.md promises",
+        "Tests/Nightly/check_sizing.py",
+        nightly="",
+        gate="'current values' consumers",
+    ),
+    "bad-device": Step(
+        "lets one device publish bad readings on 10,000 topics, for a webhook, a consumer and a group",
+        "Tests/Nightly/check_bad_device.py",
+        nightly="",
+        gate="",
+    ),
+    "attacks": Step(
+        "runs the attacks on the limits beside honest users, on nodes with 256 and 512 MiB",
+        "Tests/Nightly/check_attacks.py",
+        nightly="",
+        gate="--memory 256",
+    ),
+    "chat-users": Step(
+        "lets 100,000 users write under a limit for each, on a node with 256 MiB",
+        "Tests/Nightly/check_chat_users.py",
+        nightly="",
+        gate="--rooms 5",
+    ),
+    "returning": Step(
+        "lets a crowd return to a long log, while its leader is killed",
+        "Tests/Nightly/check_returning.py",
+        nightly="--days 70 --members 10000",
+        gate="--days 2 --members 2000",
+    ),
+    "crowd": Step(
+        "times the turns of a crowded cluster, during each event",
+        "Tests/Nightly/check_crowd.py",
+        nightly="100000",
+        gate="5000",
+    ),
+    "dashboard": Step(
+        "daily tasks in the dashboard of a large cluster",
+        "Tests/Nightly/check_dashboard.py",
+        nightly="",
+        gate="--clients 500 --topics 5000 --seconds 20",
+    ),
+    "kubernetes": Step(
+        "runs the chart and the image on a real Kubernetes",
+        'Tests/Nightly/kubernetes/run "$out/dist" "$out/next"',
+        nightly="",
+        gate=None,
+        after=("files", "next"),
+        **KUBERNETES,
+    ),
+    "old-chart": Step(
+        "upgrades the chart and the image of the previous release on a real Kubernetes, goes back, and finishes",
+        'Tests/Nightly/kubernetes/run "$out/previous-dist" "$out/dist" install releases',
+        nightly="",
+        gate="",
+        after=("files", "previous"),
+        **KUBERNETES,
+    ),
+    "old-compose": Step(
+        "upgrades the Compose files and the image of the previous release, goes back, and finishes",
+        'Tests/Nightly/check_compose.py "$out/previous-dist" "$out/dist" releases',
+        nightly="",
+        gate="",
+        after=("files", "previous"),
+    ),
+    "compose": Step(
+        "runs the Compose pages; scales, upgrades and breaks a cluster",
+        'Tests/Nightly/check_compose.py "$out/dist" "$out/next"',
+        nightly="",
+        gate=None,
+        after=("files", "next"),
+        tools="caddy=2.11",
+        shares=True,
+    ),
+    "runs": Step(
+        "answers of models behind all proxies, with real pauses",
+        "Tests/Nightly/runs.py",
+        nightly="",
+        gate="",
+        tools="traefik",
+        shares=True,
+    ),
+    "recipes": Step(
+        "the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser",
+        "Tests/Nightly/check_recipes.py",
+        nightly="",
+        gate="",
+        shares=True,
+    ),
+    "databases": Step(
+        "webhooks write to InfluxDB and ClickHouse",
+        "Tests/Nightly/check_databases.py",
+        nightly="",
+        gate=None,
+        packages=f"{Step.packages} influxdb clickhouse-server",
+        shares=True,
+    ),
+    "install": Step(
+        "installs each package in a fresh Debian",
+        'Tests/Nightly/check_install.py "$out/dist"',
+        nightly="",
+        gate="tarball deb wheel",
+        packages="debootstrap",
+    ),
+    "s3": Step(
+        "backs up to MinIO, and restores", "Tests/Nightly/backup_to_minio.py", nightly="", gate="", tools="minio-server"
+    ),
+    "chart": Step(
+        "renders the Helm chart",
+        "Tests/Nightly/check_chart.py",
+        nightly="",
+        gate="",
+        after=(),
+        packages="prometheus python3-pip python3-venv python3-yaml",
+        tools="kubernetes-helm",
+    ),
+}
+STEPS = BUILDS | CHECKS
