@@ -14,7 +14,8 @@ public struct FormatLevel: Sendable {
 
   @inlinable public static var first: FormatLevel { FormatLevel(1, since: "0.3.0") }
   @inlinable public static var second: FormatLevel { FormatLevel(2, since: "0.4.0") }
-  public static var newest: FormatLevel { second }
+  @inlinable public static var third: FormatLevel { FormatLevel(3, since: "0.5.0") }
+  public static var newest: FormatLevel { third }
   /// The levels of the clusters in which this program can run.
   public static var supported: ClosedRange<FormatLevel> { first...newest }
 
