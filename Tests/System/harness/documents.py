@@ -57,7 +57,7 @@ def blocks(path):
     for number, line in enumerate(path.read_text().splitlines(), 1):
         if line.startswith("```"):
             if start is None:
-                start, info, lines = number, line[3:], []
+                start, info, lines = number, line.lstrip("`"), []
             else:
                 found.append(Block(path, start, info, lines))
                 start = None
