@@ -215,7 +215,7 @@ def install(follow_page):
     service.await_agreement()
 
 
-@step("Change the rules", load=False)
+@step("Change the access rules", load=False)
 def rules(follow_page):
     service = Service()
     path = "/v1/events?topic=weather/today"
@@ -224,12 +224,12 @@ def rules(follow_page):
     until(lambda: service.get(path)[0] in (200, 204), "the new rule")
 
 
-@step("Values", load=False)
+@step("Helm values", load=False)
 def values(follow_page):
     assert "clusterSecret:" in follow_page()
 
 
-@step("Mistakes change nothing")
+@step("Invalid values are rejected")
 def mistakes(follow_page, service):
     def generations():
         return [each["metadata"]["generation"] for each in get("statefulset,deployment")["items"]]
@@ -311,7 +311,7 @@ def old_volume(follow_page, service):
     service.await_balance(3)
 
 
-@step("More replicas")
+@step("Raise the replication factor")
 def more_replicas(follow_page, service):
     before = processes()
     follow_page()
@@ -319,7 +319,7 @@ def more_replicas(follow_page, service):
     assert before < processes(), "a node has restarted"
 
 
-@step("Fewer replicas")
+@step("Lower the replication factor")
 def fewer_replicas(follow_page, service):
     before = processes()
     follow_page()
@@ -382,7 +382,7 @@ def eviction(_, service):
     service.await_balance(3)
 
 
-@step("All brokers restart", may_refuse=True)
+@step("Restart all brokers", may_refuse=True)
 def all_brokers(follow_page, service):
     before = service.brokers()
     follow_page()
@@ -391,7 +391,7 @@ def all_brokers(follow_page, service):
     assert service.brokers() == before
 
 
-@step("A volume is lost")
+@step("Replace a lost volume")
 def lost_volume(follow_page, service):
     name = "tidings-broker-1"
     identity, address = service.brokers()[name], pods("broker")[name]["status"]["podIP"]
@@ -420,7 +420,7 @@ def restore(follow_page):
     )
 
 
-@step("Prometheus", load=False)
+@step("Monitoring with Prometheus", load=False)
 def prometheus(follow_page):
     """There is no operator here. The step scrapes the addresses that the ServiceMonitor selects, with the token that it names."""
     for kind in ("ServiceMonitor", "PrometheusRule"):
@@ -464,7 +464,7 @@ def prometheus(follow_page):
         assert b"# TYPE tidings_" in connection.getresponse().read()
 
 
-@step("Clients from outside", load=False)
+@step("Ingress and external access", load=False)
 def outside(follow_page):
     name = "events.example.com"
     shell(
