@@ -17,6 +17,20 @@ ROOT = DOCS.parent
 # The site has these files as they are. It shows all others as source code.
 PUBLISHED = (".md", ".png", ".svg", "openapi.yaml")
 
+# The search multiplies a page's score by the weight of the first prefix that matches its path. Other pages have 1.
+SEARCH_BOOSTS = {
+    "faq.md": 2,
+    "guides/from-": 1,
+    "guides/": 2,
+    "operate/": 1.5,
+    "reference/limits.md": 0.4,
+    "internals/": 0.2,
+    "site/": 0.2,
+    "decisions.md": 0.2,
+    "walkthrough.md": 0.2,
+    "changelog.md": 0.1,
+}
+
 log = logging.getLogger("mkdocs.hooks")
 linked_sources = set()
 
@@ -27,7 +41,7 @@ def on_config(config):
 
 
 def navigation():
-    """Returns the lists of the front page as sections. Other pages follow the listed page that is nearest to them."""
+    """Returns the lists of the front page as sections. The examples follow their own index page."""
     sections, places = [{"Home": "README.md"}], {}
     for heading, text in re.findall(r"^## (.+)\n((?:(?!## ).*\n)*)", (DOCS / "README.md").read_text(), re.MULTILINE):
         entries = []
@@ -40,9 +54,13 @@ def navigation():
             entries.append({title: chapter if is_chapter else first})
             for _, page in pages:
                 places[DOCS / page] = chapter if is_chapter and (page != first or len(pages) == 1) else entries
-    folders = {page.parent: place for page, place in places.items()}
+    examples = DOCS / "examples"
     for page in sorted(set(DOCS.rglob("*.md")) - set(places) - {DOCS / "README.md"}):
-        next(folders[folder] for folder in page.parents if folder in folders).append(page.relative_to(DOCS).as_posix())
+        name = page.relative_to(DOCS).as_posix()
+        if examples in page.parents:
+            places[examples / "README.md"].append(name)
+        else:
+            log.warning(f"docs/{name} is not in the navigation. Add it to a list in docs/README.md.")
     return sections
 
 
@@ -88,6 +106,8 @@ def mark_source(link, page):
 
 
 def on_page_content(content, page, **_):
+    boosts = (boost for prefix, boost in SEARCH_BOOSTS.items() if page.file.src_uri.startswith(prefix))
+    page.meta["search"] = {"boost": next(boosts, 1)}
     # In a table, GitHub needs a backslash before a bar, also in code.
     content = re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), content)
     return re.sub(
@@ -103,6 +123,31 @@ def source_page(path):
 
 
 def on_post_build(config):
+    write_source_pages(config)
+    write_llms_txt(config)
+
+
+def pages_in(entries):
+    """Yields the paths of all pages in a part of the navigation."""
+    for entry in entries:
+        (target,) = entry.values() if isinstance(entry, dict) else [entry]
+        yield from [target] if isinstance(target, str) else pages_in(target)
+
+
+def write_llms_txt(config):
+    """Writes an index for language models (https://llmstxt.org), and the Markdown pages that it links to."""
+    site = pathlib.Path(config["site_dir"])
+    lines = [f"# {config['site_name']}", "", f"> {config['site_description']}."]
+    for section in config["nav"]:
+        lines += ["", f"## {next(iter(section))}", ""]
+        for path in pages_in([section]):
+            text = (DOCS / path).read_text()
+            (site / path).write_text(text)
+            lines.append(f"- [{text.splitlines()[0].removeprefix('# ')}]({path})")
+    (site / "llms.txt").write_text("\n".join(lines) + "\n")
+
+
+def write_source_pages(config):
     """Writes a page for each linked file, and for each linked folder a list of its files."""
     formatter = HtmlFormatter(linenos="inline", nobackground=True)
     for source in linked_sources:

@@ -1,6 +1,7 @@
 """The documentation builds as a site, in which every page can be found and every link works."""
 
 import html
+import json
 import os
 import re
 import shutil
@@ -52,6 +53,48 @@ def test_navigation(site):
     assert sorted(set(listed)) == sorted(pages())
 
 
+def test_llms_txt(site):
+    """llms.txt links to the Markdown of every page"""
+    linked = re.findall(r"^- \[.+\]\((.+)\)$", (site / "llms.txt").read_text(), re.MULTILINE)
+    assert sorted(linked) == sorted(str(path.relative_to(DOCS)) for path in DOCS.rglob("*.md"))
+    for path in linked:
+        assert (site / path).read_text() == (DOCS / path).read_text()
+
+
+def test_search_ranking(site):
+    """The search weighs a guide above the reference, and the reference above the edge cases and the changelog"""
+    entries = json.loads((site / "search" / "search_index.json").read_text())["docs"]
+    boosts = {entry["location"].partition("#")[0]: entry.get("boost", 1) for entry in entries}
+    assert (
+        boosts["guides/publishing.html"]
+        > boosts["reference/http.html"]
+        > boosts["reference/limits.html"]
+        > boosts["changelog.html"]
+    )
+
+
+@pytest.mark.parametrize(
+    "term",
+    [
+        "at least once",
+        "billing",
+        "consumer group",
+        "CORS",
+        "dead-letter",
+        "deduplication",
+        "GDPR",
+        "high availability",
+        "quorum",
+        "rate limit",
+        "throughput",
+    ],
+)
+def test_common_terms(site, term):
+    """The search index has the terms that users of other brokers look for"""
+    entries = json.loads((site / "search" / "search_index.json").read_text())["docs"]
+    assert any(term.lower() in f"{entry['title']} {entry['text']}".lower() for entry in entries if entry["boost"] >= 1)
+
+
 def test_links(site):
     """Every link, image, script and style of a page is in the site, including the headings that links refer to"""
     texts = {str(site / page): (site / page).read_text() for page in pages()}
@@ -82,6 +125,17 @@ def test_code_blocks(site):
     for page in pages():
         assert "<p>```" not in (site / page).read_text(), page
     assert '<span class="filename">subscribe.py</span>' in (site / "tutorials" / "start.html").read_text()
+
+
+def test_unlisted_page(tmp_path):
+    """A page that the front page does not list fails the build, which names the file"""
+    docs = tmp_path / "docs"
+    shutil.copytree(DOCS / "site", docs / "site", ignore=shutil.ignore_patterns("*.md"))
+    (docs / "README.md").write_text("# Front page\n\n## Guides\n\n- [Listed](listed.md)\n")
+    (docs / "listed.md").write_text("# Listed\n")
+    (docs / "forgotten.md").write_text("# Forgotten\n")
+    done = build(docs, tmp_path / "built")
+    assert done.returncode != 0 and "docs/forgotten.md is not in the navigation" in done.stdout, done.stdout
 
 
 def test_strict(tmp_path):
