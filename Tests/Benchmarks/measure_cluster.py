@@ -6,7 +6,7 @@ counts     system calls, wake-ups, syncs and packets of each node for one messag
 wildcards  memory of a subscription to one user's topics, and the bytes of an event.
 idle       processor time of an edge with idle subscribers, each on its own topic.
 
-This is not a test; docs/operate/performance.md contains the results.
+This is not a test.
 """
 
 import collections

@@ -3,7 +3,7 @@
 usage: Tests/Benchmarks/measure_runs.py [TEXTS] [WORDS PER SECOND] [SECONDS]
 
 Like the servers of an application, this program sends 100 requests over each HTTP/2 connection. It runs on one core, the node on another.
-This is not a test; docs/operate/performance.md contains the results.
+This is not a test.
 """
 
 import json

@@ -3,8 +3,7 @@
 usage: Tests/Benchmarks/measure_sessions.py [SESSIONS [RETURNING]]
 
 Creates SESSIONS (100,000) persistent MQTT sessions with three filters each, and measures publishing with and without them. Then reconnects
-RETURNING (10,000) of the clients and checks that each receives every missed message once. This is not a test; docs/operate/performance.md contains
-the results.
+RETURNING (10,000) of the clients and checks that each receives every missed message once. This is not a test.
 """
 
 import asyncio

@@ -2,7 +2,7 @@
 """Measures a storm of reconnects with TLS and tokens on one event loop, and what a subscriber that stays connected feels of it.
 usage: Tests/Benchmarks/measure_storm.py [CLIENTS]
 
-This is not a test; docs/operate/performance.md contains the results.
+This is not a test.
 """
 
 import os

@@ -3,7 +3,7 @@
 usage: Tests/Benchmarks/measure_tail.py [SECONDS OF EACH LOAD]
 
 Times count from the moment at which a message is due, so a stall counts for every message that it holds up.
-This is not a test; docs/operate/performance.md contains the results.
+This is not a test.
 """
 
 import collections

@@ -3,7 +3,7 @@
 usage: Tests/Benchmarks/measure_tls.py [SUBSCRIBERS]
 
 The servers run on one core, this program on another. Each value is CPU time of the server in microseconds. Needs the packages nginx,
-libnginx-mod-nchan and python3-h2. This is not a test; docs/operate/performance.md contains the results.
+libnginx-mod-nchan and python3-h2. This is not a test.
 """
 
 import atexit
