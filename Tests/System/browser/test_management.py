@@ -219,6 +219,34 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         self.assertLessEqual(page.evaluate("document.documentElement.scrollWidth"), 390)
         self.assertEqual(page.console, [])
 
+    def test_long_names(self):
+        """Beside long subscriptions, short names stay on one line, and very long names wrap instead of widening the page"""
+        node = self.start(RULES + "users subscribe plant/#\n", "--node", "edge-1")
+
+        def connect(name, user):
+            device = wire.Client(node.mqtt, name, user=user, password=self.token(user), keep_alive=0)
+            self.addCleanup(device.close)
+            device.subscribe(*[(f"plant/{'hall' * 30}/{number}", 0) for number in range(3)])
+
+        connect("sensor-17", "acme.ann")
+        dashboard = Dashboard(self.browser.open(node.url + "/#/clients", size=(1280, 800)))
+        dashboard.sign_in("ann", "secret")
+        dashboard.wait_for("hallhall", "#page tr")
+        lines = dashboard.page.run("""
+          const texts = document.createTreeWalker(document.querySelector("#page tbody"), NodeFilter.SHOW_TEXT);
+          const [range, lines] = [new Range(), {}];
+          while (texts.nextNode()) {
+            range.selectNode(texts.currentNode);
+            lines[texts.currentNode.data] = range.getClientRects().length;
+          }
+          return lines;
+        """)
+        self.assertEqual([lines[name] for name in ("sensor-17", "acme.ann", "edge-1")], [1, 1, 1])
+
+        connect("c" * 100, "u" * 60)
+        dashboard.wait_for("u" * 60, "#page tr")
+        self.assertLessEqual(dashboard.page.evaluate("document.documentElement.scrollWidth"), 1280)
+
     def test_every_page(self):
         """The node answers the requests of every page. A trace is started and deleted, and a webhook is created and shows why it fails"""
         node = self.start(RULES)

@@ -29,6 +29,8 @@ const found = (words) => words && link(words, "find", { search: words });
 const hostOf = (address) => address?.replace(/^\[(.*)\]:\d+$|^([^:]*):\d+$/, "$1$2");
 const transportOf = ({ transport, protocolVersion }) =>
   [TRANSPORTS[transport] ?? transport, protocolVersion].filter(Boolean).join(" ");
+/** Keeps a name on one line in a table, unless the name is very long. */
+const unbroken = (name) => name && element("div", "unbroken", name);
 const someFilters = ({ filters, subscriptions }) =>
   filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
 const allFilters = (filters) =>
@@ -76,14 +78,16 @@ const CLIENTS = {
     [
       "Client",
       (client) =>
-        client.transport === "mqtt"
-          ? link(client.clientId, "device", { name: client.clientId, owner: client.owner })
-          : link(nameOf(client), "client", { id: client.id }),
+        unbroken(
+          client.transport === "mqtt"
+            ? link(client.clientId, "device", { name: client.clientId, owner: client.owner })
+            : link(nameOf(client), "client", { id: client.id }),
+        ),
     ],
-    ["User", ({ user }) => user],
+    ["User", ({ user }) => unbroken(user)],
     ["Address", ({ address }) => address, "short"],
     ["Transport", transportOf, "short"],
-    ["Node", ({ node }) => node],
+    ["Node", ({ node }) => unbroken(node)],
     ["Connected", ({ since }) => when(since), "short"],
     ["Subscriptions", someFilters, "long"],
     ["Behind", behindOf, "short"],
@@ -151,7 +155,7 @@ const REFUSALS = {
   key: ({ time, count, ...rest }) => rest,
   empty: "Nothing was refused.",
   columns: [
-    ["Client", whoOf],
+    ["Client", (refusal) => unbroken(whoOf(refusal))],
     ["When", (refusal) => [when(refusal.time), refusal.count > 1 && small(`${count(refusal.count)} times`)], "short"],
     ["Reason", ({ reason }) => badge(reason, "wait")],
     ["Why", ({ detail }) => detail, "long"],
@@ -264,7 +268,7 @@ async function trace({ id, search }) {
           ["Topic", ({ topic }) => topic, "long"],
           ["Details", (event) => [event.detail ?? event.reason, payload(event.payload)], "long"],
           ["Size", (event) => event.bytes !== undefined && bytes(event.bytes), "number"],
-          ["Node", ({ node }) => node],
+          ["Node", ({ node }) => unbroken(node)],
         ],
       },
       { search },
