@@ -186,8 +186,10 @@ class Description(NodeTest):
             self.assertNotIn("Unknown parameter", self.fetch("GET", f"/v1/events?{name}=~").body.decode(), name)
 
     def test_statuses(self):
-        """The document and http.md list the same errors"""
-        table = (ROOT / "docs" / "reference" / "http.md").read_text().split("## Errors")[1].split("\n## ")[0]
+        """The document and errors.md list the same errors"""
+        table = (
+            (ROOT / "docs" / "reference" / "errors.md").read_text().split("## HTTP status codes")[1].split("\n## ")[0]
+        )
         documented_statuses = {
             int(status) for row in re.findall(r"^\| ([0-9, ]+) \|", table, re.MULTILINE) for status in row.split(", ")
         }

@@ -94,8 +94,31 @@ def websocket_operations():
 def websocket_errors():
     source = text_of("Sources/Protocols/WebSocketAPI/*.swift")
     return {
-        *re.findall(r'code: "([a-z-]+)"', source),
+        *re.findall(r'(?:code: |code = |refuse\(\s*)"([a-z-]+)"', source),
+        *re.findall(r'"([a-z]+(?:-[a-z]+)+)"', source),
         *re.findall(r'^    case \.\w+: "([a-z-]+)"', source, re.MULTILINE),
+    }
+
+
+def error_codes():
+    """The codes with which each protocol reports an error, by their heading in errors.md. HTTP's are in openapi.yaml."""
+
+    def used(definition, users):
+        """A codec defines all codes of its standard. Only those that other files name can reach a client."""
+        [file] = ROOT.glob(f"Sources/**/{definition}")
+        source = "\n".join(path.read_text() for path in ROOT.glob(users) if path != file)
+        codes = re.findall(r"(?:case|let) (\w+) = (?:\w+\(rawValue: )?(0x\w+|\d+)", file.read_text())
+        return {int(code, 0) for name, code in codes if re.search(rf"\.{name}\b", source)}
+
+    close_codes = used("WebSocketCloseCode.swift", "Sources/Protocols/**/*.swift")
+    mqtt_codes = used("MQTTReasonCode.swift", "Sources/Protocols/**/MQTT*.swift")
+    redis, pusher = (text_of(f"Sources/Protocols/{name}/**/*.swift") for name in ("Redis", "Pusher"))
+    return {
+        "WebSocket error codes": websocket_errors(),
+        "WebSocket close codes": {str(code) for code in close_codes if code != 1000},
+        "MQTT reason codes": {f"0x{code:X}" for code in mqtt_codes if code >= 0x80},
+        "Redis errors": set(re.findall(r'code:(?: String =)? "([A-Z]+)"', redis)),
+        "Pusher error codes": set(re.findall(r"case \w+ = (4\d{3})\b", pusher)),
     }
 
 

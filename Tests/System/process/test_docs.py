@@ -12,7 +12,7 @@ import unittest
 import pytest
 
 from harness.documents import EXAMPLES, Document, blocks, routes_in_source
-from harness.names import metrics_page, websocket_errors, websocket_operations
+from harness.names import error_codes, metrics_page, websocket_operations
 from harness.node import BINARY, LAB, ROOT, Node
 
 DOCS = ROOT / "docs"
@@ -142,14 +142,26 @@ class DocumentationTests(unittest.TestCase):
             self.assertIn(f"`{header}", text)
 
     def test_operations(self):
-        """websocket.md lists every operation and every error code"""
+        """websocket.md lists every operation"""
         text = (DOCS / "reference" / "websocket.md").read_text()
         operations = websocket_operations()
         self.assertGreater(len(operations), 10)
         for name in operations:
             self.assertIn(f"`{name}`", text)
-        for code in websocket_errors():
-            self.assertIn(f"`{code}`", text)
+
+    def test_error_codes(self):
+        """errors.md lists exactly the error codes of each protocol, each with a cause and a remedy"""
+        text = (DOCS / "reference" / "errors.md").read_text()
+        documented = {}
+        for heading, section in re.findall(r"^## (.+)\n((?:(?!## ).*\n)*)", text, re.MULTILINE):
+            _header, _rule, *rows = re.findall(r"^\| (.*) \|$", section, re.MULTILINE)
+            for row in rows:
+                code, *_, cause, remedy = row.split(" | ")
+                self.assertTrue(cause.strip() and remedy.strip(), f"docs/reference/errors.md: {code}")
+                documented.setdefault(heading, set()).add(code.strip("`"))
+        # test_openapi.py compares the HTTP statuses.
+        for heading, codes in error_codes().items():
+            self.assertEqual(documented[heading], codes, f"docs/reference/errors.md: {heading}")
 
     def test_metrics(self):
         """operations.md lists exactly the metrics that a node exports"""
