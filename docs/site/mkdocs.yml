@@ -9,6 +9,11 @@ hooks: [hooks.py]
 # An example's page would replace its README. hooks.py shows it as source code.
 exclude_docs: examples/*/index.html
 
+plugins:
+  - search:
+      # By default only spaces and hyphens end a word, so a search for CORS would miss "(CORS)".
+      separator: '[\s\-,:;!?=()\[\]"/]+|\.(?!\d)'
+
 theme:
   name: material
   font: false # Pages load nothing from other servers.

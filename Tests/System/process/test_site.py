@@ -90,9 +90,15 @@ def test_search_ranking(site):
     ],
 )
 def test_common_terms(site, term):
-    """The search index has the terms that users of other brokers look for"""
-    entries = json.loads((site / "search" / "search_index.json").read_text())["docs"]
-    assert any(term.lower() in f"{entry['title']} {entry['text']}".lower() for entry in entries if entry["boost"] >= 1)
+    """The search finds the terms that users of other brokers look for, also in brackets or before a comma"""
+    index = json.loads((site / "search" / "search_index.json").read_text())
+
+    def words(text):
+        plain = re.sub(r"<.*?>", " ", text).lower()
+        return f" {' '.join(filter(None, re.split(index['config']['separator'], plain)))} "
+
+    pages_for_users = [entry for entry in index["docs"] if entry["boost"] >= 1]
+    assert any(words(term) in words(f"{entry['title']} {entry['text']}") for entry in pages_for_users)
 
 
 def test_links(site):
