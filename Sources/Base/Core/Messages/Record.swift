@@ -50,6 +50,9 @@ public enum RecordLayout {
   public static let entryHeaderSize = 48
   /// The longest name of a sender.
   public static let longestSender = 128
+  /// An account at its limit can still close a topic or clear a current value, if the record's type, content type,
+  /// properties and payload have at most this many bytes together.
+  public static let largestRelease = 256
   /// The most bytes of properties that leave room for a sender.
   public static let longestProperties = 0xffff - longestSender - 1
 }

@@ -285,10 +285,16 @@ public struct PublishGate {
     return used >= limit && !releases(record, over: &state)
   }
 
-  /// An owner at a limit can still close, delete and clear what exists.
+  /// An owner at a limit can still close, delete and clear what exists. The record must be small, because it is stored
+  /// like any other: with 60 kB of properties, clearing would be a way around the limit.
   @inline(never) private mutating func releases(_ record: RecordView, over state: inout ShardState) -> Bool {
+    let content = record.type.count + record.contentType.count + record.properties.count + record.payload.count
+    guard content <= RecordLayout.largestRelease else { return false }
     if record.flags.contains(.clear) { return currentValue(record.topic, over: &state).bytes != 0 }
-    guard record.flags.contains(.noMessage), newest(record.topic, over: &state) > .zero else { return false }
+    guard record.flags.contains(.noMessage) else { return false }
+    // Deleting an empty stream must succeed too. A refused deletion could be repeated, with an audit event each time.
+    let isEmptyStream = record.isSilent && state.tables.ofTopics?.hasRow(for: record.topic) == true
+    guard isEmptyStream || newest(record.topic, over: &state) > .zero else { return false }
     return record.flags.contains(.close) || [.delete, .remove].contains(TopicChange(record)?.effect)
   }
 

@@ -23,13 +23,15 @@ import Testing
     }
 
     /// Stores a message, unless the gate refuses it. Returns the refusal.
-    @discardableResult mutating func post(_ room: Int, by user: Int, size: Int = 100) throws -> PublishGate.Decision? {
+    @discardableResult mutating func post(_ room: Int, by user: Int, size: Int = 100, flags: RecordFlags = []) throws
+      -> PublishGate.Decision?
+    {
       number += 1
       // The key must be valid text for `LogWriter`.
       let digits: UInt64 = number / 128 * 256 + number % 128
       let edgeKey = EdgeKey.withKey(edge: 1, number: digits) { String(decoding: $0, as: UTF8.self) }
       let key = Owner("user:\(user)")!.qualify(edgeKey)
-      let record = log.record("chat/\(room)", String(repeating: "x", count: size), key: key)
+      let record = log.record("chat/\(room)", String(repeating: "x", count: size), key: key, flags: flags)
       let decision = withExtendedLifetime(record) {
         let view = record.recordView
         return gate.admit(view, expectedHead: nil, at: view.offset, time: view.time, over: &state)
@@ -89,6 +91,17 @@ import Testing
     try chat.state.apply(chat.log.command([.forgetTopics(before: Offset(1))]))
     #expect(chat.state.topics.ownedBytes.memory == 0)
     #expect(try chat.fill(by: 1) == stored)
+  }
+
+  @Test(
+    "A user at its limit can clear and close only with a small record",
+    arguments: [RecordFlags.clear, [.close, .noMessage]])
+  func releasing(flags: RecordFlags) throws {
+    var chat = try Chat(limit: 20_000)
+    try chat.post(9999, by: 1, flags: .retain)
+    _ = try chat.fill(by: 1)
+    #expect(try chat.post(9999, by: 1, size: 257, flags: flags) == .ownerFull)
+    #expect(try chat.post(9999, by: 1, size: 256, flags: flags) == nil)
   }
 
   @Test("Deleting its topics gives a user all but a sixteenth of its limit back")
