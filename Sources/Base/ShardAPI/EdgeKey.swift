@@ -55,6 +55,9 @@ extension RecordView {
   /// Who has published the record, and whose quotas it uses. Empty for the implicit owner.
   public var owner: UnsafeRawBufferPointer { Owner.split(key).owner }
 
+  /// Whether a node has written the record to announce that a client came or went.
+  @inline(__always) public var isAnnouncement: Bool { key.first == UInt8(ascii: "a") && Owner.isOfApplication(owner) }
+
   /// The key that identifies the message: a publisher's key with its owner, or an `EdgeKey` without one.
   @inlinable @inline(__always) public var messageKey: UnsafeRawBufferPointer {
     let key = key

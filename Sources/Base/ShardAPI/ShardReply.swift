@@ -104,17 +104,16 @@ public enum ShardError: Error, Sendable, Equatable {
   /// The shard was split before it answered. The sender gets this when its edge has the new map, and asks again. An
   /// attempt may have had its effect, as with every request that a router repeats.
   case split
-  /// The size of a retention rule is scarce, and the publisher has used its share. Nothing was written. Only a message
-  /// with a `PublishEntry.payer` gets this, so no node of 0.3.0 does.
-  indirect case shareOfLogUsed(LogRefusal)
+  /// The same as `ownerFull`, with its numbers. Edges of 0.4.0 would explain it wrongly, so it needs `FormatLevel.third`.
+  indirect case userLimitReached(UserLimitRefusal)
 }
 
-/// What a publisher learns when it has used its share of the log.
-public struct LogRefusal: Sendable, Equatable {
-  /// About how much it has stored under the rule, and the size of the rule in this shard.
+/// What a publisher learns when it has reached the limit `/user` of a retention rule.
+public struct UserLimitRefusal: Sendable, Equatable {
+  /// How much the publisher has stored under the rule in this shard, and the limit.
   public let ownBytes: UInt64
   public let size: UInt64
-  /// When there can be room again.
+  /// When its oldest messages expire; 0 if the rule has no age.
   public let waitSeconds: UInt32
 
   public init(ownBytes: UInt64, size: UInt64, waitSeconds: UInt32) {
@@ -125,11 +124,14 @@ public struct LogRefusal: Sendable, Equatable {
 }
 
 extension ShardError {
+  /// The message's idempotency key would evict the key of another account. Nothing was written. No feature has this tag.
+  public static let keysFull = feature(FeatureTag(0), code: 9)
+
   /// Whether the same request may succeed later, or at another broker.
   public var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
-    case .invalid, .memoryFull, .ownerFull, .shareOfLogUsed: false
+    case .invalid, .memoryFull, .ownerFull, .userLimitReached: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate, .tooManyReads, .split: false
     }

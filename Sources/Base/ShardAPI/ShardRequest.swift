@@ -18,7 +18,7 @@ public struct ShardRequest: Sendable {
   public var epoch = Epoch.first
   /// `none` for a publish, because each of its messages has a ticket.
   public var ticket: Ticket
-  public var payer: Payer
+  public var account: AccountID
   public var operation: Operation
   /// For a publish: an earlier batch of this edge is unanswered. A shard that has asked for that one again must not
   /// store this one before it.
@@ -43,10 +43,10 @@ public struct ShardRequest: Sendable {
     case withdrawal
   }
 
-  public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node, _ operation: Operation) {
+  public init(edge: EdgeReactorID, ticket: Ticket, account: AccountID = .node, _ operation: Operation) {
     self.edge = edge
     self.ticket = ticket
-    self.payer = payer
+    self.account = account
     self.operation = operation
   }
 
@@ -110,17 +110,11 @@ public struct PublishEntry: Sendable {
   public var continuesRequest: Bool
   /// A new topic or value may use what the `Quota` keeps for servers.
   public var isFromServer: Bool
-  /// With a payer, the message must fit into its writer's share of the log. It has none if it is the node's own, or a
-  /// server's. It needs `FormatLevel.second`.
-  public var payer: Payer?
-  /// The operator has set a limit `writes` in place of that share. The payer then counts only for the memory of topics.
-  public var hasOwnLimit = false
 
   public init(
     ticket: Ticket, length: Int, expectedHead: Offset? = nil, wantsAnswer: Bool = true, continuesRequest: Bool = false,
-    isFromServer: Bool = false, payer: Payer? = nil
+    isFromServer: Bool = false
   ) {
-    self.payer = payer
     self.isFromServer = isFromServer
     self.ticket = ticket
     self.length = length

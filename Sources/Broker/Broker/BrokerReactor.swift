@@ -267,7 +267,7 @@ public final class BrokerReactor {
     jobs.run()
   }
 
-  /// The queue of a shard is one job. Within it, the payers of reads and the node's own loops take turns.
+  /// The queue of a shard is one job. Within it, the accounts of reads and the node's own loops take turns.
   private func startReading(_ shard: HostedShard) {
     jobs.start(for: shard) { [unowned self] in
       guard self.shard(shard.id) === shard else { return false }

@@ -13,17 +13,17 @@ public protocol Row: Coded {
   var label: (name: Bytes, topic: Bytes) { get }
   /// What it counts in the quota. That must not change.
   var amount: Quota.Amount { get }
-  /// The address of the visitor that has created it, whose quota it then uses. That must not change either.
-  var visitor: Payer? { get }
+  /// If an anonymous client has created it, the account whose quota it uses. That must not change either.
+  var anonymousAccount: AccountID? { get }
   /// What an administrator's list tells besides the label.
   var detail: Bytes { get }
 }
 
 extension Row {
   public var amount: Quota.Amount { Quota.Amount(count: 1) }
-  public var visitor: Payer? { nil }
+  public var anonymousAccount: AccountID? { nil }
   public var detail: Bytes { Bytes() }
-  public var quotaOwner: Owner { Owner(of: label.name, createdBy: visitor) }
+  public var quotaOwner: Owner { Owner(of: label.name, chargedTo: anonymousAccount) }
 }
 
 /// Rows by their keys, within the quota of each owner.
@@ -35,8 +35,8 @@ public struct Rows<Element: Row> {
 
   public init() {}
 
-  /// The address of the visitor whose command is being applied.
-  public var visitor: Payer? { quota.memory.visitor }
+  /// Set while the command of an anonymous client is being applied.
+  public var anonymousAccount: AccountID? { quota.memory.anonymousAccount }
 
   public subscript(key: Element.Key) -> Element? { index(of: key).map { values[$0] } }
 

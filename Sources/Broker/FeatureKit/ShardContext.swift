@@ -81,7 +81,7 @@ public struct ShardContext<Table: FeatureTable> {
       return nil
     }
     return host.propose(
-      .value(command), of: feature, for: purpose, paidBy: requester?.payer ?? .node, then: erased(then))
+      .value(command), of: feature, for: purpose, paidBy: requester?.account ?? .node, then: erased(then))
   }
 
   /// Replaces a proposed command by one that includes its effect, and adds a completion. Returns false if it is too
@@ -186,7 +186,7 @@ package protocol FeatureHost: ShardContents {
   func push(_ value: some FeatureValue, pieces: [Bytes], to edge: EdgeIdentity)
   func send(_ reply: ShardReply, to edge: EdgeReactorID?)
   func propose(
-    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
+    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy account: AccountID,
     then: @escaping (Result<Any, ShardError>) -> Void
   ) -> Proposal?
   func amend(

@@ -87,14 +87,14 @@ extension ShardError {
 public struct Requester: Sendable {
   public let edge: EdgeReactorID
   public let ticket: Ticket
-  public let payer: Payer
+  public let account: AccountID
   /// Nil unless the request has come through an `Attachment`.
   public package(set) var identity: EdgeIdentity?
 
-  public init(edge: EdgeReactorID, ticket: Ticket, payer: Payer = .node) {
+  public init(edge: EdgeReactorID, ticket: Ticket, account: AccountID = .node) {
     self.edge = edge
     self.ticket = ticket
-    self.payer = payer
+    self.account = account
   }
 }
 

@@ -52,8 +52,10 @@ final class ReplicaStore {
 
   /// What the settings ask of this shard. Its state has the rules that are in force.
   var rules: RetentionRules {
-    if let wantedRules { return wantedRules }
-    let rules = RetentionRules(cluster, for: shard, in: map)
+    // A shard without events keeps a single rule, under which it can count the messages of a gap.
+    let separatesEvents = state.expiry.rules.separatesEvents || (state.expiry.eventBytes > 0 && cluster.level >= .third)
+    if let wantedRules, wantedRules.separatesEvents == separatesEvents { return wantedRules }
+    let rules = RetentionRules(cluster, for: shard, in: map, separatesEvents: separatesEvents)
     wantedRules = rules
     return rules
   }

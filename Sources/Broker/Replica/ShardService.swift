@@ -48,7 +48,7 @@ final class ShardService {
 
   private func execute(_ request: ShardRequest, into output: inout ReplicaOutput, then processEvents: EventProcessor) {
     assert(request.epoch == epochs.current, "a request of another epoch can name topics of another shard")
-    let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
+    let requester = Requester(edge: request.edge, ticket: request.ticket, account: request.account)
     switch request.operation {
     case .publish(let batch):
       writer.publish(batch, from: request.edge, followsUnanswered: request.followsUnanswered, into: &output)

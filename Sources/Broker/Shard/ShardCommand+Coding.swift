@@ -14,8 +14,12 @@ extension ShardCommand: Coded {
     case .forgetTopics(let first): c.kind(0, .forgetTopics(before: c.value(first)))
     case .eraseDeleted(let offset, let bytes): c.kind(1, .eraseDeleted(upTo: c.value(offset), bytes: c.number(bytes)))
     case .removeOwned(let selection): c.kind(2, .removeOwned(c.value(selection)))
-    case .feature(let tag, let command, let isForServer, let visitor):
-      c.kind(3, .feature(c.value(tag), c.value(command), isForServer: c.flag(isForServer), visitor: c.visitor(visitor)))
+    case .feature(let tag, let command, let isForServer, let anonymousAccount):
+      c.kind(
+        3,
+        .feature(
+          c.value(tag), c.value(command), isForServer: c.flag(isForServer),
+          anonymousAccount: c.anonymousAccount(anonymousAccount)))
     case .limitMemory(let memory): c.kind(4, .limitMemory(c.value(memory)))
     case .useSettings(let settings): c.kind(5, .useSettings(c.value(settings)))
     case .split(let split): c.kind(Self.splitKind, .split(c.value(split)))
@@ -64,10 +68,11 @@ extension ShardCommand {
   /// The same command with its feature's part decoded, so that applying it cannot fail.
   func decoded(for tables: FeatureTables) throws(ShardStateError) -> ShardCommand {
     switch self {
-    case .feature(let tag, let command, let isForServer, let visitor):
+    case .feature(let tag, let command, let isForServer, let anonymousAccount):
       guard let index = tables.index(of: tag) else { throw .unknownFeature(tag) }
       do throws(CodingError) {
-        return .feature(tag, try tables[index].decode(command: command), isForServer: isForServer, visitor: visitor)
+        return .feature(
+          tag, try tables[index].decode(command: command), isForServer: isForServer, anonymousAccount: anonymousAccount)
       } catch {
         throw ShardStateError(error)
       }

@@ -8,9 +8,9 @@ public enum ShardCommand: Sendable {
   case forgetTopics(before: Offset)
   /// Allows all replicas to erase deleted messages up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
-  /// A command for the table of a feature. The shares of the table's `Quota` do not apply to a server. What a visitor
-  /// creates counts for its address, which needs `FormatLevel.second`.
-  case feature(FeatureTag, FeatureMessage, isForServer: Bool = false, visitor: Payer? = nil)
+  /// A command for the table of a feature. The shares of the table's `Quota` do not apply to a server. For what an
+  /// anonymous client creates, see `AccountID.stored(at:)`.
+  case feature(FeatureTag, FeatureMessage, isForServer: Bool = false, anonymousAccount: AccountID? = nil)
   /// Removes things that clients have created, at the request of an administrator.
   case removeOwned(OwnedSelection)
   /// Sets the limits for idempotency keys and for the tables of features.

@@ -108,9 +108,9 @@ public struct ShardState {
   @inline(__always) mutating func count(_ record: RecordView, parts: IncompleteRequests.Parts?, isKept: Bool) {
     let rule = expiry.rules.index(of: record.topic)
     if isKept { expiry.add(record, parts: parts, toRule: rule) }
-    guard expiry.rules.all[rule].bytesPerOwner != nil else { return }
+    guard let limit = expiry.rules.bytesPerOwner(of: record, under: expiry.rules.all[rule]) else { return }
     topics.ownedBytes.add(
-      record, bytes: record.length + Int(clamping: parts?.bytes ?? 0), under: expiry.rules.all[rule],
+      record, bytes: record.length + Int(clamping: parts?.bytes ?? 0), under: expiry.rules.all[rule], limit: limit,
       expired: expired(underRule: rule), room: memory.limit(.rows).bytes,
       topicExists: !record.isSilent || topics.newest(record.topic) > .zero)
   }
@@ -144,10 +144,10 @@ public struct ShardState {
       if visibility.deletedTopics.count > DeletedTopics.maximumCount { _ = forgetOldestDeletedTopic(ifBefore: offset) }
     }
     if isLoss || (start == .zero && (effect == .delete || beginning > .zero)) {
-      let payer = head.map(topics.creator) ?? Bytes(copying: record.owner)
+      let creator = head.map(topics.creator) ?? Bytes(copying: record.owner)
       let topicBytes = TopicHeads.memory(ofTopic: record.topic)
       let bytes = effect == .delete ? topicBytes / 2 : topicBytes + Self.rowBytes
-      payer.withUnsafeBytes { topics.accounts.deposit(UInt32(bytes), of: $0, at: offset) }
+      creator.withUnsafeBytes { topics.accounts.deposit(UInt32(bytes), of: $0, at: offset) }
     }
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)
@@ -179,13 +179,13 @@ public struct ShardState {
 
   private mutating func perform(_ command: ShardCommand, at time: WallTime) -> CommandOutcome {
     switch command {
-    case .feature(let tag, let command, let isForServer, let visitor):
+    case .feature(let tag, let command, let isForServer, let anonymousAccount):
       guard let index = tables.index(of: tag) else { preconditionFailure("the command was decoded without its table") }
-      let changesShares = isForServer || visitor != nil
+      let changesShares = isForServer || anonymousAccount != nil
       if changesShares {
         var forCommand = memory
         forCommand.isForServer = isForServer
-        forCommand.visitor = visitor
+        forCommand.anonymousAccount = anonymousAccount
         tables[index].limit(to: forCommand)
       }
       defer { if changesShares { tables[index].limit(to: memory) } }

@@ -7,7 +7,7 @@ extension ShardError: Coded {
     .invalid(""),
     .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
     .retryTooLate, .ownerFull,
-    .tooManyReads, .split, .shareOfLogUsed(LogRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
+    .tooManyReads, .split, .userLimitReached(UserLimitRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -32,11 +32,11 @@ extension ShardError: Coded {
     case .ownerFull: c.kind(16, self)
     case .tooManyReads: c.kind(17, self)
     case .split: c.kind(18, self)
-    case .shareOfLogUsed(let refusal):
+    case .userLimitReached(let refusal):
       c.kind(
         19,
-        .shareOfLogUsed(
-          LogRefusal(
+        .userLimitReached(
+          UserLimitRefusal(
             ownBytes: c.number(refusal.ownBytes), size: c.number(refusal.size),
             waitSeconds: c.number(refusal.waitSeconds))))
     }

@@ -17,7 +17,9 @@ private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
 private let isFromServer: UInt8 = 8
-private let hasPayer: UInt8 = 16
+/// Only edges of 0.4.0 set these two, and an account of four bytes follows the first. Both are ignored. Release 0.6.0 can
+/// delete them.
+private let hasAccount: UInt8 = 16
 private let hasOwnLimit: UInt8 = 32
 
 extension ShardRequest {
@@ -35,7 +37,7 @@ extension ShardRequest {
     }
     buffer.append(Part.other.rawValue)
     buffer.append(littleEndian: ticket.value)
-    buffer.append(littleEndian: payer.value)
+    buffer.append(littleEndian: account.value)
     try buffer.append(value: operation)
   }
 }
@@ -145,14 +147,11 @@ extension ByteBuffer {
     try append(count: batch.entries.count, atMost: WireLimits.publishes)
     guard PublishBatch.isWithinLimit(bytes: batch.records.count, records: batch.entries.count) else { throw .tooLong }
     for entry in batch.entries {
-      let payment: UInt8 = (entry.payer != nil ? hasPayer : 0) | (entry.hasOwnLimit ? hasOwnLimit : 0)
       append(
         (entry.wantsAnswer ? wantsAnswer : 0) | (entry.expectedHead != nil ? hasCondition : 0)
-          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0)
-          | payment)
+          | (entry.continuesRequest ? continuesRequest : 0) | (entry.isFromServer ? isFromServer : 0))
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
-      if let payer = entry.payer { append(littleEndian: payer.value) }
     }
     batch.records.withUnsafeBytes { append($0) }
   }
@@ -186,7 +185,7 @@ extension FieldReader<WireError> {
     case .unstored:
       return ShardRequest(
         edge: edge, ticket: .none, .unstored(try RecordValidator.validateUnstored(try rest(of: payload))))
-    case .other: return ShardRequest(edge: edge, ticket: try ticket(), payer: Payer(try u32()), try value())
+    case .other: return ShardRequest(edge: edge, ticket: try ticket(), account: AccountID(try u32()), try value())
     case nil: throw .unknownPart(number)
     }
   }
@@ -199,17 +198,16 @@ extension FieldReader<WireError> {
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasPayer | hasOwnLimit else {
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasAccount | hasOwnLimit else {
         throw .unknownPart(flags)
       }
       let ticket = try ticket()
       let head = flags & hasCondition != 0 ? try clientOffset() : nil
-      let payer = flags & hasPayer != 0 ? Payer(try u32()) : nil
+      if flags & hasAccount != 0 { _ = try u32() }
       entries.append(
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,
-          continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0, payer: payer))
-      entries[entries.count - 1].hasOwnLimit = flags & hasOwnLimit != 0
+          continuesRequest: flags & continuesRequest != 0, isFromServer: flags & isFromServer != 0))
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }

@@ -3,11 +3,11 @@ internal import JSON
 
 /// What happens to the access of clients, as a message on a topic that administrators can subscribe to.
 public struct AccessEvent: Sendable, Hashable {
-  public static let topic = "$tidings/access"
+  public static let topic = EventTopics.access
   /// Connects and disconnects have a topic of their own, because they are many.
-  public static let clientsTopic = "$tidings/clients"
+  public static let clientsTopic = EventTopics.clients
   /// The topic of the messages that the node has given up delivering.
-  public static let failuresTopic = "$tidings/failures"
+  public static let failuresTopic = EventTopics.failures
   /// The topics that administrators may read, and that a backup has.
   public static let administrativeTopics = [topic, clientsTopic, failuresTopic]
 

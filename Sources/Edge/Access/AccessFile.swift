@@ -8,6 +8,7 @@ internal import Security
 ///   anyone                subscribe news/#
 ///   user ann              subscribe orders/#, publish orders/+/notes
 ///   claim groups=staff    status
+///   users                 writes 10MiB/day, writes 1GiB/day per org
 ///   revoke user bob
 /// ```
 ///
@@ -45,7 +46,11 @@ public struct AccessFile: Hashable, Sendable {
   /// Parses the part of a user's rule that says what is allowed. It can be empty.
   public static func permissions(parsing text: String) throws(AccessFileError) -> [Permission] {
     var words = AccessLine(text[...], number: 1)
-    return words.text.isEmpty ? [] : try permissions(&words, for: .users)
+    let permissions = words.text.isEmpty ? [] : try permissions(&words, for: .users)
+    for case .sharedLimit(let limit, _) in permissions {
+      throw words.error("'per' can be used only in the access file", hint: "write '\(limit)'")
+    }
+    return permissions
   }
 
   private static func subject(_ word: String, _ words: inout AccessLine) throws(AccessFileError) -> AccessRule.Subject {
@@ -94,7 +99,7 @@ public struct AccessFile: Hashable, Sendable {
       case "connections" where subject == .anyone:
         throw words.error(
           "'connections' needs a user", hint: "every connection begins without one; write 'users connections …'")
-      case "connections", "messages": permissions.append(.limit(try limit(verb, &words)))
+      case "connections", "messages": permissions.append(try scope(of: limit(verb, &words), &words))
       case "writes":
         let word = try words.next() ?? ""
         guard let limit = UserLimit(writes: word) else {
@@ -102,7 +107,7 @@ public struct AccessFile: Hashable, Sendable {
             "'writes \(word)' is not a limit",
             hint: "write 'writes 100MiB/day', with s, min, h or day, or 'writes unlimited'")
         }
-        permissions.append(.limit(limit))
+        permissions.append(try scope(of: limit, &words))
       default:
         guard let makePermission = Permission.withFilter(named: verb) else {
           let hint =
@@ -126,6 +131,19 @@ public struct AccessFile: Hashable, Sendable {
         hint: extra.hasPrefix("#") ? "write comments into lines of their own" : "separate permissions with commas")
     }
     return permissions
+  }
+
+  /// Parses the `per CLAIM` that can follow a limit.
+  private static func scope(of limit: UserLimit, _ words: inout AccessLine) throws(AccessFileError) -> Permission {
+    var ahead = words
+    guard try !ahead.skipComma(), try ahead.next() == "per" else { return .limit(limit) }
+    words = ahead
+    guard try !ahead.skipComma(), let claim = try words.next(), !claim.isEmpty,
+      !claim.contains(where: { "={}".contains($0) })
+    else {
+      throw words.error("'per' needs the name of a claim", hint: "write '\(limit) per org'")
+    }
+    return claim == "user" ? .limit(limit) : .sharedLimit(limit, claim: claim)
   }
 
   private static func limit(_ verb: String, _ words: inout AccessLine) throws(AccessFileError) -> UserLimit {

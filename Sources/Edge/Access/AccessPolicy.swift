@@ -1,4 +1,4 @@
-internal import Core
+public import Core
 public import Security
 
 /// Decides what a client may do, from the access file and the client's identity. What nothing allows is refused.
@@ -8,10 +8,12 @@ public struct AccessPolicy: Sendable {
   /// users.
   private let rulesOfUsers: [Bytes: [AccessRule]]
   private let otherRules: [AccessRule]
+  private let review: LimitReview
   public var stored = StoredAccess.empty
 
   public init(_ file: AccessFile) {
     self.file = file
+    review = LimitReview(file.rules)
     var rulesOfUsers: [Bytes: [AccessRule]] = [:]
     var otherRules: [AccessRule] = []
     for rule in file.rules {
@@ -29,7 +31,7 @@ public struct AccessPolicy: Sendable {
     otherRules.filter { $0.subject.includes(identity) } + (identity.user.flatMap { rulesOfUsers[Bytes($0)] } ?? [])
   }
 
-  /// A rule for all users must not open anything for the visitors of an application.
+  /// A rule for all users must not open anything for the anonymous clients of an application.
   private func permittingRules(for identity: Identity) -> [AccessRule] {
     identity.application == nil ? rules(for: identity) : []
   }
@@ -55,13 +57,41 @@ public struct AccessPolicy: Sendable {
     return Permissions(all, of: identity)
   }
 
-  /// The highest of all limits that apply to the client. A server has only those that were written for it.
-  public func limits(of identity: Identity) -> UserLimits {
-    let isServer = permissions(of: identity).allows(.server)
-    let all =
-      isServer ? ownPermissions(of: identity) : rules(for: identity).flatMap(\.permissions) + identity.permissions
-    return UserLimits(all.compactMap { if case .limit(let limit) = $0 { limit } else { nil } }, isServer: isServer)
+  // MARK: Limits
+
+  /// A server has only the limits that were written for it.
+  private func limitingPermissions(of identity: Identity) -> [Permission] {
+    permissions(of: identity).allows(.server)
+      ? ownPermissions(of: identity) : rules(for: identity).flatMap(\.permissions) + identity.permissions
   }
+
+  /// The highest of all limits that apply to the client's own account.
+  public func limits(of identity: Identity) -> UserLimits {
+    UserLimits(limitingPermissions(of: identity).compactMap { if case .limit(let limit) = $0 { limit } else { nil } })
+  }
+
+  /// The limits with `per CLAIM`, which apply in addition. For each claim, the highest counts.
+  public func sharedLimits(of identity: Identity) -> [SharedLimits] {
+    guard review.hasSharedLimits else { return [] }
+    var byClaim: [String: [UserLimit]] = [:]
+    for case .sharedLimit(let limit, let claim) in limitingPermissions(of: identity) {
+      byClaim[claim, default: []].append(limit)
+    }
+    return byClaim.sorted { $0.key < $1.key }.map {
+      SharedLimits(claim: $0.key, value: identity.value(of: $0.key), limits: UserLimits($0.value))
+    }
+  }
+
+  /// Whether a rule names this user, and lets it publish. The operator then knows who publishes.
+  public func namesPublisher(_ identity: Identity) -> Bool {
+    identity.user.flatMap { rulesOfUsers[Bytes($0)] }?.contains { !$0.publishFilters.isEmpty } ?? false
+  }
+
+  /// The rules that let many clients store any amount under these settings.
+  public func missingLimits(under settings: ClusterSettings) -> [LimitWarning] { review.missingLimits(under: settings) }
+
+  /// The limits that never apply, because a higher one covers the same clients.
+  public var ineffectiveLimits: [LimitWarning] { review.ineffectiveLimits(in: file.rules) }
 
   // MARK: Explaining
 
@@ -121,9 +151,10 @@ public struct AccessPolicy: Sendable {
       }
     }
     guard explanation.isAllowed, case .publish = request else { return explanation.description }
-    let limits = limits(of: identity)
-    if let writes = limits.writes { return "\(explanation); its limit is '\(UserLimit.writes(writes))'" }
-    return limits.sharesLog ? "\(explanation); its limit is its share of the retention" : explanation.description
+    let shared = sharedLimits(of: identity).flatMap { shared in shared.limits.all.map { "\($0) for \(shared.account)" }
+    }
+    let all = limits(of: identity).all.map(\.description) + shared
+    return all.isEmpty ? explanation.description : "\(explanation); limits on each node: \(all.joined(separator: ", "))"
   }
 
   private func allows(_ permission: Permission, _ request: Request, _ identity: Identity) -> Bool {
@@ -157,7 +188,7 @@ extension Permissions {
       case .enterAsAnyone(let filter): add(filter, to: &enterAsAnyone)
       case .stamp(let filter): add(filter, to: &stamp)
       case .privilege(let privilege): privileges.append(privilege)
-      case .limit: break
+      case .limit, .sharedLimit: break
       }
     }
     // Who administers the cluster sees what happens to its access and its clients.

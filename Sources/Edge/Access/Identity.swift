@@ -14,7 +14,7 @@ public struct Identity: Hashable, Sendable {
   /// The name of the `Application` that vouches for the client. Rules then only set its limits.
   public internal(set) var application: String?
   /// Whether it has shown only what its application gives to everybody, such as a public key.
-  var isVisitor = false
+  var hasOnlyPublicKey = false
   /// `Device.revision` when the device's identity was determined.
   var revision: UInt32 = 0
   /// Tells the tokens without a user apart. It is the same on all nodes.
@@ -33,7 +33,7 @@ public struct Identity: Hashable, Sendable {
   /// A client that has not signed in.
   public static let anonymous = Identity()
 
-  public var isSignedIn: Bool { user != nil || (isFromToken && !isVisitor) }
+  public var isSignedIn: Bool { user != nil || (isFromToken && !hasOnlyPublicKey) }
   /// Whether the client has signed in with the secret of a `Device`.
   public var isDevice: Bool { key != nil && !isFromToken }
 

@@ -16,6 +16,8 @@ public enum Permission: Hashable, Sendable {
   case privilege(Permissions.Privilege)
   /// How much a user may use, see `UserLimits`.
   case limit(UserLimit)
+  /// How much all clients with the same value of a claim may use together, such as the users of a tenant.
+  case sharedLimit(UserLimit, claim: String)
 
   /// Returns what creates the permission of this name from its filter, or nil if no such permission has a filter.
   static func withFilter(named name: String) -> ((FilterTemplate) -> Permission)? {
@@ -40,6 +42,7 @@ extension Permission: CustomStringConvertible {
     case .stamp(let filter): "stamp \(filter)"
     case .privilege(let privilege): privilege.rawValue
     case .limit(let limit): limit.description
+    case .sharedLimit(let limit, let claim): "\(limit) per \(claim)"
     }
   }
 }
@@ -76,6 +79,12 @@ public struct FilterTemplate: Hashable, Sendable, CustomStringConvertible {
   init(exactly filter: Filter) {
     description = filter.description
     parts = []
+  }
+
+  /// A filter that covers the filters of all clients.
+  var widest: Filter? {
+    let levels = description.split(separator: "/", omittingEmptySubsequences: false)
+    return try? Filter(levels.map { hasVariables && $0.contains("{") ? "+" : $0 }.joined(separator: "/"))
   }
 
   /// Returns the filter for this client. Returns nil if the client lacks a property, or if its value could make the

@@ -70,6 +70,8 @@ private enum TokenPermissions {
           throw TokenError("'writes' must be a text such as '100MiB/day', or 'unlimited'")
         }
         permissions.append(.limit(limit))
+      } else if member.name == "connections" || member.name == "messages", member.value.double == nil {
+        throw TokenError("'\(member.name)' must be a number")
       } else if let isAllowed = member.value.boolean {
         if isAllowed { permissions.append(try permission(member.name, on: nil)) }
       } else if let limit = member.value.double {

@@ -1,6 +1,6 @@
 internal import Core
 
-/// How much a user may use on each node; nil: as much as it wants.
+/// How much an account may use on each node; nil: as much as it wants.
 public struct UserLimits: Hashable, Sendable {
   /// The highest number of connections or messages that can be set.
   static let highest = 1_000_000_000
@@ -10,16 +10,11 @@ public struct UserLimits: Hashable, Sendable {
   public let messages: Rate?
   /// The bytes that the user may make the cluster write to its logs.
   public let writes: Rate?
-  /// Whether the user has only a share of the log. That holds unless it is a server, or the operator has set `writes`.
-  public let sharesLog: Bool
-  /// Whether there is a rate at all. It is stored, because each publish looks at it.
-  public let hasRate: Bool
-
-  /// No limits at all.
-  public init() { self.init([], isServer: true) }
+  /// Whether the operator has decided about `writes`, if only with `writes unlimited`.
+  public let hasWritesRule: Bool
 
   /// If several limits are of one kind, the highest counts, because rules only add.
-  public init(_ limits: [UserLimit], isServer: Bool) {
+  public init(_ limits: [UserLimit] = []) {
     var connections: [Int] = []
     var messages: [Int] = []
     var writes: [Rate] = []
@@ -34,9 +29,26 @@ public struct UserLimits: Hashable, Sendable {
     self.messages = messages.max().map { Rate($0, per: .second) }
     self.writes =
       limits.contains(.writes(nil)) ? nil : writes.max { ($0.perSecond, $0.amount) < ($1.perSecond, $1.amount) }
-    sharesLog = !isServer && writes.isEmpty && !limits.contains(.writes(nil))
-    hasRate = self.messages != nil || self.writes != nil
+    hasWritesRule = !writes.isEmpty || limits.contains(.writes(nil))
   }
+
+  /// The limits as a rule would give them.
+  public var all: [UserLimit] {
+    [connections.map(UserLimit.connections), messages.map { .messages($0.amount) }, writes.map { .writes($0) }]
+      .compactMap(\.self)
+  }
+}
+
+/// The limits that a client shares with all clients that have the same value of a claim.
+public struct SharedLimits: Hashable, Sendable {
+  public let claim: String
+  /// Nil if the client's claim is missing, is not a string, or lists several values. All such clients share one account,
+  /// so that a mistake in a token never lifts a limit.
+  public let value: String?
+  public let limits: UserLimits
+
+  /// The name of the account, such as `org=acme`.
+  public var account: String { "\(claim)=\(value ?? "(none)")" }
 }
 
 /// One limit, as a rule or a token gives it.
@@ -78,7 +90,7 @@ public struct Rate: Hashable, Sendable {
     case hour = "h"
     case day
 
-    fileprivate var seconds: Double {
+    public var seconds: Double {
       switch self {
       case .second: 1
       case .minute: 60

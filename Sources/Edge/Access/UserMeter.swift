@@ -1,15 +1,15 @@
 public import Core
 internal import Synchronization
 
-/// What one user uses on this node, over all event loops. All clients that have not signed in share one meter.
+/// What one account uses on this node, over all event loops.
 public final class UserMeter: Sendable {
   public struct Usage: Sendable {
     public fileprivate(set) var connections = 0
     public var messages = Bucket()
     /// In bytes.
     public var writes = Bucket()
-    /// What wills and subscriptions have taken after `writes` was used up.
-    public var sessionWrites = Bucket()
+    /// What wills, subscriptions, closing and clearing have taken after `writes` was used up.
+    public var reserve = Bucket()
     /// The memory that the user's clients hold for their filters, and for their unfinished input and unsent output.
     public var filterBytes = 0
     public var outputBytes = 0
@@ -24,6 +24,8 @@ public final class UserMeter: Sendable {
     }
 
     public mutating func disconnect() { connections -= 1 }
+    /// For connections that exist already, when changed rules move them to or from this account.
+    public mutating func move(connections count: Int) { connections += count }
 
     /// Returns the number of a new admission.
     public mutating func admit() -> Int {
@@ -44,7 +46,7 @@ public final class UserMeter: Sendable {
   fileprivate func isIdle(at now: Instant) -> Bool {
     update {
       $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now)
-        && $0.sessionWrites.isFull(at: now)
+        && $0.reserve.isFull(at: now)
     }
   }
 }

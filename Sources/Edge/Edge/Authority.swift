@@ -10,7 +10,14 @@ final class Authority: NodeAuthority {
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
-  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool, paidBy payer: Account) {
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
+    publishEvent(type, on: topic, json, isStored: isStored, owner: .implicit, paidBy: .node)
+  }
+
+  /// The event counts for the limits of `account`, but they do not refuse it. The limit of `owner` on the topic can.
+  func publishEvent(
+    _ type: String, on topic: String, _ json: Bytes, isStored: Bool, owner: Owner, paidBy account: Account
+  ) {
     guard !edge.settings.isForming else { return }
     let topic = Bytes(topic)
     let type = Bytes(type)
@@ -18,26 +25,17 @@ final class Authority: NodeAuthority {
     var message = NewMessage(topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, payload: json.bytes)
     message.draft.flags = isStored ? [.text, .json] : [.text, .json, .unstored]
     guard isStored else { return edge.sendUnstored(message, .none, paidBy: nil) }
-    var owner = Owner.implicit
-    if case .client(let access, let visitor) = payer {
-      if access.limits.sharesLog { owner = access.owner }
-      access.charge(messages: 0, bytes: message.lengthWithoutKey, visitor: visitor, on: edge)
-    }
-    edge.publishing.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, isServer: true, paidBy: nil, .none)
+    account.charge(messages: 0, bytes: message.lengthWithoutKey, at: edge.now)
+    edge.publishing.enqueue(&message, owner: owner, chargedTo: owner, isServer: true, .none)
   }
 
-  func publish(
-    encoded record: RawSpan, paidBy payer: Owner?, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket
-  ) {
-    // A will does not know the address of its client. Its guest token must not be a payer of its own.
-    let owner = payer.map { $0.bytes.withUnsafeBytes(Owner.isGuest) && !$0.isAddress ? Owner.anonymous : $0 }
-    let payer = edge.isAccessEnforced && edge.dividesLog ? owner?.bytes.withUnsafeBytes { Payer(name: $0) } : nil
+  func publish(encoded record: RawSpan, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket) {
     record.withUnsafeBytes { record in
       precondition(RecordView.draftLength(record) == record.count, "this is not one record")
       assert(
         !RecordView(trusting: record.baseAddress!).key.isEmpty, "without a key, a retry would be stored again")
       edge.publishing.enqueue(
-        encoded: record, paidBy: payer, isFromServer: isFromServer, expectedHead: expectedHead, ticket)
+        encoded: record, isFromServer: isFromServer, expectedHead: expectedHead, ticket)
     }
   }
 
@@ -48,6 +46,8 @@ final class Authority: NodeAuthority {
 
   func publish(marker: inout NewMessage, for client: Client, requiring permission: Permissions.Action) throws(Problem) {
     precondition(marker.draft.flags.contains(.noMessage) && marker.payload.isEmpty, "a marker has no message")
+    // A request can wait for a long time before it closes its topic, so many of them could overdraw the limit together.
+    if marker.draft.flags.contains(.close), !marker.isSmallRelease { return try client.publish(&marker) }
     try client.connection.check(&marker, requiring: permission)
     try client.connection.enqueueAndCharge(&marker, messages: permission == .subscribe ? 0 : 1)
   }

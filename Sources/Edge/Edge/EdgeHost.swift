@@ -97,8 +97,8 @@ public enum ClientCount: Int, CaseIterable, Sendable {
   case connections
   /// Connections beyond the limit that are only accepted for a health check.
   case reservedConnections
-  /// The connections of visitors, which can be closed to make room; see `ConnectionBudget.Place`.
-  case arrivals, viewers
+  /// The connections without a user, which can be closed to make room; see `ConnectionBudget.Place`.
+  case pending, anonymous
   /// What the node holds for all clients; see `MemoryBudgets`.
   case heldBytes
   /// What the kernel holds for them; see `SocketMemory`.

@@ -15,6 +15,7 @@ extension EdgeReactor {
     visitDueSlots()
     reading.runMaintenance()
     closeStalled()
+    for connection in reading.halfClosed.removeReading({ connections[$0] }) { close(connection) }
     outputs.freeUnused()
     storedCursors.acknowledgeAll()
     access.runMaintenance()

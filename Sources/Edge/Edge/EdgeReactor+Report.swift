@@ -10,7 +10,7 @@ public struct EdgeReport: Sendable {
   public var counters = EdgeCounters()
   public var transports: [TransportReport]
   public var plugins = PluginReport()
-  public var refusedPayers = RefusedPayers()
+  public var refusedAccounts = RefusedAccounts()
   public var bytesSent = 0
   public var writes = 0
   public var renderings = 0
@@ -72,9 +72,10 @@ extension EdgeReactor {
     }
     pressure.add(to: &report.plugins)
     addressShares.add(to: &report.plugins)
+    access.addLimitNotice(to: &report.plugins)
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters
-    report.refusedPayers = refusals.payers
+    report.refusedAccounts = refusals.accounts
     report.bytesSent = fanout.counters.bytes
     report.writes = fanout.counters.writes
     report.renderings = fanout.renderings

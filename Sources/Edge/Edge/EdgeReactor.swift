@@ -212,6 +212,7 @@ public final class EdgeReactor: EdgeState {
     if events.contains(.peerFinished) || events.contains(.hangup) { connection.peerHasShutDown = true }
     if events.contains(.readable) || connection.peerHasShutDown, !connection.isClosed { read(connection) }
     handleEnd(of: connection, events)
+    if connection.peerHasShutDown, !connection.isClosed { reading.halfClosed.add(connection.key) }
   }
 
   public func timerFired(_ timer: TimerKey) {
@@ -309,7 +310,7 @@ public final class EdgeReactor: EdgeState {
     counters.publishErrors += 1
     let topic = shards.removeTopic(ofRefused: ticket)
     // Only the protocol knows what the refusal of a feature means.
-    if case .feature = error { return }
+    if case .feature = error, error != .keysFull { return }
     connection(of: ticket)?.recorded(Problem(error), topic: topic ?? Bytes())
   }
 
@@ -354,7 +355,7 @@ public final class EdgeReactor: EdgeState {
     serveWaitingInput()
     visitIfOverdue()
     runJobs()
-    if addressShares.hasChanged { trimVisitors() }
+    if addressShares.hasChanged { trimAnonymous() }
     reading.pushes.endTurn()
     costlyEvents = 0
     let hasInput = turns.waitingCount > 0 || !reading.pushes.isEmpty
@@ -364,10 +365,10 @@ public final class EdgeReactor: EdgeState {
   }
 
   /// Takes back the room that any event loop has given to others.
-  func trimVisitors() {
+  func trimAnonymous() {
     addressShares.announce()
     connectionBudget.trim()
-    memory.trimVisitors()
+    memory.trimAnonymous()
   }
 
   private func runJobs() {

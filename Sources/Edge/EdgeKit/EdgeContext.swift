@@ -53,9 +53,6 @@ open class EdgeState {
     isAccessEnforced = settings.access.state.control != nil
   }
 
-  /// Whether the leaders of all shards know `PublishEntry.payer`.
-  @inline(__always) package final var dividesLog: Bool { clusterSettings.level >= .second }
-
   /// An observer is called for every message, so set one only while it is needed.
   open func setObserver(_ observer: (any ClientObserver)?) { self.observer = observer }
 }
@@ -76,14 +73,6 @@ public protocol EdgeClock: AnyObject {
   func randomNumber() -> UInt64
 }
 
-/// Who is charged for what the request of a service writes.
-public enum Account {
-  /// See `Client.account`.
-  case client(ClientAccess, visitor: Payer?)
-  /// No client has caused the request, it writes nothing, or its clients were charged before.
-  case node
-}
-
 public protocol EdgeCommands: EdgeState, EdgeClock {
   /// The current rules; nil if everybody may do everything.
   var accessControl: AccessControl? { get }
@@ -99,7 +88,7 @@ public protocol EdgeCommands: EdgeState, EdgeClock {
   /// Sends a request of a service to a feature; any other traps. The reply comes to `Registry.receive`.
   ///
   /// It is charged but never refused, so call a client's `checkWriteLimit` before accepting its work.
-  func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account)
+  func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy account: Account)
   /// Whether records of this size join the shard's earlier ones in one batch. A shard refuses each batch on its own.
   func hasRoom(for bytes: Int, in shard: ShardID) -> Bool
 

@@ -80,7 +80,7 @@ public enum RequestLimits {
   /// Parameters of one request, including its filters and repeated ones.
   public static var parameters: Int { 4096 }
   /// The largest message or body of a client that has no permission. It is enough for the largest token.
-  public static var strangerBytes: Int { TokenVerifier.maximumBytes + 1024 }
+  public static var bytesBeforeSignIn: Int { TokenVerifier.maximumBytes + 1024 }
   /// How long such a client has to sign in.
   public static var signInTime: TimeSpan { .seconds(10) }
   /// Bytes of events in the response to a poll.

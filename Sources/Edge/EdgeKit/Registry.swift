@@ -78,7 +78,7 @@ public final class Registry {
   /// Called when a client has signed in with the secret of a device. With HTTP, that is every request.
   public var deviceSignedIn: ((Client) -> Void)?
   /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.
-  public var storeCursor: ((_ name: String, Cursor, _ payer: Account) -> Void)?
+  public var storeCursor: ((_ name: String, Cursor, _ account: Account) -> Void)?
 
   package private(set) var transports: [Transport] = []
   package private(set) var formats: [(encoder: any EventEncoder, transport: Transport)] = []

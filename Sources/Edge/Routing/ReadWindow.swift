@@ -1,3 +1,4 @@
+internal import Core
 internal import ShardAPI
 
 /// How many requests with large answers a router has in progress for one shard. The others wait in the router, where
@@ -10,8 +11,8 @@ public struct ReadWindow: Sendable {
   public var histories = 8
   /// The bulk requests of features, such as lists.
   public var lists = 64
-  /// Further places of each kind, for payers that have none. Without them, a request would wait behind all those of a
-  /// payer that fills the window.
+  /// Further places of each kind, for accounts that have none. Without them, a request would wait until one of the slow
+  /// reads of another account has ended.
   public var spare = 16
 
   public init() {}
@@ -26,10 +27,10 @@ public struct ReadWindow: Sendable {
   }
 }
 
-/// Gives the places of a `ReadWindow` to the requests of a shard, the oldest first.
+/// Gives the places of a `ReadWindow` to the requests of a shard. The accounts that wait take turns.
 struct ReadAdmission {
   /// The answer that a request asks for.
-  enum Kind {
+  enum Kind: Int, CaseIterable {
     /// A page of the log, for a reader that catches up.
     case pageOfReader
     /// Any other page of a reader, such as its last messages or current values.
@@ -38,6 +39,9 @@ struct ReadAdmission {
 
     /// Whether it reads messages for a client, which would rather wait than be refused.
     var isOfReader: Bool { self == .pageOfReader || self == .start || self == .history }
+
+    /// A feed has one read at a time, and live messages wait for it.
+    var needsPlace: Bool { self != .pageOfFeed && self != .small }
 
     init(_ request: ShardRequest) {
       switch request.operation {
@@ -54,65 +58,48 @@ struct ReadAdmission {
     }
   }
 
-  private struct Places {
-    private var free: Int
-    private var spare: Int
-    /// Nil if there is a place for each request.
-    private var holders: Set<Payer>?
-    /// Saves a lookup for each request of one payer's burst.
-    private var lastRefused: Payer?
+  /// For each kind, the numbers of the requests that wait.
+  private var lines = Kind.allCases.map { _ in FairQueue<AccountID, Int>() }
 
-    init(_ count: Int, spare: Int, requests: Int) {
-      free = count
-      self.spare = spare
-      holders = requests > count ? [] : nil
-    }
+  var waitingCount: Int { lines.reduce(0) { $0 + $1.count } }
 
-    mutating func take(for payer: Payer) -> Bool {
-      if free > 0 {
-        free -= 1
-      } else {
-        guard spare > 0, payer.value != lastRefused?.value, holders?.contains(payer) == false else {
-          lastRefused = payer
-          return false
-        }
-        spare -= 1
+  mutating func add(_ number: Int, _ kind: Kind, of account: AccountID) {
+    lines[kind.rawValue].append(number, for: account)
+  }
+
+  mutating func keep(where isWaiting: (Int) -> Bool) {
+    for index in lines.indices { lines[index].keep(where: isWaiting) }
+  }
+
+  /// Fills the free places. `holders` has the account of each request in progress, by kind. `admit` gets the number of
+  /// a request, and returns its account, or nil if the request has ended meanwhile.
+  mutating func fill(
+    _ window: ReadWindow, holders: [[AccountID]], arePagesPaused: Bool, admit: (Int) -> AccountID?
+  ) {
+    var holders = holders
+    for kind in Kind.allCases where !lines[kind.rawValue].isEmpty {
+      let index = kind.rawValue
+      let places: Int
+      switch kind {
+      case .pageOfReader where arePagesPaused, .start where arePagesPaused, .pageOfFeed, .small: continue
+      case .pageOfReader: places = window.pages - holders[Kind.start.rawValue].count
+      // Some places remain for starts, so that a new subscriber does not wait for a crowd that catches up.
+      case .start: places = max(1, window.pages / 8, window.pages - holders[Kind.pageOfReader.rawValue].count)
+      case .history: places = window.histories
+      case .list: places = window.lists
       }
-      holders?.insert(payer)
-      return true
-    }
-  }
-
-  private var pages: Places
-  /// For the starts that would otherwise wait for readers that catch up.
-  private var overtaking: Places
-  private var isBehindCatchingUp = false
-  private var histories: Places
-  private var lists: Places
-
-  init(_ window: ReadWindow, requests: Int) {
-    pages = Places(window.pages, spare: window.spare, requests: requests)
-    overtaking = Places(max(1, window.pages / 8), spare: window.spare, requests: requests)
-    histories = Places(window.histories, spare: window.spare, requests: requests)
-    lists = Places(window.lists, spare: window.spare, requests: requests)
-  }
-
-  /// The pages of a feed are still admitted, because live messages wait for them.
-  var admitsPagesOfReaders = true
-  var hasRefused = false
-
-  /// Takes a place for a request, if it needs one. Returns false if none is left.
-  mutating func admit(_ kind: Kind, of payer: Payer) -> Bool {
-    switch kind {
-    case .pageOfReader:
-      isBehindCatchingUp = true
-      return admitsPagesOfReaders && pages.take(for: payer)
-    case .start:
-      return admitsPagesOfReaders && (pages.take(for: payer) || isBehindCatchingUp && overtaking.take(for: payer))
-    case .history: return histories.take(for: payer)
-    case .list: return lists.take(for: payer)
-    // A feed has one read at a time.
-    case .pageOfFeed, .small: return true
+      while holders[index].count < places, let number = lines[index].popFirst() {
+        if let account = admit(number) { holders[index].append(account) }
+      }
+      guard !lines[index].isEmpty else { continue }
+      var served = Set(holders[index])
+      while holders[index].count < places + window.spare,
+        let number = lines[index].popFirst(ofOwnerWhere: { !served.contains($0) })
+      {
+        guard let account = admit(number) else { continue }
+        holders[index].append(account)
+        served.insert(account)
+      }
     }
   }
 }

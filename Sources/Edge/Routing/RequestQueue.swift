@@ -11,6 +11,8 @@ struct RequestQueue {
     /// Later slots have higher numbers.
     let number: Int
     var routed: RoutedRequest?
+    /// Whether its number waits in `admission`.
+    var isInLine = false
   }
 
   /// Larger tables are freed when the queue is empty.
@@ -20,7 +22,8 @@ struct RequestQueue {
   private var lastNumber = 0
   /// Both are for lookups only. Requests whose replies nobody needs share a ticket.
   private var numbers: [Ticket: Queue<Int>] = [:]
-  private var counts: [Payer: Int] = [:]
+  private var counts: [AccountID: Int] = [:]
+  private var admission = ReadAdmission()
   private(set) var count = 0
 
   var isEmpty: Bool { count == 0 }
@@ -32,7 +35,7 @@ struct RequestQueue {
     _modify { yield &slots[index].routed! }
   }
 
-  func count(of payer: Payer) -> Int { counts[payer] ?? 0 }
+  func count(of account: AccountID) -> Int { counts[account] ?? 0 }
   private func hasRequest(at index: Int) -> Bool { slots[index].routed != nil }
   func hasRequest(sentTo broker: NodeID?) -> Bool {
     slots.indices.contains { hasRequest(at: $0) && self[$0].sentTo == broker }
@@ -45,23 +48,49 @@ struct RequestQueue {
     numbers[ticket]?.first.map { number in slots.lowerBound { $0.number < number } }
   }
 
-  /// The next unsent request that is admitted. Those that were sent take their places too.
-  mutating func nextToSend(from start: Int, _ admission: inout ReadAdmission) -> Int? {
-    for index in start..<slots.count where hasRequest(at: index) {
-      if admission.admit(self[index].kind, of: self[index].request.payer) {
-        if self[index].sentTo == nil { return index }
+  /// The indices of the unsent requests that may be sent now, oldest first, and whether others must wait for a place.
+  mutating func admit(to window: ReadWindow, arePagesPaused: Bool) -> (indices: [Int], othersWait: Bool) {
+    var admitted: [Int] = []
+    var lined: [Int] = []
+    var holders = ReadAdmission.Kind.allCases.map { _ in [AccountID]() }
+    var waiting = 0
+    for index in slots.indices where hasRequest(at: index) {
+      let (kind, account) = (self[index].kind, self[index].request.account)
+      if self[index].sentTo != nil {
+        if kind.needsPlace { holders[kind.rawValue].append(account) }
+      } else if !kind.needsPlace {
+        admitted.append(index)
       } else {
-        admission.hasRefused = true
-        if !self[index].hasWaited { self[index].hasWaited = true }
+        waiting += 1
+        guard !exchange(&slots[index].isInLine, with: true) else { continue }
+        admission.add(slots[index].number, kind, of: account)
+        lined.append(index)
       }
     }
-    return nil
+    // The numbers of requests that were withdrawn or have timed out stay in their lines until here.
+    var lines = exchange(&admission, with: ReadAdmission())
+    if lines.waitingCount > 2 * waiting { lines.keep { index(of: $0) != nil } }
+    lines.fill(window, holders: holders, arePagesPaused: arePagesPaused) { number in
+      guard let index = index(of: number) else { return nil }
+      slots[index].isInLine = false
+      admitted.append(index)
+      waiting -= 1
+      return self[index].request.account
+    }
+    admission = lines
+    for index in lined where slots[index].isInLine { self[index].hasWaited = true }
+    return (admitted.sorted(), waiting > 0)
+  }
+
+  private func index(of number: Int) -> Int? {
+    let index = slots.lowerBound { $0.number < number }
+    return index < slots.count && slots[index].number == number && hasRequest(at: index) ? index : nil
   }
 
   mutating func append(_ routed: RoutedRequest) {
     lastNumber += 1
     count += 1
-    counts[routed.request.payer, default: 0] += 1
+    counts[routed.request.account, default: 0] += 1
     if !routed.isSignal { numbers[routed.request.ticket, default: Queue()].append(lastNumber) }
     slots.append(Slot(number: lastNumber, routed: routed))
   }
@@ -100,9 +129,9 @@ struct RequestQueue {
       same.remove(at: position)
       if !same.isEmpty { numbers[ticket] = same }
     }
-    let left = count(of: routed.request.payer) - 1
-    assert(left >= 0, "each request counts for its payer exactly once")
-    counts[routed.request.payer] = left > 0 ? left : nil
+    let left = count(of: routed.request.account) - 1
+    assert(left >= 0, "each request counts for its account exactly once")
+    counts[routed.request.account] = left > 0 ? left : nil
     return routed
   }
 

@@ -162,8 +162,8 @@ public struct ShardRouter: ~Copyable {
 
   private mutating func enqueue(_ request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput)
   {
-    let hasRoom = Payer.hasRoom(
-      used: routes[index].requests.count, own: routes[index].requests.count(of: request.payer),
+    let hasRoom = AccountID.hasRoom(
+      used: routes[index].requests.count, own: routes[index].requests.count(of: request.account),
       limit: max(settings.maximumRequests, settings.sharedRequests / routes.count))
     guard hasRoom else {
       counters.overloads += 1
@@ -253,13 +253,10 @@ public struct ShardRouter: ~Copyable {
   private mutating func flushRequests(_ index: Int, to leader: NodeID, at now: Instant, into output: inout RouterOutput)
   {
     let isPaced = routes[index].reads == .paced
-    var admission = ReadAdmission(
-      isPaced ? settings.reads.narrowed : settings.reads, requests: routes[index].requests.count)
-    admission.admitsPagesOfReaders = !arePagesPaused
+    let (admitted, othersWait) = routes[index].requests.admit(
+      to: isPaced ? settings.reads.narrowed : settings.reads, arePagesPaused: arePagesPaused)
     var hasSentSignal = false
-    var start = 0
-    while let position = routes[index].requests.nextToSend(from: start, &admission) {
-      start = position + 1
+    for position in admitted {
       if routes[index].unstored.isWaiting, routes[index].unstored.delays(routes[index].requests[position]) { continue }
       var request = routes[index].requests[position].request
       if routes[index].requests[position].isAttached {
@@ -273,7 +270,7 @@ public struct ShardRouter: ~Copyable {
       routes[index].requests[position].openAttempts += 1
       output.sends.append(RoutedSend(to: leader, shard: ShardID(index), request: request))
     }
-    routes[index].reads = !admission.hasRefused ? .sent : isPaced ? .paced : .waiting
+    routes[index].reads = !othersWait ? .sent : isPaced ? .paced : .waiting
     if hasSentSignal { routes[index].requests.removeAll { $0.isSignal } }
   }
 
@@ -347,7 +344,7 @@ public struct RouterSettings: Sendable {
   /// The maximum size of the unanswered records of one shard. Beyond it, publishes are not sent, and are refused unless
   /// they fit into `sharedHeldBytes`.
   public var maximumHeldBytes = 16 << 20
-  /// The maximum number of other unanswered requests of one shard; see `Payer.hasRoom`.
+  /// The maximum number of other unanswered requests of one shard; see `AccountID.hasRoom`.
   public var maximumRequests = 16_384
   /// With only the limits above, a cluster with one shard would refuse a burst that one with 16 shards accepts. So these
   /// are divided among the shards, and each may use its part if that is larger.

@@ -25,17 +25,18 @@ public struct Consumer: Sendable, Hashable {
   public var cursor: Cursor
   public var created: WallTime
   public var updated: WallTime
-  public var visitor: Payer?
+  public var anonymousAccount: AccountID?
 
   public init(
-    name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime, visitor: Payer? = nil
+    name: String, filters: [Filter], cursor: Cursor, created: WallTime, updated: WallTime,
+    anonymousAccount: AccountID? = nil
   ) {
     self.name = name
     self.filters = filters
     self.cursor = cursor
     self.created = created
     self.updated = updated
-    self.visitor = visitor
+    self.anonymousAccount = anonymousAccount
   }
 
   /// The approximate memory that the consumer needs. It leaves out the cursor, so that an acknowledgement cannot exceed
@@ -119,7 +120,7 @@ extension Consumer: FeatureValue {
   public func coded(by c: Coder) -> Self {
     Self(
       name: c.name(name), filters: c.filters(filters), cursor: c.value(cursor), created: c.value(created),
-      updated: c.value(updated), visitor: c.visitor(visitor))
+      updated: c.value(updated), anonymousAccount: c.anonymousAccount(anonymousAccount))
   }
 }
 

@@ -8,10 +8,10 @@ public struct ConsumerPlugin: Plugin {
 
   public func install(in registry: Registry) {
     let service = registry.add(ConsumerService(registry.edge))
-    registry.storeCursor = { name, cursor, payer in
+    registry.storeCursor = { name, cursor, account in
       service.edge.ask(
         service.shard(of: name), .none, .consumer(.acknowledge(name: name, cursor: cursor, reset: false)),
-        paidBy: payer
+        paidBy: account
       )
     }
   }
@@ -114,7 +114,8 @@ extension Problem {
         .conflict, "A consumer with this name reads other topics. Delete it first, or use another name.", cause: error)
     case .quotaExceeded:
       let detail =
-        "You have as many consumers as you may, or the shard has no room for more. Delete consumers that you no longer need."
+        "The quota for consumers is used up. A user can have 10 % of a shard's \(ConsumerTable.maximumCount) consumers or of their"
+        + " memory, and 0.1 % once 75 % is in use. Delete consumers that you no longer need."
       self.init(.forbidden, detail, cause: error)
     default: self.init(error)
     }

@@ -24,7 +24,9 @@ public struct ConsumerTable: RowTable {
     case .open(let name, let filters, let cursor):
       guard let existing = rows[name] else {
         return rows.insert(
-          Consumer(name: name, filters: filters, cursor: cursor, created: time, updated: time, visitor: rows.visitor))
+          Consumer(
+            name: name, filters: filters, cursor: cursor, created: time, updated: time,
+            anonymousAccount: rows.anonymousAccount))
       }
       return Set(existing.filters) == Set(filters) ? .success(existing) : .failure(.consumerDiffers)
     case .acknowledge(let name, let cursor, let reset):

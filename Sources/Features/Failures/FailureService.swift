@@ -35,19 +35,15 @@ public final class FailureService {
   /// A receiver that can give up the same message again, for example after an election, passes a `key` that is the same
   /// each time. The copy is then stored only once.
   public func store(
-    _ record: RecordView, _ failure: Failure, key: String? = nil, paidBy payer: Account, then: @escaping Completion
+    _ record: RecordView, _ failure: Failure, key: String? = nil, paidBy account: Account, then: @escaping Completion
   ) {
     guard failure.topic != Failure.topic else { return then(.success(())) }
-    // A client pays, because a user who may only subscribe could otherwise fill the log with copies.
-    let (access, visitor): (ClientAccess?, Payer?) =
-      if case .client(let access, let visitor) = payer { (access, visitor) } else { (nil, nil) }
-    do throws(Problem) { try access?.checkWriteLimit(visitor: visitor, on: edge) } catch {
-      return then(.failure(error))
-    }
-    let owner = access.flatMap { $0.limits.sharesLog ? $0.owner : nil }
-    let copy = failure.copy(of: record, key: (owner ?? .implicit).qualify(key.map { Bytes($0) } ?? randomKey()))
-    access?.charge(messages: 0, bytes: copy.count, visitor: visitor, on: edge)
-    publish(copy, paidBy: owner) { [self] result in
+    // A client is charged, because a user who may only subscribe could otherwise evict the copies of all others.
+    do { try account.checkWriteLimit(at: edge.now) } catch { return then(.failure(error)) }
+    let name = key.map { Bytes($0) } ?? randomKey()
+    let copy = failure.copy(of: record, key: account.standing == .server ? name : account.storedKey(name))
+    account.charge(messages: 0, bytes: copy.count, at: edge.now)
+    publish(copy) { [self] result in
       if case .success = result { stored = (stored.count + 1, edge.now) }
       then(result)
     }
@@ -70,16 +66,16 @@ public final class FailureService {
     marker.draft.flags = .noMessage
     var record = ByteBuffer()
     marker.encode(key: key.bytes, into: &record)
-    publish(record.freeze(), paidBy: nil, then: then)
+    publish(record.freeze(), then: then)
   }
 
   /// The router sends a record again if its answer is lost, so each needs a key.
   private func randomKey() -> Bytes { Bytes("failure \(edge.randomNumber())") }
 
-  private func publish(_ record: Bytes, paidBy payer: Owner?, then: @escaping Completion) {
+  private func publish(_ record: Bytes, then: @escaping Completion) {
     let ticket = Ticket(Self.owner, edge.requestNumbers.next())
     waiting[ticket.number] = then
-    authority.publish(encoded: record.bytes, paidBy: payer, isFromServer: true, expectedHead: nil, ticket)
+    authority.publish(encoded: record.bytes, isFromServer: true, expectedHead: nil, ticket)
     edge.requestImmediateTurn()
   }
 

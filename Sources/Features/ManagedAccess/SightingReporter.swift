@@ -66,8 +66,8 @@ final class SightingReporter {
     recent.insert(name)
     guard waiting.updateValue(sighting, forKey: name) == nil else { return }
     order.append(name)
-    client.access.charge(
-      messages: 0, bytes: Self.baseBytes + name.count + connection.clientID.count, visitor: client.visitor, on: edge)
+    client.account.charge(
+      messages: 0, bytes: Self.baseBytes + name.count + connection.clientID.count, at: edge.now)
     scheduleSending()
   }
 

@@ -270,7 +270,7 @@ final class Round {
     case .refused(let error):
       switch error {
       // These concern one message, so a later one of its topic may be stored already.
-      case .headMoved, .topicClosed, .invalid, .memoryFull, .ownerFull, .quotaExceeded, .feature:
+      case .headMoved, .topicClosed, .invalid, .memoryFull, .ownerFull, .userLimitReached, .quotaExceeded, .feature:
         refused.append((row.stamp, Problem(error).detail))
       default: hindrance = Problem(error)
       }

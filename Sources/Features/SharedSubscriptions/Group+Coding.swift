@@ -151,7 +151,7 @@ extension GroupProgress: Coded {
       updated: c.value(updated), expiry: c.number(expiry),
       claims: c.list(claims, atMost: GroupLimits.claims, blank: GroupClaim(offset: .zero, session: 0)) {
         GroupClaim(offset: c.value($0.offset), session: c.number($0.session))
-      }, known: c.value(known), visitor: c.visitor(visitor))
+      }, known: c.value(known), anonymousAccount: c.anonymousAccount(anonymousAccount))
   }
 }
 

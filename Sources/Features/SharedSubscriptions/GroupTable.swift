@@ -18,7 +18,7 @@ public struct GroupProgress: Sendable, Hashable {
   public internal(set) var claims: [GroupClaim] = []
   /// The entry that has last reset the group. What was deleted before it is no gap; see `Cursor.known`.
   var known = Offset.zero
-  public internal(set) var visitor: Payer?
+  public internal(set) var anonymousAccount: AccountID?
 
   /// The session that has claimed the message at `offset`. O(log claims).
   public func owner(of offset: Offset) -> UInt64? {
@@ -74,7 +74,8 @@ public struct GroupTable: RowTable {
     case .open(let group):
       if rows[group] == nil {
         return rows.insert(
-          GroupProgress(group: group, cursor: offset, created: time, updated: time, visitor: rows.visitor)
+          GroupProgress(
+            group: group, cursor: offset, created: time, updated: time, anonymousAccount: rows.anonymousAccount)
         ).map { _ in }
       }
       rows.update(group) { $0.updated = time }
@@ -118,7 +119,9 @@ extension GroupProgress: Row {
 
   /// The same group at another offset, where nothing else of its progress applies.
   public func moved(to cursor: Offset) -> GroupProgress {
-    GroupProgress(group: group, cursor: cursor, created: created, updated: updated, expiry: expiry, visitor: visitor)
+    GroupProgress(
+      group: group, cursor: cursor, created: created, updated: updated, expiry: expiry,
+      anonymousAccount: anonymousAccount)
   }
 
   fileprivate mutating func claim(_ offsets: [Offset], by session: UInt64) -> Bool {

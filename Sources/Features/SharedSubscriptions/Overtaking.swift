@@ -41,10 +41,10 @@ struct Overtaking {
   private(set) var lastMessage = Offset.zero
   var assignedInRow = 0
 
-  /// Nil without access control. A client can get any number of guest tokens, so all guests are one publisher.
+  /// Nil without access control.
   static func publisher(of record: RecordView) -> UInt64? {
     let owner = record.owner
-    return owner.isEmpty ? nil : Owner.isGuest(owner) ? 0 : StableHash.of(owner)
+    return owner.isEmpty ? nil : StableHash.of(owner)
   }
 
   var hasFailures: Bool { !failures.isEmpty }

@@ -1,3 +1,4 @@
+import Access
 import Core
 import EdgeKit
 
@@ -19,7 +20,8 @@ struct ConfigurationWarnings {
   static let shardOverhead = 200.0 * 1_048_576
 
   var all: [UsageError] {
-    access + certificates + cluster + disk + limits + unused + configuration.notices.map { UsageError($0) }
+    access + accountLimits + certificates + cluster + disk + limits + unused
+      + configuration.notices.map { UsageError($0) }
   }
 
   private var access: [UsageError] {
@@ -56,6 +58,22 @@ struct ConfigurationWarnings {
         UsageError(
           "--diagnostics adds /v1/echo on addresses that other machines can reach",
           hint: "use this option only for tests"))
+    }
+    return found
+  }
+
+  private var accountLimits: [UsageError] {
+    let settings = configuration.settings
+    let ofRules = machine.accessPolicy.map { $0.missingLimits(under: settings) + $0.ineffectiveLimits } ?? []
+    var found = ofRules.map { UsageError($0.problem, hint: $0.hint) }
+    for rule in settings.rules {
+      let limits = settings.limits(of: rule)
+      guard let own = limits.bytesPerUser, let size = limits.bytes, own >= size else { continue }
+      found.append(
+        UsageError(
+          "--topic-retention: \(ByteSize.text(own))/user for \(rule.filter) is never reached, because the rule keeps only"
+            + " \(ByteSize.text(size)) of all users together",
+          hint: "divide the size by the number of users that you expect"))
     }
     return found
   }

@@ -1,3 +1,4 @@
+public import Access
 public import Core
 public import Hosting
 
@@ -26,6 +27,8 @@ public struct MachineFacts: Sendable {
   public var secretIsReadableByOthers = false
   /// Why the files with rules, users and keys cannot be used; nil if they can.
   public var accessProblem: UsageError?
+  /// The rules from these files; nil without access control.
+  public var accessPolicy: AccessPolicy?
   /// The node's certificates, or why they cannot be used.
   public var certificates: Result<[CertificateSummary], UsageError> = .success([])
   public var now = WallTime(milliseconds: 0)

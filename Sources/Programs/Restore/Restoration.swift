@@ -58,7 +58,10 @@ public final class Restoration {
       var target = empty
       // All shards of a cluster have had the same clocks.
       target.keepDoubts(of: sources[keepsPositions ? shard.index : 0].state)
-      if !settings.rules.isEmpty || !keepsPositions { target.use(RetentionRules(settings, for: shard, in: newShards)) }
+      let separatesEvents = sources.contains { $0.state.expiry.rules.separatesEvents }
+      if !settings.rules.isEmpty || !keepsPositions {
+        target.use(RetentionRules(settings, for: shard, in: newShards, separatesEvents: separatesEvents))
+      }
       return target
     }
     // The inherited messages of a fork are counted from its start, and must not reach into the log if that start has

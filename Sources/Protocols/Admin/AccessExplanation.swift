@@ -37,6 +37,7 @@ enum AccessExplanation {
         json.member("enforced", control != nil)
         if let user = client.access.identity.user { json.member("user", user) }
         json.member("admin", client.isAdministrator)
+        write(client.access.accounts.map { ($0.account, $0.limits) }, &json)
       })
     }
     try client.require(.admin)
@@ -55,6 +56,28 @@ enum AccessExplanation {
       json.member("enforced", control != nil)
       json.member("allowed", explanation?.isAllowed ?? true)
       json.member("reason", reason)
+      guard let policy = control?.policy else { return }
+      let identity = parameters.identity
+      let own = (Owner(identity: identity).description, policy.limits(of: identity))
+      write([own] + policy.sharedLimits(of: identity).map { ($0.account, $0.limits) }, &json)
     })
+  }
+
+  /// Adds the member `limits`, unless there are none.
+  private static func write(_ accounts: [(name: String, limits: UserLimits)], _ json: inout JSONBuilder) {
+    let limited = accounts.filter { !$0.limits.all.isEmpty }
+    guard !limited.isEmpty else { return }
+    json.array("limits") { json in
+      for (name, limits) in limited {
+        json.object { json in
+          json.member("account", name)
+          if let count = limits.connections { json.member("connections", count) }
+          if let rate = limits.messages { json.member("messagesPerSecond", rate.amount) }
+          guard let rate = limits.writes else { return }
+          json.member("writeBytes", rate.amount)
+          json.member("writeSeconds", Int(rate.period.seconds))
+        }
+      }
+    }
   }
 }

@@ -25,7 +25,10 @@ extension StreamRequest {
     var request = StreamWrite(StreamChange(.append, producer: headers.producer, sequence: headers.sequence))
     request.contentType = headers.contentType
     request.closes = headers.closes
-    if headers.producer != nil { request.change.owner = client.owner.bytes }
+    if let producer = headers.producer {
+      request.change.owner = client.account.messageOwner.bytes
+      request.change.producer?.name = client.account.storedName(producer.name)
+    }
     do { try request.add(body: body) } catch { return respond(error) }
     let isClosingOnly = request.messages.isEmpty
     if isClosingOnly, !body.isEmpty {
@@ -105,7 +108,7 @@ extension StreamRequest {
     request.contentType = properties.contentType
     request.closes = headers.closes
     request.messages = first
-    request.change.owner = client.quotaOwner.bytes
+    request.change.owner = client.isServer ? Bytes() : client.account.messageOwner.bytes
     do {
       try request.add(body: body)
       try checkSize(of: request)

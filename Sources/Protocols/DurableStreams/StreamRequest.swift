@@ -82,9 +82,11 @@ final class StreamRequest {
   /// Writes the messages of one request, all or none of them. `then` receives the result of the last one.
   func write(_ write: StreamWrite, to topic: Bytes, then: @escaping (PublishResult.Outcome) -> Void) {
     publish(then: then) { number throws(Problem) in
-      try client.admitRequest(topic: topic) { () throws(Problem) in
+      func send() throws(Problem) {
         try write.forEachRecord(of: topic, number: number) { record throws(Problem) in try client.publish(&record) }
       }
+      // Without messages there is one record. If it only closes the stream, it can use the reserve of the limit.
+      if write.messages.isEmpty { try send() } else { try client.admitRequest(topic: topic, send) }
     }
   }
 

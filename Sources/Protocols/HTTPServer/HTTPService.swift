@@ -231,6 +231,8 @@ extension JSONBuilder {
     member("detail", problem.detail)
     if let outcome = problem.outcome { member("outcome", outcome.rawValue) }
     if let limit = problem.sizeLimit { member("limit", Int(limit)) }
+    // The messages of a batch have no headers of their own.
+    if problem.limit != nil, let seconds = problem.retryAfterSeconds { member("retryAfter", seconds) }
     member(refused: problem.refusedFilters)
     switch problem.cause {
     case .headMoved(let head), .topicClosed(let head): value("head") { $0.append(decimal: head.value) }

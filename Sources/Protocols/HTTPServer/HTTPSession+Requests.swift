@@ -9,7 +9,7 @@ extension HTTPSession {
     var offset = 0
     defer { client.releaseInput(upTo: offset - (bodyPublisher?.unpublishedBytes ?? body.count)) }
     // Credentials can expire within a body. The edge would then close the connection without an answer.
-    if body.count > Self.uncheckedBodyBytes, client.isStranger { checkLargeBody(client) }
+    if body.count > Self.uncheckedBodyBytes, client.mustSignIn { checkLargeBody(client) }
     while !isInputPaused(client) {
       let rest = input.extracting(offset..<input.byteCount)
       if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, client), consumed > 0 {
@@ -77,8 +77,8 @@ extension HTTPSession {
     return offset
   }
 
-  /// What the edge lets a stranger keep, less room for the lines between two chunks.
-  private static var uncheckedBodyBytes: Int { RequestLimits.strangerBytes - 2 * HTTPLimits.standard.chunkLine }
+  /// What the edge lets an unauthenticated client keep, less room for the lines between two chunks.
+  private static var uncheckedBodyBytes: Int { RequestLimits.bytesBeforeSignIn - 2 * HTTPLimits.standard.chunkLine }
 
   private func keepBody(_ piece: RawSpan, _ client: Client) {
     guard bodyRefusal == nil else { return }
@@ -94,7 +94,7 @@ extension HTTPSession {
     do throws(Problem) {
       try examineRequest(client, &options)
       if route.handler == nil { try requireAccessToRequestedTopic(client) }
-      if client.isStranger { throw client.accessProblem("You may not send a body of this size.") }
+      if client.mustSignIn { throw client.accessProblem("You may not send a body of this size.") }
     } catch {
       bodyRefusal = (options, record(error, topic: requestedTopic, client))
       discardBody()

@@ -83,6 +83,7 @@ final class MQTTService {
   /// messages.
   private let formats: [EventFormat]
   /// The subscriptions of all connected clients.
+  var throttledMessages = 0
   var subscriptionCount = 0
   let sessions: MQTTSessionService
   let groups: SharedSubscriptionService
@@ -171,8 +172,12 @@ final class MQTTService {
     }
     report.count(
       "tidings_mqtt_dropped_messages_total",
-      "Messages that were acknowledged but not stored, because clients before MQTT 5 cannot receive a refusal.",
+      "Messages that were refused without telling their client: those with QoS 0, and any before MQTT 5.",
       counters.messagesDropped)
+    report.count(
+      "tidings_mqtt_throttled_messages_total",
+      "Messages beyond the limit 'messages'. They were published, and their client's next packets had to wait.",
+      throttledMessages)
     report.count(
       "tidings_mqtt_violations_total", "MQTT connections closed because the client violated the protocol.",
       counters.violations)

@@ -25,7 +25,7 @@ extension MQTTService {
     session.pending.dropped = (0, edge.now + Self.reportInterval)
     edge.node.warn(
       "mqtt-message-dropped",
-      "Messages from MQTT client '\(identifier)' were refused and not stored. They were acknowledged anyway, because MQTT before 5.0"
+      "Messages from MQTT client '\(identifier)' were refused and not stored. The client does not know, because QoS 0 and MQTT before 5.0"
         + " cannot report a refusal. \(text?.text ?? "")",
       ["client": .text(identifier), "reason": .text(reason.text), "messages": .number(count)])
   }

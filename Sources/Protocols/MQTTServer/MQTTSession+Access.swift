@@ -123,7 +123,7 @@ extension MQTTSession {
 
   /// How much input is processed at once. After each part, the next ones may have to wait: for their turn, because a
   /// few bytes of SUBSCRIBE are much work, or for the limit `messages`, for which no message is refused.
-  func inputPart(of client: Client) -> Int { client.access.limits.messages == nil ? 4096 : 1024 }
+  func inputPart(of client: Client) -> Int { client.access.hasRateLimit ? 1024 : 4096 }
 
   /// How many seconds the last messages of a client that has gone can wait.
   private static let longestLingering = 10

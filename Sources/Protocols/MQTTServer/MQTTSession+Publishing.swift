@@ -116,12 +116,8 @@ extension MQTTPublishOutcome {
       switch refusal {
       case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full, or has no free inodes.")
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
-      case .memoryFull:
-        self = .refused(
-          .quotaExceeded, "Your topics and retained messages, or all together, have reached their limit. Remove some.")
-      case .ownerFull:
-        self = .refused(.quotaExceeded, "Your stored messages have reached their limit. Wait until some expire.")
-      case .shareOfLogUsed: self = Self(overLimit: Problem(refusal))
+      case .memoryFull, .ownerFull, .userLimitReached: self = .refused(.quotaExceeded, Problem(refusal).detail)
+      case .keysFull: self = .refusedTemporarily(.quotaExceeded, Problem(refusal).detail)
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:
         self = .refusedTemporarily(.unspecifiedError, "The message could not be stored.")
@@ -150,7 +146,9 @@ extension MQTTSession {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    if client.access.writeLimit(on: edge) != nil, facts.isStored,
+    // Closing and clearing can use the reserve of the limit, which `Client.publish` decides.
+    let mayRelease = request.payload.isEmpty && (request.isRetained || facts.closesTopic)
+    if client.access.hasWriteLimit, facts.isStored, !mayRelease,
       !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored)
     {
       do { try client.checkWriteLimit() } catch { return refuse(request, overLimit: error, client) }
@@ -203,6 +201,7 @@ extension MQTTSession {
     let sequence = edge.requestNumbers.next()
     message.number = sequence
     try client.publish(&message)
+    if client.isThrottled { mqtt.throttledMessages += 1 }
     if publishes == nil { publishes = Publishes() }
     publishes?.pending.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
   }
@@ -258,7 +257,7 @@ extension MQTTSession {
   private func releaseNumber(_ packetIdentifier: UInt16, refused refusal: ShardError, _ client: Client) -> Bool {
     guard packetIdentifier != 0, let persistence = self.persistence else { return true }
     // Before MQTT 5, the client is not told of a limit, and keeps its message. So the number stays too.
-    if channel.version != .v5, [.writes, .retention].contains(Problem(refusal).limit) { return true }
+    if channel.version != .v5, refusal == .writeLimit { return true }
     guard persistence.forgetNumber(packetIdentifier, refused: refusal, in: channel.version) else { return false }
     mqtt.sessions.requestSave(self, client)
     return true
@@ -281,7 +280,7 @@ extension MQTTSession {
     facts.properties.responseTopic = will.properties.responseTopic
     facts.properties.correlationData = will.properties.correlationData
     // The key ensures that the will is published only once, even if the shard sends it to an edge several times.
-    let key = client.owner.qualify(
+    let key = client.account.storedKey(
       facts.key.isEmpty ? Bytes("\(edge.randomNumber().hexadecimal)\(edge.randomNumber().hexadecimal)") : facts.key)
     var record = ByteBuffer(capacity: 256 + will.payload.count)
     let topic = will.topic

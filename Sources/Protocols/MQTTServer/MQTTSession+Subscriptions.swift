@@ -47,7 +47,7 @@ extension MQTTSession: Subscriber {
     let isStored =
       persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
     let bytes = request.subscriptions.reduce(RecordLayout.headerSize) { $0 + $1.filter.count }
-    do { if isStored { try client.access.admitToSession(bytes: bytes, visitor: client.visitor, on: edge) } } catch {
+    do { if isStored { try client.account.checkWriteLimit(reserve: bytes, at: edge.now) } } catch {
       client.recorded(error)
       let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
       return withChannel(client) { $0.subscribed(request.ticket, codes, error.detail, at: edge.runningTime, into: &$1) }

@@ -46,7 +46,7 @@ extension StoredSession: Coded {
     if session.will != nil { session.willDue = c.optional(willDue) }
     session.subscriptions = c.part(subscriptions)
     session.progress = c.part(progress)
-    if let visitor = c.visitor(visitor) { session.visitor = visitor }
+    if let anonymousAccount = c.anonymousAccount(anonymousAccount) { session.anonymousAccount = anonymousAccount }
     return session
   }
 }

@@ -113,7 +113,7 @@ public struct SessionTable: FeatureTable {
       session.owner = opening.owner
       session.will = opening.will?.registered(at: time)
       if opening.expiry > 0 { session.terms = opening.terms }
-      if let visitor = quota.memory.visitor { session.visitor = visitor }
+      if let anonymousAccount = quota.memory.anonymousAccount { session.anonymousAccount = anonymousAccount }
       guard quota.allows(session.amount(of: opening.client), for: session.quotaOwner(of: opening.client)) else {
         return .failure(.quotaExceeded)
       }
@@ -136,7 +136,7 @@ public struct SessionTable: FeatureTable {
     if !isResumed {
       session = StoredSession(
         epoch: session.epoch, identity: opening.nonce, nonce: opening.nonce, expiry: opening.expiry)
-      if let visitor = byClient[at: index].visitor { session.visitor = visitor }
+      if let anonymousAccount = byClient[at: index].anonymousAccount { session.anonymousAccount = anonymousAccount }
     }
     session.epoch += 1
     session.nonce = opening.nonce

@@ -36,18 +36,18 @@ public struct StoredSession: Hashable, Sendable {
     var progress = Bytes()
     var disconnectedAt = WallTime(milliseconds: 0)
     var terms = SessionTerms(version: 0, keepAlive: 0)
-    var visitor: Payer?
+    var anonymousAccount: AccountID?
 
     var isUnused: Bool {
       number == 0 && subscriptions.isEmpty && progress.isEmpty && disconnectedAt.milliseconds == 0 && terms == .blank
-        && visitor == nil
+        && anonymousAccount == nil
     }
   }
 
-  /// The address of the visitor that has created it, whose quota it then uses.
-  var visitor: Payer? {
-    get { saved.visitor }
-    set { saved.visitor = newValue }
+  /// If an anonymous client has created it, the account whose quota it uses.
+  var anonymousAccount: AccountID? {
+    get { saved.anonymousAccount }
+    set { saved.anonymousAccount = newValue }
   }
 
   var terms: SessionTerms {
@@ -98,7 +98,7 @@ public struct StoredSession: Hashable, Sendable {
   /// The size that counts towards the limit, without the client identifier.
   var size: Int { StoredSession.baseSize + subscriptions.count + progress.count + (will?.record.count ?? 0) }
 
-  func quotaOwner(of client: Bytes) -> Owner { Owner(of: client, createdBy: visitor) }
+  func quotaOwner(of client: Bytes) -> Owner { Owner(of: client, chargedTo: anonymousAccount) }
 
   func amount(of client: Bytes) -> Quota.Amount { Quota.Amount(count: 1, bytes: size + client.count) }
 

@@ -25,7 +25,7 @@ extension RedisSession {
   func signInExpired(_ client: Client) {
     // A client with a certificate need not have sent anything.
     if !signIn.hasStarted { _ = start(client) }
-    guard !hasEnded, client.isStranger else { return }
+    guard !hasEnded, client.mustSignIn else { return }
     client.recordRefusal(.credentials, "The client has not signed in in time.")
     end(with: RedisError(code: "NOAUTH", "Authentication required."), client)
   }
@@ -41,7 +41,7 @@ extension RedisSession {
       end(with: RedisError(code: "LOADING", reason), client)
     } else if edge.isAccessEnforced, let certificate = edge.socketFacts.credentials(of: client) {
       check(certificate, for: .certificate, client)
-    } else if !client.isStranger {
+    } else if !client.mustSignIn {
       client.markConnected()
     }
     return pause == .nothing && !hasEnded
@@ -87,7 +87,7 @@ extension RedisSession {
       }
     }
     if let credentials { return check(credentials, for: .hello(version, name: name), client) }
-    guard !client.isStranger else {
+    guard !client.mustSignIn else {
       throw RedisError(
         code: "NOAUTH",
         "HELLO must be called with the client already authenticated, otherwise the HELLO AUTH <user> <pass> option can be used to authenticate the "

@@ -102,7 +102,7 @@ final class RedisSession: ClientProtocol {
   /// Returns false if the command is incomplete, or must be passed again.
   private func runFirstCommand(of input: UnsafeMutableRawBufferPointer, _ client: Client) -> Bool {
     guard signIn.hasStarted || start(client) else { return false }
-    let mustSignIn = client.isStranger
+    let mustSignIn = client.mustSignIn
     let request: RedisRequest?
     do throws(RedisProtocolError) {
       request = try decoder.decode(

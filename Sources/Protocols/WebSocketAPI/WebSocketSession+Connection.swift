@@ -71,7 +71,7 @@ extension WebSocketSession: ClientProtocol {
     defer { endInput(input) }
     var offset = 0
     while true {
-      // Browsers also compress the message with which they sign in, so a stranger gets a little decompression.
+      // Browsers also compress the message with which they sign in, so an unauthenticated client gets a little decompression.
       if !isEcho { input.receiver.limitNextMessage(to: client.largestMessage) }
       switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
       case .needMore:
@@ -150,6 +150,7 @@ extension WebSocketSession: ClientProtocol {
       json.member("code", error.code.description)
       json.member("detail", error.detail)
       if let outcome = error.outcome { json.member("outcome", outcome.rawValue) }
+      if let seconds = error.retryAfterSeconds { json.member("retryAfter", seconds) }
       json.member(refused: error.refusedFilters)
     }
   }
@@ -183,11 +184,11 @@ extension ShardError {
     case .topicClosed: "topic-closed"
     case .diskFull: "disk-full"
     case .memoryFull: "memory-full"
-    case .ownerFull: "user-full"
+    case .ownerFull, .userLimitReached: "user-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .split: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"
-    case .overloaded, .tooManyReads, .writeLimit, .shareOfLogUsed: "overloaded"
+    case .overloaded, .tooManyReads, .writeLimit, .keysFull: "overloaded"
     case .quotaExceeded: "quota-exceeded"
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"

@@ -116,6 +116,8 @@ struct OperationError {
   var refusal: RefusalReason? = .invalid
   /// Only for subscriptions.
   var refusedFilters: [Filter] = []
+  /// Only for the limits of an account.
+  var retryAfterSeconds: Int?
 }
 
 extension OperationError {
@@ -125,6 +127,7 @@ extension OperationError {
     self.init(
       code: problem.cause?.code ?? (isForbidden ? "forbidden" : fallback), detail: problem.detail,
       outcome: problem.outcome)
+    if problem.limit != nil { retryAfterSeconds = problem.retryAfterSeconds }
     refusal = problem.isRecorded ? nil : RefusalReason(problem)
   }
 }

@@ -1,3 +1,4 @@
+internal import Access
 public import Configuration
 internal import Core
 internal import Disks
@@ -33,7 +34,9 @@ extension MachineFacts {
       }
     }
     facts.resolve = { host.machine.addresses(of: $0) }
-    do throws(UsageError) { _ = try configuration.access.loadOnce(on: host) } catch { facts.accessProblem = error }
+    do throws(UsageError) { facts.accessPolicy = try configuration.access.loadOnce(on: host).policy } catch {
+      facts.accessProblem = error
+    }
     if configuration.isClustered, configuration.advertise == nil,
       let bound = facts.resolve(configuration.clusterEndpoint).first, bound.isUnspecified
     {

@@ -4,7 +4,7 @@ import Testing
 
 @testable import Simulator
 
-/// The users of the tutorials and guides, each over its own protocol, with no limit but the default ones.
+/// The users of the tutorials and guides, each over its own protocol, with no limits set.
 ///
 /// The default retention of a day and 16 GiB is scaled down to 12 s and 1 MiB. In those 12 s, each user writes the same
 /// part of the size as it does in a real day.
@@ -38,7 +38,7 @@ struct HonestUserScenarios {
         try cluster.wait(.seconds(1))
       }
       // This also counts what a protocol cannot tell its client.
-      #expect(try cluster.metric("tidings_payer_refusals", of: node) == 0)
+      #expect(try cluster.metric("tidings_account_refusals", of: node) == 0)
       #expect(try !cluster.require(200, "GET", "/v1/cluster").text.contains("before their age does"))
       let history = try SimulatedCluster.list(
         "events", in: cluster.require(200, "GET", "/v1/history?topic=u/device&limit=40").text)

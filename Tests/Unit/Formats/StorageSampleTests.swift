@@ -215,7 +215,7 @@ import Testing
     var head = TopicHeads.Head(newest: Offset(11), time: WallTime(milliseconds: 13), count: 2, bytes: 41)
     head.floor = Offset(6)
     var lease = LeaseTable.Entry(lease: Lease(milliseconds: 4200), renewed: WallTime(milliseconds: 43))
-    lease.payer = owner
+    lease.creator = owner
     Bytes("a/b").withUnsafeBytes { topic in
       _ = state.topics.restore(topic, head, creator: owner, retained: record(.retain))
       _ = state.topics.restoreClosed(topic)

@@ -16,6 +16,9 @@ public struct FormatSamples {
     public let description: String
   }
 
+  /// Marks a sample with a part that an older release writes, and this one skips.
+  private static let onlyRead = "only-read"
+
   private let path: String
   private let text: String
   private var unchecked: [String: [Sample]] = [:]
@@ -46,9 +49,11 @@ public struct FormatSamples {
       do {
         let found = try roundTrip(sample.bytes)
         // If two fields are swapped in both directions, only their names show it.
-        let lost = Set(sample.fields).subtracting(SampleFields(of: found.value).all)
+        let lost = Set(sample.fields).subtracting(SampleFields(of: found.value).all + [Self.onlyRead])
         if !lost.isEmpty { problems.append("\(name) \(sample.bytes.sample) no longer has \(lost.sorted())") }
-        if found.bytes != sample.bytes { problems.append("\(name) \(sample.bytes.sample) is encoded differently") }
+        if found.bytes != sample.bytes, !sample.fields.contains(Self.onlyRead) {
+          problems.append("\(name) \(sample.bytes.sample) is encoded differently")
+        }
       } catch { problems.append("\(name) \(sample.bytes.sample) cannot be decoded: \(error)") }
     }
     let candidates = try examples.map { Sample(bytes: $0, fields: SampleFields(of: try roundTrip($0).value).all) }

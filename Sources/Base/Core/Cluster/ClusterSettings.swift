@@ -88,6 +88,16 @@ public struct ClusterSettings: Hashable, Sendable {
     return Limits(age: own.age ?? retention.age, bytes: own.bytes ?? retention.bytes, bytesPerUser: own.bytesPerUser)
   }
 
+  /// Whether these settings alone bound what one user can store on all topics of the filter.
+  public func limitsEachUser(on filter: Filter) -> Bool {
+    if unstored.contains(where: { $0.covers(filter) }) { return true }
+    for rule in rules where rule.filter.overlaps(filter) {
+      if rule.limits.bytesPerUser == nil { return false }
+      if rule.filter.covers(filter) { return true }
+    }
+    return false
+  }
+
   public func isUnstored(_ topic: UnsafeRawBufferPointer) -> Bool { unstored.contains { $0.matches(topic) } }
 }
 

@@ -26,6 +26,15 @@ public struct FairQueue<Owner: Hashable, Element> {
     return element
   }
 
+  /// The next element of an owner for which `isEligible` is true. The owners before that one lose their turn.
+  public mutating func popFirst(ofOwnerWhere isEligible: (Owner) -> Bool) -> Element? {
+    for _ in 0..<turns.count {
+      if isEligible(turns[0]) { return popFirst() }
+      turns.append(turns.removeFirst())
+    }
+    return nil
+  }
+
   /// Removes the elements for which `isKept` is false.
   public mutating func keep(where isKept: (Element) -> Bool) {
     var old = exchange(&self, with: FairQueue())

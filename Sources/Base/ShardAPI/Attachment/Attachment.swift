@@ -100,7 +100,7 @@ extension ShardRequest {
     feature.stamp = stamp
     // The bulk lane would change the order.
     feature.isBulk = false
-    return ShardRequest(edge: edge, ticket: ticket, payer: payer, .feature(feature))
+    return ShardRequest(edge: edge, ticket: ticket, account: account, .feature(feature))
   }
 }
 

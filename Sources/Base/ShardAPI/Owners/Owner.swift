@@ -29,6 +29,11 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     bytes = Bytes(text)
   }
 
+  /// The owners of the audit events that report refusals, and of those that report commands of users who are no
+  /// administrators. Each has a limit on the audit topic, so that neither evicts what administrators have done.
+  public static let refusalEvents = Owner(bytes: Bytes("events:refusals"))
+  public static let userEvents = Owner(bytes: Bytes("events:users"))
+
   /// The owner of a stored name.
   public init(of name: UnsafeRawBufferPointer) { bytes = Bytes(copying: Owner.split(name).owner) }
   public init(of name: Bytes) { self = name.withUnsafeBytes { Owner(of: $0) } }
@@ -39,13 +44,8 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     self = Owner((isAnonymous ? "anonymous:" : "application:") + name) ?? .anonymous
   }
 
-  /// The visitors at one address. What they have also counts for `anonymous`.
-  public init(visitorsAt address: String) { self = Owner("anonymous@" + address) ?? .anonymous }
-
-  /// Whose quota a stored name uses. A visitor's name has no address, because it must work from the next one too.
-  public init(of name: Bytes, createdBy visitor: Payer?) {
-    self = visitor.map { Owner(visitorsAt: String($0.value, radix: 16)) } ?? Owner(of: name)
-  }
+  /// The anonymous clients at one IP address, for what ends with their connections. It also counts for `anonymous`.
+  public init(anonymousAt address: String) { self = Owner("anonymous@" + address) ?? .anonymous }
 
   public var isAddress: Bool { bytes.withUnsafeBytes { $0.starts(with: "anonymous@".utf8) } }
 
@@ -53,13 +53,8 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     owner.starts(with: "application:".utf8) || owner.starts(with: "anonymous:".utf8)
   }
 
-  /// Whether the owner is not a user: its clients have not signed in, or have a token without a name.
-  public static func isGuest(_ owner: UnsafeRawBufferPointer) -> Bool {
-    owner.starts(with: "token:".utf8) || owner.starts(with: "anonymous".utf8)
-  }
-
   /// The name does not say whether a user is a server. Otherwise a user would lose its consumers and sessions when the
-  /// operator makes it one. Each request says so, see `Payer.isServer` and `PublishEntry.isFromServer`.
+  /// operator makes it one. Each request says so, see `AccountID.isServer` and `PublishEntry.isFromServer`.
   public static func standing(of owner: UnsafeRawBufferPointer) -> Quota.Standing {
     if owner.isEmpty { return .server }
     if owner.starts(with: "anonymous".utf8) { return .anonymous }

@@ -72,6 +72,9 @@ public struct Quota: Sendable {
       && own <= max(least, share(of: capacity, total: total, for: standing))
   }
 
+  /// What an owner has in the table. The implicit owner is not counted.
+  public func amount(of owner: Owner) -> Amount { held[owner] ?? Amount() }
+
   /// What counts for `memory`.
   public var usedMemory: Int { memory(of: total) }
 

@@ -40,8 +40,11 @@ public struct ShardMemory: Equatable, Sendable {
   /// Lifts the shares of owners while the command of a server is applied. It is false between commands, so snapshots
   /// need not store it.
   public var isForServer = false
-  /// In the same way, the address that pays for what the command of a visitor creates.
-  public var visitor: Payer?
+  /// In the same way, the account that is charged for what the command of an anonymous client creates.
+  public var anonymousAccount: AccountID?
+  /// Whether accounts replace their own idempotency keys when the table is nearly full, instead of evicting the keys of
+  /// others. It changes which keys replicas keep, so it needs `FormatLevel.third`.
+  public var protectsKeys = false
 
   public init(bytes: Int, shards: Int = 1) {
     self.shards = min(max(1, shards), ShardMap.maximumCount)
@@ -51,7 +54,7 @@ public struct ShardMemory: Equatable, Sendable {
   public func limit(_ part: Part) -> MemoryLimit {
     MemoryLimit(
       bytes: bytes / shards / part.divisor, whole: min(bytes, Self.bytesPerShard) / part.divisor,
-      isForServer: isForServer, visitor: visitor)
+      isForServer: isForServer, anonymousAccount: anonymousAccount)
   }
 
   public var topics: MemoryLimit { limit(.topics) }
@@ -66,8 +69,9 @@ extension ShardMemory: Coded {
 
   public func coded(by c: Coder) -> ShardMemory {
     let found = (bytes: c.number(bytes), shards: c.number(shards, atMost: ShardMap.maximumCount))
-    let memory = ShardMemory(bytes: found.bytes, shards: found.shards)
+    var memory = ShardMemory(bytes: found.bytes, shards: found.shards)
     c.require(found == (memory.bytes, memory.shards), .outOfBounds)
+    memory.protectsKeys = c.added(1, protectsKeys ? true : nil, blank: true) { $0 } ?? false
     return memory
   }
 }
@@ -80,7 +84,7 @@ public struct MemoryLimit: Equatable, Sendable {
   /// What `bytes` would be if the cluster had only one shard.
   fileprivate let whole: Int
   fileprivate(set) var isForServer = false
-  public fileprivate(set) var visitor: Payer?
+  public fileprivate(set) var anonymousAccount: AccountID?
 
   /// Whether less than a quarter is free.
   public func isInReserve(_ used: Int) -> Bool { used > bytes - bytes / 4 }

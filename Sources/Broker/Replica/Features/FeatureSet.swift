@@ -185,16 +185,17 @@ struct ReplicaFeatureHost: FeatureHost {
   func refusal(below level: FormatLevel) -> ShardError? { features.refusal(below: level) }
 
   func propose(
-    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy payer: Payer,
+    _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy account: AccountID,
     then: @escaping CommandCompletion
   ) -> Proposal? {
     if let refusal = features.levelRefusal(of: feature) {
       then(.failure(refusal))
       return nil
     }
-    let visitor = payer.isVisitor && refusal(below: .second) == nil ? payer : nil
+    let level = [FormatLevel.third, .second].first { refusal(below: $0) == nil } ?? .first
     return writer.addCommand(
-      .feature(feature, command, isForServer: payer.isServer, visitor: visitor), for: purpose, then: then)
+      .feature(feature, command, isForServer: account.isServer, anonymousAccount: account.stored(at: level)),
+      for: purpose, then: then)
   }
 
   func amend(

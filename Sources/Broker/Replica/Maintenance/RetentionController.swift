@@ -26,6 +26,8 @@ final class RetentionController {
   private static let mostPreviews = 4
   /// The longest wait for an answer, and the time for which a count continues without a question.
   private static let previewPause = (answer: TimeSpan.seconds(1), question: TimeSpan.seconds(5))
+  /// With this many bytes of events, a shard separates them even if nothing must expire yet. Their limits count from then.
+  private static let fewEventBytes = 64 << 10
   private static var countedBytesPerPage: Int { 1 << 20 }
 
   private let store: ReplicaStore
@@ -85,8 +87,11 @@ final class RetentionController {
     let isOutdated = wanted.version >= max(1, current.version) && !wanted.hasSameLimits(as: current)
     // A command takes an offset, which users see as a hole between the positions of their messages. So a shard with
     // only the default limits writes them into its log when the first message must expire.
-    if isOutdated, current.version > 0 || wanted.areSpecific || store.state.expiry.isDue(at: role.time, under: wanted) {
-      if !store.state.expiry.isChanging { propose(.useRules(wanted)) }
+    let areNeeded =
+      current.version > 0 || !store.cluster.rules.isEmpty || store.state.expiry.eventBytes >= Self.fewEventBytes
+    if isOutdated, areNeeded || store.state.expiry.isDue(at: role.time, under: wanted) {
+      let isSupported = !wanted.separatesEvents || features.host.refusal(below: .third) == nil
+      if isSupported, !store.state.expiry.isChanging { propose(.useRules(wanted)) }
     } else if let census = removeValidCensus() {
       propose(.count(census))
     } else if isOutdated {
@@ -128,7 +133,7 @@ final class RetentionController {
     let request = ReadRequest(
       filters: filters ?? [], start: .after(start), maximumBytes: Self.countedBytesPerPage, known: Offset(.max))
     var scan = LogScan(
-      request, for: Requester(edge: EdgeReactorID(0), ticket: .none, payer: .node), position: start,
+      request, for: Requester(edge: EdgeReactorID(0), ticket: .none, account: .node), position: start,
       committed: store.committed)
     if filters == nil { scan.filters = .everything }
     scan.includesExpired = true
@@ -188,7 +193,9 @@ extension ReplicaStore {
   /// The oldest entry that would be needed after the commands that are due.
   func oldestNeeded(at time: WallTime) -> Offset {
     var expiry = state.expiry
-    expiry.use(rules, after: committed, at: time)
+    // Separating the events needs a census, and until then nothing could expire.
+    let isPending = rules.separatesEvents && !expiry.rules.separatesEvents
+    expiry.use(isPending ? RetentionRules(cluster, for: shard, in: map) : rules, after: committed, at: time)
     expiry.expire(at: time, committed)
     return state.visibility.endsWithinRequest ? state.oldestNeeded : expiry.oldest ?? committed.next
   }

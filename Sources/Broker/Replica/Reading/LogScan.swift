@@ -50,7 +50,7 @@ struct LogScan {
   var includesExpired = false
 
   /// An edge's own reads are for its feeds, on which all its subscribers depend.
-  var purpose: ReadPurpose { requester.payer == .node ? .interactive(.node) : .catchingUp(requester.payer) }
+  var purpose: ReadPurpose { requester.account == .node ? .interactive(.node) : .catchingUp(requester.account) }
 
   /// Whether the disk has brought it further, so that its page would be of use.
   var hasAdvanced: Bool { firstWait.map { position > $0.position } ?? false }

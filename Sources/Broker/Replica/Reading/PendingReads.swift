@@ -23,7 +23,7 @@ struct PendingReads {
     var purpose: ReadPurpose {
       switch self {
       case .scan(let scan), .time(let scan): scan.purpose
-      case .chain(let chain): .interactive(chain.requester.payer)
+      case .chain(let chain): .interactive(chain.requester.account)
       }
     }
   }
@@ -46,8 +46,8 @@ struct PendingReads {
   /// At this number of newer ones, the older ones are forgotten.
   private static let maximumFullPageEnds = 256
 
-  func waitingCount(of payer: Payer) -> Int {
-    diskReads.values.reduce(0) { $0 + $1.operations.count { $0.requester.payer == payer } }
+  func waitingCount(of account: AccountID) -> Int {
+    diskReads.values.reduce(0) { $0 + $1.operations.count { $0.requester.account == account } }
   }
 
   var oldestWaitingSince: Instant? { diskReads.values.lazy.filter { !$0.operations.isEmpty }.map(\.since).min() }

@@ -6,17 +6,17 @@ public enum ReadPurpose: Hashable, Sendable {
   /// The replica itself or a follower. Such work has one read at a time, and is never dropped.
   case replica
   /// The last messages, a history, or a feed of an edge.
-  case interactive(Payer)
+  case interactive(AccountID)
   /// A subscriber that catches up.
-  case catchingUp(Payer)
+  case catchingUp(AccountID)
 }
 
 /// The order in which the threads of a broker read for all its shards.
 ///
-/// The purposes take turns, and within each of them the payers. So a crowd that catches up delays another read by at most
+/// The purposes take turns, and within each of them the accounts. So a crowd that catches up delays another read by at most
 /// one of its own, and no purpose can starve another.
 public struct ReadSchedule<Job> {
-  private typealias Line = FairQueue<Payer, (job: Job, dropsAt: Instant?)>
+  private typealias Line = FairQueue<AccountID, (job: Job, dropsAt: Instant?)>
 
   /// The line of each turn. A history needs many small reads, one after the other, so its line has every other turn.
   private static var turns: [Int] { [1, 0, 1, 2] }
@@ -30,8 +30,8 @@ public struct ReadSchedule<Job> {
     let end = now + ReplicaReader.longestWait
     switch purpose {
     case .replica: lines[0].append((job, nil), for: .node)
-    case .interactive(let payer): lines[1].append((job, end), for: payer)
-    case .catchingUp(let payer): lines[2].append((job, end), for: payer)
+    case .interactive(let account): lines[1].append((job, end), for: account)
+    case .catchingUp(let account): lines[2].append((job, end), for: account)
     }
   }
 

@@ -4,8 +4,8 @@ internal import Journal
 internal import Shard
 internal import ShardAPI
 
-/// How reads take turns, so that no reader keeps an event loop from its other work. In the queue, payers take turns, so
-/// more reads do not get a payer more time.
+/// How reads take turns, so that no reader keeps an event loop from its other work. In the queue, accounts take turns, so
+/// more reads do not get an account more time.
 ///
 /// ```
 ///   request, or entries from the disk ─┬─ time is left ───▶ work ─┬─▶ reply
@@ -31,12 +31,12 @@ extension ReplicaReader {
     slice.measure { beginOrWait(request, since: context.now, hasTime: !slice.isUsedUp, context, into: &output) }
   }
 
-  /// Does the next part of one read of the payer whose turn it is.
+  /// Does the next part of one read of the account whose turn it is.
   func continueQueued(_ context: ReadContext, into output: inout ReplicaOutput) {
     queue.popFirst()?(context, &output)
   }
 
-  func enqueue(for payer: Payer, _ work: @escaping Work) { queue.append(work, for: payer) }
+  func enqueue(for account: AccountID, _ work: @escaping Work) { queue.append(work, for: account) }
 
   /// Runs work that the node has started itself; see `ShardContext.runJob`.
   func runJob(_ step: @escaping (_ rows: Int) -> Bool) {
@@ -50,16 +50,16 @@ extension ReplicaReader {
     _ request: ShardRequest, since: Instant, hasTime: Bool, _ context: ReadContext, into output: inout ReplicaOutput
   ) {
     guard context.now - since < Self.longestWait else { return refuseAsOverloaded(request, into: &output) }
-    let requester = Requester(edge: request.edge, ticket: request.ticket, payer: request.payer)
+    let requester = Requester(edge: request.edge, ticket: request.ticket, account: request.account)
     switch request.operation {
-    case .read(let read) where mayBegin(read, of: request.payer, hasTime: hasTime):
+    case .read(let read) where mayBegin(read, of: request.account, hasTime: hasTime):
       begin(read, for: requester, context, into: &output)
     case .history(let history) where hasTime: begin(history, for: requester, context, into: &output)
     default:
-      guard Payer.hasRoom(used: queue.count, own: queue.count(of: request.payer), limit: Self.longestQueue) else {
+      guard AccountID.hasRoom(used: queue.count, own: queue.count(of: request.account), limit: Self.longestQueue) else {
         return refuseAsOverloaded(request, into: &output)
       }
-      enqueue(for: request.payer) { [unowned self] context, output in
+      enqueue(for: request.account) { [unowned self] context, output in
         guard !withdrawn.contains(requester) else { return }
         beginOrWait(request, since: since, hasTime: true, context, into: &output)
       }
@@ -71,7 +71,7 @@ extension ReplicaReader {
   }
 
   /// What takes only some lookups never waits, so that new subscribers can start beside expensive reads.
-  private func mayBegin(_ request: ReadRequest, of payer: Payer, hasTime: Bool) -> Bool {
+  private func mayBegin(_ request: ReadRequest, of account: AccountID, hasTime: Bool) -> Bool {
     switch request.start {
     case .latest: return true
     case .after, .earliest, .time, .state, .expiry: return hasTime
@@ -79,7 +79,8 @@ extension ReplicaReader {
     case .current, .values, .last: if TopicSearch.needsOneStep(request.filters) { return hasTime }
     case .topics: break
     }
-    return hasTime && Payer.hasRoom(used: searches.count, own: searches.count { $0 == payer }, limit: Self.mostSearches)
+    return hasTime
+      && AccountID.hasRoom(used: searches.count, own: searches.count { $0 == account }, limit: Self.mostSearches)
   }
 
   /// Continues a search to its end, over as many turns as it needs.
@@ -93,12 +94,12 @@ extension ReplicaReader {
     repeat { isComplete = store.state.advance(&search, by: Self.searchSteps) } while !isComplete && !slice.isUsedUp
     guard !isComplete else { return finish(&search, context, &output) }
     guard context.now - since < Self.longestWait else { return answer(requester, .failure(.overloaded), into: &output) }
-    searches.append(requester.payer)
+    searches.append(requester.account)
     // Without a second reference, the next part need not copy the page.
     var waiting: TopicSearch? = consume search
     let cuts = store.log.counters.cuts
-    enqueue(for: requester.payer) { [unowned self] context, output in
-      if let index = searches.firstIndex(of: requester.payer) { searches.remove(at: index) }
+    enqueue(for: requester.account) { [unowned self] context, output in
+      if let index = searches.firstIndex(of: requester.account) { searches.remove(at: index) }
       guard !withdrawn.contains(requester) else { return }
       // A snapshot from the leader may have replaced the state while the search waited. Its topics have other indices,
       // so the search would skip some.

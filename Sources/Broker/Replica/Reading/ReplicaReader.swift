@@ -33,9 +33,9 @@ final class ReplicaReader {
   private var exporter = StateExporter()
   /// Without limit, until the owner of the replica shares one among its shards.
   var slice = TimeSlice.unlimited
-  /// The reads that wait for their turn, and the payer of each search among them that has begun.
-  var queue = FairQueue<Payer, Work>()
-  var searches: [Payer] = []
+  /// The reads that wait for their turn, and the account of each search among them that has begun.
+  var queue = FairQueue<AccountID, Work>()
+  var searches: [AccountID] = []
   /// The reads from the disk whose entries wait in `queue`.
   private var heldReads = 0
   /// With more, further ones are dropped. Their clients can have gone, so nothing else would free that memory.
@@ -51,8 +51,8 @@ final class ReplicaReader {
   var oldestWaitingSince: Instant? { pendingReads.oldestWaitingSince }
 
   func hasRoom(for requester: Requester) -> Bool {
-    Payer.hasRoom(
-      used: waitingCount, own: pendingReads.waitingCount(of: requester.payer), limit: settings.maximumWaitingReads)
+    AccountID.hasRoom(
+      used: waitingCount, own: pendingReads.waitingCount(of: requester.account), limit: settings.maximumWaitingReads)
   }
 
   func begin(_ request: ReadRequest, for requester: Requester, _ context: ReadContext, into output: inout ReplicaOutput)
@@ -169,16 +169,16 @@ final class ReplicaReader {
     for waiting in read.operations {
       switch finished.outcome {
       case .entries(let entries) where slice.isUsedUp:
-        let payer = waiting.requester.payer
+        let account = waiting.requester.account
         // A crowd that catches up leaves room for the others.
         let limit = waiting.isCatchingUp ? Self.mostHeldReads : 2 * Self.mostHeldReads
-        guard holders > 0 || Payer.hasRoom(used: heldReads, own: queue.count(of: payer), limit: limit) else {
+        guard holders > 0 || AccountID.hasRoom(used: heldReads, own: queue.count(of: account), limit: limit) else {
           endEarly(waiting, context, into: &output)
           continue
         }
         if holders == 0 { heldReads += 1 }
         holders += 1
-        enqueue(for: payer) { [unowned self] context, output in
+        enqueue(for: account) { [unowned self] context, output in
           holders -= 1
           if holders == 0 { heldReads -= 1 }
           guard read.cuts == store.log.counters.cuts else { return continueRead(waiting, context, into: &output) }

@@ -22,20 +22,20 @@ public struct ReplicaStatus: Sendable, Equatable {
     case failed(String)
   }
 
-  /// The size of a retention rule does not suffice for its age.
-  public struct Shortage: Sendable, Equatable {
-    public enum Stage: Sendable, Equatable {
-      /// The rule has this many bytes, and at this rate its largest writers will be slowed. The filter is nil for the
-      /// topics without a rule of their own.
-      case filling(Filter?, bytes: Int, size: Int)
-      /// The size deletes messages. Those that it has deleted last were kept this long.
-      case displacing(ageMilliseconds: Int64)
+  /// The size of a retention rule evicts messages before they reach its age.
+  public struct Eviction: Sendable, Equatable {
+    public struct Writer: Sendable, Equatable {
+      public let account: String
+      /// How much of the rule's recent bytes the account has written, at least.
+      public let percent: Int
     }
 
-    public var stage: Stage
-    /// The owner that has most of the rule's messages, and its share. Nil without access control.
-    public var writer: String?
-    public var percent = 0
+    /// Nil for the topics without a rule of their own.
+    public let rule: Filter?
+    /// How long the messages were kept that were evicted last.
+    public let ageMilliseconds: Int64
+    /// The largest first. Empty without access control.
+    public let writers: [Writer]
   }
 
   /// Why closed segments get no index by topic.
@@ -71,7 +71,7 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var checkedAt = Instant.zero
   /// Set while reads from the disk keep failing, for any reason. The replica keeps trying, at least every two seconds.
   public var readsFailingSince: Instant?
-  public var shortage: Shortage?
+  public var eviction: Eviction?
   /// The memory for topics and current values: how much is used, and how much may be.
   public var topicMemory = 0
   public var topicMemoryLimit = MemoryLimit.unlimited

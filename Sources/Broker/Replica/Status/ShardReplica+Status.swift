@@ -17,26 +17,21 @@ extension ShardReplica {
       counters: store.counters,
       checkedAt: health.check.completedAt,
       // A replica that has stopped reads nothing that could show the end of a failure.
-      readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, shortage: shortage,
+      readsFailingSince: health.mayCheck ? health.check.readsFailingSince : nil, eviction: eviction,
       topicMemory: store.state.topicMemory, topicMemoryLimit: service.writer.memory.topics,
       snapshotBytes: snapshotSizes.next, unindexedBytes: store.log.unindexedBytes,
       indexObstacle: maintenance.indexObstacle,
       readerWait: role.now - (service.reader.oldestWaitingSince ?? role.now))
   }
 
-  /// A displacement is reported for as long as the deleted messages were kept, and at least for an hour.
-  private var shortage: ReplicaStatus.Shortage? {
-    func shortage(_ stage: ReplicaStatus.Shortage.Stage, _ writer: LargestWriter?) -> ReplicaStatus.Shortage {
-      ReplicaStatus.Shortage(stage: stage, writer: writer?.name, percent: writer?.percent ?? 0)
-    }
-    let expiry = store.state.expiry
-    if let (age, time) = expiry.displacement, role.time.milliseconds - time.milliseconds < max(age, 3_600_000) {
-      return shortage(.displacing(ageMilliseconds: age), expiry.displacingWriter)
-    }
-    guard service.writer.admission.hasPayers else { return nil }
-    return LogShares.shortage(in: expiry, under: store.rules, at: role.time).map {
-      shortage(.filling($0.filter, bytes: $0.bytes, size: $0.size), $0.writer)
-    }
+  /// An eviction is reported for as long as the evicted messages were kept, and at least for an hour.
+  private var eviction: ReplicaStatus.Eviction? {
+    guard let (age, time, rule) = store.state.expiry.eviction,
+      role.time.milliseconds - time.milliseconds < max(age, 3_600_000)
+    else { return nil }
+    let writers = service.writer.admission.writers.largest(under: rule).filter { $0.percent > 0 }
+    return ReplicaStatus.Eviction(
+      rule: rule, ageMilliseconds: age, writers: writers.map { .init(account: $0.name, percent: $0.percent) })
   }
 
   /// Filters for the topics that have had most of the recent messages, while this replica led.

@@ -33,7 +33,7 @@ final class LogWriter {
     set { admission.gate.memory = newValue }
   }
 
-  func use(_ rules: RetentionRules) { admission.gate.rules = rules }
+  func use(_ rules: RetentionRules) { admission.use(rules) }
 
   func beginLeading() {
     admission.gate.reset()
@@ -146,6 +146,10 @@ final class LogWriter {
 
   /// All replicas must refuse the same commands and forget the same keys, so the limit for those goes through the log.
   func proposeMemoryLimit() {
+    var memory = memory
+    // A command takes an offset, so a shard whose keys have plenty of room is spared this one.
+    let isSupported = min(store.cluster.level, role.settings.savedLevel()) >= .third
+    memory.protectsKeys = store.state.memory.protectsKeys || (store.state.keys.isHalfFull && isSupported)
     guard proposedMemory != memory, store.state.memory != memory else { return }
     proposedMemory = memory
     commandBatch.add(.limitMemory(memory)) { [unowned self] _ in proposedMemory = nil }

@@ -9,14 +9,18 @@ internal import ShardAPI
 struct PublishAdmission {
   var gate = PublishGate()
   var order = BatchOrder()
-  var shares = LogShares()
-  /// Whether a share has applied to any message. Otherwise there is nobody whom a full log could slow.
-  private(set) var hasPayers = false
+  private(set) var writers = LargestWriters()
   var prefixes = BusiestPrefixes()
   /// The newest time stamp. Later ones are never lower.
   private var newestStamp: WallTime
 
   init(time: WallTime) { newestStamp = time }
+
+  mutating func use(_ rules: RetentionRules) {
+    guard rules != gate.rules else { return }
+    gate.rules = rules
+    writers.use(rules)
+  }
 
   /// Returns the time stamp for an entry that is appended at this time.
   @discardableResult mutating func stamp(_ wall: WallTime) -> WallTime {
@@ -54,23 +58,15 @@ struct PublishAdmission {
           continue
         }
         let last = Offset(offset.value + UInt64(parts))
-        var share = LogShares.Verdict.withinShare
-        if let payer = entry.payer, !entry.hasOwnLimit {
-          hasPayers = true
-          share = shares.judge(
-            record, of: payer, pending: store.pendingBytes + to, under: gate.rules, at: stamped, in: store.state.expiry)
-        }
         let outcome: PublishResult.Outcome
         switch gate.admit(
           record, parts: parts, partBytes: partBytes, expectedHead: entry.expectedHead,
-          isFromServer: entry.isFromServer, payer: entry.payer, share: share, at: last, time: stamped,
+          isFromServer: entry.isFromServer, at: last, time: stamped,
           over: &store.state)
         {
         case .accept(var previous):
           let length = partBytes + entry.length
-          if share != .withinShare, let payer = entry.payer {
-            shares.charge(record, bytes: length, to: payer, at: last, stamped, in: store.state.expiry)
-          }
+          writers.add(length, of: record, under: gate.rules)
           prefixes.add(record.topic, at: last)
           (target + to).copyMemory(from: base + from - length, byteCount: length)
           while offset <= last {
@@ -94,10 +90,11 @@ struct PublishAdmission {
           outcome = .refused(.memoryFull)
         case .ownerFull:
           store.counters.refused += 1
-          outcome = .refused(.ownerFull)
-        case .shareOfLogUsed(let refusal):
+          let numbers = gate.userLimitRefusal(of: record, at: stamped, over: &store.state)
+          outcome = .refused(store.cluster.level >= .third ? .userLimitReached(numbers) : .ownerFull)
+        case .keysFull:
           store.counters.refused += 1
-          outcome = .refused(.shareOfLogUsed(refusal))
+          outcome = .refused(.keysFull)
         case .closed(let newest):
           store.counters.refused += 1
           outcome = .refused(.topicClosed(newest))

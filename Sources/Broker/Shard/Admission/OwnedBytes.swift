@@ -76,9 +76,10 @@ struct OwnedBytes: StateTable {
 
   /// `room` is the memory for the runs of all owners.
   mutating func add(
-    _ record: RecordView, bytes: Int, under rule: RetentionRules.Rule, expired: Offset, room: Int, topicExists: Bool
+    _ record: RecordView, bytes: Int, under rule: RetentionRules.Rule, limit: Int, expired: Offset, room: Int,
+    topicExists: Bool
   ) {
-    guard !record.owner.isEmpty, let limit = rule.bytesPerOwner else { return }
+    guard !record.owner.isEmpty else { return }
     let topic = topicExists ? record.topic : Self.deleted
     let full = limit / Self.sumsPerOwner
     Self.account(of: record.owner, under: rule).withUnsafeBytes { account in
@@ -214,9 +215,17 @@ extension ShardState {
     topics.ownedBytes.total(of: account, expired: expired(underRule: expiry.rules.index(of: topic)))
   }
 
+  /// The earliest time at which the age of the rule can free some of an account's bytes; nil if it has no age.
+  func firstExpiry(of account: UnsafeRawBufferPointer, on topic: UnsafeRawBufferPointer) -> WallTime? {
+    let rule = expiry.rules.index(of: topic)
+    let gone = expired(underRule: rule)
+    let oldest = topics.ownedBytes.sums[account]?.first { $0.last > gone }?.last ?? .zero
+    return expiry.accounts[rule].tally.end(of: oldest, at: expiry.rules.all[rule].ageMilliseconds, expiry.doubts)
+  }
+
   mutating func removeExpiredSums() {
     var starts: [UInt32: Offset] = [:]
-    for (index, rule) in expiry.rules.all.enumerated() where rule.bytesPerOwner != nil {
+    for (index, rule) in expiry.rules.all.enumerated() where rule.bytesPerOwner != nil || expiry.rules.separatesEvents {
       starts[OwnedBytes.checksum(of: rule)] = expired(underRule: index)
     }
     topics.ownedBytes.removeSums(expired: starts, at: applied)

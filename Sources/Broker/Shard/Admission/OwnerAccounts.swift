@@ -24,8 +24,6 @@ struct OwnerAccounts {
   private var accounts = PagedArray<(owner: Bytes, bytes: Int)>()
   private var freeNumbers: [Number] = []
   private(set) var total = 0
-  /// Of all owners that are not users.
-  private(set) var ofGuests = 0
 
   init() { accounts.append((Bytes(), 0)) }
 
@@ -37,7 +35,6 @@ struct OwnerAccounts {
     let number = owner.isEmpty ? 0 : numbers[owner] ?? open(for: owner)
     accounts[Int(number)].bytes += bytes
     total += bytes
-    if Owner.isGuest(owner) { ofGuests += bytes }
     return number
   }
 
@@ -46,7 +43,6 @@ struct OwnerAccounts {
   mutating func release(_ bytes: Int, from number: Number) {
     accounts[Int(number)].bytes -= bytes
     total -= bytes
-    if accounts[Int(number)].owner.withUnsafeBytes(Owner.isGuest) { ofGuests -= bytes }
     guard number != 0, accounts[Int(number)].bytes == 0 else { return }
     exchange(&accounts[Int(number)].owner, with: Bytes()).withUnsafeBytes { _ = numbers.remove($0) }
     freeNumbers.append(number)

@@ -27,14 +27,12 @@ struct PendingValues {
   /// By topic, the value that the last of these records leaves.
   private(set) var values = ByteKeyTable<Value>()
   private(set) var growth = 0
-  private(set) var growthOfGuests = 0
   private(set) var growthByOwner = ByteKeyTable<Int>()
 
   mutating func set(_ record: RecordView) { values.set(record.topic, Value(record)) }
 
   mutating func add(_ growth: Growth, for owner: UnsafeRawBufferPointer) {
     self.growth += growth.total
-    if Owner.isGuest(owner) { growthOfGuests += growth.own }
     growthByOwner.add(growth.own, to: owner)
   }
 
@@ -44,7 +42,6 @@ struct PendingValues {
     guard !values.isEmpty || growth > 0 else { return }
     values.removeAll()
     growth = 0
-    growthOfGuests = 0
     growthByOwner.removeAll()
   }
 }

@@ -22,7 +22,8 @@ public struct PublishGate {
     case memoryFull
     /// The record's owner has reached its limit of bytes in the log.
     case ownerFull
-    case shareOfLogUsed(LogRefusal)
+    /// The record's idempotency key would evict the key of another account.
+    case keysFull
     /// The topic is closed. Its last record has this offset.
     case closed(Offset)
     /// The record's `TopicChange` is not allowed.
@@ -39,10 +40,13 @@ public struct PublishGate {
     var last = Offset.zero
     var values = PendingValues()
     var bytesByOwner = ByteKeyTable<Int>()
+    /// The size of the names in `keys`.
+    var keyBytes = 0
 
     mutating func removeAll() {
       heads.removeAll()
       keys.removeAll()
+      keyBytes = 0
       closed.removeAll()
       rows.removeAll()
       last = .zero
@@ -55,7 +59,6 @@ public struct PublishGate {
   private var older = Generation()
   private var retryKeys = RetryKeys()
   private var keyName: [UInt8] = []
-  private var visitors = VisitorTopics()
 
   public var memory: ShardMemory
   /// The retention rules of the newest settings. The state gets them only when their entry is committed, but a limit
@@ -75,7 +78,7 @@ public struct PublishGate {
   /// The decision also applies to the `parts` records before this one, which belong to the same request.
   public mutating func admit(
     _ record: RecordView, parts: Int = 0, partBytes: Int = 0, expectedHead: Offset?, isFromServer: Bool = false,
-    payer: Payer? = nil, share: LogShares.Verdict = .withinShare, at offset: Offset, time: WallTime,
+    at offset: Offset, time: WallTime,
     over state: inout ShardState
   ) -> Decision {
     let key = record.messageKey
@@ -83,9 +86,7 @@ public struct PublishGate {
     if let key = EdgeKey.parts(of: key), state.keys.edges.isForgotten(key) { return .retryTooLate }
     let account = rules.areSpecific ? limitedAccount(of: record) : nil
     if let account, hasReached(account.limit, in: account.name, record, over: &state) { return .ownerFull }
-    if case .refused(let refusal) = share, !isRenewal(record), !releases(record, over: &state) {
-      return .shareOfLogUsed(refusal)
-    }
+    if state.memory.protectsKeys, evictsAnotherKey(key, at: time, over: &state) { return .keysFull }
     let accountMemory = account.map { memoryIfNew($0.name, for: record, over: &state) } ?? 0
     let topic = record.topic
     let hasChange = TopicChange.isIn(record)
@@ -95,15 +96,15 @@ public struct PublishGate {
       let head = newest(topic, over: &state)
       guard
         let needed = growthIfRoom(
-          for: record, isNewTopic: head == .zero, plus: accountMemory, isFromServer: isFromServer, payer: payer,
-          at: time, over: &state)
+          for: record, isNewTopic: head == .zero, plus: accountMemory, isFromServer: isFromServer,
+          over: &state)
       else { return .memoryFull }
       growth = needed
       if let refusal = admitChange(record, parts: parts, at: offset, time, over: &state) {
         return .changeRefused(refusal)
       }
       if record.isSilent {
-        charge(growth, for: record, to: payer, at: time, over: &state)
+        newer.values.add(growth, for: record.owner)
         newer.last = offset
         note(key, at: offset, time)
         // Edges may have the deleted messages in their caches. `previous` tells them the offset of the newest one.
@@ -124,15 +125,15 @@ public struct PublishGate {
     if !hasChange, previous == .zero || record.flags.contains(.retain) || accountMemory > 0 {
       guard
         let needed = growthIfRoom(
-          for: record, isNewTopic: previous == .zero, plus: accountMemory, isFromServer: isFromServer, payer: payer,
-          at: time, over: &state)
+          for: record, isNewTopic: previous == .zero, plus: accountMemory, isFromServer: isFromServer,
+          over: &state)
       else {
         if isNew { newer.heads.remove(topic) }
         return .memoryFull
       }
       growth = needed
     }
-    if growth.own > 0 { charge(growth, for: record, to: payer, at: time, over: &state) }
+    if growth.own > 0 { newer.values.add(growth, for: record.owner) }
     if record.isSilent {
       // It only renews a lease. The head stays, but its entry makes `hasRecords` true, so the lease cannot run out
       // before the commit.
@@ -178,7 +179,17 @@ public struct PublishGate {
       retryKeys.insert(key, use)
     } else if !key.isEmpty {
       keyName.withUnsafeBytes { newer.keys.set($0, use) }
+      newer.keyBytes += keyName.count
     }
+  }
+
+  /// `earlierUse` has encoded the name of a publisher's key.
+  @inline(never) private mutating func evictsAnotherKey(
+    _ key: UnsafeRawBufferPointer, at time: WallTime, over state: inout ShardState
+  ) -> Bool {
+    guard !key.isEmpty, EdgeKey.parts(of: key) == nil else { return false }
+    let pending = Quota.Amount(count: newer.keys.count + older.keys.count, bytes: newer.keyBytes + older.keyBytes)
+    return keyName.withUnsafeBytes { state.keys.publishers.evictsAnotherKey($0, after: pending, at: time) }
   }
 
   /// The current value of the topic, as the appended records leave it.
@@ -192,8 +203,8 @@ public struct PublishGate {
 
   /// The memory that the record adds, or nil if there is no room for it.
   @inline(never) private mutating func growthIfRoom(
-    for record: RecordView, isNewTopic: Bool, plus accountMemory: Int, isFromServer: Bool, payer: Payer?,
-    at time: WallTime, over state: inout ShardState
+    for record: RecordView, isNewTopic: Bool, plus accountMemory: Int, isFromServer: Bool,
+    over state: inout ShardState
   ) -> PendingValues.Growth? {
     var growth = PendingValues.Growth()
     if record.flags.contains(.retain) {
@@ -203,22 +214,7 @@ public struct PublishGate {
     if isNewTopic, !isAnnounced(record, over: &state) { growth.add(TopicHeads.memory(ofTopic: record.topic)) }
     if MessageRemoval(in: record) != nil { growth.add(ShardState.removalBytes) }
     let standing = isFromServer ? .server : Owner.standing(of: record.owner)
-    return hasRoom(for: growth, of: record, standing, payer: payer, at: time, over: &state) ? growth : nil
-  }
-
-  @inline(never) private mutating func charge(
-    _ growth: PendingValues.Growth, for record: RecordView, to payer: Payer?, at time: WallTime,
-    over state: inout ShardState
-  ) {
-    if let payer, Owner.isGuest(record.owner) {
-      let held = memoryOfGuests(over: &state)
-      visitors.add(growth.own, from: payer, besides: held, within: memory.topics, at: time)
-    }
-    newer.values.add(growth, for: record.owner)
-  }
-
-  private mutating func memoryOfGuests(over state: inout ShardState) -> Int {
-    state.topics.accounts.ofGuests + older.values.growthOfGuests + newer.values.growthOfGuests
+    return hasRoom(for: growth, of: record, standing, over: &state) ? growth : nil
   }
 
   /// Whether a record only renews or ends a lease or a stream whose topic has no message yet. The topic looks new, but
@@ -231,8 +227,8 @@ public struct PublishGate {
 
   /// Applies the rule of `Quota`. Only the leader decides, so the limit need not be in the log.
   private mutating func hasRoom(
-    for growth: PendingValues.Growth, of record: RecordView, _ standing: Quota.Standing, payer: Payer?,
-    at time: WallTime, over state: inout ShardState
+    for growth: PendingValues.Growth, of record: RecordView, _ standing: Quota.Standing,
+    over state: inout ShardState
   ) -> Bool {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
@@ -242,19 +238,25 @@ public struct PublishGate {
     if growth.total > 0, total > limit.room(for: standing) { return false }
     let owner = record.owner
     guard growth.own > 0, standing != .server else { return true }
-    if let payer, Owner.isGuest(owner) {
-      let held = memoryOfGuests(over: &state)
-      guard visitors.allows(growth.own, from: payer, besides: held, within: limit, at: time) else { return false }
-    }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
     return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, for: standing)
   }
 
   @inline(never) private func limitedAccount(of record: RecordView) -> (name: Bytes, limit: Int)? {
-    // An event names the user that has caused it, but must not be lost for that user's limit.
-    guard !record.owner.isEmpty, !Topic.isSystem(record.topic) else { return nil }
+    guard !record.owner.isEmpty else { return nil }
     let rule = rules.all[rules.index(of: record.topic)]
-    return rule.bytesPerOwner.map { (OwnedBytes.account(of: record.owner, under: rule), $0) }
+    return rules.bytesPerOwner(of: record, under: rule).map { (OwnedBytes.account(of: record.owner, under: rule), $0) }
+  }
+
+  /// The numbers for a record that was refused with `ownerFull`.
+  public mutating func userLimitRefusal(of record: RecordView, at time: WallTime, over state: inout ShardState)
+    -> UserLimitRefusal
+  {
+    guard let (account, limit) = limitedAccount(of: record) else { preconditionFailure("the record has no limit") }
+    let used = storedBytes(of: account, on: record.topic, over: &state)
+    let end = account.withUnsafeBytes { state.firstExpiry(of: $0, on: record.topic) }
+    let seconds = end.map { max(1, ($0.milliseconds &- time.milliseconds) / 1000 + 1) } ?? 0
+    return UserLimitRefusal(ownBytes: UInt64(used), size: UInt64(limit), waitSeconds: UInt32(clamping: seconds))
   }
 
   /// The memory that counting the first message of an owner takes. Closing, deleting and clearing are never refused for it.
@@ -279,10 +281,15 @@ public struct PublishGate {
   )
     -> Bool
   {
-    let used = account.withUnsafeBytes { name in
-      (older.bytesByOwner[name] ?? 0) + (newer.bytesByOwner[name] ?? 0) + state.ownedBytes(of: name, on: record.topic)
+    storedBytes(of: account, on: record.topic, over: &state) >= limit && !releases(record, over: &state)
+  }
+
+  private mutating func storedBytes(of account: Bytes, on topic: UnsafeRawBufferPointer, over state: inout ShardState)
+    -> Int
+  {
+    account.withUnsafeBytes { name in
+      (older.bytesByOwner[name] ?? 0) + (newer.bytesByOwner[name] ?? 0) + state.ownedBytes(of: name, on: topic)
     }
-    return used >= limit && !releases(record, over: &state)
   }
 
   /// An owner at a limit can still close, delete and clear what exists. The record must be small, because it is stored
@@ -297,9 +304,6 @@ public struct PublishGate {
     guard isEmptyStream || newest(record.topic, over: &state) > .zero else { return false }
     return record.flags.contains(.close) || [.delete, .remove].contains(TopicChange(record)?.effect)
   }
-
-  /// Whether the record only keeps something alive, and so takes nothing of a rule's size.
-  private func isRenewal(_ record: RecordView) -> Bool { record.isSilent && !TopicChange.isIn(record) }
 
   /// The offset of the topic's newest record, which may not be committed yet.
   private mutating func newest(_ topic: UnsafeRawBufferPointer, over state: inout ShardState) -> Offset {

@@ -4,8 +4,9 @@ internal import ShardAPI
 
 /// The keys of publishers, in the order of their use.
 ///
-/// A publish is not refused for its key. An owner that has used its share loses its own oldest keys instead. Only if
-/// the table is full nevertheless, the oldest of all keys is removed.
+/// An owner that has used its share loses its own oldest keys. So does every owner while the table is nearly full, which
+/// leaves the rest for owners that have no key yet. When that is used up too, the leader refuses their keys; see
+/// `evictsAnotherKey`. Without `ShardMemory.protectsKeys`, a full table evicts the oldest of all keys instead.
 struct RecentKeys: StateTable {
   typealias Use = IdempotencyKeys.Use
 
@@ -21,6 +22,7 @@ struct RecentKeys: StateTable {
   private var ownOrder = Rings()
   private var byOwner = PagedTable<(owner: Owner, oldest: Int)>()
   private var quota: Quota
+  private var protectsKeys = false
 
   init(_ bounds: IdempotencyKeys.Limits) {
     limits = bounds
@@ -28,10 +30,14 @@ struct RecentKeys: StateTable {
   }
 
   /// Keys beyond the limit are removed when the next one is inserted.
-  mutating func limit(to memory: ShardMemory) { quota.memory = memory.limit(.keys) }
+  mutating func limit(to memory: ShardMemory) {
+    quota.memory = memory.limit(.keys)
+    protectsKeys = memory.protectsKeys
+  }
 
   var count: Int { table.count }
   var memory: Int { quota.usedMemory }
+  var isHalfFull: Bool { !quota.hasRoom(for: quota.total) }
 
   /// The use of `name` if it is still valid at `now`.
   func use(_ name: [UInt8], at now: WallTime) -> Use? {
@@ -41,6 +47,14 @@ struct RecentKeys: StateTable {
 
   private static func owner(of name: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
     Owner.split(IdempotencyKeys.parts(of: name).key).owner
+  }
+
+  /// Whether `insert` would have to evict the valid key of another owner, after the `pending` keys were inserted.
+  func evictsAnotherKey(_ name: UnsafeRawBufferPointer, after pending: Quota.Amount, at now: WallTime) -> Bool {
+    let needed = Quota.Amount(count: pending.count + 1, bytes: pending.bytes + name.count)
+    guard count > 0, !quota.hasRoom(for: needed), !isOldestExpired(at: now) else { return false }
+    guard let owner = byOwner[Self.owner(of: name)]?.owner else { return true }
+    return !owner.isImplicit && quota.amount(of: owner).bytes < name.count
   }
 
   /// Makes room for a key, and adds it.
@@ -57,6 +71,7 @@ struct RecentKeys: StateTable {
     var freed = 0
     while !hasExpiredKeys, freed < name.count, let own = byOwner[Self.owner(of: name)],
       !quota.isWithinShare(amount, of: own.owner)
+        || (protectsKeys && !quota.hasRoom(for: amount, of: own.owner.standing))
     {
       freed += remove(at: own.oldest)
     }
@@ -121,6 +136,7 @@ struct RecentKeys: StateTable {
   mutating func removeAll(where isUnwanted: (UnsafeRawBufferPointer) -> Bool) -> Int {
     var kept = RecentKeys(limits)
     kept.quota.memory = quota.memory
+    kept.protectsKeys = protectsKeys
     forEach { name, use in if !isUnwanted(name) { kept.add(name, use) } }
     let removed = count - kept.count
     self = kept

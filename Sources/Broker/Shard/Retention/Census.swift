@@ -82,7 +82,7 @@ public struct Census: LogCount, Sendable {
 
   public mutating func add(_ record: RecordView, now: WallTime) {
     guard TopicChange(record)?.effect != .part else { return requests.add(record) }
-    let stretch = Tally.Stretch(record, parts: requests.complete())
+    let stretch = Tally.Stretch(record, parts: requests.complete(), under: rules)
     let rule = rules.index(of: record.topic)
     for index in parts.indices where parts[index].range.contains(record.offset) {
       if parts[index].rule == rule {
@@ -113,9 +113,9 @@ extension Census: Coded {
   public func coded(by c: Coder) -> Self {
     var census = Census()
     let blank = Part(rule: 0, range: Offset(1)...Offset(1))
-    census.parts = c.list(parts, atMost: ClusterSettings.maximumFilters + 1, blank: blank) {
+    census.parts = c.list(parts, atMost: RetentionRules.maximumCount, blank: blank) {
       Part(
-        rule: c.number($0.rule, atMost: ClusterSettings.maximumFilters), range: c.range($0.range),
+        rule: c.number($0.rule, atMost: RetentionRules.maximumCount - 1), range: c.range($0.range),
         tally: c.value($0.tally))
     }
     return census

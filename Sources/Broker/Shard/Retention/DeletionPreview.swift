@@ -31,9 +31,12 @@ public struct DeletionPreview: LogCount {
     end = state.applied
     heirs = Array(repeating: nil, count: map.count)
     let shards = map.successors(of: source.shard, since: source.map.count)
-    let lowersLimits = RetentionRules(settings, for: source.shard, in: source.map).mayKeepLess(than: current)
+    func newRules(for shard: ShardID, in map: ShardMap) -> RetentionRules {
+      RetentionRules(settings, for: shard, in: map, separatesEvents: current.separatesEvents)
+    }
+    let lowersLimits = newRules(for: source.shard, in: source.map).mayKeepLess(than: current)
     for shard in shards {
-      let rules = RetentionRules(settings, for: shard, in: map)
+      let rules = newRules(for: shard, in: map)
       guard lowersLimits || (rules.mayKeepLess(than: current) && rules.smallestSize < logBytes) else { continue }
       guard !state.expiry.isChanging else { return nil }
       var expiry = state.expiry

@@ -26,7 +26,7 @@ public struct Expiry: Equatable, Sendable {
     var start = Offset.zero
   }
 
-  struct Account: Equatable {
+  struct RuleUsage: Equatable {
     var tally = Tally()
     /// Where messages can be that are not in the tally yet.
     var uncounted: ClosedRange<Offset>?
@@ -58,8 +58,7 @@ public struct Expiry: Equatable, Sendable {
 
   public private(set) var rules = RetentionRules()
   /// One for each rule.
-  private(set) var accounts = [Account()]
-  private(set) var writers = [LogWriters()]
+  private(set) var accounts = [RuleUsage()]
   private(set) var formerLosses: [Loss] = []
   public internal(set) var doubts = DoubtfulTimes()
   /// Whether the starts in `formerLosses` are not in the heads of the topics yet. The rules cannot change meanwhile.
@@ -68,9 +67,11 @@ public struct Expiry: Equatable, Sendable {
   public internal(set) var needsSweep = false
   /// No message after this offset has expired.
   public private(set) var expiredUpTo = Offset.zero
-  /// How old the messages were that a size has deleted last, and when. Snapshots leave it out.
-  public private(set) var displacement: (ageMilliseconds: Int64, at: WallTime)?
-  private var displacingTopics: RetentionRules.Topics?
+  /// How old the messages were that a size has evicted last, when, and under which rule. Snapshots leave it out.
+  public private(set) var eviction: (ageMilliseconds: Int64, at: WallTime, rule: Filter?)?
+  /// The size of the events and announcements since this value was made or read. It tells a leader when to separate
+  /// them. Snapshots leave it out, and no command depends on it.
+  public private(set) var eventBytes = 0
   /// Those of the last change, while every message in them can still be read. Snapshots leave them out, and no command
   /// depends on them.
   private var formerTallies: [FormerTally] = []
@@ -84,12 +85,9 @@ public struct Expiry: Equatable, Sendable {
   // MARK: Entries
 
   @inline(__always) mutating func add(_ record: RecordView, parts: IncompleteRequests.Parts?, toRule index: Int) {
-    let stretch = Tally.Stretch(record, parts: parts)
-    if writers[index].slices.isEmpty, accounts[index].oldest != nil {
-      writers[index].addUnknown(upTo: Offset(stretch.first.value - 1))
-    }
-    accounts[index].tally.add(stretch)
-    writers[index].add(record, bytes: stretch.bytes, stored: accounts[index].tally.bytes)
+    accounts[index].tally.add(Tally.Stretch(record, parts: parts, under: rules))
+    let isEvent = Topic.isSystem(record.topic) && EventTopics.all.contains { $0.matches(record.topic) }
+    if isEvent || record.isAnnouncement { eventBytes &+= record.length }
     if accounts[index].tally.exceeds(rules.all[index].bytes) { expire(index, at: record.time, record.offset) }
   }
 
@@ -106,8 +104,7 @@ public struct Expiry: Equatable, Sendable {
     else { return }
     let age = time.milliseconds &- newest.lastTime.milliseconds
     if age < rules.all[index].ageMilliseconds {
-      displacement = (age, time)
-      displacingTopics = rules.all[index].topics
+      eviction = (age, time, rules.all[index].topics.filter)
     }
     noteExpired(index, at: offset)
   }
@@ -115,7 +112,6 @@ public struct Expiry: Equatable, Sendable {
   private mutating func noteExpired(_ index: Int, at offset: Offset) {
     needsSweep = true
     expiredUpTo = max(expiredUpTo, accounts[index].tally.start)
-    writers[index].removeExpired(upTo: accounts[index].tally.start)
     let last = accounts[index].tally.lastExpired
     if last > accounts[index].lastLost { lose(last, ofRule: index, at: offset) }
     accounts[index].deletedBytes = min(accounts[index].deletedBytes, accounts[index].tally.bytes)
@@ -155,13 +151,12 @@ public struct Expiry: Equatable, Sendable {
   /// `offset` is that of the last entry before the change.
   public mutating func use(_ new: RetentionRules, after offset: Offset, at time: WallTime) {
     guard !isChanging, new.version >= rules.version else { return }
-    writers = new.all.map(writers(for:))
     let old = Array(zip(exchange(&rules, with: new).all, accounts))
     let ended = old.filter { rule, _ in !new.all.contains { $0.topics == rule.topics } }
     accounts = new.all.map { rule in
       if let (_, kept) = old.first(where: { $0.0.topics == rule.topics }) { return kept }
       let sources = ended.filter { source, _ in rule.topics.filter.map(source.topics.overlaps) ?? true }
-      return Account(uncounted: sources.compactMap(\.1.oldest).min().map { $0...max($0, offset) })
+      return RuleUsage(uncounted: sources.compactMap(\.1.oldest).min().map { $0...max($0, offset) })
     }
     for (rule, account) in ended {
       remember(Loss(topics: rule.topics, last: account.lastLost, cause: account.cause, start: account.tally.start))
@@ -175,18 +170,7 @@ public struct Expiry: Equatable, Sendable {
     }
   }
 
-  /// A new rule keeps the writers of the rule that has had its messages. Those of several cannot be put in order.
-  private func writers(for rule: RetentionRules.Rule) -> LogWriters {
-    if let same = rules.all.firstIndex(where: { $0.topics == rule.topics }) { return writers[same] }
-    let sources = rules.all.indices.filter { index in
-      let source = rules.all[index].topics
-      let isTaken = source.filter.map { filter in rule.topics.except.contains { $0.covers(filter) } } ?? false
-      return accounts[index].oldest != nil && !isTaken && rule.topics.filter.map(source.overlaps) ?? true
-    }
-    return sources.count == 1 ? writers[sources[0]] : LogWriters()
-  }
-
-  private func formerTally(for index: Int, among ended: [(RetentionRules.Rule, Account)], at time: WallTime)
+  private func formerTally(for index: Int, among ended: [(RetentionRules.Rule, RuleUsage)], at time: WallTime)
     -> FormerTally?
   {
     let rule = rules.all[index]
@@ -206,7 +190,7 @@ public struct Expiry: Equatable, Sendable {
   /// Whether a lowered limit needs a new count. Stretches that were made for a year span up to eleven days, so they
   /// cannot keep just one hour. And a tally that includes deleted messages would let too many others expire.
   private func isTooCoarse(
-    _ account: Account, for rule: RetentionRules.Rule, after old: RetentionRules.Rule, _ time: WallTime
+    _ account: RuleUsage, for rule: RetentionRules.Rule, after old: RetentionRules.Rule, _ time: WallTime
   ) -> Bool {
     guard let oldest = account.tally.stretches.first,
       rule.bytes < old.bytes || rule.ageMilliseconds < old.ageMilliseconds
@@ -304,7 +288,6 @@ public struct Expiry: Equatable, Sendable {
       } else if !half.hasTopics(rule.topics, after: test) {
         accounts[index].tally.removeAll()
         (accounts[index].uncounted, accounts[index].deletedBytes) = (nil, 0)
-        writers[index] = LogWriters()
       }
     }
     rules.divide(by: test)
@@ -320,11 +303,6 @@ public struct Expiry: Equatable, Sendable {
 
   func formerStart(of topic: UnsafeRawBufferPointer) -> Offset {
     formerLosses.reduce(.zero) { $1.start > $0 && $1.topics.contains(topic) ? $1.start : $0 }
-  }
-
-  /// The largest writer under the rule of the `displacement`.
-  public var displacingWriter: LargestWriter? {
-    rules.all.firstIndex { $0.topics == displacingTopics }.flatMap { writers[$0].largest }
   }
 
   /// The records of each rule up to these offsets have expired.
@@ -354,14 +332,15 @@ public struct Expiry: Equatable, Sendable {
     accounts.allSatisfy { $0.uncounted == nil } ? accounts.reduce(0) { $0 + $1.tally.bytes - $1.deletedBytes } : nil
   }
 
-  /// Whether something would expire at this time under these rules.
+  /// Whether something would expire at this time under these rules. Before the first rules are in force, everything counts
+  /// for the last one.
   public func isDue(at time: WallTime, under other: RetentionRules) -> Bool {
-    zip(other.all, accounts).contains { rule, account in
+    zip(other.all.suffix(accounts.count), accounts).contains { rule, account in
       account.uncounted == nil && isDue(account, at: time, under: rule)
     }
   }
 
-  private func isDue(_ account: Account, at time: WallTime, under rule: RetentionRules.Rule) -> Bool {
+  private func isDue(_ account: RuleUsage, at time: WallTime, under rule: RetentionRules.Rule) -> Bool {
     account.tally.exceeds(rule.bytes) || account.tally.end(at: rule.ageMilliseconds, doubts).map { $0 <= time } == true
   }
 
@@ -385,8 +364,8 @@ extension Expiry: Coded {
   public func coded(by c: Coder) -> Self {
     var expiry = Expiry()
     expiry.rules = c.value(rules)
-    expiry.accounts = c.list(accounts, atMost: ClusterSettings.maximumFilters + 1, blank: Account()) {
-      Account(
+    expiry.accounts = c.list(accounts, atMost: RetentionRules.maximumCount, blank: RuleUsage()) {
+      RuleUsage(
         tally: c.value($0.tally), uncounted: c.optional($0.uncounted, blank: Offset(1)...Offset(1), c.range),
         deletedBytes: Int(c.number(UInt64($0.deletedBytes)) & (1 << 60 - 1)), isEstimate: c.flag($0.isEstimate),
         isHalved: c.flag($0.isHalved),
@@ -401,12 +380,8 @@ extension Expiry: Coded {
     expiry.expiredUpTo = c.value(expiredUpTo)
     let none = DoubtfulTimes()
     expiry.doubts = c.added(1, doubts.isEmpty ? nil : doubts, blank: none) { $0.coded(by: c) } ?? none
-    let counted = c.added(2, writers.allSatisfy(\.slices.isEmpty) ? nil : writers, blank: []) {
-      c.list($0, atMost: ClusterSettings.maximumFilters + 1)
-    }
-    expiry.writers = counted ?? expiry.accounts.map { _ in LogWriters() }
+    // Snapshots of 0.4.0 have an addition with the tag 2, which is skipped. Never use that tag again.
     c.require(expiry.accounts.count == expiry.rules.all.count, .outOfBounds)
-    c.require(expiry.writers.count == expiry.accounts.count, .outOfBounds)
     return expiry
   }
 }
@@ -421,7 +396,6 @@ extension Coder {
 
 extension Expiry: StateTable {
   var memory: Int {
-    let stretches = accounts.reduce(0) { $0 + $1.tally.stretches.count }
-    return writers.reduce(MemoryLayout<Tally.Stretch>.stride * stretches) { $0 + $1.memory }
+    MemoryLayout<Tally.Stretch>.stride * accounts.reduce(0) { $0 + $1.tally.stretches.count }
   }
 }

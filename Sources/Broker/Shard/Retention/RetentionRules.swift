@@ -1,4 +1,5 @@
 public import Core
+internal import ShardAPI
 
 /// How much one shard keeps of which topics.
 public struct RetentionRules: Equatable, Sendable {
@@ -22,11 +23,18 @@ public struct RetentionRules: Equatable, Sendable {
     var bytesPerOwner: Int?
   }
 
+  /// The operator's rules, one for each of the `EventTopics`, and the one for all other topics.
+  static let maximumCount = ClusterSettings.maximumFilters + EventTopics.all.count + 1
+
   /// The version of the settings that these rules come from. A new leader may not have heard of the last change yet,
   /// and must not bring back the rules before it.
   public private(set) var version: UInt64 = 0
   /// The last one is for all other topics.
   private(set) var all = [Rule()]
+  /// Whether what nodes write because of clients is kept apart, so that it evicts no message of an application. Each of
+  /// the `EventTopics` then has a rule of its own. Announcements are on the application's topics, so they cannot: they
+  /// do not count for the size of their rule, and have a limit beside it. This needs `FormatLevel.third`.
+  public private(set) var separatesEvents = false
 
   /// Creates rules that keep everything.
   public init() {}
@@ -36,10 +44,12 @@ public struct RetentionRules: Equatable, Sendable {
   /// A size in the settings is for the whole cluster, but a shard does not know what the others hold. So each split
   /// halves it, unless one side gets all topics of the rule. If a shard with 8 GiB splits, and one half splits again,
   /// the three have 4, 2 and 2 GiB.
-  public init(_ settings: ClusterSettings, for shard: ShardID, in map: ShardMap) {
+  public init(_ settings: ClusterSettings, for shard: ShardID, in map: ShardMap, separatesEvents: Bool = false) {
     version = settings.version
-    all = (settings.rules.map(Optional.some) + [nil]).enumerated().map { index, rule in
-      let earlier = settings.rules.prefix(index).map(\.filter)
+    self.separatesEvents = separatesEvents
+    let rules = (separatesEvents ? EventTopics.all.map { Self.rule(forEvents: $0, settings) } : []) + settings.rules
+    all = (rules.map(Optional.some) + [nil]).enumerated().map { index, rule in
+      let earlier = rules.prefix(index).map(\.filter)
       let limits = settings.limits(of: rule)
       let age = limits.age.flatMap { $0 == ClusterSettings.Limits.forever ? nil : Int64($0.milliseconds) }
       return Rule(
@@ -53,6 +63,27 @@ public struct RetentionRules: Equatable, Sendable {
       }
       youngest = ancestor.index
     }
+  }
+
+  /// What events may take beside the messages of a rule with this size: a sixteenth, and at least 1 MiB.
+  private static func bytesForEvents(beside size: Int) -> Int { max(1 << 20, size / 16) }
+
+  /// A rule of the operator that matches the topic sets its limits.
+  private static func rule(forEvents topic: Filter, _ settings: ClusterSettings) -> ClusterSettings.Rule {
+    let own = settings.rules.first { $0.filter.covers(topic) }
+    var limits = settings.limits(of: own)
+    if own == nil { limits.bytes = limits.bytes.map(bytesForEvents) }
+    // See `Owner.refusalEvents`. The commands of administrators have no owner, so at least half remains for them.
+    if topic.description == EventTopics.access { limits.bytesPerUser = limits.bytes.map { $0 / 4 } }
+    return ClusterSettings.Rule(topic, limits)
+  }
+
+  /// Whether the record does not count for the size of its rule.
+  @inline(__always) func keepsApart(_ record: RecordView) -> Bool { separatesEvents && record.isAnnouncement }
+
+  /// How much the record's owner may store under the rule; nil if there is no limit.
+  @inline(__always) func bytesPerOwner(of record: RecordView, under rule: Rule) -> Int? {
+    keepsApart(record) ? Self.bytesForEvents(beside: rule.bytes) : rule.bytesPerOwner
   }
 
   mutating func divide(by test: ShardMap.Test) {
@@ -88,7 +119,10 @@ public struct RetentionRules: Equatable, Sendable {
     }
   }
 
-  @inline(__always) func index(of topic: UnsafeRawBufferPointer) -> Int {
+  /// The filter and the size of each rule, in the order of `index(of:)`. The last one has no filter.
+  public var sizes: [(filter: Filter?, bytes: Int)] { all.map { ($0.topics.filter, $0.bytes) } }
+
+  @inline(__always) public func index(of topic: UnsafeRawBufferPointer) -> Int {
     all.count == 1 ? 0 : all.firstIndex { $0.topics.filter?.matches(topic) != false } ?? 0
   }
 }
@@ -103,7 +137,7 @@ extension RetentionRules.Topics {
   }
 
   func coded(by c: Coder) -> Self {
-    Self(filter: c.optional(filter), except: c.list(except, atMost: ClusterSettings.maximumFilters))
+    Self(filter: c.optional(filter), except: c.list(except, atMost: RetentionRules.maximumCount - 1))
   }
 }
 
@@ -113,11 +147,12 @@ extension RetentionRules: Coded {
   public func coded(by c: Coder) -> Self {
     var rules = self
     rules.version = c.number(version)
-    rules.all = c.list(all, atMost: ClusterSettings.maximumFilters + 1, blank: Rule()) { rule in
+    rules.all = c.list(all, atMost: Self.maximumCount, blank: Rule()) { rule in
       Rule(
         topics: rule.topics.coded(by: c), ageMilliseconds: c.number(rule.ageMilliseconds), bytes: c.number(rule.bytes),
         bytesPerOwner: c.optional(rule.bytesPerOwner, blank: 0) { c.number($0) })
     }
+    rules.separatesEvents = c.added(1, separatesEvents ? true : nil, blank: true) { $0 } ?? false
     let isValid = rules.all.allSatisfy { $0.ageMilliseconds > 0 && $0.bytes > 0 }
     c.require(isValid && rules.all.last.map { $0.topics.filter == nil } == true, .outOfBounds)
     return rules

@@ -52,10 +52,10 @@ public struct Tally: Equatable, Sendable {
   /// keeps less than the operator has asked for.
   @inline(__always) func exceeds(_ size: Int) -> Bool { bytes >= size && bytes - stretches[0].bytes >= size }
 
-  /// When the oldest stretch reaches this age; nil if never.
-  func end(at ageMilliseconds: Int64, _ doubts: DoubtfulTimes) -> WallTime? {
-    guard let oldest = stretches.first else { return nil }
-    let (end, isNever) = doubts.latestTime(of: oldest.lastTime).milliseconds.addingReportingOverflow(ageMilliseconds)
+  /// When the stretch with this offset, by default the oldest one, reaches this age; nil if never.
+  func end(of offset: Offset = .zero, at ageMilliseconds: Int64, _ doubts: DoubtfulTimes) -> WallTime? {
+    guard let stretch = stretches.first(where: { $0.last >= offset }) else { return nil }
+    let (end, isNever) = doubts.latestTime(of: stretch.lastTime).milliseconds.addingReportingOverflow(ageMilliseconds)
     guard !isNever else { return nil }
     return WallTime(milliseconds: end)
   }
@@ -126,12 +126,12 @@ public struct Tally: Equatable, Sendable {
 
 extension Tally.Stretch {
   /// `parts` are the earlier records of the same request, which must expire together with it.
-  @inline(__always) init(_ record: RecordView, parts: IncompleteRequests.Parts?) {
+  @inline(__always) init(_ record: RecordView, parts: IncompleteRequests.Parts?, under rules: RetentionRules) {
     let isMessage = !record.isSilent
     self.init(
       first: parts?.offsets.lowerBound ?? record.offset, last: record.offset,
       lastMessage: isMessage ? record.offset : .zero, firstTime: record.time, lastTime: record.time,
-      bytes: isMessage ? record.length + Int(clamping: parts?.bytes ?? 0) : 0,
+      bytes: isMessage && !rules.keepsApart(record) ? record.length + Int(clamping: parts?.bytes ?? 0) : 0,
       messages: isMessage ? 1 + (parts?.count ?? 0) : 0)
   }
 

@@ -171,7 +171,7 @@ public struct SnapshotDecoder: ~Copyable {
     case .lease:
       let topic = try reader.copiedField()
       var entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
-      if !reader.isAtEnd { entry.payer = try reader.copiedField() }
+      if !reader.isAtEnd { entry.creator = try reader.copiedField() }
       guard topic.withUnsafeBytes({ Topic.validationError($0) == nil && state.restore(entry, of: $0) }) else {
         throw ShardStateError.malformedSnapshot("invalid lease")
       }

@@ -108,7 +108,7 @@ public struct SnapshotEncoder {
           state.leases.table.withKey(at: index) { buffer.append(field: $0) }
           buffer.append(littleEndian: state.leases.table[at: index].lease.milliseconds)
           buffer.append(littleEndian: state.leases.table[at: index].renewed.milliseconds)
-          state.leases.table[at: index].payer?.withUnsafeBytes { buffer.append(field: $0) }
+          state.leases.table[at: index].creator?.withUnsafeBytes { buffer.append(field: $0) }
         }
         section = .leases(index + 1)
       case .deposits(let index):

@@ -14,7 +14,7 @@ internal import Core
 /// owned        topic, owner, u64 last offset, u64 bytes of one run of `OwnedBytes`
 /// ownedSums    owner, then u64 last offset and u64 bytes of each of its sums in `OwnedBytes`
 /// start        topic, u64 offset after which its messages begin
-/// lease        topic, u32 milliseconds, i64 renewed, the payer if any
+/// lease        topic, u32 milliseconds, i64 renewed, the creator if any
 /// deposit      owner, u32 bytes, u64 offset; oldest first
 /// deleted      disguised name of a deleted topic, u64 offset of its last message, u64 offset of the deletion
 /// ended        u64 unknown up to, then u64 hash and u64 offset of each entry in one bucket of `ForgottenTopics`

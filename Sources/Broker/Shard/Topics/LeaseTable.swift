@@ -15,7 +15,7 @@ struct LeaseTable {
     /// The time of the record that contained the lease.
     var renewed: WallTime
     /// The owner that pays for it, if it has begun before its topic.
-    var payer: Bytes?
+    var creator: Bytes?
   }
 
   private(set) var table = PagedTable<Entry>()
@@ -27,8 +27,8 @@ struct LeaseTable {
       // the producer's quota all the same.
       remove(record.topic, &topics)?.withUnsafeBytes { _ = topics.insertTopic(of: record, creator: $0) }
     } else if let lease = MessageProperties.lease(in: record) {
-      let payer = record.isSilent && topics.newest(record.topic) == .zero ? Bytes(copying: record.owner) : nil
-      set(record.topic, Entry(lease: lease, renewed: record.time, payer: payer), &topics)
+      let creator = record.isSilent && topics.newest(record.topic) == .zero ? Bytes(copying: record.owner) : nil
+      set(record.topic, Entry(lease: lease, renewed: record.time, creator: creator), &topics)
     }
   }
 
@@ -39,21 +39,23 @@ struct LeaseTable {
     let (index, isNew) = table.insert(topic, default: entry)
     table[at: index].lease = entry.lease
     table[at: index].renewed = entry.renewed
-    if isNew { entry.payer?.withUnsafeBytes { _ = topics.accounts.charge(TopicHeads.memory(ofTopic: topic), to: $0) } }
+    if isNew {
+      entry.creator?.withUnsafeBytes { _ = topics.accounts.charge(TopicHeads.memory(ofTopic: topic), to: $0) }
+    }
     return isNew
   }
 
   mutating func keep(_ half: ShardHalf, _ topics: inout TopicHeads) {
     table.keep(half) { topic, entry in
-      entry.payer?.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }
+      entry.creator?.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }
     }
   }
 
   /// Returns who has paid for the lease.
   @discardableResult mutating func remove(_ topic: UnsafeRawBufferPointer, _ topics: inout TopicHeads) -> Bytes? {
-    guard !table.isEmpty, let payer = table.remove(topic)?.payer else { return nil }
-    payer.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }
-    return payer
+    guard !table.isEmpty, let creator = table.remove(topic)?.creator else { return nil }
+    creator.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }
+    return creator
   }
 }
 

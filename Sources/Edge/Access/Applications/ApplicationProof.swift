@@ -42,7 +42,7 @@ public struct ApplicationProof: Sendable {
     case .server: identity.user = "\(application.name)/server"
     case .user(let name): identity.user = "\(application.name):\(name)"
     case .nameless(let text): identity.tokenDigest = Identity.digest(of: Array((application.prefix + text).utf8))
-    case .anonymous: identity.isVisitor = true
+    case .anonymous: identity.hasOnlyPublicKey = true
     }
     identity.application = application.name
     identity.claims[Bytes("application")] = [application.name]

@@ -1,9 +1,9 @@
 internal import Core
 internal import EdgeKit
 
-/// Decides who gives way when visitors need more of something than there is: the address that has most.
+/// Decides who is disconnected when anonymous clients need more of something than there is: the IP address that has most.
 ///
-/// A visitor can get new tokens and client identifiers for free, and new IPv6 addresses, so only its
+/// An anonymous client can get new tokens, client identifiers and IPv6 addresses for free, so only its
 /// `RemoteAddress.network` counts. No address has a limit of its own, because a whole office can be behind it.
 ///
 /// Each event loop ranks its own clients. A client can choose its loop by its port, so the loops tell each other their
@@ -11,19 +11,19 @@ internal import EdgeKit
 final class AddressShares: EdgeService {
   enum Resource: Int, CaseIterable {
     /// The connections in each `ConnectionBudget.Place`.
-    case arrivals, viewers, users
-    /// The bytes that count for the visitors' `MemoryBudgets`.
+    case pending, anonymous, users
+    /// The bytes that count for the anonymous clients' `MemoryBudgets`.
     case filters, output
-    /// The bytes in the visitors' sockets, see `SocketMemory`.
+    /// The bytes in the anonymous clients' sockets, see `SocketMemory`.
     case sockets
 
-    /// An arrival or an output that has waited longest is the least likely to get on. Of those that are served, the ones
+    /// A pending connection or an output that has waited longest is the least likely to get on. Of those that are served, the ones
     /// that were there first stay.
-    fileprivate var order: Holdings.Order { self == .arrivals || self == .output ? .oldestFirst : .newestFirst }
+    fileprivate var order: Holdings.Order { self == .pending || self == .output ? .oldestFirst : .newestFirst }
 
     fileprivate var limit: String {
       switch self {
-      case .arrivals, .viewers, .users: "--max-connections"
+      case .pending, .anonymous, .users: "--max-connections"
       case .filters, .output: "--user-memory"
       case .sockets: "--memory"
       }
@@ -38,8 +38,8 @@ final class AddressShares: EdgeService {
   /// The largest amounts that the other event loops know.
   private var announced = Resource.allCases.map { _ in 0 }
   private(set) var hasChanged = false
-  /// For each resource, the largest holder that has lately had to give way.
-  private var named: [(network: RemoteAddress, amount: Int, at: Instant)?] = Resource.allCases.map { _ in nil }
+  /// For each resource, when it was last used up.
+  private var usedUpAt: [Instant?] = Resource.allCases.map { _ in nil }
 
   init(_ edge: EdgeReactor) { self.edge = edge }
 
@@ -106,7 +106,7 @@ final class AddressShares: EdgeService {
   func displace(_ connection: Connection, for resource: Resource) {
     // A change of the rules can have made it a server.
     if connection.access.countsAsUser, connection.isServer { return connection.updatePlace() }
-    name(connection.address, for: resource)
+    noteUsedUp(resource)
     connection.recordRefusal(
       .limit, "The node has reached \(resource.limit), and has closed a connection of the address that has most.")
     if resource == .output { counters.writeTimeouts += 1 }
@@ -116,21 +116,16 @@ final class AddressShares: EdgeService {
 
   // MARK: The status
 
-  /// Call this when a client at the address is refused or closed.
-  func name(_ address: RemoteAddress, for resource: Resource) {
-    let amount = amount(resource, at: address)
-    let last = named[resource.rawValue].flatMap { now - $0.at < PluginReport.noticeTime ? $0 : nil }
-    // One connection is nothing to blame an address for.
-    guard amount > last?.amount ?? 1 || last?.network == address.network else { return }
-    named[resource.rawValue] = (address.network, max(amount, last?.amount ?? 0), now)
-  }
+  /// Call this when a client is refused or closed for lack of the resource.
+  func noteUsedUp(_ resource: Resource) { usedUpAt[resource.rawValue] = now }
 
+  /// The address with most connections can be an attacker, an office or a proxy, so the notice blames none.
   func add(to report: inout PluginReport) {
-    for (resource, holder) in zip(Resource.allCases, named) {
-      guard let holder, now - holder.at < PluginReport.noticeTime else { continue }
+    for (resource, time) in zip(Resource.allCases, usedUpAt) {
+      guard let time, now - time < PluginReport.noticeTime else { continue }
       report.notices.append(
-        "it has reached \(resource.limit), and refuses or closes clients at \(holder.network.networkText) first, which "
-          + "have most; block that address, or raise the limit. If it is your proxy, set --trusted-proxies")
+        "the node has reached \(resource.limit), and refuses or disconnects clients, beginning with the IP addresses that"
+          + " use most; 'tidings refusals' lists them. Raise the limit, or add a node")
     }
   }
 }

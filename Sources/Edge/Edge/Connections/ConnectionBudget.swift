@@ -6,13 +6,13 @@ internal import ShardAPI
 /// Divides the connections of a node, over all its event loops.
 ///
 /// ```
-///   user      its share by the rule of `Quota`
-///   viewer    what users leave; gives way to users, and to viewers at an address that has fewer
-///   arrival   all that is free; gives way to other arrivals
+///   user        its quota, by the rule of `Quota`
+///   anonymous   what users leave; is closed for a user, or for a client at an IP address that has fewer
+///   pending     all that is free; is closed for other pending connections
 /// ```
 ///
-/// Users and viewers cannot take the last sixteenth. So servers find room, and a new socket never takes the place of a
-/// client that is being served. `AddressShares` selects who gives way.
+/// Users and anonymous clients cannot take the last sixteenth. So servers find room, and a new socket never takes the place
+/// of a client that is being served. `AddressShares` selects who is closed.
 ///
 /// A few more connections are held in reserve for health checks. An orchestrator would otherwise restart a node that is
 /// only full.
@@ -21,31 +21,31 @@ final class ConnectionBudget: EdgeService {
   static let reserve = 64
   /// A user can have this many, however full the node is.
   static let smallestShare = 16
-  /// So few arrivals are taken to be signing in, and can exceed the limit until another event loop has made room.
-  static let fewArrivals = 32
+  /// This many new sockets may exceed the limit until another event loop has made room, so that users can still sign in.
+  static let extraPending = 32
 
-  private static let memoryOfVisitors: [AddressShares.Resource] = [.filters, .output, .sockets]
+  private static let anonymousMemory: [AddressShares.Resource] = [.filters, .output, .sockets]
 
   enum Place: UInt8 {
     /// It is closed, the node's own, or from the reserve.
     case none
-    /// A visitor that has neither subscribed nor published. It may be a user that has not said so yet.
-    case arrival
-    /// A visitor that has.
-    case viewer
+    /// It has no user, and has neither subscribed nor published. It may still sign in.
+    case pending
+    /// It has no user, and has subscribed or published.
+    case anonymous
     case user
-    /// It carries viewers or users, which give way one by one.
+    /// It carries anonymous clients or users, which are closed one by one.
     case carrier
     /// A server, or its carrier.
     case server
 
-    var isDisplaceable: Bool { self == .arrival || self == .viewer }
-    fileprivate var isEstablished: Bool { self != .none && self != .arrival }
+    var isDisplaceable: Bool { self == .pending || self == .anonymous }
+    fileprivate var isEstablished: Bool { self != .none && self != .pending }
 
     fileprivate var resource: AddressShares.Resource? {
       switch self {
-      case .arrival: .arrivals
-      case .viewer: .viewers
+      case .pending: .pending
+      case .anonymous: .anonymous
       case .user: .users
       case .none, .carrier, .server: nil
       }
@@ -70,9 +70,9 @@ final class ConnectionBudget: EdgeService {
 
   private var shares: AddressShares { edge.addressShares }
   private var count: Int { host.changeClientCount(.connections, by: 0) }
-  var arrivals: Int { host.changeClientCount(.arrivals, by: 0) }
-  var viewers: Int { host.changeClientCount(.viewers, by: 0) }
-  /// For all but arrivals.
+  var pendingCount: Int { host.changeClientCount(.pending, by: 0) }
+  var anonymousCount: Int { host.changeClientCount(.anonymous, by: 0) }
+  /// For all but pending connections.
   private var room: Int { limit - Quota.reserve(of: limit, against: .user) }
 
   // MARK: New sockets
@@ -91,16 +91,16 @@ final class ConnectionBudget: EdgeService {
     var most = limit
     if !edge.isAccessEnforced {
       if edge.pressure.isHigh { most = 0 }
-    } else if count >= limit, arrivals + viewers > 0 {
-      most += Self.fewArrivals
-      if shares.hasMost(.arrivals) || count >= most { displaceArrival(except: sockets.carrier(of: socket)) }
+    } else if count >= limit, pendingCount + anonymousCount > 0 {
+      most += Self.extraPending
+      if shares.hasMost(.pending) || count >= most { displacePending(except: sockets.carrier(of: socket)) }
     }
     return acquire(.regular, upTo: most) ?? (servesHealthChecks ? acquire(.reserve, upTo: Self.reserve) : nil)
   }
 
-  private func displaceArrival(except carrier: Connection?) {
-    if let carrier, shares.next(.arrivals) === carrier { shares.set(.arrivals, of: carrier, to: 1) }
-    if let next = shares.next(.arrivals), next !== carrier { shares.displace(next, for: .arrivals) }
+  private func displacePending(except carrier: Connection?) {
+    if let carrier, shares.next(.pending) === carrier { shares.set(.pending, of: carrier, to: 1) }
+    if let next = shares.next(.pending), next !== carrier { shares.displace(next, for: .pending) }
   }
 
   // MARK: Places
@@ -112,10 +112,10 @@ final class ConnectionBudget: EdgeService {
 
   /// Call this when the place or the address of a connection may have changed, while it has its slot.
   func updatePlace(of connection: Connection) {
-    move(connection, to: fixedPlace(of: connection) ?? (place(of: connection) == .viewer ? .viewer : .arrival))
+    move(connection, to: fixedPlace(of: connection) ?? (place(of: connection) == .anonymous ? .anonymous : .pending))
   }
 
-  /// Nil for an arrival or a viewer.
+  /// Nil for a pending or an anonymous connection.
   private func fixedPlace(of connection: Connection) -> Place? {
     if connection.isClosed || connection.isFromReserve || connection.traits.contains(.isOfNode) { return Place.none }
     if connection.access.countsAsUser { return connection.isServer ? .server : .user }
@@ -130,7 +130,7 @@ final class ConnectionBudget: EdgeService {
     if let resource = new.resource { shares.set(resource, of: connection, to: 1) }
     guard old != new else { return }
     if let resource = old.resource { shares.set(resource, of: connection, to: 0) }
-    if !connection.paysAsVisitor { for kind in Self.memoryOfVisitors { shares.set(kind, of: connection, to: 0) } }
+    if !connection.countsForAddress { for kind in Self.anonymousMemory { shares.set(kind, of: connection, to: 0) } }
     let carrier = sockets.carrier(of: connection.socket)
     add(old, times: -1, within: carrier)
     add(new, times: 1, within: carrier)
@@ -138,7 +138,7 @@ final class ConnectionBudget: EdgeService {
   }
 
   private func add(_ place: Place, times change: Int, within carrier: Connection?) {
-    if place.isDisplaceable { _ = host.changeClientCount(place == .arrival ? .arrivals : .viewers, by: change) }
+    if place.isDisplaceable { _ = host.changeClientCount(place == .pending ? .pending : .anonymous, by: change) }
     guard place.isEstablished else { return }
     carrier?.changeExtras { extras in
       extras.carried.established += change
@@ -146,42 +146,42 @@ final class ConnectionBudget: EdgeService {
     }
   }
 
-  // MARK: Viewers
+  // MARK: Anonymous clients
 
-  /// Makes a visitor a viewer, if there is room or another address has more. Returns false if it stays an arrival.
+  /// Admits a pending connection as anonymous, if there is room or another address has more. Returns false otherwise.
   @discardableResult func establish(_ connection: Connection) -> Bool {
-    guard place(of: connection) == .arrival, edge.isAccessEnforced, !connection.isStranger else { return true }
-    guard count - arrivals < room || shares.hasPrecedence(connection.address, for: 1, of: .viewers) else {
+    guard place(of: connection) == .pending, edge.isAccessEnforced, !connection.mustSignIn else { return true }
+    guard count - pendingCount < room || shares.hasPrecedence(connection.address, for: 1, of: .anonymous) else {
       return false
     }
-    move(connection, to: .viewer)
+    move(connection, to: .anonymous)
     return true
   }
 
   /// Throws if the node has no room for the client to subscribe.
   func requirePlace(for connection: Connection) throws(Problem) {
     // A proxy uses one connection for the requests of many addresses.
-    if place(of: connection) == .viewer { return updatePlace(of: connection) }
+    if place(of: connection) == .anonymous { return updatePlace(of: connection) }
     guard !establish(connection) else { return }
-    shares.name(connection.address, for: .viewers)
+    shares.noteUsedUp(.anonymous)
     throw Problem(
       .unavailable,
-      "This node is near its --max-connections. Your address has at least "
-        + "\(shares.amount(.viewers, at: connection.address)) of them, and no other has much more. Sign in, or try again later."
+      "This node is near its --max-connections of \(limit), and your IP address has at least "
+        + "\(shares.amount(.anonymous, at: connection.address)) of them. Sign in, or try again later."
     )
   }
 
   /// Closes the connections whose room others have taken, on any event loop.
   func trim() {
-    shares.makeRoom(.viewers, while: { count - arrivals > room })
-    shares.makeRoom(.arrivals, while: { count > limit && arrivals > Self.fewArrivals })
+    shares.makeRoom(.anonymous, while: { count - pendingCount > room })
+    shares.makeRoom(.pending, while: { count > limit && pendingCount > Self.extraPending })
   }
 
   // MARK: Users
 
   /// How many connections a user may have, if it adds one to those of all users. Nil if only servers get more.
   var shareOfUser: Int? {
-    let total = count - arrivals - viewers + 1
+    let total = count - pendingCount - anonymousCount + 1
     guard total <= room else { return nil }
     return max(Self.smallestShare, Quota.share(of: limit, total: total, for: .user))
   }
@@ -198,7 +198,7 @@ final class ConnectionBudget: EdgeService {
 
 extension Connection {
   /// Whether its memory counts for its address. A carrier has no user, even if its clients have.
-  var paysAsVisitor: Bool { !access.countsAsUser && edge.connectionBudget.place(of: self) != .none }
+  var countsForAddress: Bool { !access.countsAsUser && edge.connectionBudget.place(of: self) != .none }
 
   /// Whether a full node can close this connection for another one.
   var isDisplaceable: Bool { edge.connectionBudget.place(of: self).isDisplaceable }

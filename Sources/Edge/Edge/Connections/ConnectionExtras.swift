@@ -14,7 +14,7 @@ final class ConnectionExtras {
   var unseenBytes = 0
   fileprivate var keptBytes = 0
   var reserved: Reservation.Total?
-  /// How many of the clients that this connection carries are no longer arrivals, and how many are servers.
+  /// How many of the clients that this connection carries are no longer pending, and how many are servers.
   var carried = (established: 0, servers: 0)
   fileprivate var signInDeadline: SignInDeadline?
   /// Whether the connection is in a line of `InputTurns`, and what has happened to its socket meanwhile.

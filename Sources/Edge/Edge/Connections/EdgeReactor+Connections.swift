@@ -263,7 +263,7 @@ extension EdgeReactor {
     connectionBudget.release(connection.budgetPool)
   }
 
-  /// Passes the socket and its room to a new connection, which gives way like any other arrival.
+  /// Passes the socket and its room to a new connection, which gives way like any other pending one.
   private func linger(after old: Connection) {
     sockets.finishSending(old.socket)
     let key = connections.insert {

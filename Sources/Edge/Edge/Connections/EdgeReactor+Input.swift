@@ -146,11 +146,11 @@ extension EdgeReactor {
     var unseen = 0
     consumeInput(bytes, of: connection) { input in
       var consumed = 0
-      var end = min(input.count, max(seen, connection.strangerWindow ?? Self.inputPortion))
+      var end = min(input.count, max(seen, connection.windowBeforeSignIn ?? Self.inputPortion))
       while true {
         consumed += pass(UnsafeMutableRawBufferPointer(rebasing: input[consumed..<end]), to: session, of: connection)
         unseen = input.count - end
-        let window = connection.strangerWindow
+        let window = connection.windowBeforeSignIn
         guard unseen > 0 || window != nil else { return consumed }
         guard connection.acceptsInput, connection.session === session else { return consumed }
         guard !connection.isInputPaused, !connection.isWaitingForTurn else { return consumed }
@@ -184,13 +184,13 @@ extension EdgeReactor {
     return consumed
   }
 
-  /// The only way to send an unstored message. It takes no room in a log, so its payer pays with its turns: while the
+  /// The only way to send an unstored message. It takes no room in a log, so its sender pays with its turns: while the
   /// queues are full, one that has sent much waits. The node's own events have none.
-  func sendUnstored(_ message: borrowing NewMessage, _ ticket: Ticket, paidBy payer: Connection?) {
+  func sendUnstored(_ message: borrowing NewMessage, _ ticket: Ticket, paidBy sender: Connection?) {
     let before = publishing.unstored.byteCount
     publishing.unstored.append(message, ticket, at: wallTime)
     // `endInput` charges all messages of an input at once.
-    if let payer, !publishing.isReceiving { charge(publishing.unstored.byteCount - before, to: payer) }
+    if let sender, !publishing.isReceiving { charge(publishing.unstored.byteCount - before, to: sender) }
   }
 
   private func endInput(of connection: Connection) { charge(publishing.endInput(), to: connection) }

@@ -7,6 +7,8 @@ public import ShardAPI
 /// A request of one client to a shard.
 struct Question {
   let number: UInt32
+  /// Whether it only reads messages, and so is useless without its client.
+  let isRead: Bool
   let then: (ShardReply) -> Void
 }
 
@@ -15,7 +17,7 @@ extension Connection {
   {
     do { try requireAccess(for: operation) } catch { return then(.failure(error)) }
     // An administrator must be able to revoke a user, whatever it has written itself.
-    if access.writeLimit(on: edge) != nil, operation.featureValue?.effect == .writes, !isAdministrator {
+    if access.hasWriteLimit, operation.featureValue?.effect == .writes, !isAdministrator {
       do { try checkWriteLimit() } catch { return then(.failure(recorded(error))) }
     }
     send(operation, to: shard) { [unowned self] reply in
@@ -30,12 +32,17 @@ extension Connection {
 
   /// Charges the user, but checks nothing.
   func send(_ operation: ShardRequest.Operation, to shard: ShardID, then: @escaping (ShardReply) -> Void) {
-    let question = Question(number: edge.requestNumbers.next(), then: then)
+    let isRead =
+      switch operation {
+      case .read, .history: true
+      default: false
+      }
+    let question = Question(number: edge.requestNumbers.next(), isRead: isRead, then: then)
     changeExtras { $0.questions.append(question) }
     if case .read = operation { edge.counters.reads += 1 }
-    access.charge(for: operation, visitor: visitor, on: edge)
+    account.charge(for: operation, at: edge.now)
     let ticket = edge.ticket(question.number, of: self)
-    edge.send(ShardRequest(edge: edge.id, ticket: ticket, payer: payer, operation), to: shard)
+    edge.send(ShardRequest(edge: edge.id, ticket: ticket, account: account.id, operation), to: shard)
   }
 
   private func requireAccess(for operation: ShardRequest.Operation) throws(Problem) {
@@ -98,13 +105,10 @@ extension ShardReply {
 }
 
 extension EdgeReactor {
-  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy payer: Account) {
-    var request = ShardRequest(edge: id, ticket: ticket, operation)
+  public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy account: Account) {
+    let request = ShardRequest(edge: id, ticket: ticket, account: account.id, operation)
     precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")
-    if case .client(let access, let visitor) = payer {
-      access.charge(for: operation, visitor: visitor, on: self)
-      request.payer = visitor ?? (access.identity.isSignedIn ? access.payer : .node)
-    }
+    account.charge(for: operation, at: now)
     send(request, to: shard)
   }
 

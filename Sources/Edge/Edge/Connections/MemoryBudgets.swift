@@ -7,7 +7,7 @@ internal import Reading
 /// output that they do not accept.
 ///
 /// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on
-/// this node. All visitors share one budget, in which the address that has most gives way; see `AddressShares`.
+/// this node. All anonymous clients share one budget, in which the address that has most gives way; see `AddressShares`.
 ///
 /// Thousands of connections that each stay within their allowance could still fill the node, and so could many users
 /// within their budgets. Therefore, when all clients together hold half of `clientMemory`, the allowances shrink, and
@@ -84,16 +84,16 @@ final class MemoryBudgets: EdgeService {
     if charge.bytes > 0 { change(kind, of: charge.user, by: -charge.bytes) }
   }
 
-  private var visitors: UserMeter { edge.access.everybody.meter }
+  private var anonymousMeter: UserMeter { edge.access.everybody.meter }
 
   private func meter(of connection: Connection) -> UserMeter {
-    connection.access.countsAsUser ? connection.access.meter : visitors
+    connection.access.countsAsUser ? connection.access.meter : anonymousMeter
   }
 
-  /// Whether the client's address can take this much more from the visitors' budget for filters, although that is used
-  /// up. `trimVisitors` then closes others. It may run on another event loop, so the excess has a bound meanwhile.
+  /// Whether the client's address can take this much more from the anonymous clients' budget for filters, although that is used
+  /// up. `trimAnonymous` then closes others. It may run on another event loop, so the excess has a bound meanwhile.
   private func mayOverdraw(by more: Int, _ connection: Connection) -> Bool {
-    connection.paysAsVisitor && change(.filters, of: visitors, by: 0) + more <= 2 * settings.userMemory
+    connection.countsForAddress && change(.filters, of: anonymousMeter, by: 0) + more <= 2 * settings.userMemory
       && edge.addressShares.hasPrecedence(connection.address, for: more, of: .filters)
   }
 
@@ -148,10 +148,11 @@ final class MemoryBudgets: EdgeService {
     }
     guard missing > 0 else { return }
     var subject = "The filters of your connections have used up --user-memory."
-    if connection.paysAsVisitor, edge.isAccessEnforced {
-      edge.addressShares.name(connection.address, for: .filters)
+    if connection.countsForAddress, edge.isAccessEnforced {
+      edge.addressShares.noteUsedUp(.filters)
       let own = ByteSize.rounded(edge.addressShares.amount(.filters, at: connection.address))
-      subject = "The filters of visitors have used up --user-memory, and your address has at least \(own) of it."
+      subject =
+        "The filters of anonymous clients have used up --user-memory, \(ByteSize.rounded(settings.userMemory)). Your IP address has at least \(own) of it."
     }
     throw Problem(.tooManyRequests, "\(subject) End other subscriptions, or use fewer filters.")
   }
@@ -169,12 +170,14 @@ final class MemoryBudgets: EdgeService {
       && !mayOverdraw(by: 0, connection)
   }
 
-  /// Ranks a visitor by the audience that it uses, also if another client has created it. Otherwise an address could keep audiences
+  /// Ranks an anonymous client by the audience that it uses, also if another client has created it. Otherwise an address could keep audiences
   /// that count for no connection.
   func countFilters(of connection: Connection, in audience: Audience?) {
-    guard connection.paysAsVisitor else { return }
+    guard connection.countsForAddress else { return }
     var bytes = grantCharges[connection.key]?.bytes ?? 0
-    if let audience, let charge = filterCharges[audience.index], charge.user === visitors { bytes += charge.bytes }
+    if let audience, let charge = filterCharges[audience.index], charge.user === anonymousMeter {
+      bytes += charge.bytes
+    }
     edge.addressShares.set(.filters, of: connection, to: bytes)
   }
 
@@ -223,7 +226,7 @@ final class MemoryBudgets: EdgeService {
   func count(_ connection: Connection, withSharedOutput: Bool = false) {
     release(.output, outputCharges.removeValue(forKey: connection.key))
     defer {
-      if connection.paysAsVisitor {
+      if connection.countsForAddress {
         edge.addressShares.set(.output, of: connection, to: outputCharges[connection.key]?.bytes ?? 0)
       }
     }
@@ -235,7 +238,7 @@ final class MemoryBudgets: EdgeService {
     // One read can bring a complete message and the next ones, which wait until the first is handled. An honest client
     // cannot avoid that, so its allowance grows by these bytes, unless it has no permission at all. They still count
     // for the node's total.
-    let unavoidable = connection.isStranger ? 0 : connection.unseenBytes
+    let unavoidable = connection.mustSignIn ? 0 : connection.unseenBytes
     let bytes =
       excess(input, over: unavoidable + (isCarried ? Self.streamInputAllowance : Self.inputAllowance))
       + excess(output, over: isCarried ? Self.streamOutputAllowance : Self.outputAllowance)
@@ -258,7 +261,7 @@ final class MemoryBudgets: EdgeService {
   /// longest time.
   func disconnectOverdrawn() {
     guard !overdrawn.isEmpty else { return }
-    for (user, budget) in exchange(&overdrawn, with: []) where user !== visitors || !edge.isAccessEnforced {
+    for (user, budget) in exchange(&overdrawn, with: []) where user !== anonymousMeter || !edge.isAccessEnforced {
       let charges = outputCharges.filter { $0.value.user === user && $0.value.bytes > 0 }.sorted {
         $0.value.number < $1.value.number
       }
@@ -274,10 +277,10 @@ final class MemoryBudgets: EdgeService {
     }
   }
 
-  /// Closes visitors while they exceed their budgets.
-  func trimVisitors() {
+  /// Closes anonymous clients while they exceed their budgets.
+  func trimAnonymous() {
     let shares: AddressShares = edge.addressShares
-    var hasTooManyFilters: Bool { change(.filters, of: visitors, by: 0) > settings.userMemory }
+    var hasTooManyFilters: Bool { change(.filters, of: anonymousMeter, by: 0) > settings.userMemory }
     if shares.count(.filters) > 0, hasTooManyFilters { edge.reading.removeAbandonedAudiences() }
     shares.makeRoom(
       .filters, while: { hasTooManyFilters },
@@ -285,7 +288,7 @@ final class MemoryBudgets: EdgeService {
     // One large message can exceed a small budget, and its subscriber must still get it.
     var isOneResponse: Bool { shares.count(.output) == 1 && shares.largest(.output) <= Self.largestResponse }
     shares.makeRoom(
-      .output, while: { change(.output, of: visitors, by: 0) > budget(isServer: false) && !isOneResponse })
+      .output, while: { change(.output, of: anonymousMeter, by: 0) > budget(isServer: false) && !isOneResponse })
   }
 
   func disconnect(_ connection: Connection) {

@@ -18,8 +18,8 @@ final class MemoryPressure: EdgeService {
   private static let problemTime = TimeSpan.seconds(1)
   /// What a connection is taken to hold besides what is known.
   private static let connectionBytes = 16 << 10
-  /// The visitors at an address go before a user, unless that holds this many times more.
-  private static let visitorFactor = 8
+  /// The anonymous clients at an address go before a user, unless that holds this many times more.
+  private static let anonymousFactor = 8
   /// The kernel takes about a tenth of a millisecond to add up the figures of a container.
   private static let containerInterval = TimeSpan.milliseconds(250)
   /// A user with this part of the memory holds much.
@@ -58,7 +58,7 @@ final class MemoryPressure: EdgeService {
 
   private func check() {
     nextCheckAt = now + Self.checkInterval
-    edge.trimVisitors()
+    edge.trimAnonymous()
     if !edge.socketMemory.measureAgain() { host.requestImmediateTurn() }
     if now - lastInterval.end >= Self.crowdInterval { releaseAfterCrowd() }
     isHigh = size(asksContainer: now >= uncounted.nextLookAt) > high
@@ -112,7 +112,7 @@ final class MemoryPressure: EdgeService {
     var weight: Int
 
     var rank: (holder: Int, own: Int) {
-      (weight * (isOfAddress ? MemoryPressure.visitorFactor : 1), isLarge ? bytes : 0)
+      (weight * (isOfAddress ? MemoryPressure.anonymousFactor : 1), isLarge ? bytes : 0)
     }
   }
 
@@ -121,7 +121,7 @@ final class MemoryPressure: EdgeService {
     let candidates = candidates(isCritical: isCritical)
     // Closing those with most may be enough, also if another event loop has them. The next step shows that.
     let most = max(
-      candidates.first?.rank.holder ?? 0, edge.addressShares.largestOnOtherLoops(.sockets) * Self.visitorFactor)
+      candidates.first?.rank.holder ?? 0, edge.addressShares.largestOnOtherLoops(.sockets) * Self.anonymousFactor)
     for candidate in candidates.prefix(Self.closedPerStep) where isCritical || 2 * candidate.rank.holder >= most {
       let connection = candidate.connection
       guard remaining > 0, !connection.isClosed, !isSigningIn(connection) else { continue }
@@ -139,8 +139,8 @@ final class MemoryPressure: EdgeService {
 
   /// An administrator has no user until it has signed in, and its handshake must not put it first.
   private func isSigningIn(_ connection: Connection) -> Bool {
-    edge.connectionBudget.place(of: connection) == .arrival
-      && edge.connectionBudget.arrivals <= ConnectionBudget.fewArrivals
+    edge.connectionBudget.place(of: connection) == .pending
+      && edge.connectionBudget.pendingCount <= ConnectionBudget.extraPending
       && connection.knownMemory < Self.largeConnectionBytes
   }
 
@@ -150,8 +150,8 @@ final class MemoryPressure: EdgeService {
   /// that holds memory which nobody counts, because that takes many connections.
   private func candidates(isCritical: Bool) -> [Candidate] {
     let much = settings.memory / Self.largePart
-    let visitors = edge.connectionBudget.arrivals + edge.connectionBudget.viewers
-    let areVisitorsMany = visitors * Self.connectionBytes * Self.visitorFactor >= much
+    let withoutUser = edge.connectionBudget.pendingCount + edge.connectionBudget.anonymousCount
+    let areAnonymousMany = withoutUser * Self.connectionBytes * Self.anonymousFactor >= much
     var found: [Candidate] = []
     var networks: [RemoteAddress: Int] = [:]
     for _ in 0..<min(connections.slotCount, Self.examinedPerStep) {
@@ -166,7 +166,7 @@ final class MemoryPressure: EdgeService {
       if candidate.isOfAddress {
         networks[connection.address.network, default: 0] += bytes
         // The clients of a small carrier are closed one by one, because some may be users.
-        let isDue = candidate.isLarge || (place != .carrier && (isCritical || areVisitorsMany))
+        let isDue = candidate.isLarge || (place != .carrier && (isCritical || areAnonymousMany))
         if isDue, !isSigningIn(connection) { found.append(candidate) }
       } else if connection.access.countsAsUser, !connection.isServer {
         candidate.weight = bytes * connection.access.meter.update { $0.connections }
@@ -179,7 +179,8 @@ final class MemoryPressure: EdgeService {
     for index in found.indices where found[index].isOfAddress {
       found[index].weight = networks[found[index].connection.address.network, default: 0]
     }
-    // Of the strangers, the newest remain. Otherwise those that just fill the room for arrivals would keep others out.
+    // Of the clients that must sign in, the newest remain. Otherwise those that just fill the room for pending connections
+    // would keep others out.
     return found.sorted { a, b in
       guard a.rank == b.rank else { return a.rank > b.rank }
       return a.connection.signInDeadline?.at ?? .zero < b.connection.signInDeadline?.at ?? .zero

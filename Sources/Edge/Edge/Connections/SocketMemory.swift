@@ -30,7 +30,7 @@ final class SocketMemory: EdgeService {
     if before == nil { order.append((connection.key, now)) }
     held[connection.key] = bytes
     _ = host.changeClientCount(.socketBytes, by: bytes - (before ?? 0))
-    if connection.paysAsVisitor { edge.addressShares.set(.sockets, of: connection, to: bytes) }
+    if connection.countsForAddress { edge.addressShares.set(.sockets, of: connection, to: bytes) }
   }
 
   /// Call this at the end of each turn.

@@ -9,7 +9,8 @@ struct Administration: AdministrationCommands {
   func record(_ command: String, by administrator: Client) {
     let access = administrator.access
     administrator.connection.edge.access.record(
-      .command, user: access.identity.user, command, paidBy: administrator.account)
+      .command, user: access.identity.user, command, owner: administrator.isAdministrator ? .implicit : .userEvents,
+      paidBy: administrator.account)
   }
 
   func disconnect(_ client: Client) {

@@ -49,13 +49,13 @@ open class ClientState {
   }
 
   /// Whether the client may do nothing but sign in.
-  public final var isStranger: Bool {
+  public final var mustSignIn: Bool {
     access.permissions.isEmpty && loop.isAccessEnforced && !access.identity.isSignedIn
   }
 
   /// The limit for a message after decompression, which the edge cannot see.
   public final var largestMessage: Int {
-    isStranger ? RequestLimits.strangerBytes : loop.clusterSettings.maximumMessage
+    mustSignIn ? RequestLimits.bytesBeforeSignIn : loop.clusterSettings.maximumMessage
   }
 
   /// Append to it, and call `scheduleWrite`. Do not send or close during an access, because that can return the queue
@@ -208,21 +208,11 @@ extension ClientCommands {
   /// Without access control, every client is one.
   public var isServer: Bool { access.permissions.allows(.server) }
 
-  public var standing: Quota.Standing { isServer ? .server : access.identity.isSignedIn ? .user : .anonymous }
-
-  /// Whose share something uses whose name has no owner, such as a member. A server has no share.
-  public var quotaOwner: Owner { isServer ? .implicit : owner }
-
-  /// The same for what ends with the connection, such as a row of a roster. Visitors are told apart by their addresses.
-  public var holdingOwner: Owner {
-    isServer || access.countsAsUser ? quotaOwner : Owner(visitorsAt: address.networkText)
+  /// Who is charged for what this client does.
+  public var account: Account {
+    Account(
+      access: access, network: address.network, level: loop.clusterSettings.level, isEnforced: loop.isAccessEnforced)
   }
-
-  /// The address that pays for a visitor; nil for a user or a server.
-  public var visitor: Payer? { access.countsAsUser || isServer ? nil : address.network.payer.asVisitor }
-
-  /// Who pays for what a service does for this client, also after it has gone.
-  public var account: Account { .client(access, visitor: visitor) }
 
   /// Only a user may change what others rely on. Reading alone needs no user.
   public func requireUser(_ detail: String) throws(Problem) {
@@ -250,9 +240,9 @@ extension ClientCommands {
 
   /// Throws if the user's limit `messages` admits no new request now. `publish` checks this itself. The problem is not
   /// recorded yet.
-  public func checkRateLimit() throws(Problem) { try access.checkRateLimit(at: context.now) }
+  public func checkRateLimit() throws(Problem) { try account.checkRateLimit(at: context.now) }
   /// The same for the limit `writes`, which `ask` checks too.
-  public func checkWriteLimit() throws(Problem) { try access.checkWriteLimit(visitor: visitor, on: context) }
+  public func checkWriteLimit() throws(Problem) { try account.checkWriteLimit(at: context.now) }
 
   /// Throws if the user's limits admit no request to publish.
   public func checkLimits(topic: Bytes) throws(Problem) {

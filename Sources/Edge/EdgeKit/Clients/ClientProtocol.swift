@@ -67,7 +67,7 @@ public struct ClientStatus {
   public var onlyInspects = false
   /// Whether other clients use this connection. They sign in by themselves, so it has no user.
   public var carriesClients = false
-  /// Whether a stranger may stay beyond its time to sign in, as the health check of a balancer must.
+  /// Whether an unauthenticated client may stay beyond its time to sign in, as the health check of a balancer must.
   public var needsNoPermission = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
   /// The client needs the permission for it.
@@ -141,7 +141,7 @@ public enum ClientEvent {
 
   /// The answer to the client's credentials, if `signIn` could not give it immediately.
   case signedIn(SignInResult)
-  /// A stranger's time to sign in is over. The protocol can say so; then the edge closes the connection.
+  /// An unauthenticated client's time to sign in is over. The protocol can say so; then the edge closes the connection.
   case signInExpired
   /// The client's credentials expire soon.
   case accessExpires(at: WallTime)

@@ -43,7 +43,7 @@ public struct RemoteAddress: Hashable, Sendable {
   /// `192.0.2.7` or `2001:db8:7::/48`.
   public var networkText: String { (network.host ?? "unknown") + (high == 0 ? "" : "/48") }
 
-  package var payer: Payer { withUnsafeBytes(of: (high, low)) { Payer(name: $0) } }
+  package var accountID: AccountID { withUnsafeBytes(of: (high, low)) { AccountID(name: $0) } }
 
   package var source: ClientSource { host.map { ClientSource(high: high, low: low, text: $0) } ?? .unknown }
 }

@@ -18,7 +18,9 @@ public struct Problem: Error {
   /// The error of the shard, if it is one.
   public var cause: ShardError?
   /// The limit that has refused the request, for the status.
-  public var limit: PublishLimit?
+  public var limit: LimitKind?
+  /// The account of that limit, if the edge has enforced it.
+  public var account: String?
   /// Whether the answer comes from a broker that is cut off.
   public var isBehind = false
   /// Only for publishes.
@@ -70,22 +72,32 @@ extension Problem {
     case .memoryFull:
       self.init(
         .insufficientStorage,
-        "The brokers have no memory for more topics and current values in this shard, or you have used your share of it. Nothing was stored."
-          + " Use topics that exist, delete some, clear current values, or ask the operator for more memory or the permission 'server'."
-      )
+        "The quota for topics and current values in this shard is used up. A user can have 10 % of their memory, and 0.1 %"
+          + " once 75 % is in use. Nothing was stored. Use existing topics, delete some, or clear current values.")
     case .ownerFull:
       self.init(
         .insufficientStorage,
-        "Your stored messages have reached their limit. Nothing was stored. Wait until retention has removed some.")
+        "You have reached the limit '/user' of this topic's retention rule. Nothing was stored. Try again when some of your"
+          + " messages have expired.")
       limit = .user
-    case .shareOfLogUsed(let refusal):
+    case .userLimitReached(let refusal):
       let (own, size) = (Int(clamping: refusal.ownBytes), Int(clamping: refusal.size))
+      let advice =
+        refusal.waitSeconds > 0
+        ? "Try again in \(refusal.waitSeconds) s, when your oldest messages expire"
+        : "Delete topics that you no longer need"
+      self.init(
+        .insufficientStorage,
+        "You have reached the limit '\(ByteSize.text(size))/user' of this topic's retention rule, with \(ByteSize.rounded(own))."
+          + " Nothing was stored. \(advice), or ask the operator for a higher limit.")
+      retryAfterSeconds = refusal.waitSeconds > 0 ? Int(refusal.waitSeconds) : nil
+      limit = .user
+    case .keysFull:
       self.init(
         .tooManyRequests,
-        "The size of the retention, \(ByteSize.rounded(size)), is nearly used up, and you have your share of it: about \(ByteSize.rounded(own))."
-          + " Nothing was stored. Try again in \(refusal.waitSeconds) s, or ask the operator for a larger retention.")
-      retryAfterSeconds = Int(refusal.waitSeconds)
-      limit = .retention
+        "This shard's table of idempotency keys is full, and your key would evict that of another account. Nothing was stored."
+          + " Keys expire after 10 minutes, oldest first. Try again in 1 s, or publish without a key.")
+      limit = .keys
     case .journalFailed:
       self.init(
         .unavailable,
@@ -117,8 +129,8 @@ extension Problem {
     case .quotaExceeded:
       self.init(
         .forbidden,
-        "You have used your share of this shard, or the shard has no room for more. Delete what you no longer need,"
-          + " or ask the operator for the permission 'server'.")
+        "Your quota in this shard is used up. A user can have 10 % of a table, and 0.1 % once 75 % is in use. Delete what"
+          + " you no longer need.")
     case .writeLimit:
       self.init(
         .tooManyRequests,
@@ -162,7 +174,7 @@ extension ShardError {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum,
       .feature, .quotaExceeded:
       .refused
-    case .invalid, .memoryFull, .ownerFull, .shareOfLogUsed: .refused
+    case .invalid, .memoryFull, .ownerFull, .userLimitReached: .refused
     // A failed write may have reached the disk.
     case .unknownOutcome, .retryTooLate, .journalFailed, .damaged, .split: .unknown
     }

@@ -166,17 +166,25 @@ extension ClientCommands {
     guard !problem.isRecorded else { return problem }
     recordRefusal(RefusalReason(problem), problem.detail, topic: topic)
     if let limit = problem.limit {
-      let payer = access.countsAsUser ? owner.description : address.networkText
-      context.refusals.payers.add(limit, payer: payer, at: context.now)
+      let name = problem.account ?? account.messageOwner.description
+      context.refusals.accounts.add(limit, account: name, client: nameInStatus(beside: name), at: context.now)
     }
     return problem.asRecorded
+  }
+
+  /// What tells this client from the others of its account.
+  private func nameInStatus(beside account: String) -> String? {
+    let identifier = connectedAt == nil ? Bytes() : session.status(of: self).name
+    if !identifier.isEmpty { return String(identifier, cutAt: ClientDescription.nameBytes) }
+    guard access.countsAsUser else { return address.networkText }
+    return owner.description == account ? nil : owner.description
   }
 }
 
 extension EdgeCommands {
   /// Notes whom a limit has refused, for a record that the node has published in the place of a client.
   public func record(_ error: ShardError, ofRecordOf owner: Owner) {
-    if let limit = Problem(error).limit { refusals.payers.add(limit, payer: owner.description, at: now) }
+    if let limit = Problem(error).limit { refusals.accounts.add(limit, account: owner.description, at: now) }
   }
 
   /// Records the refusal of something that is not a `Client`, or no longer.

@@ -29,7 +29,7 @@ public final class RefusalLog {
   /// The minimum time between two lines of the node's log with the same reason.
   static let reportInterval = TimeSpan.seconds(10)
 
-  public var payers = RefusedPayers()
+  public var accounts = RefusedAccounts()
   private var table: [Refusal: Entry] = [:]
   private var lastNumber: UInt64 = 0
   private var burst: (client: SlotKey, turn: Instant, count: Int)?

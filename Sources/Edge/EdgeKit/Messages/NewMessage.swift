@@ -49,6 +49,12 @@ public struct NewMessage: ~Copyable, ~Escapable {
     return properties.byteCount > 1 && [.other, .part].contains(TopicChange.Effect(rawValue: properties.byte(at: 1)))
   }
 
+  /// Whether the message only closes its topic or clears the current value, and is small enough to do so at a limit.
+  package var isSmallRelease: Bool {
+    !draft.flags.isDisjoint(with: [.clear, .close]) && payload.isEmpty
+      && type.byteCount + contentType.byteCount + properties.byteCount <= RecordLayout.largestRelease
+  }
+
   @inline(__always) private var hasTopicChange: Bool {
     !properties.isEmpty && properties.byte(at: 0) == TopicChange.layout
   }

@@ -10,7 +10,14 @@ public final class ClientAccess {
   public private(set) var identity: Identity
   /// They change with the rules.
   public private(set) var permissions: Permissions
-  public private(set) var limits: UserLimits
+  public private(set) var limits = UserLimits()
+  /// The client's own account, and then one for each `per CLAIM` in its rules.
+  public private(set) var accounts: [MeteredLimits] = []
+  /// Whether any of them has the limit `messages`, or `writes`. Each publish looks at these.
+  public private(set) var hasRateLimit = false
+  public private(set) var hasWriteLimit = false
+  /// Whether the client is one of many, and the operator has not decided how much it may write.
+  package private(set) var lacksWritesRule = false
   /// The version of the rules when they were determined.
   package var rulesVersion = 0
   package private(set) var isOver = false
@@ -19,6 +26,7 @@ public final class ClientAccess {
   /// The user of an identity never changes.
   public private(set) lazy var owner = Owner(identity: identity)
   public let publicName: Bytes?
+  /// Counts the connections and the memory of the user, or of the token if it names no user.
   package let meter: UserMeter
   /// The password that the client has signed in with, if the node has checked it.
   public let password: PasswordCheck?
@@ -32,19 +40,17 @@ public final class ClientAccess {
   package var outdatedAt: Instant?
 
   package init(
-    _ identity: Identity, _ permissions: Permissions, _ limits: UserLimits = UserLimits(),
-    meter: UserMeter = UserMeter(), password: PasswordCheck? = nil
+    _ identity: Identity, _ permissions: Permissions, meter: UserMeter = UserMeter(), password: PasswordCheck? = nil
   ) {
     self.identity = identity
     publicName = identity.publicName
     self.permissions = permissions
-    self.limits = limits
     self.meter = meter
     self.password = password
   }
 
-  /// Whether connections, memory and time count for a user. If not, the client is a visitor, and they count for its
-  /// address. That includes guests, whose tokens name no user: anybody can get another one by loading a page again.
+  /// Whether connections, memory and time count for a user. If not, they count for the client's IP address.
+  /// That includes a guest token, which names no user: anybody can get another one by loading a page again.
   package var countsAsUser: Bool {
     identity.user != nil || (identity.isSignedIn && (permissions.allows(.server) || isMonitor))
   }
@@ -54,7 +60,8 @@ public final class ClientAccess {
     permissions.allows(.status) && [.publish, .subscribe].allSatisfy { permissions.filters(for: $0).isEmpty }
   }
 
-  package var payer: Payer { owner.bytes.withUnsafeBytes { Payer(name: $0, isServer: permissions.allows(.server)) } }
+  /// Whether the client is charged together with all others that have no user.
+  var isAnonymous: Bool { !countsAsUser && !permissions.allows(.server) }
 
   package func isOutdated(at now: Instant) -> Bool { outdatedAt.map { $0 <= now } ?? false }
   package func isExpired(at now: WallTime) -> Bool { identity.expiresAt.map { $0 <= now } ?? false }
@@ -68,12 +75,34 @@ public final class ClientAccess {
   public func sender(on topic: Bytes) -> Bytes { sender(on: topic.bytes) }
 
   /// Applies the current rules.
-  package func update(_ identity: Identity, by policy: AccessPolicy) {
+  package func update(_ identity: Identity, by policy: AccessPolicy, meters: UserMeters, at now: Instant) {
     self.identity = identity
     isWithdrawn = false
     permissions = policy.permissions(of: identity)
     limits = policy.limits(of: identity)
+    let own = MeteredLimits(
+      account: (isAnonymous ? .anonymous : owner).description, limits, meter: isAnonymous ? meters.anonymous : meter)
+    let shared = policy.sharedLimits(of: identity).map {
+      MeteredLimits(
+        account: $0.account, claim: $0.claim, $0.limits, meter: meters.meter(of: "\u{0}claim \($0.account)", at: now))
+    }
+    use([own] + shared)
+    lacksWritesRule =
+      !permissions.allows(.server) && !accounts.contains(where: \.limits.hasWritesRule)
+      && !policy.namesPublisher(identity)
   }
+
+  private func use(_ new: [MeteredLimits]) {
+    let count = connections.count
+    for old in sharedAccounts { old.meter.update { $0.move(connections: -count) } }
+    accounts = new
+    for new in sharedAccounts { new.meter.update { $0.move(connections: count) } }
+    hasRateLimit = new.contains { $0.limits.messages != nil }
+    hasWriteLimit = new.contains { $0.limits.writes != nil }
+  }
+
+  /// Those with `per CLAIM`.
+  package var sharedAccounts: ArraySlice<MeteredLimits> { accounts.dropFirst() }
 
   package func withdraw() {
     permissions = .nothing
@@ -90,101 +119,8 @@ public final class ClientAccess {
   package func allowEverything() {
     permissions = .everything
     limits = UserLimits()
-  }
-
-  /// The limit `writes` that the edge enforces.
-  @inline(__always) public func writeLimit(on edge: EdgeState) -> Rate? {
-    limits.sharesLog && !edge.dividesLog ? Self.writesOfFirstLevel : limits.writes
-  }
-
-  /// Leaders of 0.3.0 do not divide the log, so its default applies until the upgrade is finished. Release 0.5.0 can
-  /// delete this, and `EdgeState.dividesLog`.
-  private static let writesOfFirstLevel = Rate(100 << 20, per: .day)
-
-  package func checkRateLimit(at time: @autoclosure () -> Instant) throws(Problem) {
-    guard let rate = limits.messages,
-      let seconds = meter.update({ $0.messages.wait(for: rate, at: time()) })
-    else { return }
-    throw problem("may publish \(rate.amount) messages per second.", wait: seconds, limit: .messages)
-  }
-
-  /// A guest can get any number of tokens, and use one from any number of addresses. So its `writes` count for both.
-  private func meterOfAddress(_ visitor: Payer?, on edge: EdgeContext) -> UserMeter? {
-    guard let visitor, identity.isSignedIn, limits.writes != nil else { return nil }
-    return edge.settings.access.meters.meter(of: "\u{0}@\(visitor.value)", at: edge.now)
-  }
-
-  /// In how many seconds this bucket has something left in both meters; nil if it has now.
-  private func wait(
-    for rate: Rate, in bucket: WritableKeyPath<UserMeter.Usage, Bucket>, _ visitor: Payer?, on edge: EdgeContext
-  ) -> Int? {
-    let now = edge.now
-    func wait(_ meter: UserMeter?) -> Int { meter?.update { $0[keyPath: bucket].wait(for: rate, at: now) ?? 0 } ?? 0 }
-    let seconds = max(wait(meter), wait(meterOfAddress(visitor, on: edge)))
-    return seconds > 0 ? seconds : nil
-  }
-
-  public func checkWriteLimit(visitor: Payer?, on edge: EdgeContext) throws(Problem) {
-    guard let rate = writeLimit(on: edge), let seconds = wait(for: rate, in: \.writes, visitor, on: edge) else {
-      return
-    }
-    throw problem(
-      "have used up the limit '\(UserLimit.writes(rate))'. The operator can raise it in the access rules, or give you the permission 'server'.",
-      wait: seconds, limit: .writes)
-  }
-
-  /// Like `checkWriteLimit`, for a will or for subscriptions of this size. A device whose messages have used up its
-  /// limit must still connect and get its commands, so these have an eighth of the limit in addition.
-  public func admitToSession(bytes: Int, visitor: Payer?, on edge: EdgeContext) throws(Problem) {
-    guard let rate = writeLimit(on: edge) else { return }
-    do { try checkWriteLimit(visitor: visitor, on: edge) } catch {
-      let (reserve, now) = (Rate(max(1, rate.amount / 8), per: rate.period), edge.now)
-      guard wait(for: reserve, in: \.sessionWrites, visitor, on: edge) == nil else { throw error }
-      for meter in [meter, meterOfAddress(visitor, on: edge)] {
-        meter?.update { $0.sessionWrites.charge(bytes, of: reserve, at: now) }
-      }
-    }
-  }
-
-  private func problem(_ text: String, wait seconds: Int, limit: PublishLimit) -> Problem {
-    let subject = identity.isSignedIn ? "You" : "All clients that have not signed in together"
-    var problem = Problem(
-      .tooManyRequests, "\(subject) \(text) Try again in \(seconds > 1 ? "\(seconds) seconds" : "a second").",
-      cause: limit == .writes ? .writeLimit : nil)
-    problem.retryAfterSeconds = seconds
-    problem.limit = limit
-    return problem
-  }
-
-  /// Charges the user's limits, also into debt. The commands of a `Client` do this themselves.
-  public func charge(messages: Int, bytes: Int, visitor: Payer?, on edge: EdgeContext) {
-    let (messageLimit, writeLimit) = (limits.messages, writeLimit(on: edge))
-    guard messageLimit != nil || writeLimit != nil else { return }
-    let now = edge.now
-    meter.update { usage in
-      if let messageLimit { usage.messages.charge(messages, of: messageLimit, at: now) }
-      if let writeLimit { usage.writes.charge(bytes, of: writeLimit, at: now) }
-    }
-    guard let writeLimit else { return }
-    meterOfAddress(visitor, on: edge)?.update { $0.writes.charge(bytes, of: writeLimit, at: now) }
-  }
-
-  /// Charges what a request makes a feature write. The feature's command has about the size of the request.
-  package func charge(for operation: ShardRequest.Operation, visitor: Payer?, on edge: EdgeContext) {
-    guard let rate = writeLimit(on: edge), let request = operation.featureValue, request.effect != .reads else {
-      return
-    }
-    // A request that cannot be encoded is refused by its shard.
-    let bytes = RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0)
-    guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, visitor: visitor, on: edge) }
-    meter.update { $0.writes.chargeGently(bytes, of: rate, at: edge.now) }
-  }
-}
-
-extension ShardRequest.Operation {
-  package var featureValue: (any FeatureValue)? {
-    guard case .feature(let request) = self, case .value(let value) = request.message else { return nil }
-    return value as? any FeatureValue
+    lacksWritesRule = false
+    use([])
   }
 }
 

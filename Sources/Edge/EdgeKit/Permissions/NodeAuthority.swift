@@ -6,17 +6,14 @@ public import ShardAPI
 /// `Registry.actAsNode`, and must bound its use itself. For what a client requests, use the commands of the `Client`.
 public protocol NodeAuthority: AnyObject {
   /// Publishes an event on a topic that begins with `$tidings/`, where no client can publish. The event is lost if its
-  /// shard cannot accept it. A stored one counts for the limits of its payer, but they do not refuse it.
-  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool, paidBy payer: Account)
+  /// shard cannot accept it.
+  func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool)
   /// Publishes a record that a client has left behind. The result comes to `Registry.receive`.
-  ///
-  /// With a payer, it must fit into the share of the log that the owner in its key has.
-  func publish(
-    encoded record: RawSpan, paidBy payer: Owner?, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket)
+  func publish(encoded record: RawSpan, isFromServer: Bool, expectedHead: Offset?, _ ticket: Ticket)
   /// Reads the current value that such a record would replace. The page comes to `Registry.receive`.
   func readCurrentValue(of topic: Topic, _ ticket: Ticket)
   /// Publishes a record without a message, which ends something or keeps it alive. The client needs the permission, and is
-  /// charged, but its limits do not refuse the record.
+  /// charged, but its limits refuse the record only if it closes a topic and is large.
   func publish(marker: inout NewMessage, for client: Client, requiring permission: Permissions.Action) throws(Problem)
   /// Tells the subscribers of a topic that its producer has gone, or has lost its permission.
   func announceInterruption(of topic: Topic, by client: Client, timeToLiveMilliseconds: UInt32)

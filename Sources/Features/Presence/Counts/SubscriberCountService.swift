@@ -87,17 +87,17 @@ public final class SubscriberCountService {
     try client.requireAccess(to: [subscription.filter])
     if case .pattern(let glob, _) = subscription {
       if patterns[glob.text] == nil {
-        guard patternQuota.allows(glob.amount, for: client.holdingOwner) else {
+        guard patternQuota.allows(glob.amount, for: client.account.connectionOwner) else {
           throw Problem(
             .tooManyRequests,
             "This node has no room for the pattern. Use fewer patterns, or less text between two stars.")
         }
-        patternQuota.add(glob.amount, for: client.holdingOwner)
+        patternQuota.add(glob.amount, for: client.account.connectionOwner)
       }
-      patterns[glob.text, default: (client.holdingOwner, 0)].count += 1
+      patterns[glob.text, default: (client.account.connectionOwner, 0)].count += 1
     }
     var holding = subscription.holding
-    holding.owner = client.holdingOwner
+    holding.owner = client.account.connectionOwner
     reporter.change(holding, by: 1)
   }
 

@@ -47,7 +47,7 @@ final class PresenceFeature: ShardFeature {
       if case .published = operation { return work(shard) }
     case .question(let question):
       guard case .count(let topics) = question, topics.awaitsCommit,
-        questions.reserve(for: question, of: requester.payer)
+        questions.reserve(for: question, of: requester.account)
       else { return ask(question, for: requester, shard) }
       uncommitted.append((question, requester))
     }
@@ -83,7 +83,7 @@ final class PresenceFeature: ShardFeature {
     _ counts: [(question: TableQuestion, requester: Requester)], unless error: ShardError?, _ shard: Context
   ) {
     for (question, requester) in counts {
-      questions.release(question, of: requester.payer)
+      questions.release(question, of: requester.account)
       if let error { shard.answer(requester, .failure(error)) } else { ask(question, for: requester, shard) }
     }
   }

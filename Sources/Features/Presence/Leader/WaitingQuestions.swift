@@ -2,7 +2,7 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// The questions that a leader cannot answer at once. Their payers take turns, so an expensive one delays no other user.
+/// The questions that a leader cannot answer at once. Their accounts take turns, so an expensive one delays no other user.
 struct WaitingQuestions {
   struct Question {
     let subject: TableQuestion
@@ -12,38 +12,38 @@ struct WaitingQuestions {
 
   /// These wait until the leader has heard from all edges, because a count could be too low.
   private var early: [Question] = []
-  private var queue = FairQueue<Payer, Question>()
+  private var queue = FairQueue<AccountID, Question>()
   private var totalBytes = 0
   /// For lookups only.
-  private var bytes: [Payer: Int] = [:]
+  private var bytes: [AccountID: Int] = [:]
 
   var isEmpty: Bool { queue.isEmpty }
 
   /// Returns false if there is no room.
-  mutating func reserve(for question: TableQuestion, of payer: Payer) -> Bool {
-    let own = bytes[payer, default: 0]
-    guard Payer.hasRoom(used: totalBytes, own: own, limit: PresenceLimits.waitingBytes) else { return false }
-    bytes[payer] = own + question.size
+  mutating func reserve(for question: TableQuestion, of account: AccountID) -> Bool {
+    let own = bytes[account, default: 0]
+    guard AccountID.hasRoom(used: totalBytes, own: own, limit: PresenceLimits.waitingBytes) else { return false }
+    bytes[account] = own + question.size
     totalBytes += question.size
     return true
   }
 
-  mutating func release(_ question: TableQuestion, of payer: Payer) {
-    let own = bytes[payer, default: 0] - question.size
-    bytes[payer] = own > 0 ? own : nil
+  mutating func release(_ question: TableQuestion, of account: AccountID) {
+    let own = bytes[account, default: 0] - question.size
+    bytes[account] = own > 0 ? own : nil
     totalBytes -= question.size
   }
 
   mutating func add(_ question: Question, isEarly: Bool, _ shard: Context) {
-    guard reserve(for: question.subject, of: question.requester.payer) else {
+    guard reserve(for: question.subject, of: question.requester.account) else {
       return shard.answer(question.requester, .failure(.overloaded))
     }
-    if isEarly { early.append(question) } else { queue.append(question, for: question.requester.payer) }
+    if isEarly { early.append(question) } else { queue.append(question, for: question.requester.account) }
   }
 
   mutating func settle(after grace: Grace) {
     for question in early where question.subject.grace == grace {
-      queue.append(question, for: question.requester.payer)
+      queue.append(question, for: question.requester.account)
     }
     early.removeAll { $0.subject.grace == grace }
   }
@@ -57,7 +57,7 @@ struct WaitingQuestions {
         finish(question, with: .success(answer), shard)
         steps -= PresenceLimits.stepsPerRow
       } else {
-        queue.append(question, for: question.requester.payer)
+        queue.append(question, for: question.requester.account)
       }
     }
     return !queue.isEmpty
@@ -69,7 +69,7 @@ struct WaitingQuestions {
 
   private mutating func finish(_ question: Question, with result: Result<PresenceAnswer, ShardError>, _ shard: Context)
   {
-    release(question.subject, of: question.requester.payer)
+    release(question.subject, of: question.requester.account)
     shard.answer(question.requester, result)
   }
 }

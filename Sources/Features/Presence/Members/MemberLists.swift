@@ -16,7 +16,7 @@ final class MemberLists {
       self.slot = slot
     }
 
-    /// The members of an address also count for all visitors together.
+    /// The members of an address also count for all anonymous clients together.
     fileprivate func count(_ change: Int, for owner: Owner) {
       guard owners != nil else { return }
       for counted in owner.isAddress ? [owner, Owner.anonymous] : [owner] {
@@ -46,8 +46,8 @@ final class MemberLists {
     guard list.rows.count < capacity else { return false }
     let share = Quota.share(of: capacity, total: list.rows.count + 1, for: member.owner.standing)
     let half = Quota.share(of: capacity, total: 0, for: .anonymous)
-    func shareOfAddress(among visitors: Int) -> Int {
-      member.owner.isAddress ? Quota.share(of: half, total: visitors + 1, for: .application) : capacity
+    func shareOfAddress(among anonymous: Int) -> Int {
+      member.owner.isAddress ? Quota.share(of: half, total: anonymous + 1, for: .application) : capacity
     }
     guard list.rows.count >= min(share, shareOfAddress(among: list.rows.count)) else { return true }
     if list.owners == nil {
@@ -56,8 +56,8 @@ final class MemberLists {
     }
     let own = list.owners?[member.owner] ?? 0
     guard member.owner.isAddress else { return own < share }
-    let visitors = list.owners?[Owner.anonymous] ?? 0
-    return visitors < half && own < min(share, shareOfAddress(among: visitors))
+    let anonymous = list.owners?[Owner.anonymous] ?? 0
+    return anonymous < half && own < min(share, shareOfAddress(among: anonymous))
   }
 
   func insert(_ row: HoldingTable.Row) {

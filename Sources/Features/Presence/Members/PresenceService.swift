@@ -119,7 +119,7 @@ public final class PresenceService: TopicHolder {
     }
     for topic in options.topicsToWatch
     where client.allows(.subscribe, topic.bytes) && !presence.watches.contains(where: { $0.topic == topic }) {
-      let seat = registry.join(Holding(kind: .watch, topic: topic, owner: client.holdingOwner), client.key)
+      let seat = registry.join(Holding(kind: .watch, topic: topic, owner: client.account.connectionOwner), client.key)
       presence.watches.append(seat)
       seats.append(seat)
     }
@@ -135,7 +135,7 @@ public final class PresenceService: TopicHolder {
   private func enter(_ topic: Topic, _ id: Bytes, data: Bytes, _ presence: ConnectionPresence, _ client: Client) -> Seat
   {
     var member = Holding(
-      kind: .member, topic: topic, key: id, value: data, since: edge.wallTime, owner: client.holdingOwner)
+      kind: .member, topic: topic, key: id, value: data, since: edge.wallTime, owner: client.account.connectionOwner)
     if let announcer = announcerOfMembers(topic) {
       member.announces = .presence
       member.announcer = announcer

@@ -37,11 +37,9 @@ final class RosterPublisher {
       // It pays for the topic of the message.
       let owner = Owner(application: change.row.application, forAnonymous: change.row.owner.standing == .anonymous)
       let record = message.encoded(key: Bytes(owner.qualify(change.id)))
-      // The client that has come or gone pays, so that its announcements cannot crowd out those of the others.
-      let payer = change.row.owner.isImplicit ? nil : change.row.owner
       announcements[ticket.number] = (round, change.row.owner)
       attempt.unanswered += 1
-      node.publish(encoded: record.bytes, paidBy: payer, isFromServer: false, expectedHead: nil, ticket)
+      node.publish(encoded: record.bytes, isFromServer: false, expectedHead: nil, ticket)
     }
     continueWith(attempt, of: round)
   }
@@ -54,8 +52,8 @@ final class RosterPublisher {
     if case .refused(let error) = result.outcome {
       switch error {
       // One topic must not stop the rosters of all others.
-      case .topicClosed, .invalid, .memoryFull, .ownerFull, .shareOfLogUsed, .quotaExceeded, .feature:
-        if error == .memoryFull || error == .ownerFull { leftOut.add() }
+      case .topicClosed, .invalid, .memoryFull, .ownerFull, .userLimitReached, .quotaExceeded, .feature:
+        if error == .memoryFull || Problem(error).limit != nil { leftOut.add() }
         edge.record(error, ofRecordOf: owner)
         let reason = Problem(error).detail
         edge.node.warn(

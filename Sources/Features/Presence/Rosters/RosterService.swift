@@ -34,8 +34,8 @@ public final class RosterService {
     var row = row
     row.since = edge.wallTime
     // A member is one user's. A channel belongs to its application, unless anybody could have made it up.
-    let isOfApplication = row.key.isEmpty && client.standing != .anonymous
-    row.owner = isOfApplication ? Owner(application: row.application) : client.holdingOwner
+    let isOfApplication = row.key.isEmpty && (client.isServer || client.owner != .anonymous)
+    row.owner = isOfApplication ? Owner(application: row.application) : client.account.connectionOwner
     // A further holder of a row is not announced. At most it changes a count, which all changes of a round share.
     if row.announces != .nothing, !(row.key.isEmpty && reporter.holds(row)) {
       do { try client.checkWriteLimit() } catch { throw client.recorded(error, topic: row.topic.bytes) }
@@ -146,6 +146,6 @@ extension ClientCommands {
   /// Coming and going can each write a command and a message.
   func chargeForAnnouncements(of row: Holding) {
     let bytes = RecordLayout.headerSize + PresenceLimits.listedRowBytes + row.byteCount
-    access.charge(messages: 0, bytes: 4 * bytes, visitor: visitor, on: context)
+    account.charge(messages: 0, bytes: 4 * bytes, at: context.now)
   }
 }

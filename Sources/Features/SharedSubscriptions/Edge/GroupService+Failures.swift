@@ -21,7 +21,7 @@ extension GroupService {
       let failure = Failure(
         of: record, at: group.position(of: message), group.name.asReceiver, attempts: attempts,
         reason: "No worker has acknowledged it in time.")
-      failures.store(record, failure, paidBy: group.payer) { [self] result in
+      failures.store(record, failure, paidBy: group.account) { [self] result in
         if case .success = result { group.acknowledge(message) } else { group.release(message) }
         schedule(group)
       }
@@ -38,7 +38,7 @@ extension GroupService {
     guard topic.bytes.withUnsafeBytes(name.filter.matches) else {
       return then(.failure(Problem(.badRequest, "The filter of this group does not match the topic '\(topic)'.")))
     }
-    let (key, payer) = (client.key, client.account)
+    let (key, account) = (client.key, client.account)
     // Each step needs the client, and nothing is lost if it goes in between.
     func next<Value>(_ step: @escaping (Value, Client) -> Void) -> (Result<Value, Problem>) -> Void {
       { [self] result in
@@ -50,7 +50,7 @@ extension GroupService {
     let found = next { [self] (record: Bytes, _) in
       record.withRecord {
         let failure = Failure(of: $0, at: position, name.asReceiver, attempts: 1, reason: reason)
-        failures.store($0, failure, paidBy: payer, then: stored)
+        failures.store($0, failure, paidBy: account, then: stored)
       }
     }
     let delivered = next { [self] (_: Void, client) in failures.read(position, of: topic, for: client, then: found) }

@@ -82,12 +82,12 @@ public final class GroupService: AttachedService {
     -> SharedGroup
   {
     try client.requireAccess(to: [name.filter])
-    guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.standing) else {
+    guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.account.standing) else {
       throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes)
     }
     let group = group(name)
     group.join(client.key, as: member)
-    group.payer = client.account
+    group.account = client.account
     group.expiry = max(group.expiry, expiry)
     schedule(group)
     return group
@@ -201,7 +201,7 @@ public final class GroupService: AttachedService {
     let ticket = Ticket(.groups, lastRequest)
     pendingRequests[ticket] = PendingRequest(group: group, shardIndex: shardIndex, operation: operation, then: then)
     group.memberships[shardIndex].pendingRequests += 1
-    edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation), paidBy: group.payer)
+    edge.ask(group.memberships[shardIndex].shard, ticket, .group(group.name, operation), paidBy: group.account)
   }
 
   private func sendOperations(of group: SharedGroup, _ shardIndex: Int, credit: Int?) {

@@ -73,7 +73,7 @@ public final class SharedGroup {
 
   public let name: GroupName
   /// Who is charged for the requests of the group: the member that joined last. All members have the same owner.
-  var payer = Account.node
+  var account = Account.node
   private var map: ShardMap
   /// A split keeps their indices.
   var memberships: [ShardMembership]

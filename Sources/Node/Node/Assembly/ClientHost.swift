@@ -76,8 +76,8 @@ extension ClientSocket {
 public final class ClientCounts: Sendable {
   private let connections = Atomic<Int>(0)
   private let reservedConnections = Atomic<Int>(0)
-  private let arrivals = Atomic<Int>(0)
-  private let viewers = Atomic<Int>(0)
+  private let pendingCount = Atomic<Int>(0)
+  private let anonymousCount = Atomic<Int>(0)
   private let socketBytes = Atomic<Int>(0)
   private let heldBytes = Atomic<Int>(0)
   private let completeHandshakes = Atomic<Int>(0)
@@ -116,8 +116,8 @@ public final class ClientCounts: Sendable {
     switch count {
     case .connections: return connections.add(change, ordering: .relaxed).newValue
     case .reservedConnections: return reservedConnections.add(change, ordering: .relaxed).newValue
-    case .arrivals: return arrivals.add(change, ordering: .relaxed).newValue
-    case .viewers: return viewers.add(change, ordering: .relaxed).newValue
+    case .pending: return pendingCount.add(change, ordering: .relaxed).newValue
+    case .anonymous: return anonymousCount.add(change, ordering: .relaxed).newValue
     case .socketBytes: return socketBytes.add(change, ordering: .relaxed).newValue
     case .heldBytes: return heldBytes.add(change, ordering: .relaxed).newValue
     }

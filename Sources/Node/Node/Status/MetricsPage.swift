@@ -51,7 +51,7 @@ struct MetricsPage {
     latency(&writer)
     readers(&writer)
     plugins(&writer)
-    refusedPayers(&writer)
+    refusedAccounts(&writer)
     shards(&writer)
     load(&writer)
     disk(&writer)
@@ -199,15 +199,17 @@ struct MetricsPage {
     }
   }
 
-  private func refusedPayers(_ writer: inout MetricsWriter) {
-    let metric = Metric.gauge(
-      "tidings_payer_refusals",
-      "Refusals of a payer by a limit on publishing, until ten minutes have passed without one.")
-    let refused = RefusedPayers.recent(in: reports.map(\.edge.refusedPayers), at: now)
-    for entry in refused { writer.write(metric, entry.count, ["limit": entry.limit.rawValue, "payer": entry.payer]) }
-    for limit in PublishLimit.allCases where !refused.contains(where: { $0.limit == limit }) {
-      writer.write(metric, 0, ["limit": limit.rawValue, "payer": ""])
+  private func refusedAccounts(_ writer: inout MetricsWriter) {
+    let refused = RefusedAccounts.recent(in: reports.map(\.edge.refusedAccounts), at: now)
+    func write(_ metric: Metric, label: String) {
+      for entry in refused { writer.write(metric, entry.count, ["limit": entry.limit.rawValue, label: entry.account]) }
+      for limit in LimitKind.allCases where !refused.contains(where: { $0.limit == limit }) {
+        writer.write(metric, 0, ["limit": limit.rawValue, label: ""])
+      }
     }
+    let help = "How often a limit has refused or throttled an account, until ten minutes have passed without that."
+    write(.gauge("tidings_account_refusals", help), label: "account")
+    write(.gauge("tidings_payer_refusals", "Deprecated: use tidings_account_refusals."), label: "payer")
   }
 
   private func shards(_ writer: inout MetricsWriter) {

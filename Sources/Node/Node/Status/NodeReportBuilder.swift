@@ -20,7 +20,7 @@ struct NodeReportBuilder {
   private static let longQueueWait = TimeSpan.seconds(10)
   /// A reader scans less in a moment. And under load, the index is always somewhat behind.
   private static let muchUnindexed = (withObstacle: 1 << 20, otherwise: 128 << 20)
-  private static let namedPayers = 3
+  private static let namedAccounts = 3
   /// A cluster is not healthy while live messages wait this long.
   static let lateDelivery = TimeSpan.seconds(3)
 
@@ -63,7 +63,7 @@ struct NodeReportBuilder {
     report.newestLevel = plan.configuration.levels.upperBound
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
-    report.notices = [shortageNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
+    report.notices = [evictionNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
     report.notices += limitNotices
     report.notices += fitness.setAsideFolders.map(setAsideNotice)
     report.notices += loadNotices
@@ -163,46 +163,41 @@ struct NodeReportBuilder {
   }
 
   /// Names the worst of the shards that this node leads.
-  private var shortageNotice: String? {
-    func age(_ shortage: ReplicaStatus.Shortage) -> Int64 {
-      if case .displacing(let milliseconds) = shortage.stage { milliseconds } else { .max }
-    }
+  private var evictionNotice: String? {
     let affected = shards.filter(\.isServing).compactMap { status in
-      status.shortage.map { (shard: status.shard, shortage: $0) }
+      status.eviction.map { (shard: status.shard, eviction: $0) }
     }
-    guard let (shard, worst) = affected.min(by: { age($0.shortage) < age($1.shortage) }) else { return nil }
-    let name = Self.name(shard, among: affected.count)
-    let writer =
-      worst.writer.map { "\($0) has written most: at least \(worst.percent) %" }
-      ?? "'tidings topics --sort bytes' shows the largest topics"
-    switch worst.stage {
-    case .displacing(let milliseconds):
-      let age = TimeSpan.seconds(Int(min(max(1, milliseconds / 1000), 1 << 32)))
-      return "\(name): the size of its retention deletes messages after \(age.text), before their age does; \(writer);"
-        + " to keep more, raise the size in the setting 'retention' or 'topic-retention'"
-    case .filling(let filter, let bytes, let size):
-      let setting = filter.map { "'topic-retention' for \($0)" } ?? "'retention'"
-      return
-        "\(name): messages take \(ByteSize.rounded(bytes)) of \(ByteSize.rounded(size)), and from three quarters on"
-        + " the largest writers are slowed; \(writer); raise the size in the setting \(setting), or lower its age"
+    guard let (shard, worst) = affected.min(by: { $0.eviction.ageMilliseconds < $1.eviction.ageMilliseconds }) else {
+      return nil
     }
+    let age = TimeSpan.seconds(Int(min(max(1, worst.ageMilliseconds / 1000), 1 << 32)))
+    let writers = worst.writers.prefix(Self.namedAccounts).map { "\($0.account) (at least \($0.percent) %)" }
+    let cause =
+      writers.isEmpty
+      ? "'tidings topics --sort bytes' shows the largest topics"
+      : "the largest writers are \(writers.joined(separator: ", "))"
+    let setting = worst.rule.map { "'topic-retention' for \($0)" } ?? "'retention'"
+    return
+      "\(Self.name(shard, among: affected.count)): the size of its retention deletes messages after \(age.text), before"
+      + " their age does; \(cause); to keep more, raise the size in the setting \(setting), or limit the writers"
   }
 
-  /// For each limit, the payers that it has refused most.
+  /// For each limit, the accounts that it has refused most.
   private var limitNotices: [String] {
-    let refused = RefusedPayers.recent(in: reports.map(\.edge.refusedPayers), at: now)
-    return PublishLimit.allCases.compactMap { limit in
-      let payers = refused.filter { $0.limit == limit }.map(\.payer)
-      guard !payers.isEmpty else { return nil }
-      let names = payers.prefix(Self.namedPayers).joined(separator: ", ")
+    let refused = RefusedAccounts.recent(in: reports.map(\.edge.refusedAccounts), at: now)
+    return LimitKind.allCases.compactMap { limit in
+      let accounts = refused.filter { $0.limit == limit }.map { $0.account + ($0.client.map { " (\($0))" } ?? "") }
+      guard !accounts.isEmpty else { return nil }
+      let names = accounts.prefix(Self.namedAccounts).joined(separator: ", ")
       let remedy =
         switch limit {
-        case .messages, .writes: "raise it in the access rules"
-        case .retention: "raise the size in the setting 'retention' or 'topic-retention'"
+        case .connections, .messages, .writes: "raise it in the access rules"
         case .user: "raise the size for each user in the setting 'topic-retention'"
+        case .keys: "give the smallest broker more memory"
         }
-      return "\(plan.configuration.name): the limit '\(limit.rawValue)' has refused \(names)"
-        + "\(payers.count > Self.namedPayers ? " and others" : ""); see 'tidings refusals', or \(remedy)"
+      return
+        "\(plan.configuration.name): the limit '\(limit.rawValue)' has \(limit == .messages ? "throttled or " : "")refused"
+        + " \(names)\(accounts.count > Self.namedAccounts ? " and others" : ""); see 'tidings refusals', or \(remedy)"
     }
   }
 

@@ -74,7 +74,7 @@ final class ClientEvents {
 
   private func publish() {
     for (type, json) in exchange(&waiting, with: []) {
-      authority.publishEvent(type, on: AccessEvent.clientsTopic, json, isStored: mode == .stored, paidBy: .node)
+      authority.publishEvent(type, on: AccessEvent.clientsTopic, json, isStored: mode == .stored)
     }
   }
 

@@ -74,7 +74,7 @@ extension MQTTSessionService {
     record.append(will.record)
     record.store(littleEndian: UInt32(0), at: RecordLayout.publisher)
     mqtt.authority.publish(
-      encoded: record.bytes, paidBy: will.isFromServer ? nil : will.owner, isFromServer: will.isFromServer,
+      encoded: record.bytes, isFromServer: will.isFromServer,
       expectedHead: expectedHead,
       registry.ticket(for: .will(will)))
   }
@@ -88,7 +88,7 @@ extension MQTTSessionService {
       checkReturn(for: will)
     // A will that its topic will never accept must go too: the wills of other clients wait behind it.
     case .accepted, .duplicate, .refused(.topicClosed), .refused(.memoryFull): remove(will)
-    case .refused(let error) where Problem(error).limit != nil:
+    case .refused(let error) where Problem(error).limit == .user:
       edge.record(error, ofRecordOf: will.owner)
       remove(will)
     case .refused: break

@@ -68,10 +68,13 @@ final class MQTTSessionService: AttachedService {
       resumeSession(session, opened.kept, client, persistence)
     case .failure(.quotaExceeded), .failure(.overloaded):
       // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
-      client.recordRefusal(.limit, "The shard, or the user, has too many sessions.")
+      let detail =
+        "The quota for sessions is used up. A user can have 10 % of a shard's \(SessionTable.maximumCount) sessions or of their"
+        + " memory, and 0.1 % once 75 % is in use."
+      client.recordRefusal(.limit, detail)
       rejectConnect(
         session, client, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable,
-        "The session limit has been reached.")
+        detail)
     // Another node can send any kind of answer.
     case .success, .failure:
       client.recordRefusal(.unavailable, "The shard of the session is not available.")
@@ -135,9 +138,9 @@ final class MQTTSessionService: AttachedService {
     if persistence.epoch > 0 { registry.shardEntries[persistence.shard.index].sessions -= 1 }
   }
 
-  func close(_ closing: SessionClosing, paidBy payer: Account) {
+  func close(_ closing: SessionClosing, paidBy account: Account) {
     registry.beginClosing(closing)
-    request(shard(of: closing.save.claim.client), .change(.close(closing)), for: .close(closing), paidBy: payer)
+    request(shard(of: closing.save.claim.client), .change(.close(closing)), for: .close(closing), paidBy: account)
   }
 
   func handleCloseResult(_ closing: SessionClosing, _ refusal: ShardError?) {
@@ -159,9 +162,9 @@ final class MQTTSessionService: AttachedService {
 
   func request(
     _ shard: ShardID, _ operation: SessionOperation, for call: MQTTSessionRegistry<SlotKey>.PendingRequest,
-    paidBy payer: Account
+    paidBy account: Account
   ) {
-    edge.ask(shard, registry.ticket(for: call), .session(operation), paidBy: payer)
+    edge.ask(shard, registry.ticket(for: call), .session(operation), paidBy: account)
   }
 
   /// Unlike a request, it fails if the shard has no leader for long.
@@ -204,7 +207,7 @@ extension MQTTSessionService {
     do throws(Problem) {
       if let will {
         try client.checkRateLimit()
-        try client.access.admitToSession(bytes: will.record.count, visitor: client.visitor, on: edge)
+        try client.account.checkWriteLimit(reserve: will.record.count, at: edge.now)
       }
     } catch {
       return rejectConnect(session, client, .quotaExceeded, client.recorded(error).detail)
@@ -215,7 +218,7 @@ extension MQTTSessionService {
     session.sessionName = name
     clients[name] = client.key
     // The will is written a second time when it is published, by a node that does not know the client.
-    if let will { client.access.charge(messages: 1, bytes: will.record.count, visitor: client.visitor, on: edge) }
+    if let will { client.account.charge(messages: 1, bytes: will.record.count, at: edge.now) }
     guard !isAssigned || expiry > 0 || will != nil else {
       var acceptance = MQTTConnectAcceptance()
       acceptance.assignedClientIdentifier = identifier

@@ -249,7 +249,7 @@ extension PusherSession: Subscriber {
     subscription.entries.forEach(service.rosters.leave)
   }
 
-  /// A visitor can have tens of thousands of channels, so all but the first ones end in a job.
+  /// An anonymous client can have tens of thousands of channels, so all but the first ones end in a job.
   func leaveAllChannels(_ client: Client) {
     var rest = exchange(&channels, with: ChannelTable())
     func step() -> Bool {

@@ -7,9 +7,9 @@ import Testing
 
 @Suite struct ReadScheduleTests {
   @Test(
-    "However many reads a payer has, any other read waits for few of them",
-    arguments: [ReadPurpose.catchingUp(Payer(1)), .interactive(Payer(1))],
-    [ReadPurpose.catchingUp(Payer(2)), .interactive(Payer(2)), .replica])
+    "However many reads an account has, any other read waits for few of them",
+    arguments: [ReadPurpose.catchingUp(AccountID(1)), .interactive(AccountID(1))],
+    [ReadPurpose.catchingUp(AccountID(2)), .interactive(AccountID(2)), .replica])
   func fair(crowd: ReadPurpose, other: ReadPurpose) {
     var schedule = ReadSchedule<String>()
     for _ in 0..<1000 { schedule.add("crowd", for: crowd, at: .zero) }
@@ -18,12 +18,14 @@ import Testing
     #expect(first.contains("other"))
   }
 
-  @Test("A history goes before a crowd of payers that catch up")
+  @Test("A history goes before a crowd of accounts that catch up")
   func interactive() {
     var schedule = ReadSchedule<String>()
-    for payer in 1...1000 as ClosedRange<UInt32> { schedule.add("crowd", for: .catchingUp(Payer(payer)), at: .zero) }
+    for account in 1...1000 as ClosedRange<UInt32> {
+      schedule.add("crowd", for: .catchingUp(AccountID(account)), at: .zero)
+    }
     for _ in 0..<50 {
-      schedule.add("history", for: .interactive(Payer(5000)), at: .zero)
+      schedule.add("history", for: .interactive(AccountID(5000)), at: .zero)
       let next = (0..<2).map { _ in schedule.next(at: .zero)?.job }
       #expect(next.contains("history"))
     }
@@ -32,7 +34,7 @@ import Testing
   @Test("Reads whose edges have given up are not awaited, but those of a replica always are")
   func late() {
     var schedule = ReadSchedule<ReadPurpose>()
-    for purpose in [ReadPurpose.replica, .interactive(Payer(1)), .catchingUp(Payer(1))] {
+    for purpose in [ReadPurpose.replica, .interactive(AccountID(1)), .catchingUp(AccountID(1))] {
       schedule.add(purpose, for: purpose, at: .zero)
     }
     while let (purpose, isAwaited) = schedule.next(at: .zero + .seconds(8)) {
@@ -105,7 +107,7 @@ import Testing
   func forgetting() {
     var withdrawn = WithdrawnReads()
     let readers = (0...2 * WithdrawnReads.generation).map {
-      Requester(edge: EdgeReactorID(1), ticket: Ticket(UInt64($0)), payer: .node)
+      Requester(edge: EdgeReactorID(1), ticket: Ticket(UInt64($0)), account: .node)
     }
     for reader in readers { withdrawn.insert(reader) }
     #expect(readers.firstIndex(where: withdrawn.contains) == WithdrawnReads.generation)

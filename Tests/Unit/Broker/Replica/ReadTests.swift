@@ -78,15 +78,15 @@ import Testing
     #expect(page.upTo == page.committed && Set(Seen.all(page.pieces).map(\.topic)).count == 500)
   }
 
-  @Test("A search waits for few parts of another payer's searches, however many there are")
-  func payers() throws {
+  @Test("A search waits for few parts of another account's searches, however many there are")
+  func accounts() throws {
     let harness = try Harness { _ in }
     harness.publish((0..<500).map { Draft("t/\($0)", "x") })
     harness.settle()
     harness.replica.limitReads(to: TimeSlice(.zero) { .zero })
     for _ in 0..<100 { _ = try harness.ask(.topics(after: .zero), ["t/+"]) }
     let read = ReadRequest(filters: [try Filter("t/+")], start: .topics(after: .zero), maximumBytes: 1 << 20)
-    let request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), payer: Payer(1), .read(read))
+    let request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), account: AccountID(1), .read(read))
     harness.receive(request)
     var output = ReplicaOutput()
     for _ in 0..<20 {

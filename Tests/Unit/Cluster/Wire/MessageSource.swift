@@ -183,7 +183,7 @@ struct MessageSource {
       batch.entries.append(
         PublishEntry(
           ticket: ticket(), length: draft.count, expectedHead: head, wantsAnswer: index % 3 != 0,
-          continuesRequest: index > 1, payer: index % 2 == 1 ? Payer(UInt32(index)) : nil))
+          continuesRequest: index > 1))
     }
     return batch
   }
@@ -202,7 +202,7 @@ struct MessageSource {
     for start in starts {
       requests.append(
         ShardRequest(
-          edge: edge(), ticket: ticket(), payer: Payer(.max),
+          edge: edge(), ticket: ticket(), account: AccountID(.max),
           .read(ReadRequest(filters: filters(), start: start, maximumBytes: 4096))))
     }
     for before in [nil, Offset(.max)] {

@@ -59,7 +59,7 @@ struct ApplicationsTests {
       Issue.record("the credentials are refused")
       return
     }
-    #expect(control.policy.limits(of: identity).sharesLog == (number != 0))
+    #expect(control.policy.permissions(of: identity).allows(.server) == (number == 0))
   }
 
   @Test("A grant lasts for as long as its application has the secret") func rotation() throws {

@@ -24,30 +24,53 @@ struct UserLimitTests {
     #expect(try writes("users writes 1GiB/s\nuser ann writes unlimited", of: ann) == nil)
   }
 
-  @Test("Everybody except servers has a share of the log, unless the operator sets a limit on writes")
-  func share() throws {
-    func sharesLog(_ rules: String, _ identity: Identity) throws -> Bool {
-      AccessPolicy(try AccessFile(parsing: rules)).limits(of: identity).sharesLog
-    }
-    var ann = Identity(user: "ann")
-    #expect(try sharesLog("anyone publish a", .anonymous))
-    for rules in ["anyone publish a", "user ann manage #, status", "users publish a\nuser bob server"] {
-      #expect(try sharesLog(rules, ann) && writes(rules, of: ann) == nil)
-    }
-    for rules in [
-      "user ann server", "user ann admin", "users writes 1KiB/h\nuser ann server", "users writes unlimited",
-    ] {
-      #expect(try !sharesLog(rules, ann) && writes(rules, of: ann) == nil)
+  @Test("Nobody has a limit that the operator has not set, and a server has only those that were written for it")
+  func defaults() throws {
+    let ann = Identity(user: "ann")
+    for rules in ["anyone publish a", "users writes 1KiB/h\nuser ann server", "users writes unlimited"] {
+      #expect(try writes(rules, of: ann) == nil)
     }
     for rules in ["users publish a, writes 1KiB/h", "user ann server, writes 1KiB/h"] {
-      #expect(try !sharesLog(rules, ann) && writes(rules, of: ann) == Rate(1024, per: .hour))
+      #expect(try writes(rules, of: ann) == Rate(1024, per: .hour))
     }
-    ann.permissions = [.publish(try FilterTemplate("b"))]
-    #expect(try sharesLog("users publish a", ann))
-    ann.permissions = [.privilege(.server)]
-    #expect(try !sharesLog("users publish a", ann))
-    let reason = AccessPolicy(try AccessFile(parsing: "anyone publish a")).reason(for: .publish("a"), by: .anonymous)
-    #expect(reason.hasSuffix("its limit is its share of the retention"))
+  }
+
+  @Test(
+    "A limit per claim is shared by its value. Clients whose claim is missing or a list share one account",
+    arguments: [(["acme"], "org=acme"), ([], "org=(none)"), (["acme", "other"], "org=(none)")])
+  func shared(values: [String], account: String) throws {
+    let policy = AccessPolicy(
+      try AccessFile(parsing: "users publish a, messages 5/s, messages 20/s per org, connections 9 per org"))
+    var ann = Identity(user: "ann")
+    if !values.isEmpty { ann.claims[Bytes("org")] = values }
+    #expect(policy.limits(of: ann).all == [.messages(5)])
+    #expect(policy.sharedLimits(of: ann).map(\.account) == [account])
+    let limits = "messages 5/s, connections 9 for \(account), messages 20/s for \(account)"
+    #expect(policy.reason(for: .publish("a"), by: ann).hasSuffix("limits on each node: \(limits)"))
+  }
+
+  @Test(
+    "A rule that lets many clients publish gets a warning, unless all of them have a limit on their bytes",
+    arguments: [
+      ("users publish a/{user}", true), ("claim role=x manage a", true),
+      ("anyone publish a\nusers writes 1MiB/day", true),
+      ("users publish a, messages 5/s", true), ("users publish #", true), ("user ann publish a", false),
+      ("users publish a\nanyone writes 1MiB/day", false), ("users publish a, writes unlimited", false),
+      ("claim role=x publish a\nusers writes 1MiB/day per org", false), ("claim role=x publish a, server", false),
+      ("users publish chat/{user}, publish typing/+", false),
+    ])
+  func missingLimit(rules: String, warns: Bool) throws {
+    var settings = ClusterSettings()
+    settings.rules = [.init(try Filter("chat/#"), .init(bytesPerUser: 1 << 20))]
+    settings.unstored = [try Filter("typing/#")]
+    #expect(AccessPolicy(try AccessFile(parsing: rules)).missingLimits(under: settings).count == (warns ? 1 : 0))
+  }
+
+  @Test("A limit that a more general rule exceeds gets a warning") func ineffective() throws {
+    let rules =
+      "users messages 100/s\nuser ann messages 10/s, connections 1\nuser bob messages 200/s\nuser app server, messages 1/s"
+    let warnings = AccessPolicy(try AccessFile(parsing: rules)).ineffectiveLimits
+    #expect(warnings.map { $0.problem.hasPrefix("'messages 10/s' in line 2") } == [true])
   }
 
   @Test("Mistakes are explained")
@@ -56,6 +79,8 @@ struct UserLimitTests {
       ("anyone connections 5", "'connections' needs a user"), ("users connections 0", "'connections 0' is not a limit"),
       ("users messages 100", "'messages 100' is not a limit"), ("users connections", "'connections ' is not a limit"),
       ("users writes 1MiB", "'writes 1MiB' is not a limit"), ("users writes 0/s", "'writes 0/s' is not a limit"),
+      ("users messages 1/s per", "'per' needs the name of a claim"),
+      ("users messages 1/s per org=a", "'per' needs the name of a claim"),
       ("users writes 1MiB/week", "'writes 1MiB/week' is not a limit"),
       ("users writes 9999999TiB/s", "'writes 9999999TiB/s' is not a limit"),
     ] {

@@ -24,7 +24,8 @@ struct AccessLimitTests {
       #expect(streams.allSatisfy { $0.readText().hasPrefix("HTTP/1.1 200") })
       let refused = try #require(
         try harness.connect(sending: request("/v1/events?topic=a", try fixture.bearer(user))).responses().first)
-      #expect(refused.status == 429 && refused.body.contains("You already have \(limit) connections to this node"))
+      #expect(
+        refused.status == 429 && refused.body.contains("user:\(user) has reached its limit 'connections \(limit)'"))
       #expect(try RawMQTTClient(harness, "c", user: "", password: try fixture.token(user)).connectCode() == 0x97)
       // Others are not affected, nor is a request of the same user on a connection that it has.
       #expect(try fixture.status(request("/v1/events?topic=a", try fixture.bearer("other"))) == 200)
@@ -108,27 +109,91 @@ struct AccessLimitTests {
     #expect(client.packets().first?.suffix(6).elementsEqual("reboot".utf8) == true)
 
     func refused() -> [String] {
-      RefusedPayers.recent(in: [fixture.harness.edge.report().refusedPayers], at: fixture.harness.edge.now).map {
-        "\($0.limit) \($0.payer)"
+      RefusedAccounts.recent(in: [fixture.harness.edge.report().refusedAccounts], at: fixture.harness.edge.now).map {
+        "\($0.limit) \($0.account)"
       }
     }
     #expect(refused() == ["writes user:ann"])
   }
 
-  @Test("The writes of guests count for their token and for their address")
-  func guestWrites() throws {
+  private func bearer(claims: String) throws -> String {
+    "Authorization: Bearer \(try #require(try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes(claims))))"
+  }
+
+  @Test("Guest tokens and clients without a token share one limit on writes, from whatever address")
+  func anonymousWrites() throws {
     let fixture = try AccessFixture("anyone publish a, writes 10kB/day")
-    func publish(token number: Int, from address: String) throws -> Int? {
-      let token = try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"jti\":\"\(number)\"}"))
+    func publish(_ header: String, from address: String) throws -> Int? {
       let client = try fixture.harness.connect(from: address)
-      client.send(post("/v1/topics/a", String(repeating: "x", count: 11_000), "Authorization: Bearer \(token ?? "")"))
+      client.send(post("/v1/topics/a", String(repeating: "x", count: 11_000), header))
       fixture.harness.settle()
       return client.responses().first?.status
     }
-    #expect(try publish(token: 1, from: "203.0.113.66") == 200)
-    #expect(try publish(token: 2, from: "203.0.113.66") == 429)
-    #expect(try publish(token: 1, from: "198.51.100.7") == 429)
-    #expect(try publish(token: 2, from: "198.51.100.7") == 200)
+    #expect(try publish(bearer(claims: #"{"jti":"1"}"#), from: "203.0.113.66") == 200)
+    #expect(try publish(bearer(claims: #"{"jti":"2"}"#), from: "198.51.100.7") == 429)
+    #expect(try publish("Accept: */*", from: "198.51.100.8") == 429)
+    #expect(try publish(fixture.bearer("ann"), from: "203.0.113.66") == 200)
+  }
+
+  @Test("Guest tokens are charged as one owner, and still have idempotency keys of their own")
+  func anonymousKeys() throws {
+    let fixture = try AccessFixture("anyone publish a")
+    var settings = fixture.harness.edge.clusterSettings
+    settings.level = .third
+    fixture.harness.edge.use(settings)
+    var keys: [Bytes] = []
+    fixture.harness.afterRequest = { request in
+      guard case .publish(let batch) = request.operation else { return }
+      batch.records.withUnsafeBytes { keys.append(Bytes(copying: RecordView(trusting: $0.baseAddress!).key)) }
+    }
+    for claims in [#"{"jti":"1"}"#, #"{"jti":"2"}"#, #"{"tidings":{"server":true}}"#] {
+      #expect(try fixture.status(post("/v1/topics/a", "x", bearer(claims: claims), "Idempotency-Key: k")) == 200)
+    }
+    #expect(keys.map { Owner(of: $0) == .anonymous } == [true, true, false] && Set(keys).count == 3)
+  }
+
+  @Test("The users of a tenant share its limits, and other tenants do not notice")
+  func tenants() throws {
+    let fixture = try AccessFixture("users subscribe a, publish a, messages 2/s per org, connections 3 per org")
+    func member(_ user: String, of org: String) throws -> String {
+      try bearer(claims: #"{"sub":"\#(user)","org":"\#(org)"}"#)
+    }
+    let clients = try ["ann", "bob", "cat", "dan"].map {
+      try fixture.harness.connect(sending: post("/v1/topics/a", "x", try member($0, of: "acme")))
+    }
+    let answers = clients.compactMap { $0.responses().first }
+    #expect(answers.map(\.status) == [200, 200, 429, 429])
+    #expect(answers[2].body.contains("org=acme has reached its limit 'messages 2/s per org'"))
+    #expect(answers[3].body.contains("org=acme has reached its limit 'connections 3 per org'"))
+    #expect(try fixture.status(post("/v1/topics/a", "x", member("eve", of: "other"))) == 200)
+    clients[0].close()
+    fixture.harness.advance(by: .seconds(1))
+    #expect(try fixture.status(post("/v1/topics/a", "x", member("dan", of: "acme"))) == 200)
+  }
+
+  @Test("At the limit on writes, a current value can be cleared with a small request, but not without end")
+  func clearing() throws {
+    let fixture = try AccessFixture("users publish a, writes 10kB/day")
+    let ann = try fixture.bearer("ann")
+    #expect(try fixture.status(post("/v1/topics/a", String(repeating: "x", count: 11_000), ann)) == 200)
+    let client = try RawMQTTClient(fixture.harness, "c", user: "", password: try fixture.token("ann"))
+    #expect(client.connectCode() == 0)
+    // An empty retained message with QoS 0.
+    for _ in 0..<100 { client.client.send([0x31, 4, 0, 1, UInt8(ascii: "a"), 0]) }
+    fixture.harness.settle()
+    #expect((10...25).contains(fixture.harness.shard(of: "a").log.count), "1,250 bytes of records")
+  }
+
+  @Test(
+    "The status tells of a token that publishes without a limit, unless the operator has decided so",
+    arguments: [false, true])
+  func unlimitedToken(hasDecided: Bool) throws {
+    let fixture = try AccessFixture("users subscribe a" + (hasDecided ? ", writes unlimited" : ""))
+    #expect(
+      try fixture.status(post("/v1/topics/a", "x", bearer(claims: #"{"sub":"ann","tidings":{"publish":["a"]}}"#)))
+        == 200)
+    let notices = fixture.harness.edge.report().plugins.notices
+    #expect(notices.contains { $0.hasPrefix("user:ann has published to a without a limit") } == !hasDecided)
   }
 
   @Test("Wills and subscriptions beyond the limit on writes are bounded too")
@@ -143,38 +208,6 @@ struct AccessLimitTests {
     #expect(codes == [1, 1, 0x97])
     #expect(try RawMQTTClient(fixture.harness, "d", user: "", password: token, will: "a").connectCode() == 0x97)
     #expect(try RawMQTTClient(fixture.harness, "d", user: "", password: token, expiry: 100).connectCode() == 0)
-  }
-
-  @Test("A message names its payer once the upgrade is finished. Until then, the edge has the limit of 0.3.0")
-  func payers() throws {
-    let fixture = try AccessFixture("anyone publish a\nuser importer writes unlimited\nuser application server")
-    let harness = fixture.harness
-    func payer(_ headers: String...) throws -> Payer? {
-      var found: Payer?
-      harness.afterRequest = { if case .publish(let batch) = $0.operation { found = batch.entries.first?.payer } }
-      let request = "POST /v1/topics/a HTTP/1.1\r\nHost: x\r\n" + headers.map { $0 + "\r\n" }.joined()
-      #expect(try fixture.status(request + "Content-Length: 1\r\n\r\nx") == 200)
-      return found
-    }
-    func guest(_ number: Int) throws -> String {
-      let token = try TokenSigner(secret: AccessFixture.secret).sign(claims: Bytes("{\"jti\":\"\(number)\"}"))
-      return "Authorization: Bearer \(try #require(token))"
-    }
-    let access = ClientAccess(.anonymous, .everything, UserLimits([], isServer: false))
-    var settings = harness.edge.clusterSettings
-    settings.level = .first
-    harness.edge.use(settings)
-    #expect(try payer(fixture.bearer("ann")) == nil)
-    #expect(access.writeLimit(on: harness.edge) == Rate(100 << 20, per: .day))
-
-    settings.level = .second
-    harness.edge.use(settings)
-    #expect(access.writeLimit(on: harness.edge) == nil)
-    let payers = try [
-      payer(fixture.bearer("ann")), payer(fixture.bearer("bob")), payer(), payer(guest(1)), payer(guest(2)),
-    ]
-    #expect(!payers.contains(nil) && Set(payers).count == 3, "the guests of one machine are one payer")
-    #expect(try payer(fixture.bearer("importer")) == nil && payer(fixture.bearer("application")) == nil)
   }
 
   @Test("A user gains nothing by connecting again, and a client that has gone does not keep its connection for long")

@@ -181,7 +181,8 @@ struct InputCostTests {
   func strangers() throws {
     let fixture = try AccessFixture("user writer publish a")
     let sockets = try (0..<3).map { _ in try fixture.harness.connect(sending: TestClient.upgrade) }
-    let large = #"{"op":"publish","topic":"a","data":"\#(String(repeating: "x", count: RequestLimits.strangerBytes))"}"#
+    let large =
+      #"{"op":"publish","topic":"a","data":"\#(String(repeating: "x", count: RequestLimits.bytesBeforeSignIn))"}"#
     sockets[0].sendFrame(large)
     sockets[1].sendFrame(#"{"op":"auth","token":"\#(try fixture.token("writer"))"}"#)
     sockets[1].sendFrame(large)

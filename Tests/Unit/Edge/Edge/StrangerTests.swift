@@ -123,14 +123,14 @@ struct StrangerTests {
     let client = try harness.connect(speaking: listener)
     // A CONNECT of 32 KiB.
     if listener == .mqtt { client.send([0x10, 0x80, 0x80, 0x02, 0, 4] + Array("MQTT".utf8) + [5]) }
-    client.send(String(repeating: "x", count: RequestLimits.strangerBytes + 1) + "\r\n")
+    client.send(String(repeating: "x", count: RequestLimits.bytesBeforeSignIn + 1) + "\r\n")
     harness.settle()
     #expect(client.hasEnded && client.received.isEmpty)
   }
 
   @Test("The limit ends with the sign-in, also within one read")
   func pipelined() throws {
-    let body = String(repeating: "x", count: 3 * RequestLimits.strangerBytes)
+    let body = String(repeating: "x", count: 3 * RequestLimits.bytesBeforeSignIn)
     #expect(try fixture.status(post("/v1/topics/a", body, try fixture.bearer("writer"))) == 200)
   }
 
@@ -146,20 +146,20 @@ struct StrangerTests {
     let user = try harness.connect(sending: post("/v1/topics/orders/1", "x", try fixture.bearer("writer")))
     try fill()
     #expect(user.responses().map(\.status) == [200] && !user.hasEnded)
-    #expect(harness.loop.clientCounts[.viewers] == 9)
+    #expect(harness.loop.clientCounts[.anonymous] == 9)
   }
 
   @Test("A large body gets its answer, wherever its chunks end", arguments: [100, 512, 1024])
   func chunks(size: Int) throws {
     let head = "POST /v1/topics/a HTTP/1.1\r\nHost: localhost\r\nTransfer-Encoding: chunked\r\n\r\n"
     let chunk = "\(String(size, radix: 16))\r\n\(String(repeating: "x", count: size))\r\n"
-    let body = String(repeating: chunk, count: 2 * RequestLimits.strangerBytes / size)
+    let body = String(repeating: chunk, count: 2 * RequestLimits.bytesBeforeSignIn / size)
     #expect(try fixture.status(head + body + "0\r\n\r\n") == 401)
   }
 
   @Test("A client whose token expires within a large body is told to sign in")
   func expiry() throws {
-    let body = String(repeating: "x", count: 3 * RequestLimits.strangerBytes)
+    let body = String(repeating: "x", count: 3 * RequestLimits.bytesBeforeSignIn)
     let text = post("/v1/topics/a", body, try fixture.bearer("writer", expiresIn: 2))
     let client = try harness.connect(sending: String(text.dropLast()))
     harness.advance(by: .seconds(4))

@@ -15,7 +15,7 @@ struct RoutedReadTests {
 
   private func read(_ start: ReadStart, _ ticket: Ticket) -> ShardRequest {
     let read = ReadRequest(filters: [], start: start, maximumBytes: 1)
-    return ShardRequest(edge: EdgeReactorID(0), ticket: ticket, payer: Payer(ticket.number), .read(read))
+    return ShardRequest(edge: EdgeReactorID(0), ticket: ticket, account: AccountID(ticket.number), .read(read))
   }
 
   private func page(_ ticket: Ticket, _ text: String = "", upTo: UInt64 = 0, _ progress: BackwardProgress? = nil)
@@ -93,6 +93,25 @@ struct RoutedReadTests {
     }
     let answered = fixture.readAnswers
     #expect(answered.count == 11 && !answered.contains(1))
+  }
+
+  @Test("A read waits for one read of each other account, however many these have sent before it")
+  func fairness() {
+    var fixture = fixture(pages: 1)
+    for number in UInt64(1)...301 {
+      var request = read(.earliest, Ticket(number))
+      request.account = AccountID(number == 301 ? 99 : UInt32(number % 30))
+      fixture.submit(request)
+    }
+    var order: [UInt64] = []
+    for _ in 0..<31 {
+      fixture.flush()
+      for send in fixture.removeSends() {
+        order.append(send.request.ticket.value)
+        fixture.receive(Self.a, page(send.request.ticket))
+      }
+    }
+    #expect(order.last == 301)
   }
 
   @Test("Feeds and the last messages overtake a crowd that catches up")

@@ -312,8 +312,8 @@ import Testing
     #expect(output.sends.map(\.request.ticket.value) == [1] && next == [4] && replies == 0)
   }
 
-  @Test("A payer that fills the window and the queue leaves a place for each other one")
-  func payers() {
+  @Test("An account that fills the window and the queue leaves a place for each other one")
+  func accounts() {
     var settings = RouterSettings()
     settings.maximumRequests = 32
     var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
@@ -321,7 +321,7 @@ import Testing
     for number in UInt64(1)...35 {
       fixture.submit(
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: Ticket(number), payer: Payer(number <= 33 ? 1 : 2), .history(history)))
+          edge: EdgeReactorID(0), ticket: Ticket(number), account: AccountID(number <= 33 ? 1 : 2), .history(history)))
     }
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)

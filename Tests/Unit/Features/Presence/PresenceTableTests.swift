@@ -73,7 +73,7 @@ extension HoldingTable {
   @Test("Visitors from any number of addresses leave half of a topic to the users")
   func visitors() {
     let table = makeSettledTable { $0.members.capacity = 20 }
-    table.report(1, (0..<20).map { entry("visitor\($0)", owner: Owner(visitorsAt: "10.0.0.\($0)")) })
+    table.report(1, (0..<20).map { entry("visitor\($0)", owner: Owner(anonymousAt: "10.0.0.\($0)")) })
     #expect(table.memberCount == 10)
     #expect(table.report(1, [entry("ann", owner: Owner("ann")!)]).isEmpty)
   }

@@ -32,7 +32,7 @@ extension AccessService {
     if new.newest != old.newest { checkAllClients(afterChangeOfFiles: new.ofFiles != old.ofFiles) }
     // Each event loop gets the new rules, but the node has changed only once.
     if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) {
-      record(.rulesChanged, "The node uses changed rules, passwords or keys.", paidBy: .node)
+      record(.rulesChanged, "The node uses changed rules, passwords or keys.")
     }
     continueEarlySignIns()
   }
@@ -117,7 +117,7 @@ extension AccessService {
   /// The new identity can end at another time, like the secret of a device that was replaced.
   private func update(_ access: ClientAccess, to identity: Identity, by control: AccessControl) {
     let hasOtherExpiry = access.identity.expiresAt != identity.expiresAt
-    access.update(identity, by: control.policy)
+    access.update(identity, by: control.policy, meters: shared.meters, at: now)
     if hasOtherExpiry { for key in access.connections { connections[key]?.watchExpiry() } }
   }
 
@@ -159,7 +159,7 @@ extension AccessService {
     guard revocations.count > 0 else { return }
     record(
       .accessRevoked, count: revocations.count, user: revocations.user,
-      "Connections have lost topics that they may no longer receive.", paidBy: .node)
+      "Connections have lost topics that they may no longer receive.")
   }
 
   /// Warns the client or ends its access, and requests a visit for the time at which the next of these is due.

@@ -36,20 +36,24 @@ extension AccessService {
     nextReportAt = now + Refusals.reportInterval
     if refusedSignIns.count > 0 {
       record(
-        .signInRefused, count: refusedSignIns.count, user: refusedSignIns.user, refusedSignIns.reason, paidBy: .node)
+        .signInRefused, count: refusedSignIns.count, user: refusedSignIns.user, refusedSignIns.reason,
+        owner: .refusalEvents)
     }
     for refusals in refusedRequests.values.sorted(by: { ($0.user ?? "") < ($1.user ?? "") }) {
-      record(.requestRefused, count: refusals.count, user: refusals.user, refusals.reason, paidBy: .node)
+      record(.requestRefused, count: refusals.count, user: refusals.user, refusals.reason, owner: .refusalEvents)
     }
     refusedSignIns = Refusals()
     refusedRequests.removeAll()
   }
 
   /// Publishes an event. The node's log contains what matters if no shard can store it.
-  func record(_ kind: AccessEvent.Kind, count: Int = 1, user: String? = nil, _ detail: String, paidBy payer: Account) {
+  func record(
+    _ kind: AccessEvent.Kind, count: Int = 1, user: String? = nil, _ detail: String, owner: Owner = .implicit,
+    paidBy account: Account = .node
+  ) {
     guard isEnforced else { return }
     let event = AccessEvent(kind, node: settings.nodeName, count: count, user: user, detail: detail)
-    edge.registry.actAsNode().publishEvent(
-      kind.rawValue, on: AccessEvent.topic, event.payload, isStored: true, paidBy: payer)
+    Authority(edge).publishEvent(
+      kind.rawValue, on: AccessEvent.topic, event.payload, isStored: true, owner: owner, paidBy: account)
   }
 }

@@ -3,6 +3,7 @@ internal import Clocks
 internal import Core
 internal import EdgeKit
 internal import Security
+internal import ShardAPI
 
 /// Who the clients are, and what they may do. Without access control, everybody may do everything.
 ///
@@ -52,6 +53,7 @@ final class AccessService: EdgeService, SignInCommands {
   private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
   /// Clients that publish more than they may. Their input waits.
   var throttled: [SlotKey] = []
+  var unlimitedPublish: UnlimitedPublish?
 
   /// How many known credentials are examined for each new one while they take too much memory, and in each second.
   private static let examinedCredentials = (forEach: 4, perSecond: 2000)
@@ -74,7 +76,9 @@ final class AccessService: EdgeService, SignInCommands {
   }
 
   func updateEverybody() {
-    if let control { everybody.update(.anonymous, by: control.policy) } else { everybody.allowEverything() }
+    guard let control else { return everybody.allowEverything() }
+    // This also runs while the edge is created, before it has a time. The time only decides which meters are idle.
+    everybody.update(.anonymous, by: control.policy, meters: shared.meters, at: .zero)
   }
 
   /// Whether clients are restricted at all.
@@ -149,11 +153,12 @@ final class AccessService: EdgeService, SignInCommands {
   private func makeAccess(
     _ identity: Identity, _ digest: CredentialDigest, by policy: AccessPolicy, password: PasswordCheck? = nil
   ) -> ClientAccess {
-    // Without a name, all clients with the same token count as one user.
+    // Without a name, the connections of all clients with the same token count together.
     let user = identity.user ?? "\u{0}\(identity.tokenDigest ?? "\(digest)")"
     let meter = identity.isSignedIn ? shared.meters.meter(of: user, at: now) : shared.meters.anonymous
-    return ClientAccess(
-      identity, policy.permissions(of: identity), policy.limits(of: identity), meter: meter, password: password)
+    let access = ClientAccess(identity, .nothing, meter: meter, password: password)
+    access.update(identity, by: policy, meters: shared.meters, at: now)
+    return access
   }
 
   private func remember(_ access: ClientAccess, as digest: CredentialDigest) -> ClientAccess {
@@ -254,17 +259,37 @@ final class AccessService: EdgeService, SignInCommands {
   private func apply(_ access: ClientAccess, to connection: Connection) throws(Problem) {
     // Usually, all requests of a connection come from the same user.
     guard connection.access !== access else { return }
-    if access.digest != nil {
-      let isCounted = connection.access.meter === access.meter || !access.identity.isSignedIn
-      let limit = isCounted ? nil : try connectionLimit(of: access, for: connection)
-      guard access.meter.update({ $0.connect(atMost: limit) }) else {
-        let detail =
-          "You already have \(limit ?? 0) connections to this node, and may not have more. Close one first, or ask the operator"
-          + " for a higher limit 'connections'."
-        throw refusal(Problem(.tooManyRequests, detail), of: access, connection)
-      }
-    }
+    if access.digest != nil { try count(connection, for: access) }
     connection.setAccess(access)
+  }
+
+  /// Counts the connection for its new accounts, or for none of them. `setAccess` ends the count for the old ones.
+  private func count(_ connection: Connection, for access: ClientAccess) throws(Problem) {
+    let old = connection.access
+    let isCounted = old.meter === access.meter || !access.identity.isSignedIn
+    let limit = isCounted ? nil : try connectionLimit(of: access, for: connection)
+    guard access.meter.update({ $0.connect(atMost: limit) }) else {
+      throw refusal(connectionProblem(of: access, limit: limit ?? 0), of: access, connection)
+    }
+    for (index, account) in access.sharedAccounts.enumerated() {
+      let isCounted = old.digest != nil && old.sharedAccounts.contains { $0.meter === account.meter }
+      let limit = isCounted ? nil : account.limits.connections
+      if account.meter.update({ $0.connect(atMost: limit) }) { continue }
+      for meter in [access.meter] + access.sharedAccounts.prefix(index).map(\.meter) {
+        meter.update { $0.disconnect() }
+      }
+      throw refusal(account.problem(.connections(limit ?? 0)), of: access, connection)
+    }
+  }
+
+  private func connectionProblem(of access: ClientAccess, limit: Int) -> Problem {
+    if access.limits.connections != nil, let own = access.accounts.first { return own.problem(.connections(limit)) }
+    var problem = Problem(
+      .tooManyRequests,
+      "The account \(access.owner) has reached its quota of \(limit) connections on this node, which follows from"
+        + " --max-connections. Close a connection first, or ask the operator to set the limit 'connections'.")
+    (problem.limit, problem.account) = (.connections, access.owner.description)
+    return problem
   }
 
   /// How many connections the user may have. Throws if the node has no room for users at all.
@@ -286,6 +311,9 @@ final class AccessService: EdgeService, SignInCommands {
 
   private func refusal(_ problem: Problem, of access: ClientAccess, _ connection: Connection) -> Problem {
     connection.recordRefusal(.limit, problem.detail, user: access.identity.user ?? "")
+    if let limit = problem.limit, let account = problem.account {
+      edge.refusals.accounts.add(limit, account: account, at: now)
+    }
     return problem.asRecorded
   }
 

@@ -21,6 +21,7 @@ extension Connection {
     if grants != nil, !new.identity.isSameUser(as: old.identity) { edge.access.grants.dropAll(of: self) }
     if old.digest != nil {
       old.meter.update { $0.disconnect() }
+      for account in old.sharedAccounts { account.meter.update { $0.disconnect() } }
       old.connections.remove(key)
     }
     if new.digest != nil { new.connections.insert(key) }

@@ -7,22 +7,25 @@ internal import ShardAPI
 extension Connection {
   func publish(_ message: inout NewMessage) throws(Problem) {
     try check(&message, requiring: message.onlyAdds ? .publish : .manage)
-    let hasRate = access.limits.hasRate || access.writeLimit(on: edge) != nil
-    if hasRate { try publishWithinLimits(&message) } else { try enqueue(&message) }
+    if access.lacksWritesRule { edge.access.noteUnlimitedPublish(to: message.topic, by: self) }
+    if access.hasRateLimit || access.hasWriteLimit { try publishWithinLimits(&message) } else { try enqueue(&message) }
   }
+
+  /// The meter of the widest account, which numbers the admitted requests.
+  private var admissionMeter: UserMeter { access.accounts.last?.meter ?? access.meter }
 
   func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem) {
     try checkLimits(topic: topic)
-    let number = access.meter.update { $0.admit() }
+    let number = admissionMeter.update { $0.admit() }
     edge.publishing.admitted = (key, number, RequestLimits.admittedMessages)
     defer { edge.publishing.admitted = nil }
     try body()
   }
 
-  /// Only the newest request of a user can overdraw `writes` in a later turn. Otherwise each of its connections could
+  /// Only the newest request of an account can overdraw `writes` in a later turn. Otherwise each of its connections could
   /// begin one while something is left.
   func keepsAdmission(_ number: Int) -> Bool {
-    (try? checkWriteLimit()) != nil || access.meter.update { $0.admissions == number }
+    (try? checkWriteLimit()) != nil || admissionMeter.update { $0.admissions == number }
   }
 
   /// Checks everything but the user's limits, and sets the sender.
@@ -62,8 +65,9 @@ extension Connection {
         !message.draft.flags.contains(.unstored)
         && !message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }
       do {
-        if !waits { try access.checkRateLimit(at: edge.now) }
-        if isStored { try checkWriteLimit() }
+        if !waits { try checkRateLimit() }
+        let reserve = message.isSmallRelease ? message.lengthWithoutKey : nil
+        if isStored { try account.checkWriteLimit(reserve: reserve, at: edge.now) }
       } catch { throw refused(message, error) }
     }
     try enqueueAndCharge(&message, messages: 1)
@@ -73,7 +77,7 @@ extension Connection {
   func enqueueAndCharge(_ message: inout NewMessage, messages: Int) throws(Problem) {
     let before = edge.publishing.unsentBytes
     try enqueue(&message)
-    access.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, visitor: visitor, on: edge)
+    account.charge(messages: messages, bytes: edge.publishing.unsentBytes - before, at: edge.now)
   }
 
   @inline(__always) private func enqueue(_ message: inout NewMessage) throws(Problem) {
@@ -81,14 +85,8 @@ extension Connection {
     if (edge.examinesPublishes && examine(&message)) || message.draft.flags.contains(.unstored) {
       return try publishUnstored(&message, ticket)
     }
-    edge.publishing.enqueue(
-      &message, hasOwner: edge.isAccessEnforced, owner: owner, isServer: isServer, paidBy: payerOfLog,
-      hasOwnLimit: !access.limits.sharesLog, ticket)
-  }
-
-  @inline(__always) private var payerOfLog: Payer? {
-    guard edge.dividesLog else { return nil }
-    return access.limits.sharesLog ? payer : visitor
+    let charged = edge.isAccessEnforced ? account.messageOwner : .implicit
+    edge.publishing.enqueue(&message, owner: owner, chargedTo: charged, isServer: isServer, ticket)
   }
 
   /// Returns whether the rule `--unstored` applies.
@@ -105,11 +103,12 @@ extension Connection {
   }
 
   func throttleIfNeeded() {
-    guard !isThrottled, let rate = access.limits.messages,
-      access.meter.update({ $0.messages.wait(for: rate, at: edge.now) }) != nil
-    else { return }
-    isThrottled = true
-    edge.access.throttled.append(key)
+    guard !isThrottled else { return }
+    do { try checkRateLimit() } catch {
+      isThrottled = true
+      edge.access.throttled.append(key)
+      recorded(error)
+    }
   }
 }
 

@@ -102,27 +102,31 @@ final class PublishingService {
     }
   }
 
-  /// Encodes the message into its shard's batch. It is not encoded again later. With access control, the key names the
-  /// `owner`, who pays for a new topic and a current value.
+  /// Encodes the message into its shard's batch. It is not encoded again later. With access control, the key begins with
+  /// the owner that is charged for the record. The two owners differ only for a guest token; see `Account.storedKey`.
   @inline(__always) func enqueue(
-    _ message: inout NewMessage, hasOwner: Bool, owner: @autoclosure () -> Owner, isServer: @autoclosure () -> Bool,
-    paidBy payer: Payer?, hasOwnLimit: Bool = false, _ ticket: Ticket
+    _ message: inout NewMessage, owner: @autoclosure () -> Owner, chargedTo charged: Owner,
+    isServer: @autoclosure () -> Bool, _ ticket: Ticket
   ) {
     let shard = message.topic.withUnsafeBytes { shardMap.shard(of: $0) }
+    let hasOwner = !charged.isImplicit
     let isOwned = hasOwner || !message.key.isEmpty
-    if !message.key.isEmpty {
-      let owner = message.owner ?? owner()
-      message.key.withUnsafeBytes { owner.qualify($0, into: &ownedKey) }
-    } else if isOwned {
-      let owner = message.owner ?? owner()
-      edgeKey.withNext { owner.qualify($0, into: &ownedKey) }
+    if isOwned {
+      let owner = hasOwner ? message.owner ?? owner() : .implicit
+      let account = charged == .anonymous ? charged : owner
+      if message.key.isEmpty {
+        edgeKey.withNext { account.qualify($0, into: &ownedKey) }
+      } else if account == owner {
+        message.key.withUnsafeBytes { owner.qualify($0, into: &ownedKey) }
+      } else {
+        owner.qualify(Bytes(copying: message.key)).withUnsafeBytes { account.qualify($0, into: &ownedKey) }
+      }
     }
     let length = message.lengthWithoutKey + (isOwned ? ownedKey.count : EdgeKey.length)
     var entry = PublishEntry(
       ticket: ticket, length: 0, expectedHead: message.expectedHead,
       wantsAnswer: message.number != nil && message.endsRequest, continuesRequest: message.continuesRequest,
-      isFromServer: hasOwner && isServer(), payer: payer)
-    entry.hasOwnLimit = hasOwnLimit && payer != nil
+      isFromServer: hasOwner && isServer())
     let batch = batch(for: shard, adding: length, entry)
     let before = batch.records.count
     if isOwned {
@@ -138,12 +142,12 @@ final class PublishingService {
 
   /// Adds a record that is already encoded.
   func enqueue(
-    encoded record: UnsafeRawBufferPointer, paidBy payer: Payer?, isFromServer: Bool, expectedHead: Offset?,
+    encoded record: UnsafeRawBufferPointer, isFromServer: Bool, expectedHead: Offset?,
     _ ticket: Ticket
   ) {
     let shard = shardMap.shard(of: RecordView(trusting: record.baseAddress.unsafelyUnwrapped).topic)
     let entry = PublishEntry(
-      ticket: ticket, length: record.count, expectedHead: expectedHead, isFromServer: isFromServer, payer: payer)
+      ticket: ticket, length: record.count, expectedHead: expectedHead, isFromServer: isFromServer)
     let batch = batch(for: shard, adding: record.count, entry)
     batch.records.append(record)
     batch.entries.append(entry)

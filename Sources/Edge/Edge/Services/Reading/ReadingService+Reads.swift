@@ -36,7 +36,7 @@ extension ReadingService {
     counters.reads += 1
     let request = ReadRequest(
       filters: read.filters, start: read.start, maximumBytes: read.maximumBytes, known: read.known)
-    ask(read.shard, ShardRequest(edge: id, ticket: ticket, payer: connection.payer, .read(request)))
+    ask(read.shard, ShardRequest(edge: id, ticket: ticket, account: connection.account.id, .read(request)))
     return nil
   }
 
@@ -70,7 +70,7 @@ extension ReadingService {
     guard page.upTo >= page.committed, !edge.turns.isUsedUp else {
       let ownBytes = isShared ? 0 : page.byteCount
       guard let connection = edge.connection(of: reply.ticket) else { return }
-      oldPages.append((reply, ownBytes), for: connection.payer, isFirst: connection.reader?.isResolved != true)
+      oldPages.append((reply, ownBytes), for: connection.account.id, isFirst: connection.reader?.isResolved != true)
       oldPageBytes += ownBytes
       return edge.jobs.start(for: self) { [self] in
         edge.measured(deliverPartOfOldPage)

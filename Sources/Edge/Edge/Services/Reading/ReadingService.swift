@@ -20,6 +20,7 @@ final class ReadingService: EdgeService {
   var sharedReads: SharedReads
   /// Whether a shard may be reading a page for a subscriber that has left.
   var hasReaderLeft = false
+  var halfClosed = HalfClosedClients()
   /// Read replies that were served from `sharedReads` or `headStarts`. They are handled in the next turn.
   var cachedReplies: [ReadReply] = []
   /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client

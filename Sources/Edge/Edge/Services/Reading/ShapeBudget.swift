@@ -21,10 +21,10 @@ struct ShapeBudget {
     }
     let own = levels(of: owner, adding: load.shapes.keys)
     guard owner.standing == .anonymous else { return own <= FilterShape.mostDeepLevels }
-    // Visitors have one budget, and some more for the addresses that have little. A shape that exists adds no time.
+    // Anonymous clients have one budget, and some more for the addresses that have little. A shape that exists adds no time.
     let all = levels(of: .anonymous, adding: load.shapes.keys)
     return all == levels(of: .anonymous, adding: [FilterShape]())
-      || Payer.hasRoom(used: all - 1, own: own - 1, limit: FilterShape.mostDeepLevels)
+      || AccountID.hasRoom(used: all - 1, own: own - 1, limit: FilterShape.mostDeepLevels)
   }
 
   mutating func charge(_ load: FilterLoad, ofAudience index: Int, to owner: Owner) {
@@ -74,6 +74,6 @@ extension ReadingService {
   /// anything anyway.
   private func owner(charged load: FilterLoad, _ connection: Connection) -> Owner? {
     if load.shapes.isEmpty || connection.traits.contains(.isOfNode) || connection.owner.isImplicit { return nil }
-    return connection.access.countsAsUser ? connection.owner : Owner(visitorsAt: connection.address.networkText)
+    return connection.access.countsAsUser ? connection.owner : Owner(anonymousAt: connection.address.networkText)
   }
 }

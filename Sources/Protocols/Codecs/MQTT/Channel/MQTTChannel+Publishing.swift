@@ -139,6 +139,9 @@ extension MQTTChannel {
     switch outcome {
     case .accepted: active.incoming.answer(ticket, .success, nil)
     case .acceptedWithoutSubscribers: active.incoming.answer(ticket, .noMatchingSubscribers, nil)
+    case .overLimit(let text, _) where ticket.kind == .qos0Message:
+      recordDropped(.quotaExceeded, Bytes.reason(text), into: &output)
+      active.incoming.answer(ticket, .success, nil)
     case .overLimit(let text, let wait):
       output.counters.count(.quotaExceeded)
       active.incoming.answer(ticket, .quotaExceeded, Bytes.reason(text))

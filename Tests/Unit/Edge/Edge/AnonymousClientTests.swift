@@ -7,7 +7,7 @@ import Testing
 @testable import Edge
 
 @Suite("Visitors are divided by their addresses")
-struct VisitorTests {
+struct AnonymousClientTests {
   private static let memory = 64 << 20
   private static let rules = "anyone subscribe news/#, publish news"
   private static let office = "198.51.100.7"
@@ -55,8 +55,10 @@ struct VisitorTests {
     !client.hasEnded && client.unread.starts(with: "HTTP/1.1 200".utf8)
   }
 
-  private func isNamed(_ address: String) -> Bool {
-    first.edge.report().plugins.notices.contains { $0.contains(" \(address) ") }
+  /// The notice must not guess which address is to blame.
+  private var isReportedAsFull: Bool {
+    let notices = first.edge.report().plugins.notices.filter { $0.contains("the node has reached --") }
+    return !notices.isEmpty && !notices.contains { $0.contains(Self.attacker) || $0.contains(Self.office) }
   }
 
   // MARK: Connections
@@ -77,7 +79,7 @@ struct VisitorTests {
     slow.send(request("/v1/events?topic=news", eventStream))
     first.settle()
     #expect(isServed(slow))
-    #expect(isNamed(Self.attacker) && !isNamed(Self.office))
+    #expect(isReportedAsFull)
   }
 
   @Test(
@@ -98,7 +100,7 @@ struct VisitorTests {
     #expect(refusal.body.contains("--max-connections") && refusal.body.contains("129"))
     #expect(others.allSatisfy(isServed) && isServed(user))
     #expect(crowded.map(isServed) == crowded.indices.map { $0 < 129 })
-    #expect(isNamed(multiplies == "prefixes" ? "2001:db8:7::/48" : Self.attacker))
+    #expect(isReportedAsFull)
   }
 
   @Test("An address that has filled one event loop gives way to the visitors of another")
@@ -116,15 +118,15 @@ struct VisitorTests {
     let crowded = try (0..<151).map { try view(from: Self.attacker, claims: #"{"sub":"guest-\#($0)"}"#) }
     #expect(crowded.count(where: isServed) == 150)
     #expect(isServed(try view(from: Self.office, claims: #"{"sub":"ann"}"#)))
-    #expect(crowded.count(where: isServed) == 149 && isNamed(Self.attacker))
+    #expect(crowded.count(where: isServed) == 149 && isReportedAsFull)
   }
 
   @Test("One turn closes a bounded number of connections")
   func closedPerTurn() throws {
     let loop = try AccessFixture(Self.rules).harness
     for _ in 0..<AddressShares.closedPerTurn + 5 { _ = try loop.connect(from: Self.attacker) }
-    loop.edge.addressShares.makeRoom(.arrivals, while: { true })
-    #expect(loop.edge.addressShares.count(.arrivals) == 5)
+    loop.edge.addressShares.makeRoom(.pending, while: { true })
+    #expect(loop.edge.addressShares.count(.pending) == 5)
   }
 
   // MARK: Memory
@@ -134,14 +136,14 @@ struct VisitorTests {
     (0..<16).map { "topic=news/\(name)/\($0)/%23" }.joined(separator: "&")
   }
 
-  @Test("When the filters of visitors have used up their memory, the address with most gives way")
+  @Test("When the filters of anonymous clients have used up their memory, the address with most gives way")
   func filterMemory() throws {
     let crowded = try (0..<15).map { try view(filters("a\($0)"), from: Self.attacker, claims: #"{"jti":"\#($0)"}"#) }
     #expect(crowded.last?.responses().map(\.status) == [429])
     let others = try (0..<3).map { try view(filters("b\($0)"), from: Self.office) }
     #expect(others.allSatisfy(isServed))
     #expect(first.edge.access.everybody.meter.update { $0.filterBytes } <= 1 << 20)
-    #expect(isNamed(Self.attacker) && !isNamed(Self.office))
+    #expect(isReportedAsFull)
   }
 
   @Test("When the unfinished input of visitors has used up their memory, the address with most gives way")
@@ -174,7 +176,7 @@ struct VisitorTests {
     for _ in 0..<15 { _ = try send(download, from: Self.attacker, reads: false) }
     first.advance(by: .milliseconds(5))
     #expect(first.loop.clientCounts[.socketBytes] <= room)
-    #expect(viewers.allSatisfy(isServed) && isNamed(Self.attacker))
+    #expect(viewers.allSatisfy(isServed) && isReportedAsFull)
   }
 
   @Test("Near its memory, a node closes a bounded number of connections in one step")
@@ -220,7 +222,7 @@ struct VisitorTests {
   func rows() {
     var quota = Quota(count: 16_000)
     func fill(_ address: String) -> Int {
-      let (owner, before) = (Owner(visitorsAt: address), quota.total.count)
+      let (owner, before) = (Owner(anonymousAt: address), quota.total.count)
       while quota.allows(Quota.Amount(count: 1), for: owner) { quota.add(Quota.Amount(count: 1), for: owner) }
       return quota.total.count - before
     }

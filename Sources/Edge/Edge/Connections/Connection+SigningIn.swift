@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
 
-/// The time that a stranger has to sign in.
+/// The time that an unauthenticated client has to sign in.
 struct SignInDeadline {
   let at: RunningInstant
   /// Its credentials came in time, and the node has not answered yet.
@@ -10,23 +10,23 @@ struct SignInDeadline {
   var hadLastTurn = false
 }
 
-/// What a client gets before it has a permission, whatever it speaks: `strangerBytes` for a message, and `signInTime`.
+/// What a client gets before it has a permission, whatever it speaks: `bytesBeforeSignIn` for a message, and `signInTime`.
 extension Connection {
   /// How many bytes that it has not consumed the protocol may see at once; nil for any number. One byte beyond the
   /// limit lets a protocol refuse the message in its own words.
-  var strangerWindow: Int? {
-    isStranger && !traits.contains(.isCarrier) ? RequestLimits.strangerBytes + 1 - keptBytes : nil
+  var windowBeforeSignIn: Int? {
+    mustSignIn && !traits.contains(.isCarrier) ? RequestLimits.bytesBeforeSignIn + 1 - keptBytes : nil
   }
 
   func refuseLargeMessage() {
-    recordRefusal(.tooLarge, "Before signing in, a message can have at most \(RequestLimits.strangerBytes) bytes.")
+    recordRefusal(.tooLarge, "Before signing in, a message can have at most \(RequestLimits.bytesBeforeSignIn) bytes.")
     closeWhenSent()
   }
 
-  /// Call this when the client may have become a stranger, or ceased to be one.
+  /// Call this when `mustSignIn` may have changed.
   func watchSignIn() {
     guard !isClosed, !traits.contains(.isCarrier) else { return }
-    if !isStranger {
+    if !mustSignIn {
       signInDeadline = nil
       // A carrier never signs in. It is enough that one of its clients has.
       edge.sockets.carrier(of: socket)?.signInDeadline = nil
@@ -62,7 +62,7 @@ extension Connection {
   }
 
   func checkSignInTime() {
-    guard let deadline = signInDeadline, isStranger, acceptsProtocol else { return }
+    guard let deadline = signInDeadline, mustSignIn, acceptsProtocol else { return }
     // The credentials can be in input that a busy node has not read yet.
     let isNodeLate = deadline.isChecking || (isWaitingForTurn && !deadline.hadLastTurn)
     guard deadline.at <= edge.runningTime, !isNodeLate else {
@@ -70,7 +70,7 @@ extension Connection {
     }
     if status.needsNoPermission { return startSignInTime() }
     notify(.signInExpired)
-    guard isStranger, acceptsProtocol else { return }
+    guard mustSignIn, acceptsProtocol else { return }
     // Its clients have deadlines of their own.
     if status.carriesClients { return startSignInTime() }
     recordRefusal(.credentials, "The client has not signed in in time.")
