@@ -10,6 +10,7 @@
 import {
   Client,
   InvalidRequestError,
+  LimitError,
   PositionGoneError,
   RefusedError,
   TopicClosedError,
@@ -502,7 +503,7 @@ class RunWriter {
       try {
         return await request();
       } catch (error) {
-        if (!(error instanceof UnavailableError) || Date.now() > deadline) throw error;
+        if (!(error instanceof UnavailableError) || error instanceof LimitError || Date.now() > deadline) throw error;
       }
     }
   }

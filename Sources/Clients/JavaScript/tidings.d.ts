@@ -272,9 +272,15 @@ export class TidingsError extends Error {
 }
 /** The node or the token is not available now. A later attempt can succeed. */
 export class UnavailableError extends TidingsError {
-  name: "UnavailableError";
+  name: "UnavailableError" | "LimitError";
   /** The node's answer, if it has given one. */
   problem?: RefusedError["problem"];
+}
+/** The account has reached a limit, and has room again only after `retryFor`. The message names the limit. */
+export class LimitError extends UnavailableError {
+  name: "LimitError";
+  /** In how many seconds the account has room again. */
+  retryAfter: number;
 }
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError {
@@ -283,7 +289,7 @@ export class TimeoutError extends TidingsError {
 /** The base of the errors that a retry would cause again. */
 export class RefusedError extends TidingsError {
   /** The node's answer. It has `status` over HTTP, and `code` over a WebSocket. */
-  problem: { status?: number; code?: string; title?: string; detail?: string; topics?: string[] };
+  problem: { status?: number; code?: string; title?: string; detail?: string; topics?: string[]; retryAfter?: number };
 }
 /** The address is not that of a node. */
 export class AddressError extends RefusedError {

@@ -59,6 +59,10 @@ export class UnavailableError extends TidingsError {
   name = "UnavailableError";
 }
 
+export class LimitError extends UnavailableError {
+  name = "LimitError";
+}
+
 export class TimeoutError extends TidingsError {
   name = "TimeoutError";
 }
@@ -117,7 +121,17 @@ function errorOf(problem) {
   const error = isFinal
     ? new (errorOfStatus[status] ?? InvalidRequestError)(problem)
     : new UnavailableError(problem.detail || problem.title || `status ${status}`);
-  return Object.assign(error, { problem, outcome: problem.outcome });
+  return Object.assign(error, { problem, outcome: problem.outcome }, delayOf(problem.retryAfter));
+}
+
+function delayOf(seconds) {
+  return seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) };
+}
+
+function limitBeyond(deadline, { problem, outcome, message }) {
+  const retryAfter = problem?.retryAfter;
+  if (!(Date.now() + retryAfter * 1000 > deadline)) return null;
+  return Object.assign(new LimitError(message), { problem, outcome, retryAfter });
 }
 
 function copyOf(error, fields = {}) {
@@ -582,7 +596,8 @@ class HTTP {
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
-        if (error instanceof RefusedError || Date.now() >= deadline) throw error;
+        const limit = limitBeyond(deadline, error);
+        if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
         await pause(error.delay ?? backoff(attempt), signal);
       }
     }
@@ -673,8 +688,7 @@ class HTTP {
     const problem = { status: response.status, ...(response.json ?? { title: response.statusText }) };
     if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
       throw this.#notANode(response.status);
-    const seconds = Number(response.headers.get("Retry-After"));
-    throw Object.assign(errorOf(problem), seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) });
+    throw Object.assign(errorOf(problem), delayOf(Number(response.headers.get("Retry-After"))));
   }
 
   #probePath() {
@@ -2261,6 +2275,7 @@ async function publishMessage(context, connection, topic, data, options) {
   JSON.stringify(message);
   const scope = new Scope(signal);
   const retryFor = context.options.retryFor ?? defaultRetryFor;
+  const deadline = Date.now() + retryFor;
   const lastSafeAttempt = Date.now() + Math.max(retryFor, longestRetry);
   scope.after(retryFor, () => scope.end(new Error("no response in time")));
   let outcome = "refused";
@@ -2273,9 +2288,14 @@ async function publishMessage(context, connection, topic, data, options) {
       } catch (cause) {
         throwIfAborted(signal);
         error = context.http.explain(cause);
-        if (error instanceof RefusedError) break;
+        const limit = limitBeyond(deadline, error);
+        if (limit) error = limit;
+        if (limit || error instanceof RefusedError) break;
         if (error.outcome !== "refused") outcome = "unknown";
-        await pause(error.delay ?? backoff(attempt), scope.signal);
+        const latest = error.problem?.retryAfter
+          ? (error.problem.retryAfter * 1000 + deadline - Date.now()) / 2
+          : Infinity;
+        await pause(Math.min(error.delay ?? backoff(attempt), latest), scope.signal);
         if (outcome === "unknown" && Date.now() > lastSafeAttempt) break;
       }
     }

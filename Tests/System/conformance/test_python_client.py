@@ -18,6 +18,7 @@ import unittest
 import unittest.mock
 import urllib.request
 
+from harness.access import create_token
 from harness.documents import PYTHON_CLIENT
 from harness.node import BINARY, free_port, until
 from harness.node_test import NodeTest
@@ -447,6 +448,17 @@ class AccessTests(ClientTest):
         until(lambda: client.publish("limited", "") and self.retries.records, PATIENCE, "the limit")
         self.assertIn("429", self.retries.records[0].getMessage())
         self.assertGreaterEqual(self.retries.delays[0], 1)
+
+    def test_limit_beyond_retries(self):
+        """Python: a limit that lasts longer than retry_for fails the publish at once, with an error of its own"""
+        permissions = {"publish": ["limited"], "writes": "1KiB/day"}
+        token = create_token(b"new secret " * 3 + b"new secret", "thrifty", 600, tidings=permissions)
+        client = self.connect(self.node.url, token=token)
+        client.publish("limited", "x" * 2000)
+        with self.assertRaisesRegex(tidings.LimitError, "writes 1KiB/day") as caught:
+            client.publish("limited", "x")
+        self.assertGreater(caught.exception.retry_after, 80_000)
+        self.assertEqual((caught.exception.outcome, self.retries.records), ("refused", []))
 
     def test_relay(self):
         """Python: a relay that may not subscribe to its stop topic fails before it reads its source, and tells its readers"""

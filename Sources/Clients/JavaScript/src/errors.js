@@ -10,6 +10,11 @@ export class UnavailableError extends TidingsError {
   name = "UnavailableError";
 }
 
+/** The account has reached a limit, and has room again only after `retryAfter` seconds, which is beyond `retryFor`. */
+export class LimitError extends UnavailableError {
+  name = "LimitError";
+}
+
 /** `events` has waited too long for the next event. */
 export class TimeoutError extends TidingsError {
   name = "TimeoutError";
@@ -72,7 +77,19 @@ export function errorOf(problem) {
   const error = isFinal
     ? new (errorOfStatus[status] ?? InvalidRequestError)(problem)
     : new UnavailableError(problem.detail || problem.title || `status ${status}`);
-  return Object.assign(error, { problem, outcome: problem.outcome });
+  return Object.assign(error, { problem, outcome: problem.outcome }, delayOf(problem.retryAfter));
+}
+
+/** The field `delay` for a node's advice to wait. It is random, so that clients do not return together. */
+export function delayOf(seconds) {
+  return seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) };
+}
+
+/** Returns a `LimitError` if a limit refuses the request until after the deadline, and otherwise null. */
+export function limitBeyond(deadline, { problem, outcome, message }) {
+  const retryAfter = problem?.retryAfter;
+  if (!(Date.now() + retryAfter * 1000 > deadline)) return null;
+  return Object.assign(new LimitError(message), { problem, outcome, retryAfter });
 }
 
 /** Returns a copy with more fields, because several calls or subscriptions can fail with one error. */

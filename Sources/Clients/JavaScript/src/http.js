@@ -5,8 +5,10 @@ import {
   AddressError,
   AuthenticationError,
   decoded,
+  delayOf,
   errorOf,
   isAboutAccess,
+  limitBeyond,
   RefusedError,
   TidingsError,
   UnavailableError,
@@ -98,7 +100,8 @@ export class HTTP {
       } catch (cause) {
         throwIfAborted(signal);
         const error = this.explain(cause);
-        if (error instanceof RefusedError || Date.now() >= deadline) throw error;
+        const limit = limitBeyond(deadline, error);
+        if (limit || error instanceof RefusedError || Date.now() >= deadline) throw limit ?? error;
         await pause(error.delay ?? backoff(attempt), signal);
       }
     }
@@ -200,8 +203,7 @@ export class HTTP {
     // All routes that this library uses exist on every node.
     if ([404, 405].includes(response.status) && !(mayBeMissing && problem.detail))
       throw this.#notANode(response.status);
-    const seconds = Number(response.headers.get("Retry-After"));
-    throw Object.assign(errorOf(problem), seconds > 0 && { delay: seconds * 1000 * (1 + Math.random()) });
+    throw Object.assign(errorOf(problem), delayOf(Number(response.headers.get("Retry-After"))));
   }
 
   /**

@@ -8,6 +8,7 @@ export {
   AuthenticationError,
   ForbiddenError,
   InvalidRequestError,
+  LimitError,
   PositionGoneError,
   RefusedError,
   TidingsError,

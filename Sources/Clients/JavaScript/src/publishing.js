@@ -1,7 +1,7 @@
 // Publishing. All attempts of a message have one idempotency key, so it is stored once.
 
 import { encodeMessage, toHex } from "./encoding.js";
-import { errorOf, isAboutAccess, RefusedError } from "./errors.js";
+import { errorOf, isAboutAccess, limitBeyond, RefusedError } from "./errors.js";
 import { defaultRetryFor } from "./http.js";
 import { abortable, backoff, pause, Scope, throwIfAborted } from "./time.js";
 
@@ -16,6 +16,7 @@ export async function publishMessage(context, connection, topic, data, options) 
   JSON.stringify(message);
   const scope = new Scope(signal);
   const retryFor = context.options.retryFor ?? defaultRetryFor;
+  const deadline = Date.now() + retryFor;
   const lastSafeAttempt = Date.now() + Math.max(retryFor, longestRetry);
   scope.after(retryFor, () => scope.end(new Error("no response in time")));
   let outcome = "refused";
@@ -29,10 +30,16 @@ export async function publishMessage(context, connection, topic, data, options) 
       } catch (cause) {
         throwIfAborted(signal);
         error = context.http.explain(cause);
-        if (error instanceof RefusedError) break;
+        const limit = limitBeyond(deadline, error);
+        if (limit) error = limit;
+        if (limit || error instanceof RefusedError) break;
         // If the connection breaks, it is unknown whether the message was stored.
         if (error.outcome !== "refused") outcome = "unknown";
-        await pause(error.delay ?? backoff(attempt), scope.signal);
+        // The random part of the delay must not use up the time in which the limit has room again.
+        const latest = error.problem?.retryAfter
+          ? (error.problem.retryAfter * 1000 + deadline - Date.now()) / 2
+          : Infinity;
+        await pause(Math.min(error.delay ?? backoff(attempt), latest), scope.signal);
         // Timers stand still while a device sleeps. A repeat after that could store the message twice.
         if (outcome === "unknown" && Date.now() > lastSafeAttempt) break;
       }

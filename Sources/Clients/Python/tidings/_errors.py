@@ -18,6 +18,13 @@ class UnavailableError(TidingsError):
     """No node has accepted the request within `retry_for` seconds. It can succeed later."""
 
 
+class LimitError(UnavailableError):
+    """The account has reached a limit, and has room again only after `retry_for`. The message names the limit."""
+
+    retry_after: int = 0
+    """In how many seconds the account has room again."""
+
+
 class AddressError(TidingsError):
     """The address is not that of a Tidings node, or its certificate is not trusted."""
 

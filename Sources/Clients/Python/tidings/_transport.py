@@ -22,6 +22,7 @@ from ._errors import (
     ConflictError,
     ForbiddenError,
     InvalidRequestError,
+    LimitError,
     PositionGoneError,
     TidingsError,
     TopicClosedError,
@@ -219,6 +220,12 @@ class Transport:
                     continue
                 except (UnavailableError, AddressError) as error:
                     failure = error
+                if (
+                    isinstance(failure, LimitError)
+                    and not forever
+                    and time.monotonic() + failure.retry_after > deadline
+                ):
+                    raise failure
                 is_uncertain |= failure.outcome == "unknown"
                 has_renewed = False
                 failures += 1
@@ -280,7 +287,7 @@ class Transport:
     def _delay(self, failures: int, failure: TidingsError) -> float:
         """Returns a random delay, so that clients that fail together do not retry together."""
         # Retry-After says nothing about the other nodes, so they are tried first.
-        if isinstance(failure, _BusyError) and failures % len(self._urls) == 0:
+        if isinstance(failure, (_BusyError, LimitError)) and failures % len(self._urls) == 0:
             return failure.retry_after * random.uniform(1, 2)
         rounds = min((failures - 1) // len(self._urls), 16)
         return random.uniform(0, min(LONGEST_BACKOFF, FIRST_BACKOFF * 2**rounds))
@@ -427,7 +434,10 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_
     error: TidingsError
     if status in (408, 425, 429) or (status >= 500 and status not in (501, 505)):
         error = UnavailableError(f"{url} answers with status {status}: {detail}")
-        if retry_after.isdecimal() and int(retry_after) > 0:
+        if isinstance(problem.get("retryAfter"), int):
+            error = LimitError(*error.args)
+            error.retry_after = problem["retryAfter"]
+        elif retry_after.isdecimal() and int(retry_after) > 0:
             error = _BusyError(*error.args)
             error.retry_after = int(retry_after)
         if status >= 500 and problem.get("outcome") != "refused":

@@ -13,7 +13,15 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Literal, TypeVar
 
 from ._background import background_loop
-from ._errors import ConflictError, InvalidRequestError, RunTakenError, TidingsError, TopicClosedError, UnavailableError
+from ._errors import (
+    ConflictError,
+    InvalidRequestError,
+    LimitError,
+    RunTakenError,
+    TidingsError,
+    TopicClosedError,
+    UnavailableError,
+)
 from ._messages import Message
 from ._polling import Poller
 from ._publishing import TEXT, Draft, Properties, Publisher, encode
@@ -393,8 +401,8 @@ class RunWriter:
         while True:
             try:
                 return await request()
-            except UnavailableError:
-                if time.monotonic() > min(deadline, self._ended_at + LONGEST_RETRY):
+            except UnavailableError as error:
+                if isinstance(error, LimitError) or time.monotonic() > min(deadline, self._ended_at + LONGEST_RETRY):
                     raise
             await asyncio.sleep(random.uniform(0, ROUND_PAUSE))
 

@@ -6,6 +6,8 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   public enum Kind: String, Sendable {
     /// No node has accepted the request within `retryFor`. It can succeed later.
     case unavailable
+    /// The account has reached a limit, and has room again only after `retryFor`. See ``TidingsError/retryAfter``.
+    case limit
     /// The address is not that of a Tidings node, or its certificate is not trusted.
     case address
     /// The token is missing or not valid.
@@ -43,7 +45,11 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
   public internal(set) var key: String?
   /// For a subscription: its filters that are refused. It is empty if the node has not listed them.
   public internal(set) var topics: [String] = []
-  var retryAfter: Duration?
+  /// Set if the account has reached a limit: how long it must wait. If that is beyond `retryFor`, the request fails at
+  /// once, and its `kind` is ``Kind/limit``.
+  public internal(set) var retryAfter: Duration?
+  /// How long any other response asks the client to wait.
+  var advisedDelay: Duration?
 
   /// The same text as ``description``.
   public var errorDescription: String? { description }
@@ -72,6 +78,15 @@ public struct TidingsError: LocalizedError, CustomStringConvertible, Sendable {
     }
     self.status = status
     topics = problem?.topics ?? []
+    retryAfter = problem?.retryAfter.map { .seconds($0) }
+  }
+
+  /// The same error, for a request that does not wait for its limit.
+  var asLimit: TidingsError {
+    var error = TidingsError(.limit, description, outcome: outcome)
+    error.status = status
+    error.retryAfter = retryAfter
+    return error
   }
 
   /// The refusal of one of its `topics`. The text of the node's refusal is only about the first of several.
@@ -95,4 +110,5 @@ struct Problem: Decodable {
   let detail: String
   let outcome: String?
   let topics: [String]?
+  let retryAfter: UInt32?
 }

@@ -122,15 +122,16 @@ actor Transport {
         wrongAddresses.insert(index)
         // Once a node has answered, this is more likely a proxy that has no node at the moment.
         if wrongAddresses.count == nodes.count, !hasReachedNode { throw failure }
-      case .unavailable: break
-      case .invalidRequest, .positionGone, .topicClosed, .conflict: throw failure
+      case .unavailable:
+        if let wait = failure.retryAfter, !request.retriesForever, .now + wait > deadline { throw failure.asLimit }
+      case .limit, .invalidRequest, .positionGone, .topicClosed, .conflict: throw failure
       }
 
       hasRenewed = false
       failures += 1
       // Another request may have moved on already.
       if index == current { current = (index + 1) % nodes.count }
-      var delay = backoff(failures: failures, retryAfter: failure.retryAfter)
+      var delay = backoff(failures: failures, retryAfter: failure.retryAfter ?? failure.advisedDelay)
       if !request.retriesForever {
         let left = deadline - .now
         if left <= .zero, failures >= nodes.count {
@@ -205,7 +206,7 @@ actor Transport {
       var error = TidingsError(
         status: response.statusCode, problem: try? JSONDecoder().decode(Problem.self, from: body), node: node)
       if let seconds = response.value(forHTTPHeaderField: "Retry-After").flatMap({ UInt16($0) }), seconds > 0 {
-        error.retryAfter = .seconds(seconds)
+        error.advisedDelay = .seconds(seconds)
       }
       throw error
     }
