@@ -20,7 +20,7 @@ import time
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System/process"))
 
-import test_visitors as visitors
+import test_anonymous_clients as anonymous
 from harness.guarded import ADMIN, TEXT, bearer, token
 from harness.node import until
 from harness.webhook_load import receiver
@@ -29,6 +29,8 @@ from harness.wire import Wire, request
 MiB = 1 << 20
 # The longest that a round of the honest users may take, in seconds.
 PATIENCE = 5
+# As in the tutorials, everybody has a limit. The gateway needs more than a person.
+RULES = "anyone subscribe news/#\nusers writes 100MiB/day\nuser gateway writes 10GiB/day\n"
 OWN = {"publish": ["own/#"], "subscribe": ["own/#"]}
 
 
@@ -105,12 +107,12 @@ ATTACKS = {
     "flood": flood,
     "unstored": unstored,
     "many-users": many_users,
-    "silent-sockets": visitors.test_silent_sockets,
-    "guests": visitors.test_guests,
-    "filters": lambda start: visitors.test_filters(start, start.memory),
-    "downloads": lambda start: visitors.test_unread_downloads(start, start.memory, False),
+    "silent-sockets": anonymous.test_silent_sockets,
+    "guests": anonymous.test_guests,
+    "filters": lambda start: anonymous.test_filters(start, start.memory),
+    "downloads": lambda start: anonymous.test_unread_downloads(start, start.memory, False),
 } | {
-    f"{kind}s": lambda start, kind=kind: visitors.test_stored_state(start, kind)
+    f"{kind}s": lambda start, kind=kind: anonymous.test_stored_state(start, kind)
     for kind in ("session", "consumer", "group", "value")
 }
 
@@ -123,7 +125,9 @@ class Run(contextlib.ExitStack):
         self.memory, self.is_over = memory, threading.Event()
 
     def __call__(self, _, *options):
-        self.page = visitors.Page(self.enter_context(tempfile.TemporaryDirectory()), self, self.memory, *options)
+        self.page = anonymous.Page(
+            self.enter_context(tempfile.TemporaryDirectory()), self, self.memory, *options, rules=RULES
+        )
         pool, is_ready = self.enter_context(concurrent.futures.ThreadPoolExecutor(1)), threading.Event()
         self.callback(self.is_over.set)
         self.users = pool.submit(write_honestly, self.page.node, is_ready, self.is_over)

@@ -160,6 +160,15 @@ groups:
           summary: "{{ $labels.instance }} refuses connections: increase --max-connections and the limit of open files, or add edges"
           description: Clients retry with other nodes. If all edges are full, they cannot connect.
 
+      - alert: TidingsAccountRefused
+        expr: sum by (job, limit, account) (tidings_account_refusals) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations:
+          summary: "The limit '{{ $labels.limit }}' refuses or throttles {{ $labels.account }}: look at that client, or raise the setting that `tidings status` names"
+          description: A device that publishes with QoS 0 is not told, and loses the messages that are refused.
+
+      # Deprecated. It fires together with TidingsAccountRefused, so delete it once no route or silence names it.
       - alert: TidingsPayerRefused
         expr: sum by (job, limit, payer) (tidings_payer_refusals) > 0
         for: 1m

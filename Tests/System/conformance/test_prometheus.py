@@ -132,10 +132,15 @@ ALERTS = {
         {f'tidings_refusals_total{{{NODE},reason="tls"}}': "0+90x30"},
         {f'tidings_refusals_total{{{NODE},reason="{reason}"}}': "0+45x30" for reason in ("tls", "limit")},
     ),
+    "TidingsAccountRefused": (
+        5,
+        {f'tidings_account_refusals{{{NODE},limit="writes",account="user:eve"}}': "1x9"},
+        {f'tidings_account_refusals{{{NODE},limit="writes",account=""}}': "0x9"},
+    ),
     "TidingsPayerRefused": (
         5,
-        {f'tidings_payer_refusals{{{NODE},limit="retention",payer="user:eve"}}': "1x9"},
-        {f'tidings_payer_refusals{{{NODE},limit="retention",payer=""}}': "0x9"},
+        {f'tidings_payer_refusals{{{NODE},limit="writes",payer="user:eve"}}': "1x9"},
+        {f'tidings_payer_refusals{{{NODE},limit="writes",payer=""}}': "0x9"},
     ),
     "TidingsDiskBehind": (
         5,

@@ -358,7 +358,7 @@ class YjsTests(unittest.TestCase):
           ann.provider.awareness.setLocalState(null);
           return ann.type("p".repeat(3_000_000)).catch(({{ message }}) => message);
         """)
-        self.assertIn("reached their limit", refusal)
+        self.assertIn("limit '1MiB/user'", refusal)
         self.assertEqual(self.values(), set())
 
     def test_missing_predecessor(self):

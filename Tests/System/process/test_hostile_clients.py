@@ -507,7 +507,9 @@ class DiskTests(HostileTestCase):
         )
         self.addCleanup(client.socket.close)
         client.send(b"".join(wire.publish("eve/1", b"x" * 3000, qos=2, mid=number) for number in range(1, 10)))
-        self.assertEqual([b"used up the limit" in client.packet().bytes for _ in range(9)], [False] * 7 + [True] * 2)
+        self.assertEqual(
+            [b"reached its limit 'writes" in client.packet().bytes for _ in range(9)], [False] * 7 + [True] * 2
+        )
 
     def test_wills(self):
         """Wills count for the limit of messages"""

@@ -269,7 +269,7 @@ class DisplacementTests(AccessTestCase):
         self.assertIn("is healthy", text)
         self.assertRegex(
             text,
-            r"note: shard 0: the size of its retention deletes messages after \w+, before their age does; user:eve has written most: at least 9\d %",
+            r"note: shard 0: the size of its retention deletes messages after \w+, before their age does; the largest writers are user:eve \(at least [89]\d %\)",
         )
 
 

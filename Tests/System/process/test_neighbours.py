@@ -6,6 +6,7 @@ Beside each attack, Ann's history is intact, the application publishes, the admi
 import contextlib
 import http.server
 import json
+import re
 import resource
 import signal
 import subprocess
@@ -32,7 +33,7 @@ ROOM = "rooms/lobby/chat"
 
 
 class React:
-    """docs/tutorials/react.md: there are no rules. A member has a token, and a grant for the room."""
+    """docs/tutorials/react.md: the rules have only limits. A member has a token, and a grant for the room."""
 
     rules = applications = None
     topic = ROOM
@@ -181,20 +182,43 @@ def answer(wire, mark=b""):
 # -- Writes
 
 
+def documented_limits(page):
+    """The line with `writes` that a page or a deployment tells its readers to use."""
+    return re.search(r"users +(?:\w+ \S+, )*writes \w+/day", (ROOT / page).read_text())[0] + "\n"
+
+
 def write_until_refused(post):
-    """One writer gets three quarters of the log."""
-    for _ in range(110):
+    for _ in range(60):
         status, _, body = post("x" * 1_000_000)
         if status != 200:
-            assert (status, b"your share" in body) == (429, True), body
+            assert (status, b"has reached its limit" in body) == (429, True), body
             return
     pytest.fail("there is no limit on writes")
+
+
+@pytest.mark.parametrize(
+    "page",
+    [
+        *(f"docs/tutorials/{name}.md" for name in ("react", "fastapi", "progress")),
+        *(f"docs/guides/{name}.md" for name in ("fleet", "javascript-servers", "from-pusher")),
+        "docker/secure/rules",
+    ],
+)
+def test_documented_limits(start, page):
+    """With the limits of each tutorial, one member floods. The others keep their history, and go on publishing"""
+    site = start(React, "--retention", "56MiB", rules=documented_limits(page))
+    headers, topic = site.member("eve")
+    write_until_refused(lambda data: site.node.request("POST", f"/v1/topics/{topic}", data, headers))
+    headers, topic = site.member("bob")
+    assert site.node.request("POST", f"/v1/topics/{topic}", "Hello", headers)[0] == 200
+    site.check_ann()
 
 
 @pytest.mark.parametrize("kind", ["grant", "rule", "device", "Mercure"])
 def test_writes(start, kind):
     """However a client has signed in, it cannot push the messages of others out of the log"""
-    site = start(Mercure if kind == "Mercure" else React, "--retention", "128MiB", rules="user eve publish own")
+    rules = "user eve publish own\n" + documented_limits("docs/tutorials/react.md")
+    site = start(Mercure if kind == "Mercure" else React, "--retention", "16MiB", rules=rules)
     if kind == "Mercure":
         write_until_refused(
             lambda data: site.update(site.user("eve", mercure.PUBLISHER_KEY, publish=["own"]), topic="own", data=data)
@@ -212,7 +236,7 @@ def test_writes(start, kind):
 
 
 def test_writes_of_visitors(start):
-    """Anonymous readers of a hub, whose subscriptions are stored as events, displace no history and lock out no other reader"""
+    """Anonymous readers of a hub, whose subscriptions are stored as events, evict no history and lock out no other reader"""
     site = start(Mercure, "--retention", "16MiB")
     for address in range(300):
         with site.subscribe(address, [f"{number}" + "x" * 900 for number in range(30)]) as wire:

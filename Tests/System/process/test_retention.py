@@ -104,7 +104,7 @@ def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
             stop()
             node.start()
             status, _, body = request("ann", "/v1/topics/chat/9")
-            assert (status, b"Your stored messages have reached their limit" in body) == (507, True)
+            assert (status, b"/user' of this topic's retention rule" in body) == (507, True)
         assert (request("bob", "/v1/topics/chat/0")[0], request("ann", "/v1/topics/other")[0]) == (200, 200)
 
 

@@ -1,16 +1,16 @@
-"""Its share of the log, or the limit `writes`, bounds what a client makes the node store. That is measured as the growth of the data folder."""
+"""The log has only the limits that the operator has set. `writes` bounds what a client makes the node store."""
 
 import contextlib
 import json
 import pathlib
-import re
+import subprocess
 import tempfile
 import unittest
 
 from harness.access import create_token
 from harness.advice import follow
 from harness.mqtt import wire
-from harness.node import Node, free_port, until
+from harness.node import BINARY, Node, free_port, until
 from harness.pusher_clients import SHOP
 from harness.upload import Upload
 from harness.websocket import WebSocket
@@ -86,43 +86,98 @@ class WriteLimitTests(unittest.TestCase):
     def notices(self):
         return " ".join(self.node.json("/v1/cluster", bearer("root", admin=True))["cluster"]["notices"])
 
-    def test_share(self):
-        """A flood is stopped before it displaces the history of others, who go on writing. The status warns first, and then names it"""
-        self.start("anyone manage #, subscribe #\n", "--retention", "24h,16MiB")
+    def history(self, topic):
+        return self.node.json(f"/v1/history?topic={topic}", bearer("ann"))["events"]
+
+    def test_flood(self):
+        """A flood stops at its limit, the others keep their history and go on, and the operator learns the account"""
+        self.start("anyone manage #, subscribe #, writes 1MiB/day\n", "--retention", "24h,4MiB")
         self.node.publish("kept", "first", bearer("ann"))
         eve, large = bearer("eve"), b"x" * (256 * KiB)
-        self.assertEqual({self.post(large, eve)[0] for _ in range(36)}, {200})
-        warning = "user:eve has written most: at least 9[0-9] %; raise the size in the setting 'retention'"
-        until(lambda: re.search(warning, self.notices()), 20, "the warning")
-        self.assertNotIn("has refused", self.notices())
-
         status, headers, body = [self.post(large, eve) for _ in range(40)][-1]
-        self.assertEqual(status, 429)
-        self.assertRegex(json.loads(body)["detail"], r"retention, 16.0 MiB, .* your share of it: about 12")
-        self.assertIn(int(headers["Retry-After"]), range(86_000, 86_402))
-        until(lambda: "the limit 'retention' has refused user:eve" in self.notices(), 20, "the notice")
+        problem = json.loads(body)
+        self.assertEqual((status, int(headers["Retry-After"])), (429, problem["retryAfter"]))
+        self.assertIn("user:eve has reached its limit 'writes 1MiB/day'", problem["detail"])
+        until(lambda: "the limit 'writes' has refused user:eve" in self.notices(), 20, "the notice")
         token = create_token(SECRET, "root", 600, tidings={"admin": True})
         self.assertIn("eve", follow(self.notices(), "refusals", "--url", self.node.url, "--token", token))
         metrics = self.node.get("/metrics", bearer("root", admin=True))[2].decode()
-        self.assertRegex(metrics, r'tidings_payer_refusals{limit="retention",payer="user:eve"} [1-9]')
+        self.assertRegex(metrics, r'tidings_account_refusals{limit="writes",account="user:eve"} [1-9]')
+        self.assertRegex(metrics, r'tidings_payer_refusals{limit="writes",payer="user:eve"} [1-9]')
+        self.assertEqual(
+            self.node.json("/v1/access", eve)["limits"],
+            [{"account": "user:eve", "writeBytes": MiB, "writeSeconds": 86_400}],
+        )
+        self.assertEqual((self.post(large, bearer("bob"))[0], len(self.history("kept"))), (200, 1))
 
-        token = create_token(SECRET, "eve", 600)
-        device = wire.Client(self.mqtt, "d", user="", password=token, session_expiry=60, will=("a", b"x"), timeout=30)
-        self.addCleanup(device.socket.close)
-        self.assertEqual(device.publish("a", b"x", qos=1), 0x97)
-        self.assertEqual(list(device.subscribe(("commands", 1))[0]), [1])
-        self.assertEqual({self.post(large, bearer("bob"))[0] for _ in range(4)}, {200})
-        self.assertEqual(len(self.node.json("/v1/history?topic=kept", bearer("ann"))["events"]), 1)
-
-    def test_many_accounts(self):
-        """Floods from 40 accounts displace no history"""
-        self.start("anyone publish #, subscribe #\n", "--retention", "24h,64MiB")
+    def test_without_limits(self):
+        """Without limits, a gateway writes ten times the size of the log. The status warns, and names the largest writer"""
+        self.start("users publish #, subscribe #\n", "--retention", "24h,2MiB")
         self.node.publish("kept", "first", bearer("ann"))
-        for account in range(40):
-            eve, size = bearer(f"eve-{account}"), 512 * KiB if account < 2 else 32 * KiB
-            self.assertIn(429, (self.post(b"x" * size, eve)[0] for _ in range(200)))
-        self.node.publish("kept", "second", bearer("ann"))
-        self.assertEqual(len(self.node.json("/v1/history?topic=kept", bearer("ann"))["events"]), 2)
+        self.assertEqual({self.post(b"x" * (128 * KiB), bearer("gateway"))[0] for _ in range(160)}, {200})
+        until(lambda: "the largest writers are user:gateway" in self.notices(), 20, "the notice")
+        self.assertIn("add a line such as 'users writes 10MiB/day'", self.notices())
+        self.assertEqual(self.post(b"x", bearer("ann"))[0], 200)
+
+    def test_warning(self):
+        """check-config warns of a rule that lets many clients publish without a limit, until the operator decides"""
+        rules = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory())) / "rules"
+        for text, warns in (("anyone publish a\n", True), ("anyone publish a, writes unlimited\n", False)):
+            rules.write_text(text)
+            command = [BINARY, "check-config", "--json", "--access", rules, "--data", rules.parent / "data"]
+            hints = [each["hint"] for each in json.loads(subprocess.check_output(command))["warnings"]]
+            self.assertEqual(any("'anyone writes 10MiB/day'" in hint for hint in hints), warns)
+
+    def test_deleting_frees_room(self):
+        """After a flood was deleted, the others can use its room, also without rules for topics"""
+        self.start("anyone manage #, subscribe #\n", "--retention", "24h,4MiB")
+        self.node.publish("kept", "first", bearer("ann"))
+        for _ in range(3):
+            self.assertEqual({self.post(b"x" * (128 * KiB), bearer("eve"))[0] for _ in range(24)}, {200})
+            self.assertEqual(self.node.request("DELETE", "/v1/streams/a", None, bearer("eve"))[0], 204)
+        self.assertEqual(len(self.history("kept")), 1)
+
+    def test_events_evict_nothing(self):
+        """Stored events of clients that only connect evict no message of an application"""
+        self.start("anyone subscribe #\nuser ann publish #\n", "--retention", "24h,1MiB", "--client-events", "stored")
+        self.node.publish("kept", "first", bearer("ann"))
+        self.assertEqual({self.post(b"x" * (10 * KiB), bearer("ann"))[0] for _ in range(80)}, {200})
+
+        def event_bytes():
+            for number in range(100):
+                wire.Client(self.mqtt, f"{number}-" + "x" * 120, timeout=30).socket.close()
+            branches = self.node.json("/v1/cluster/tree", bearer("root", admin=True))["items"]
+            return sum(branch["bytes"] for branch in branches if branch["name"] == "$tidings")
+
+        until(lambda: event_bytes() > MiB // 2, 60, "the events to fill the rest of the log twice")
+        self.assertEqual(len(self.history("kept")), 1)
+
+    def test_keys_of_guests(self):
+        """Guest tokens together lose their own idempotency keys, and a server's retry is still recognized"""
+        self.start("anyone publish #, writes unlimited\n", "--memory", "32MiB")
+        server = bearer(None, server=True) | {"Idempotency-Key": "order-1"}
+        self.assertFalse(json.loads(self.post(b"x", server)[2])["duplicate"])
+        for guest in range(1000):
+            batch = [{"topic": "a", "data": 1, "key": f"{number}" + "k" * 250} for number in range(7)]
+            headers = {"Authorization": f"Bearer {create_token(SECRET, None, 600, jti=str(guest))}"}
+            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(batch), headers)[0], 200)
+        self.assertTrue(json.loads(self.post(b"x", server)[2])["duplicate"])
+
+    def test_silent_devices(self):
+        """Throttled and dropped MQTT messages are counted, and the status names the device"""
+        self.start("users publish a, messages 5/s\nuser meter writes 1KiB/day\nuser pump writes unlimited\n")
+
+        def count(name):
+            page = self.node.get("/metrics", bearer("root", admin=True))[2].decode()
+            return next(int(line.split()[-1]) for line in page.splitlines() if line.startswith(name))
+
+        for user, size, messages in (("meter", 2000, 4), ("pump", 1, 20)):
+            device = wire.Client(self.mqtt, f"{user}-7", user="", password=create_token(SECRET, user, 600), timeout=30)
+            self.addCleanup(device.socket.close)
+            device.send(wire.publish("a", b"x" * size) * messages)
+        until(lambda: count("tidings_mqtt_dropped_messages_total") == 3, 20, "the dropped messages")
+        until(lambda: count("tidings_mqtt_throttled_messages_total") > 0, 20, "the throttled messages")
+        until(lambda: all(each in self.notices() for each in ("user:meter (meter-7)", "user:pump (pump-7)")), 20)
 
     def test_device_before_mqtt_5(self):
         """A device that cannot be told of its limit gets its commands, and repeats its message on a later connection"""
@@ -140,14 +195,6 @@ class WriteLimitTests(unittest.TestCase):
             self.addCleanup(device.socket.close)
             device.mid = 76
             self.assertEqual(device.publish("a", b"reading", qos, dup=True), 0)
-
-    def test_lone_writer(self):
-        """A writer that displaces only its own history is not slowed, also after a restart"""
-        self.start("anyone publish #\n", "--retention", "24h,4MiB")
-        for _ in range(2):
-            self.assertEqual({self.post(b"x" * (128 * KiB), bearer("ann"))[0] for _ in range(64)}, {200})
-            self.node.kill()
-            self.node.start()
 
     def test_views(self):
         """The views of a public page are charged only if they are announced"""
