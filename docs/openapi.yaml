@@ -691,6 +691,18 @@ paths:
                   admin: {type: boolean, description: "Whether this client has the permission `admin`. Only without `action`."}
                   allowed: {type: boolean}
                   reason: {type: string, description: The rule that decides.}
+                  limits:
+                    type: array
+                    description: "The limits that rules and tokens set, for each account of the client. Missing if there are none."
+                    items:
+                      type: object
+                      required: [account]
+                      properties:
+                        account: {type: string}
+                        connections: {type: integer}
+                        messagesPerSecond: {type: integer}
+                        writeBytes: {type: integer, description: "How many bytes the account may store in `writeSeconds`."}
+                        writeSeconds: {type: integer}
               example: {enforced: true, allowed: true, reason: "line 1 allows 'subscribe orders/#': user ann subscribe orders/#"}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
@@ -2639,7 +2651,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
-          example: {type: about:blank, title: Too Many Requests, status: 429, detail: "You may publish 100 messages per second. Try again in a second."}
+          example: {type: about:blank, title: Too Many Requests, status: 429, detail: "The account user:ann has reached its limit 'messages 100/s' on this node. Try again in 1 s, or ask the operator for a higher limit.", retryAfter: 1}
     Unavailable:
       description: "Temporarily unavailable. Retry later."
       headers: {Retry-After: {$ref: "#/components/headers/Retry-After"}, Tidings-Outcome: {$ref: "#/components/headers/Tidings-Outcome"}}
@@ -2801,6 +2813,7 @@ components:
         head: {type: integer, minimum: 0, description: "Only with 412 for a publish: the topic's newest offset."}
         outcome: {enum: [refused, unknown], description: "Only for a publish. `refused`: the message is not stored. `unknown`: it may be stored."}
         topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}, description: "Only with 401 or 403 for a subscription: the filters of the request that are refused."}
+        retryAfter: {type: integer, minimum: 1, description: "Only for a limit of the account: in how many seconds it has room again."}
         limit: {type: integer, minimum: 1, description: "Only with 413 for a body that is too large: the most bytes that it may have."}
     Topic: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^+#\x00-\x1f\x7f-\x9f]+$', description: At most 1024 bytes.}
     Filter: {type: string, minLength: 1, maxLength: 1024, pattern: '^(\+|[^+#/\x00-\x1f\x7f-\x9f]*)(/(\+|[^+#/\x00-\x1f\x7f-\x9f]*))*(/#)?$|^#$', description: "A topic with optional wildcards: `+` matches one level, `#` at the end matches all remaining levels."}
@@ -3122,7 +3135,7 @@ components:
       additionalProperties: false
       properties:
         topics: {type: integer, description: "All topics that match, on all pages."}
-        messages: {type: integer, description: "Since the topic began, including messages that have expired."}
+        messages: {type: integer, description: "Since each topic began, including its expired messages. A topic whose messages have all expired no longer counts."}
         bytes: {type: integer}
         rate: {type: number, description: Messages per second over the last 8 to 16 seconds.}
     Member:
