@@ -7,6 +7,7 @@ import subprocess
 import unittest
 
 from harness import javascript
+from harness.access import create_token
 from harness.documents import ADDRESS, PAGE_PORT, blocks
 from harness.javascript import NodeJS
 from harness.node import ROOT, Node, free_port
@@ -96,6 +97,18 @@ class ServerTestCase(unittest.TestCase):
 
 
 class ServerTests(ServerTestCase):
+    def test_limit_beyond_retries(self):
+        """JavaScript: a limit that lasts longer than retryFor fails the publish at once, with an error of its own"""
+        token = create_token(SECRET.encode(), "thrifty", 600, tidings={"publish": ["a"], "writes": "1KiB/day"})
+        name, message, seconds, outcome = self.js.run(f"""
+          const user = connect(url, {{ token: "{token}" }});
+          await user.publish("a", "x".repeat(2000));
+          return user.publish("a", "x").catch((error) => [error.name, error.message, error.retryAfter, error.outcome]);
+        """)
+        self.assertEqual((name, outcome), ("LimitError", "refused"))
+        self.assertIn("writes 1KiB/day", message)
+        self.assertGreater(seconds, 80_000)
+
     def test_signing(self):
         """JavaScript: a token and a grant allow what they name and no more, also without a global `crypto`"""
         self.assertEqual(

@@ -95,7 +95,8 @@ def shapes(name, operation, required, optional):
 
 
 def play(node, protocol, requests):
-    """Sends the requests on one connection, and reads until the node has ended it."""
+    """Sends the requests on one connection, and reads until the node has ended it. A read may never end."""
+    is_read = requests[0][0].startswith(("GET", "QUERY", "POST /v1/events"))
     if protocol.first and requests[0][0] != protocol.first:
         requests = [(protocol.first, {"client": "eve", "clean": True}), *requests]
     encoded = [protocol.encode(operation, fields) for operation, fields in requests]
@@ -104,7 +105,7 @@ def play(node, protocol, requests):
         with contextlib.suppress(ConnectionError):  # The node closes the connection after some refusals.
             connection.sendall(data)
             connection.shutdown(socket.SHUT_WR)
-            while connection.recv(1 << 16):
+            while connection.recv(1 << 16) and not is_read:
                 pass
 
 

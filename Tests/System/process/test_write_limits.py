@@ -146,10 +146,10 @@ class WriteLimitTests(unittest.TestCase):
         def event_bytes():
             for number in range(100):
                 wire.Client(self.mqtt, f"{number}-" + "x" * 120, timeout=30).socket.close()
-            branches = self.node.json("/v1/cluster/tree", bearer("root", admin=True))["items"]
-            return sum(branch["bytes"] for branch in branches if branch["name"] == "$tidings")
+            return self.stored_bytes() - self.before
 
-        until(lambda: event_bytes() > MiB // 2, 60, "the events to fill the rest of the log twice")
+        self.before = self.stored_bytes()
+        until(lambda: event_bytes() > MiB, 60, "the events to fill the rest of the log twice")
         self.assertEqual(len(self.history("kept")), 1)
 
     def test_keys_of_guests(self):

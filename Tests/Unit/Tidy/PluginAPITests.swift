@@ -14,6 +14,7 @@ struct PluginAPITests {
     "MQTTPlugin.swift": "publishes wills, keeps the owner of a session, and finds messages to send again",
     "RedisPlugin.swift": "has its own option for the size of a message",
     "Relay.swift": "publishes the rows of a database, on the topics that the operator has named",
+    "RosterService.swift": "counts what a subscriber causes as an announcement; the subscriber publishes it",
     "RosterPublisher.swift": "announces members, also when their clients have gone",
     "WebhookService.swift": "reads the topics that an administrator has chosen",
   ]
@@ -37,6 +38,7 @@ struct PluginAPITests {
     "Listings.swift": "its callers leave out the rows that their client may not see",
     "MQTTSessionService.swift": "names only sessions of the client's own user, also after the client has gone",
     "ManagedAccessPlugin.swift": "copies the lists for the node",
+    "RosterService.swift": "counts what a subscriber causes as an announcement; the subscriber publishes it",
     "RosterPublisher.swift": "confirms announcements of the node",
     "SightingReporter.swift": "reports what the node has seen",
     "SubscriberCountService.swift": "joins the questions of many clients, each of which it has checked",

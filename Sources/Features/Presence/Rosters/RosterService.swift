@@ -15,9 +15,11 @@ public final class RosterService {
   private unowned let edge: EdgeContext
   private let reporter: HoldingReporter
   private let listings: Listings
+  private let node: any NodeAuthority
 
   init(_ registry: Registry, _ reporter: HoldingReporter, _ listings: Listings) {
     edge = registry.edge
+    node = registry.actAsNode()
     self.reporter = reporter
     self.listings = listings
   }
@@ -45,6 +47,14 @@ public final class RosterService {
   }
 
   public func leave(_ row: Holding) { reporter.change(row, by: -1) }
+
+  /// Publishes a message that a client causes by subscribing. The client is charged, but the message counts as an
+  /// announcement of the topic's application, so it evicts none of that application's messages.
+  public func announce(_ message: inout NewMessage, causedBy client: Client) throws(Problem) {
+    let row = Holding(inRosterOf: Topic(trusting: Bytes(copying: message.topic)), announces: .nothing, announcer: 0)
+    node.attribute(&message, to: Owner(application: row.application, forAnonymous: client.owner == .anonymous))
+    try client.publish(&message)
+  }
 
   /// Calls `then`, possibly at once, when lists on all nodes contain the rows that this event loop has in the topic.
   public func confirm(_ topic: Topic, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {

@@ -231,7 +231,7 @@ extension PusherSession: Subscriber {
     var message = NewMessage(topic: topic.bytes, type: type.bytes, payload: RawSpan())
     message.draft.flags = .text
     message.number = edge.requestNumbers.next()
-    do { try client.publish(&message) } catch { return client.sendError(nil, error.detail) }
+    do { try service.rosters.announce(&message, causedBy: client) } catch { return client.sendError(nil, error.detail) }
     expectAnswer()
   }
 

@@ -98,4 +98,19 @@ struct CatchUpTests {
     let after = harness.edge.takeDeparture()
     #expect(!before && after)
   }
+
+  @Test(
+    "A read ends within two seconds after its client has closed, although TCP shows only the end of its input",
+    arguments: ["/v1/history?topic=old", "/v1/events?topic=old&since=earliest"])
+  func halfClosed(target: String) throws {
+    let harness = try EdgeHarness(shards: 1)
+    harness.shards[0].isSilent = true
+    let client = try harness.connect(sending: request(target))
+    client.finishSending()
+    harness.settle()
+    let before = harness.edge.takeDeparture()
+    for _ in 0..<2 { harness.advance(by: .seconds(1)) }
+    let after = harness.edge.takeDeparture()
+    #expect(!before && after)
+  }
 }

@@ -112,7 +112,7 @@ struct FullNodeTests {
     #expect(visitors.allSatisfy(isServed))
 
     grow(toSixteenths: 13)
-    #expect(visitors.count(where: isServed) <= ConnectionBudget.fewArrivals)
+    #expect(visitors.count(where: isServed) <= ConnectionBudget.extraPending)
     #expect(isServed(user))
     #expect(try [status(ofPublishBy: "bob"), status(ofPublishBy: "shop")] == [503, 200])
 

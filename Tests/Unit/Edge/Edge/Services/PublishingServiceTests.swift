@@ -30,7 +30,7 @@ struct PublishingServiceTests {
     let key = Bytes(key)
     var message = NewMessage(topic: topic.bytes, key: key.bytes, payload: payload.bytes)
     change(&message)
-    service.enqueue(&message, hasOwner: !owner.isImplicit, owner: owner, isServer: false, paidBy: nil, ticket)
+    service.enqueue(&message, owner: owner, chargedTo: owner, isServer: false, ticket)
   }
 
   /// What `read` finds in each record that is sent, by shard.
