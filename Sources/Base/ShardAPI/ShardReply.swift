@@ -159,13 +159,16 @@ public struct ReadReply: Sendable {
     public var isCurrentValues: Bool
     /// Further current values follow those of this page. `ReadStart.values` reads them.
     public var hasMoreValues = false
+    /// For `ReadStart.last`: the page has only the newest of the wanted messages, because they exceed its size or the
+    /// shard's limit on their number. Brokers of 0.4.0 never set it.
+    public var isTruncated = false
     /// What the next read sends as `ReadRequest.known`, once the client has been told of the gap. It is 0 if no loss
     /// lies ahead, and nil if the page is no range of the log, or comes from a broker of 0.3.0.
     public var known: Offset?
     /// Only brokers of 0.3.0 set this. They report a gap only at this offset, after the page has passed a part of it.
     package var lossAhead = Offset.zero
-    /// The page comes from a replica that is not the leader, because no leader is known. Other replicas may have newer
-    /// messages.
+    /// Other replicas may have newer messages. The page comes from a leader without a lease, or from another replica
+    /// because no leader is known.
     public var isBehind: Bool
     /// Nothing that matches the filters can follow, because they name only topics that are closed.
     public var isLast: Bool

@@ -53,6 +53,7 @@ public final class BrokerReactor {
   private var indexPace = IndexPace()
   private let jobs: Jobs
   private let commitSlice: TimeSlice
+  private let readClock: () -> Instant
   private var hasCommitBacklog = false
   private var commitTurns = 0
   /// The times of the turn in which the jobs run.
@@ -115,6 +116,7 @@ public final class BrokerReactor {
     self.onFact = onFact
     jobs = Jobs(slice: settings.jobTime, clock: clock)
     commitSlice = TimeSlice(settings.commitTime, clock: clock)
+    readClock = clock
     journals = store.journals.group { results in postToSelf(.written(results)) }
   }
 
@@ -145,6 +147,7 @@ public final class BrokerReactor {
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: jobs.slice)
+    shard.replica.checkLease(against: readClock)
     shard.replica.limitCommits(to: commitSlice)
     shard.replica.learn(settings.cluster)
     shard.replica.learn(settings.shardMap)

@@ -19,7 +19,7 @@ final class ReadingThreads: Sendable {
   typealias Job = @Sendable (_ isAwaited: Bool) -> Void
 
   private struct State {
-    var schedule = ReadSchedule<Job>()
+    var schedule = DiskReadQueue<Job>()
     /// The workers that have found the schedule empty.
     var idle: [Int]
   }
@@ -39,7 +39,7 @@ final class ReadingThreads: Sendable {
     state = Mutex(State(idle: Array(workers.indices)))
   }
 
-  func perform(for purpose: ReadPurpose, _ job: @escaping Job) {
+  func perform(for purpose: DiskReadPriority, _ job: @escaping Job) {
     let now = machine.monotonicTime()
     let idle = state.withLock { state in
       state.schedule.add(job, for: purpose, at: now)
@@ -67,7 +67,7 @@ final class ReadingThreads: Sendable {
 
   /// Waits for the reads in progress, and ends the threads.
   func stop() {
-    state.withLock { $0.schedule = ReadSchedule() }
+    state.withLock { $0.schedule = DiskReadQueue() }
     for worker in workers { worker.stop() }
   }
 }

@@ -69,7 +69,7 @@ public struct ReadTicket: Hashable, Sendable {
 public struct ReplicaRead: Sendable {
   public var ticket: ReadTicket
   public var plan: ReadPlan
-  public var purpose: ReadPurpose
+  public var purpose: DiskReadPriority
 }
 
 /// An event that may interest an operator.

@@ -27,6 +27,8 @@ final class ReplicaRole {
   var timeDoubtedSince: WallTime?
   /// The time of the current event.
   var now: Instant
+  /// The monotonic clock of the node. Without it, the time of the event counts for the lease.
+  var readClock: (() -> Instant)?
   /// The time in this shard, which stamps entries and decides when data expires.
   private(set) var time: WallTime
   private var shardClock: ShardClock
@@ -70,7 +72,7 @@ final class ReplicaRole {
     ReadContext(
       now: now, wall: time, canRead: canRead, refusal: readRefusal,
       doubt: knowsNewestOffset ? nil : consensusRefusal() ?? .electing,
-      isBehind: !isOnlyReplica && !(isServing && group.hasQuorum(at: now)), isServing: isServing,
+      isServing: isServing,
       isOnlyReplica: isOnlyReplica, failure: failure)
   }
 
@@ -82,8 +84,17 @@ final class ReplicaRole {
     return group.leader == nil && group.membership.isVoter(settings.node) && isParticipating && !store.isBackfilling
   }
 
-  /// Whether no other replica can have more committed entries. A cursor beyond the end was then never issued.
-  var knowsNewestOffset: Bool { isOnlyReplica || (isServing && group.hasLease(at: now)) }
+  /// Whether no other replica can have more committed entries. This alone decides whether an answer is current, and
+  /// whether a cursor beyond the end was never issued.
+  ///
+  /// It needs no round trip, because it trusts the leader's lease. That assumes that the monotonic clock keeps running
+  /// while the process is paused, and that two clocks differ by less than `RaftSettings.leaseMargin` in one election
+  /// timeout. The time of day does not matter.
+  ///
+  /// `RaftGroup.hasQuorum` would be wrong here. It counts replies when they are read, and after a pause, replies that
+  /// are seconds old wait in the sockets. For the same reason, the clock is read again: the pause can have begun after
+  /// the turn had taken its time, and before it read the request.
+  var knowsNewestOffset: Bool { isOnlyReplica || (isServing && group.hasLease(at: readClock?() ?? now)) }
 
   var readRefusal: ShardError {
     if let failure, !settings.isClustered, group.membership.voters.isEmpty { return .damaged(failure) }

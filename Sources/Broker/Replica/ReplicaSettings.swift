@@ -35,6 +35,7 @@ public struct ReplicaSettings: Sendable {
   /// the matches.
   public var examinedBytesPerRead = 4 << 20
   public var callsPerRead = 1024
+  public var reading = ReplicaReadLimits()
   /// The maximum number of records that one request for the last messages or for a history returns.
   public var maximumChainRecords = 10_000
   /// The maximum number of reads and histories that wait for the disk. Beyond it, they are refused as overloaded.

@@ -197,7 +197,8 @@ final class ReplicaStore {
   }
 
   /// Requests a read from the disk.
-  func read(_ plan: ReadPlan, for purpose: ReadPurpose = .replica, into output: inout ReplicaOutput) -> ReadTicket {
+  func read(_ plan: ReadPlan, for purpose: DiskReadPriority = .replica, into output: inout ReplicaOutput) -> ReadTicket
+  {
     lastTicket += 1
     output.reads.append(ReplicaRead(ticket: ReadTicket(lastTicket), plan: plan, purpose: purpose))
     reads.append((ReadTicket(lastTicket), plan, log.counters.cuts))

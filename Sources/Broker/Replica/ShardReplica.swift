@@ -121,6 +121,9 @@ public final class ShardReplica {
     replicator.processEvents(into: &output)
   }
 
+  /// From now on, a leader checks its lease against this clock, instead of the time at which the turn began.
+  public func checkLease(against clock: @escaping () -> Instant) { role.readClock = clock }
+
   /// From now on, reads and jobs wait for `continueRead` when this slice is used up.
   public func limitReads(to slice: TimeSlice) { service.reader.slice = slice }
 
@@ -219,7 +222,7 @@ public final class ShardReplica {
     replicator.processEvents(into: &output)
   }
 
-  /// Handles a read for subscribers that is unwanted, or has waited too long for the disk; see `ReadSchedule`.
+  /// Handles a read for subscribers that is unwanted, or has waited too long for the disk; see `DiskReadQueue`.
   public func readDropped(_ ticket: ReadTicket, into output: inout ReplicaOutput) {
     store.forgetRead(ticket)
     service.reader.drop(ticket, role.readContext, into: &output)

@@ -139,8 +139,7 @@ public struct ShardState {
     // writes the second kind of deletion itself, so it has no key.
     let isLoss = effect == .delete && head != nil && !record.key.isEmpty
     if isLoss, let head {
-      visibility.deletedTopics.add(
-        DeletedTopics.Entry(last: head.newest, cause: offset, disguisedName: DeletedTopics.disguise(record.topic)))
+      visibility.deletedTopics.add(DeletedTopics.Entry(record.topic, last: head.newest, cause: offset))
       if visibility.deletedTopics.count > DeletedTopics.maximumCount { _ = forgetOldestDeletedTopic(ifBefore: offset) }
     }
     if isLoss || (start == .zero && (effect == .delete || beginning > .zero)) {

@@ -152,6 +152,7 @@ extension ReadReply.Page: Coded {
     page.hasMoreValues = c.flag(hasMoreValues)
     page.lossAhead = c.value(lossAhead)
     page.known = c.added(1, known)
+    page.isTruncated = c.added(2, isTruncated ? true : nil, blank: true) { $0 } ?? false
     return page
   }
 }

@@ -80,9 +80,15 @@ struct Delivery {
 
   /// The page was read with the filters of one subscription, so it moves only that cursor. Others at the same offset
   /// would skip their own messages.
+  ///
+  /// The last messages of a subscription can fill many pages. They are delivered a page at a time, so that the turn can
+  /// end in between.
   func deliverHeldPage(at slot: CursorSlot, upTo ceiling: Offset?) {
-    guard let page = reader.cursors[slot].heldPage.take() else { return }
+    guard var page = reader.cursors[slot].heldPage.take() else { return }
+    let rest = page.split(after: client.readingLimits.pageBytes)
     deliver(page, reader.cursors.alone(slot).stopping(at: ceiling))
+    // A cursor that has stopped within the first part continues by offset, which leaves out no message.
+    if let rest, !reader.isRetired, reader.cursors[slot].offset == page.upTo { reader.cursors[slot].heldPage = rest }
   }
 
   /// See `LogReader.receivePart`.
@@ -170,7 +176,7 @@ struct Delivery {
   // MARK: Gaps
 
   /// Reports the gap of a page to each subscription that it concerns, with the filters of that subscription.
-  func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ purpose: ReadPurpose) {
+  func report(_ gap: ReadGap, _ aligned: AlignedCursors, _ purpose: PagePurpose) {
     let shard = aligned.shard
     let lost = gap.lostFilters.map(Set.init)
     let subscriptions = aligned.flatMap { slot in
@@ -205,8 +211,40 @@ struct Delivery {
         subscription: cursor.subscriptionID))
   }
 
+  /// Call this after each first page. When the last shard has answered, it reports whether any has left out some of its
+  /// last messages. Before that, the cursor in the gap would lack a shard.
+  func reportTruncation(of index: Int) {
+    let cursor = reader.cursors[index]
+    guard cursor.shardCursors.allSatisfy({ $0.phase == .ready }) else { return }
+    let filters = cursor.shardCursors.filter { $0.heldPage?.isTruncated == true }.flatMap(\.filters).distinct
+    guard !filters.isEmpty else { return }
+    let start = text(of: cursor.position.positions)
+    client.report(
+      SubscriptionGap(reason: .truncated, from: start, to: start, filters: filters, subscription: cursor.subscriptionID)
+    )
+  }
+
   private func text(of offsets: [Position]) -> String {
     Cursor(cluster: client.cluster, positions: client.feeds.shardMap.cursorPositions(offsets)).description
+  }
+}
+
+extension ReadReply.Page {
+  /// Keeps the records up to the one that reaches this size. Returns the others as a page, or nil if there are none.
+  fileprivate mutating func split(after size: Int) -> Self? {
+    guard byteCount > size else { return nil }
+    var records = RecordQueue(pieces)
+    var (length, last) = (0, upTo)
+    while length < size, let record = records.first {
+      (length, last) = (length + record.length, record.offset)
+      records.removeFirst()
+    }
+    guard records.first != nil else { return nil }
+    var rest = self
+    rest.pieces = records.rest
+    pieces = records.passed
+    upTo = last
+    return rest
   }
 }
 

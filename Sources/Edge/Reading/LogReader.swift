@@ -16,9 +16,9 @@ public import ShardAPI
 /// The reader advances in rounds, and each asks the same three questions:
 ///
 /// ```
-///   ReadSchedule ──────────▶ SourceFinder ────────────────▶ Delivery ─────▶ client
+///   RoundPlanner ──────────▶ SourceFinder ────────────────▶ Delivery ─────▶ client
 ///   Which cursors are next?  Where are their messages?  │   Which does the client accept?
-///                                                       └─▶ PendingReads ─▶ shards ─▶ receive
+///                                                       └─▶ AwaitedPages ─▶ shards ─▶ receive
 /// ```
 ///
 /// It has no clock and no connection: it only sees its `ReaderClient`. The client looks at `cursors` while it writes a
@@ -77,7 +77,7 @@ open class LogReader {
   /// How many times it has read from the recently pushed messages.
   public final var cacheReads = 0
   private var state = State.reading
-  private var pendingReads = PendingReads()
+  private var awaitedPages = AwaitedPages()
   private var inheritedPages = InheritedPages()
 
   public init(cursors: [SubscriptionCursor]) { self.cursors = cursors }
@@ -97,10 +97,10 @@ open class LogReader {
 
   public final var filters: [Filter] { cursors.flatMap(\.allFilters) }
 
-  public final var isWaitingForPages: Bool { !pendingReads.isEmpty }
+  public final var isWaitingForPages: Bool { !awaitedPages.isEmpty }
 
   /// Whether this is the number of a read whose page the reader waits for.
-  public final func waits(forRead number: UInt32) -> Bool { pendingReads[number] != nil }
+  public final func waits(forRead number: UInt32) -> Bool { awaitedPages[number] != nil }
 
   /// Whether the cursors belong to the subscriptions of a WebSocket or MQTT client, rather than to one HTTP request.
   public final var hasSubscriptions: Bool { cursors.haveNames }
@@ -138,6 +138,13 @@ open class LogReader {
     cursors.reduce(inheritedPages.byteCount) { sum, cursor in
       cursor.shardCursors.indices.reduce(sum) { $0 + Int(cursor.shardCursors[$1].heldBytes) }
     }
+  }
+
+  /// Whether a message is one of those that the only subscription has asked for with `last`. All other messages come
+  /// after the start of their subscription.
+  public final func isAmongLastMessages(_ offset: Offset, in shard: ShardID) -> Bool {
+    guard let part = cursors[0].shardCursors.firstIndex(where: { $0.shard == shard }) else { return false }
+    return offset > .zero && offset <= cursors[0].startOffsets[part]
   }
 
   /// What the subscriptions want of a topic.
@@ -195,20 +202,20 @@ open class LogReader {
   /// plain set of filters.
   public final func indexLevelCursors(keepingNames: Bool, _ feeds: FeedClients) {
     // A pending read finds its cursors by their slots, which this would change.
-    guard cursors.count > 1 || cursors.first?.index == nil, isFeedLive, pendingReads.isEmpty, isResolved else { return }
+    guard cursors.count > 1 || cursors.first?.index == nil, isFeedLive, awaitedPages.isEmpty, isResolved else { return }
     cursors.indexLevelOnes(keepingNames: keepingNames, feeds)
   }
 
   /// Removes the pages that can be read again, while the client accepts nothing.
   public final func dropPages() {
-    guard pendingReads.isEmpty else { return }
+    guard awaitedPages.isEmpty else { return }
     inheritedPages = InheritedPages()
     for index in cursors.indices { cursors[index].dropPages() }
   }
 
   /// A read has failed. The client decides whether the reader continues.
   public final func abandonReads() {
-    pendingReads = PendingReads()
+    awaitedPages = AwaitedPages()
     if state == .awaitsSplit { state = .reading }
   }
 
@@ -224,7 +231,7 @@ open class LogReader {
   /// Advances as far as possible without waiting: through recent pushes, up to a read, or to the end. Call it whenever
   /// the client has space, or something that the reader waited for has happened.
   public final func advance(for client: any ReaderClient) -> Outcome {
-    guard pendingReads.isEmpty, !client.isFull else { return .waiting }
+    guard awaitedPages.isEmpty, !client.isFull else { return .waiting }
     switch state {
     case .reading, .atLimit: break
     case .beforeGap: return .responseFull
@@ -244,11 +251,11 @@ open class LogReader {
       return limitReached ? .responseFull : .waiting
     }
     _ = client.announceStart()
-    var schedule = ReadSchedule(client.feeds, isFeedLive: isFeedLive)
+    var planner = RoundPlanner(client.feeds, isFeedLive: isFeedLive)
     var result = Round.Result.advanced
     while !isRetired {
-      let space = ReadSchedule.Space(isFull: client.isFull, limitReached: limitReached)
-      switch schedule.next(after: result, space, &cursors) {
+      let space = RoundPlanner.Space(isFull: client.isFull, limitReached: limitReached)
+      switch planner.next(after: result, space, &cursors) {
       case .run(let round): result = run(round, client)
       case .announce: result = client.announceStart() ? .advanced : .stopped
       case .probe(let slot):
@@ -258,7 +265,7 @@ open class LogReader {
         if client.announceStart() { client.continueReading() }
         return .waiting
       case .end(.caughtUp):
-        assert(isResolved && pendingReads.isEmpty, "a client that joins the live stream now would miss messages")
+        assert(isResolved && awaitedPages.isEmpty, "a client that joins the live stream now would miss messages")
         _ = client.announceStart()
         return .caughtUp
       case .end(let outcome): return outcome
@@ -270,7 +277,7 @@ open class LogReader {
   /// Finds the next messages in each shard of the round. Delivers them if all are at hand, and reads the missing ones
   /// otherwise: the earliest message could be among those.
   private func run(_ round: Round, _ client: any ReaderClient) -> Round.Result {
-    assert(pendingReads.isEmpty, "cursors must not move while a page for their offset is on its way")
+    assert(awaitedPages.isEmpty, "cursors must not move while a page for their offset is on its way")
     let finder = SourceFinder(client.feeds, followsFeeds: feedState != .unused, isFeedLive: isFeedLive)
     var supply = Supply()
     for index in 0..<round.shardCount(cursors) {
@@ -362,8 +369,16 @@ open class LogReader {
     }
   }
 
+  /// Nearly all last messages fit into one page, so the first read asks for no more. Routers admit only a few of these
+  /// larger reads at a time, which bounds their memory. The shards of a subscription share `lastBytes`.
+  private func requestAllLastMessages(_ aligned: AlignedCursors, _ start: ReadStart, _ client: any ReaderClient) {
+    let limits = client.readingLimits
+    let held = cursors[aligned.first.cursor].shardCursors.reduce(0) { $0 + Int($1.heldBytes) }
+    request(aligned, start, for: .allLastMessages, maximumBytes: max(limits.lastBytes - held, limits.pageBytes), client)
+  }
+
   private func request(
-    _ aligned: AlignedCursors, _ start: ReadStart, for purpose: ReadPurpose = .messages, maximumBytes: Int? = nil,
+    _ aligned: AlignedCursors, _ start: ReadStart, for purpose: PagePurpose = .messages, maximumBytes: Int? = nil,
     _ client: any ReaderClient
   ) {
     var filters = cursors.filters(of: aligned)
@@ -376,16 +391,19 @@ open class LogReader {
       maximumBytes: maximumBytes ?? client.readingLimits.pageBytes, isProbe: purpose == .probe,
       known: start == .after(offset) && known > offset ? known : .zero)
     let number = client.send(read)
-    pendingReads.add(number, aligned, purpose, hasOnlyValues: start == .current)
+    awaitedPages.add(number, aligned, purpose, hasOnlyValues: start == .current)
   }
 
   /// Handles the reply to a read.
   public final func receive(_ page: ReadReply.Page, forRead number: UInt32, _ client: any ReaderClient) {
-    guard let (aligned, purpose) = pendingReads.remove(number) else { return }
+    guard let (aligned, purpose) = awaitedPages.remove(number) else { return }
     let slot = aligned.first
     assert(cursors[slot].shard == aligned.shard, "cursors must keep their slots while a read is pending")
     let delivery = Delivery(from: self, to: client)
     let start = cursors[slot].start
+    if page.isTruncated, purpose != .allLastMessages, let start {
+      return requestAllLastMessages(aligned, start, client)
+    }
     guard page.gap == nil || client.acceptsGap else {
       state = .beforeGap
       return client.continueReading()
@@ -394,7 +412,10 @@ open class LogReader {
     if page.isCurrentValues { return client.continueReading() }
     if let start {
       delivery.reportForeignCursor(of: slot.cursor)
-      if cursors.postpone(page, from: start, at: slot) { return client.continueReading() }
+      if cursors.postpone(page, from: start, at: slot) {
+        delivery.reportTruncation(of: slot.cursor)
+        return client.continueReading()
+      }
     } else if purpose != .probe || page.gap?.reason == .future {
       if let gap = page.gap { delivery.report(gap, aligned, purpose) }
       if isRetired { return }
@@ -403,7 +424,7 @@ open class LogReader {
     switch purpose {
     case .inherited: inheritedPages.store(page, of: aligned.shard)
     case .probe: cursors[slot].isAtEnd = true
-    case .messages, .withoutIndex:
+    case .messages, .withoutIndex, .allLastMessages:
       _ = client.announceStart()
       if isRetired { return }
       if purpose == .withoutIndex { return delivery.deliverAmongPushes(page, aligned) }
@@ -414,7 +435,7 @@ open class LogReader {
   }
 
   /// The subscriptions that the page was read for have been told of all losses so far.
-  private func noteTold(of page: ReadReply.Page, _ aligned: AlignedCursors, _ purpose: ReadPurpose) {
+  private func noteTold(of page: ReadReply.Page, _ aligned: AlignedCursors, _ purpose: PagePurpose) {
     guard let known = page.known else { return }
     for slot in aligned where purpose != .withoutIndex || cursors[slot.cursor].index == nil {
       cursors[slot].known = known
@@ -427,7 +448,7 @@ open class LogReader {
   public final func receivePart(
     of page: inout ReadReply.Page, limit: Int, forRead number: UInt32, _ client: any ReaderClient
   ) -> Bool {
-    guard let (aligned, purpose) = pendingReads[number], purpose != .probe, cursors.count == 1, !cursors.mergeShards,
+    guard let (aligned, purpose) = awaitedPages[number], purpose != .probe, cursors.count == 1, !cursors.mergeShards,
       isResolved, page.gap == nil, !page.isCurrentValues, page.byteCount > limit
     else { return false }
     _ = client.announceStart()

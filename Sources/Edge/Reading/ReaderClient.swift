@@ -42,11 +42,16 @@ public struct ReadingLimits: Sendable {
   public var window = 128 << 10
   /// The filters that a feed sends to its shard at once.
   public var filtersPerChange = FeedClient.filtersPerChange
-  /// The pages that an event loop keeps for other readers with the same cursor, and their bytes.
+  /// The pages that an event loop keeps for other readers with the same cursor, their bytes, and for how long.
   public var sharedPages = 1024
   public var sharedPageBytes = 4 << 20
+  public var sharedPageLifetime = TimeSpan.seconds(2)
   /// Bytes of one read from a shard. If several shards are read together, they share these bytes.
   public var pageBytes = 256 << 10
+  /// Bytes of records that a subscription gets for `last`. Beyond this, it gets the newest ones and a gap.
+  public var lastBytes = 4 << 20
+  /// For how long after its deadline a long-poll asks for further pages.
+  public var pollOvertime = TimeSpan.seconds(5)
   /// Bytes that a shard may always return, however many shards are read together.
   public var smallestPageBytes = 4 << 10
   /// A feed with more filters catches up by reading all topics, and skips what no subscriber wants.
@@ -55,9 +60,12 @@ public struct ReadingLimits: Sendable {
   /// loop that are catching up share both.
   public var catchUpPages = 16
   public var heldPushBytes = 16 << 20
-  /// How many filters and reads an event loop sends before their subscriptions have their turn.
+  /// A feed that catches up doubles its reads while they are quicker than this, and halves them when they take twice as
+  /// long. On a slow network, a large read would outlast `RouterSettings.brokerTimeout`, and be repeated for ever.
+  public var quickCatchUpRead = TimeSpan.milliseconds(750)
+  /// How many filters and reads of current values an event loop sends before their subscriptions have their turn.
   public var headStartsPerSecond = 1024
-  /// How many first pages are read for one client together. Smaller ones count less; see `EarlyPages`.
+  /// For how many subscriptions of one client the current values are read together.
   public var startsAtOnce = 32
 
   public init() {}

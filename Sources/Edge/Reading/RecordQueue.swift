@@ -19,6 +19,9 @@ struct RecordQueue {
     first == nil ? [] : [pieces[piece].slice(position..<pieces[piece].count)] + pieces[(piece + 1)...]
   }
 
+  /// The records that were removed.
+  var passed: [Bytes] { Array(pieces[..<piece]) + (position > 0 ? [pieces[piece].slice(0..<position)] : []) }
+
   mutating func removeFirst() {
     position += first?.length ?? 0
     findFirst()

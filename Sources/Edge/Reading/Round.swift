@@ -50,7 +50,7 @@ struct Supply {
   private var others: [AlignedCursors] = []
   /// A cursor whose messages are in a page; nil if all are recent pushes.
   private(set) var page: CursorSlot?
-  private(set) var missing: [(AlignedCursors, ReadStart, ReadPurpose)] = []
+  private(set) var missing: [(AlignedCursors, ReadStart, PagePurpose)] = []
   private(set) var resultWhenDelivered = Round.Result.atEnd
 
   var count: Int { first == nil ? 0 : 1 + others.count }
@@ -61,7 +61,7 @@ struct Supply {
     if let page { self.page = page }
   }
 
-  mutating func addMissing(_ aligned: AlignedCursors, _ start: ReadStart, _ purpose: ReadPurpose) {
+  mutating func addMissing(_ aligned: AlignedCursors, _ start: ReadStart, _ purpose: PagePurpose) {
     missing.append((aligned, start, purpose))
   }
 

@@ -13,7 +13,7 @@ enum MessageSource {
   case page(CursorSlot)
   /// The recent pushes of the feed.
   case pushes
-  case shard(ReadStart, ReadPurpose = .messages)
+  case shard(ReadStart, PagePurpose = .messages)
 }
 
 /// Finds the cheapest source that has all the next messages of some cursors.

@@ -5,6 +5,8 @@ public import ShardAPI
 public struct SubscriptionGap {
   public enum Reason: String, Sendable {
     case expired, foreign, future, deleted
+    /// The subscription asked for more last messages than it can get, and starts with the newest of them.
+    case truncated
   }
 
   public var reason: Reason
@@ -17,7 +19,7 @@ public struct SubscriptionGap {
   public var filters: [Filter]
   /// The client's ID of the subscription; empty if there is none.
   public var subscription: String
-  /// The gap in the shard; nil if the whole cursor is not valid.
+  /// The gap in the shard; nil for `foreign` and `truncated`, which concern the whole subscription.
   public var shardGap: (gap: ReadGap, shard: ShardID)?
 
   public init(

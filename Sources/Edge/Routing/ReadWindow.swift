@@ -49,6 +49,8 @@ struct ReadAdmission {
       case .read(let read):
         switch read.start {
         case .after, .earliest, .time: self = .pageOfReader
+        // The router joins all pages of such a reply in its memory, as it does for a history.
+        case .last where read.maximumBytes > HistoryRequest.pageBytes: self = .history
         case .latest, .last, .current, .values, .topics, .state, .expiry: self = .start
         }
       case .history: self = .history

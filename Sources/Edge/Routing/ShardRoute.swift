@@ -402,6 +402,7 @@ extension ShardReply {
       guard case .success(var page) = newer.result, case .success(let rest) = older.result else { return next }
       // The first page says where the subscription goes on.
       page.pieces = rest.pieces + page.pieces
+      page.isTruncated = page.isTruncated || rest.isTruncated
       older.result = .success(page)
       return .read(older)
     default: return next

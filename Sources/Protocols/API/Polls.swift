@@ -35,9 +35,9 @@ final class Polls {
       request, self, advancing: cursor, waits: wait > .zero,
       sharedFilters: Self.isShareable(parameters, request) ? query.filters : nil)
     poll.seen = query.start.seen
-    try client.context.polling.start(
-      PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait),
-      for: client, then: { poll.finish($0) })
+    var wanted = PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait)
+    wanted.includesAllLastMessages = parameters.wantsAllLastMessages
+    try client.context.polling.start(wanted, for: client, then: { poll.finish($0) })
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
   }
@@ -99,20 +99,27 @@ final class Polls {
     let isUnchanged = !waits && result.gap == nil && request.knows(tag: cursor.text)
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
     let hasTag = !waits && isInHead
-    var caching: Caching = hasTag ? .validated : .never
-    // Another node may have the messages that this one lacks.
-    if let filters = poll.sharedFilters, !result.isBehind { caching = request.caching(of: filters) }
+    // Many clients share the body of a live result, so it stays as it is.
+    let isCompressed = status == .ok && !result.isLive && request.wantsCompression(ofBytes: body.bytes.count)
+    let (isBehind, sharedFilters) = (result.isBehind, poll.sharedFilters)
+    func caching() -> Caching {
+      // Another node may have the messages that this one lacks.
+      if let sharedFilters, !isBehind { return request.caching(of: sharedFilters) }
+      return hasTag ? .validated : .never
+    }
     func fields(_ buffer: inout ByteBuffer) {
       if isInHead { HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer) }
-      buffer.appendBehindField(if: result.isBehind)
-      if hasTag { HTTPFieldEncoder.field("ETag", text: "\"\(cursor.text)\"", into: &buffer) }
+      buffer.appendBehindField(if: isBehind)
+      // A strong tag would promise the same bytes as those of the uncompressed response.
+      if hasTag { HTTPFieldEncoder.field("ETag", text: "\(isCompressed ? "W/" : "")\"\(cursor.text)\"", into: &buffer) }
       if !waits || edge.isDraining { HTTPFieldEncoder.field("Retry-After", decimal: 1, into: &buffer) }
     }
+    if isCompressed { return request.respond(compressing: body.bytes, caching: caching, fields: fields) }
     // What only one client gets must be in its own output, which counts for its budget.
     if result.isLive {
-      request.respond(status, sharing: body, caching: caching, fields: fields)
+      request.respond(status, sharing: body, caching: caching(), fields: fields)
     } else {
-      request.respond(status, body.bytes, caching: caching, fields: fields)
+      request.respond(status, body.bytes, caching: caching(), fields: fields)
     }
   }
 

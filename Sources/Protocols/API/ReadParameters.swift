@@ -57,6 +57,9 @@ public struct ReadParameters {
 
   public init() {}
 
+  /// A poll gets all the messages of `last` in one response, unless it sets a `limit` of its own.
+  var wantsAllLastMessages: Bool { if case .last = start { !hasLimit } else { false } }
+
   public var query: ReadQuery { ReadQuery(filters: filters, start: start, wantsNewest: wantsNewest) }
 
   /// Applies one parameter. Unknown names are rejected, because a misspelt `cursor` must not silently

@@ -187,7 +187,12 @@ final class TopicReads {
         if let newest { json.member("cursor", text: edge.renderer.text(of: [edge.shardMap.position(shard, newest)])) }
         if let before, isFull { json.member("before", edge.shardMap.position(shard, before).description) }
       }
-      request.respond(.ok, body) { $0.appendBehindField(if: reply.isBehind) }
+      let fields: (inout ByteBuffer) -> Void = { [isBehind = reply.isBehind] in $0.appendBehindField(if: isBehind) }
+      if request.wantsCompression(ofBytes: body.count) {
+        request.respond(compressing: body, caching: { .never }, fields: fields)
+      } else {
+        request.respond(.ok, body, fields: fields)
+      }
     }
     let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: parameters.before?.offset, limit: limit)
     request.client.ask(shard, .history(history), then: respond)

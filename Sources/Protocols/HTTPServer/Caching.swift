@@ -22,7 +22,7 @@ public enum Caching {
     guard case .messages(let messages) = self, messages.isPublic else { return }
     // Also without `Origin` in this request, or a page would get a copy that lacks the headers of CORS. This line names
     // everything, because nginx before 1.23 reads only the last one.
-    HTTPFieldEncoder.field("Vary", "Accept, Last-Event-ID, Origin", into: &buffer)
+    HTTPFieldEncoder.field("Vary", "Accept, Accept-Encoding, Last-Event-ID, Origin", into: &buffer)
   }
 
   /// The lifetimes bound how long a cache serves a message that was removed, or that has become private. The short one

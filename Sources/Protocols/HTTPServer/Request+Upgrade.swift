@@ -4,11 +4,11 @@ internal import HTTP
 public import WebSocket
 
 extension Request {
-  /// Turns the connection into a WebSocket. `accept` learns whether the client has offered one of the `protocols`, and
-  /// how it compresses.
+  /// Turns the connection into a WebSocket. `accept` gets the index of the first of the client's subprotocols that is
+  /// among `protocols`, and learns how the client compresses.
   public func upgrade(
     protocols: [StaticString], allowsCompression: Bool,
-    _ accept: (_ isOffered: Bool, DeflateAgreement?) throws(Problem) -> any ClientProtocol
+    _ accept: (_ chosen: Int?, DeflateAgreement?) throws(Problem) -> any ClientProtocol
   ) throws(Problem) {
     var handshake = WebSocketHandshake(protocols: protocols, allowsCompression: allowsCompression)
     session.headBytes.withUnsafeBytes { bytes in
@@ -24,7 +24,7 @@ extension Request {
     }
     switch result {
     case .success(let acceptance):
-      let next = try accept(acceptance.protocolIndex != nil, acceptance.compression)
+      let next = try accept(acceptance.protocolIndex, acceptance.compression)
       client.write { buffer in
         HTTPResponseEncoder.start(.switchingProtocols, into: &buffer)
         handshake.append(fieldsOf: acceptance, into: &buffer)

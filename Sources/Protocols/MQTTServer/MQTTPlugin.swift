@@ -135,9 +135,9 @@ final class MQTTService {
     guard settings.isOn else {
       throw Problem(.notFound, "This node does not serve MQTT: it was started with --mqtt off.")
     }
-    try request.upgrade(protocols: ["mqtt", "mqttv3.1"], allowsCompression: false) { isOffered, _ throws(Problem) in
+    try request.upgrade(protocols: ["mqtt", "mqttv3.1"], allowsCompression: false) { chosen, _ throws(Problem) in
       // The client must offer the subprotocol ([MQTT-6.0.0-3]).
-      guard isOffered else {
+      guard chosen != nil else {
         throw Problem(.badRequest, "This address supports only MQTT over WebSocket. Request the subprotocol mqtt.")
       }
       try request.refuseParametersOfWebSocket()

@@ -32,13 +32,15 @@ struct WebSocketFormats {
   let plain, compressed: EventFormat
   /// For workers, whose messages no other client gets.
   let plainEncoder: WebSocketEventEncoder
+  let pageEncoder: WebSocketPageEncoder
 
   init(_ registry: Registry, _ transport: Transport, sendsBinary: Bool) {
     let renderer = registry.edge.renderer
     plainEncoder = WebSocketEventEncoder(renderer, isCompressed: false, sendsBinary: sendsBinary)
     plain = registry.addFormat(plainEncoder, of: transport)
-    compressed = registry.addFormat(
-      WebSocketEventEncoder(renderer, isCompressed: true, sendsBinary: sendsBinary), of: transport)
+    let compressing = WebSocketEventEncoder(renderer, isCompressed: true, sendsBinary: sendsBinary)
+    compressed = registry.addFormat(compressing, of: transport)
+    pageEncoder = WebSocketPageEncoder(renderer, alone: compressing)
   }
 }
 
@@ -68,12 +70,14 @@ final class WebSocketService {
   }
 
   fileprivate func open(_ request: Request) throws(Problem) {
-    try request.upgrade(protocols: ["tidings.v1"], allowsCompression: true) { isOffered, compression throws(Problem) in
-      guard isOffered || request.field(.secWebSocketProtocol) == nil else {
+    let protocols: [StaticString] = ["tidings.v1", "tidings.v1.pages"]
+    try request.upgrade(protocols: protocols, allowsCompression: true) { chosen, compression throws(Problem) in
+      guard chosen != nil || request.field(.secWebSocketProtocol) == nil else {
         throw Problem(.badRequest, "This address supports only the subprotocol tidings.v1. Request it, or none.")
       }
       try request.refuseParametersOfWebSocket(except: "binary")
-      return WebSocketSession(self, compression, isEcho: false, wantsBinary: try Self.wantsBinary(request))
+      return WebSocketSession(
+        self, compression, isEcho: false, wantsBinary: try Self.wantsBinary(request), wantsPages: chosen == 1)
     }
   }
 

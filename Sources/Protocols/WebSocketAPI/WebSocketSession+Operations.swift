@@ -49,7 +49,7 @@ extension WebSocketSession {
       else {
         return client.closeWebSocket(.policyViolation, "too many operations at once")
       }
-      if operation == "subscribe" { try expectSubscription(text, receivedAt: time, client) }
+      if operation == "subscribe" { try expectSubscription(text, client) }
       pending.deferredOperations.append((Bytes(copying: text), time))
       pending.deferredBytes += text.byteCount
       return client.reserve(pending.deferredBytes, in: &pending.deferredMemory)

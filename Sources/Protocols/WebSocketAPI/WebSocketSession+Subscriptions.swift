@@ -45,14 +45,10 @@ extension WebSocketSession: Subscriber {
   }
 
   /// Lets the edge prepare a `subscribe` that must wait. What is wrong with it is reported in its turn.
-  func expectSubscription(_ text: RawSpan, receivedAt time: WallTime, _ client: Client) throws(JSONError) {
-    guard case .success(var parameters) = try readParameters(in: text) else { return }
-    do throws(Problem) {
-      guard try parameters.workerOptions() == nil else { return }
-      // A consumer has a start of its own.
-      if parameters.consumer == nil { try parameters.resolveStart(lastEventID: nil, now: time) }
-    } catch { return }
-    client.subscriptions.expect(parameters.query)
+  func expectSubscription(_ text: RawSpan, _ client: Client) throws(JSONError) {
+    guard case .success(let parameters) = try readParameters(in: text) else { return }
+    do throws(Problem) { guard try parameters.workerOptions() == nil else { return } } catch { return }
+    client.subscriptions.expect(parameters.filters)
   }
 
   func subscribe(_ text: RawSpan, _ id: Bytes?, receivedAt time: WallTime, _ client: Client) throws(JSONError) {

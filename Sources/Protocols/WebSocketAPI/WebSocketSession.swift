@@ -64,6 +64,7 @@ final class WebSocketSession {
   let isCompressed: Bool
   let isEcho: Bool
   private let wantsBinary: Bool
+  private let wantsPages: Bool
   /// Whether an `auth` waits for its result. Further input waits too, so that operations run with the new rights.
   var isSigningIn = false
   /// Whether further input waits until publishes have their results.
@@ -76,7 +77,10 @@ final class WebSocketSession {
   unowned(unsafe) let service: WebSocketService
   var edge: EdgeContext { service.edge }
 
-  init(_ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool, wantsBinary: Bool = false) {
+  init(
+    _ service: WebSocketService, _ compression: DeflateAgreement?, isEcho: Bool, wantsBinary: Bool = false,
+    wantsPages: Bool = false
+  ) {
     self.service = service
     lastInput = service.edge.runningTime
     // Each message is compressed once for all connections, with a window of 15 bits. A client with a smaller window
@@ -85,6 +89,7 @@ final class WebSocketSession {
     isCompressed = compression?.serverWindowBits == 15
     self.isEcho = isEcho
     self.wantsBinary = wantsBinary
+    self.wantsPages = wantsPages
   }
 
   /// Sessions with the same number can use the same `Input`.
@@ -103,6 +108,7 @@ final class WebSocketSession {
   }
 
   var formats: WebSocketFormats { wantsBinary ? service.binaryFrames : service.textFrames }
+  var pageEncoder: (any PageEncoder)? { wantsPages && isCompressed ? formats.pageEncoder : nil }
   var format: EventFormat { pending.loads.apply(to: isCompressed ? formats.compressed : formats.plain) }
 }
 

@@ -54,6 +54,7 @@ enum GapNotice {
     let count = value["skipped"]?.integer.map { $0 == 1 ? "1 message" : "\($0) messages" } ?? "some messages"
     switch value["reason"]?.string {
     case "expired": return "gap: \(count) expired before this subscriber read them"
+    case "truncated": return "gap: the last messages exceed 10,000 or 4 MiB; starting with the newest of them"
     case "foreign": return "gap: the cursor belongs to another cluster; continuing at the oldest stored message"
     case "future": return "gap: the cursor is beyond the end of the log; continuing with new messages"
     case let reason?: return "gap: \(count) missing (\(reason))"

@@ -16,6 +16,7 @@ struct LimitScenarios {
       "edge.maximumConnections", "edge.maximumFilters", "edge.userMemory", "edge.clientMemory", "edge.memory",
       "router.maximumHeldBytes", "router.maximumRequests", "replica.maximumPendingBytes", "replica.maximumChainRecords",
       "replica.maximumWaitingReads", "replica.raft.maximumUncommittedBytes", "broker.memoryBytes",
+      "edge.reading.lastBytes",
     ],
     "Beyond it, a link ends or drops a message. The faults of the network cause that.": [
       "links.frameLimit", "links.urgentBytes", "links.liveBytes", "links.bulkBytes", "links.maximumUnidentified",
@@ -46,11 +47,13 @@ struct LimitScenarios {
     ],
   ]
 
-  /// The integers of these settings, and of the settings within them. Those of the cluster are options of its operator.
+  /// The integers of these settings and of the settings within them, and the durations that concern reading. The
+  /// settings of the cluster are options of its operator.
   private func limits(in settings: Any, named path: String) -> [(name: String, value: Int)] {
     Mirror(reflecting: settings).children.flatMap { label, value -> [(name: String, value: Int)] in
       let name = "\(path).\(label ?? "")"
       if let number = value as? any BinaryInteger { return [(name, Int(clamping: number))] }
+      if let duration = value as? TimeSpan, path.hasSuffix(".reading") { return [(name, Int(duration.milliseconds))] }
       let isNested = ["Settings", "Limits", "Window"].contains { "\(type(of: value))".hasSuffix($0) }
       return isNested && !(value is ClusterSettings) ? limits(in: value, named: name) : []
     }

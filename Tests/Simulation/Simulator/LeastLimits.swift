@@ -9,7 +9,7 @@ internal import Reading
 internal import Replica
 internal import Routing
 
-/// The limits that are 1 in a run. A limit selects a path, and at its usual size, a small cluster takes only one of them.
+/// The limits that are 1 in a run, or 1 ms for a duration. A limit selects a path, and at its usual size, a small cluster takes only one of them.
 ///
 /// `LimitScenarios` takes the limits from the program, and fails for one that is neither here nor has a reason there.
 enum LeastLimits {
@@ -44,6 +44,9 @@ enum LeastLimits {
       "reading.startsAtOnce": \.reading.startsAtOnce,
       "reading.sharedPages": \.reading.sharedPages,
       "reading.sharedPageBytes": \.reading.sharedPageBytes,
+      "reading.sharedPageLifetime": \.reading.sharedPageLifetime.drawnMilliseconds,
+      "reading.pollOvertime": \.reading.pollOvertime.drawnMilliseconds,
+      "reading.quickCatchUpRead": \.reading.quickCatchUpRead.drawnMilliseconds,
       "reading.pageBytes": \.reading.pageBytes,
       "reading.smallestPageBytes": \.reading.smallestPageBytes,
       "reading.catchUpFilters": \.reading.catchUpFilters,
@@ -89,6 +92,14 @@ enum LeastLimits {
       "valuesPageBytes": \.valuesPageBytes,
       "examinedBytesPerRead": \.examinedBytesPerRead,
       "callsPerRead": \.callsPerRead,
+      "reading.stepsPerPage": \.reading.stepsPerPage,
+      "reading.longestPage": \.reading.longestPage.drawnMilliseconds,
+      "reading.searches": \.reading.searches,
+      "reading.searchSteps": \.reading.searchSteps,
+      "reading.heldReads": \.reading.heldReads,
+      "reading.readAheadLifetime": \.reading.readAheadLifetime.drawnMilliseconds,
+      "reading.shortestExpiredRun": \.reading.shortestExpiredRun,
+      "reading.expiredRuns": \.reading.expiredRuns,
       "largestStateInTurn": \.largestStateInTurn,
       "rowsPerStep": \.rowsPerStep,
       "smallestErasure": \.smallestErasure,
@@ -122,5 +133,13 @@ enum LeastLimits {
 
   func apply<Settings>(_ table: Table<Settings>, to settings: inout Settings) {
     for (name, path) in table where contains(name) { settings[keyPath: path] = min(settings[keyPath: path], 1) }
+  }
+}
+
+extension TimeSpan {
+  /// Lets a duration stand in a table of numbers.
+  fileprivate var drawnMilliseconds: Int {
+    get { Int(milliseconds) }
+    set { self = .milliseconds(newValue) }
   }
 }

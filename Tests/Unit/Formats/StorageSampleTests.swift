@@ -190,7 +190,8 @@ import Testing
     state.deletions.commands = 27
     state.forgottenTopics.unknownUpTo = Offset(70)
     Bytes("a/b").withUnsafeBytes { state.forgottenTopics.add($0, endingAt: Offset(71)) }
-    state.visibility.deletedTopics.add(.init(last: Offset(28), cause: Offset(29), disguisedName: Bytes("gone")))
+    state.visibility.deletedTopics.add(
+      .init(last: Offset(28), cause: Offset(29), disguisedName: Bytes("gone"), digests: [74]))
     state.gapMarks.forgottenUpTo = Offset(72)
     state.gapMarks.add(GapMarks.Entry(offset: Offset(73), disguisedFilter: try Filter("a/#")))
     _ = state.visibility.add(MessageRemoval(offset: Offset(31), previous: Offset(30))!)

@@ -70,6 +70,8 @@ public struct ReadCost: Sendable {
   public var calls = 0
   /// The filters, and the nodes of an index in memory.
   public var bytesInMemory = 0
+  /// Whether a read that could have used the index has read the plain range instead.
+  public var hasPassedOverIndex = false
 
   public init() {}
 
@@ -77,6 +79,7 @@ public struct ReadCost: Sendable {
     bytes += other.bytes
     calls += other.calls
     bytesInMemory += other.bytesInMemory
+    hasPassedOverIndex = hasPassedOverIndex || other.hasPassedOverIndex
   }
 }
 
@@ -104,6 +107,7 @@ extension ReadPlan {
     if let selection {
       do throws(TopicIndexError) {
         if let entries = try select(selection, with: read, &cost) { return .success(CheckedRead(entries, cost: cost)) }
+        cost.hasPassedOverIndex = true
       } catch {
         isIndexUnusable = !error.isPassing
       }
@@ -134,7 +138,7 @@ extension ReadPlan {
     -> ReadEntries?
   {
     if case .backwards(let topic) = selection.wanted { return try select(selection, of: topic, with: read, &cost) }
-    var search = TopicIndexSearch(selection, from: from)
+    var search = TopicIndexSearch(selection, from: from, at: position)
     if case .topics(let filters) = selection.wanted { cost.bytesInMemory += filters.reduce(0) { $0 + $1.bytes.count } }
     var searched: TopicIndexPart?
     for part in selection.parts where search.omitted == nil {

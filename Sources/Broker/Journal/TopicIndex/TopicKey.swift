@@ -21,6 +21,14 @@ struct TopicKey: Comparable {
     if level < 4 { high |= bits } else { low |= bits }
   }
 
+  /// Keeps the levels that are all ones in the mask.
+  func masked(by mask: TopicKey) -> TopicKey {
+    var key = self
+    key.high &= mask.high
+    key.low &= mask.low
+    return key
+  }
+
   private static func shift(_ level: Int) -> UInt128 { UInt128(truncatingIfNeeded: 96 - 32 * (level & 3)) }
 
   static func < (a: TopicKey, b: TopicKey) -> Bool { a.high == b.high ? a.low < b.low : a.high < b.high }
@@ -48,31 +56,25 @@ public struct TopicHasher: Hashable, Sendable {
     return key
   }
 
-  /// The keys of all topics that the filter can match: those that begin with its levels before the first wildcard.
-  private func keys(under filter: UnsafeRawBufferPointer) -> ClosedRange<TopicKey> {
-    var first = TopicKey()
+  /// What the key of a topic must look like for the filter to match it.
+  func pattern(of filter: UnsafeRawBufferPointer) -> KeyPattern {
+    var pattern = KeyPattern()
     var start = 0
-    var level = 0
-    while level < TopicKey.levelCount - 1, start <= filter.count, !Self.isWildcard(in: filter, at: start) {
-      let end = Self.endOfLevel(in: filter, from: start)
-      first.set(level, to: hash(filter[start..<end]))
+    for level in 0..<TopicKey.levelCount {
+      guard start <= filter.count else {
+        pattern.require(0, at: level)
+        continue
+      }
+      if start < filter.count, filter[start] == UInt8(ascii: "#") { break }
+      pattern.leastLevels = level + 1
+      let end = level == TopicKey.levelCount - 1 ? filter.count : Self.endOfLevel(in: filter, from: start)
+      let text = filter[start..<end]
+      if !text.contains(where: { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }) {
+        pattern.require(hash(text), at: level)
+      }
       start = end + 1
-      level += 1
     }
-    var last = first
-    for free in level..<TopicKey.levelCount { last.set(free, to: .max) }
-    return first...last
-  }
-
-  func keys(of filters: [Filter]) -> KeyRanges {
-    KeyRanges(
-      filters.map { filter in
-        filter.bytes.withUnsafeBytes { name in
-          guard !filter.hasWildcard else { return keys(under: name) }
-          let key = key(of: name)
-          return key...key
-        }
-      })
+    return pattern
   }
 
   /// The index lists commands as if they were the records of this topic, on which nobody can publish.
@@ -80,7 +82,11 @@ public struct TopicHasher: Hashable, Sendable {
 
   /// Whether an index can exclude any topic for these filters.
   public static func canNarrow(_ filters: [Filter]) -> Bool {
-    !filters.isEmpty && !filters.contains { $0.hasWildcard && $0.bytes.withUnsafeBytes { isWildcard(in: $0, at: 0) } }
+    !filters.isEmpty && !filters.contains { filter in filter.bytes.withUnsafeBytes(matchesAnyTopic) }
+  }
+
+  private static func matchesAnyTopic(_ filter: UnsafeRawBufferPointer) -> Bool {
+    filter.elementsEqual("#".utf8) || filter.elementsEqual("+/#".utf8)
   }
 
   private func hash(_ level: Slice<UnsafeRawBufferPointer>) -> UInt32 {
@@ -91,31 +97,5 @@ public struct TopicHasher: Hashable, Sendable {
     var end = start
     while end < name.count, name[end] != UInt8(ascii: "/") { end += 1 }
     return end
-  }
-
-  private static func isWildcard(in filter: UnsafeRawBufferPointer, at start: Int) -> Bool {
-    start < filter.count && (filter[start] == UInt8(ascii: "+") || filter[start] == UInt8(ascii: "#"))
-  }
-}
-
-/// The keys that a read wants.
-struct KeyRanges {
-  /// Sorted, and without overlaps.
-  private var ranges: [ClosedRange<TopicKey>] = []
-
-  init(_ all: [ClosedRange<TopicKey>]) {
-    for range in all.sorted(by: { $0.lowerBound < $1.lowerBound }) {
-      if let last = ranges.last, range.lowerBound <= last.upperBound {
-        ranges[ranges.count - 1] = last.lowerBound...max(last.upperBound, range.upperBound)
-      } else {
-        ranges.append(range)
-      }
-    }
-  }
-
-  /// The first range that has this key or a later one.
-  func range(from key: TopicKey) -> ClosedRange<TopicKey>? {
-    let index = ranges.lowerBound { $0.upperBound < key }
-    return index < ranges.count ? ranges[index] : nil
   }
 }

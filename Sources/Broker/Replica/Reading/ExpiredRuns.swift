@@ -5,17 +5,19 @@ internal import Core
 /// A history or the last messages can lie behind any number of those. The replica remembers them, so that only the first
 /// reader pays for passing them. Forgetting a run costs only time.
 struct ExpiredRuns {
-  static var shortestRun: Int { 64 }
-  static var mostRuns: Int { 4096 }
+  let shortestRun: Int
+  private let mostRuns: Int
 
   /// By the newest message of a run, the message of its topic before it. For lookups only.
   private var runs: [Offset: Offset] = [:]
   private var cuts: UInt64 = 0
 
+  init(_ limits: ReplicaReadLimits) { (shortestRun, mostRuns) = (limits.shortestExpiredRun, limits.expiredRuns) }
+
   func previous(ofRunFrom newest: Offset) -> Offset? { runs.isEmpty ? nil : runs[newest] }
 
   mutating func note(from newest: Offset, previous: Offset) {
-    if runs.count >= Self.mostRuns, runs[newest] == nil { runs = [:] }
+    if runs.count >= mostRuns, runs[newest] == nil { runs = [:] }
     // Another read may be further ahead.
     runs[newest] = min(previous, runs[newest] ?? previous)
   }

@@ -10,15 +10,13 @@ struct LogScan {
   /// If less than 1/8 of the bytes read match, the matches are copied, so that a few messages do not keep all these
   /// bytes in memory.
   private static let sparseDivisor = 8
-  /// A page ends after this much matching, however little it has found. Its reader then asks for the next one, and
-  /// others have their turn first.
-  private static let stepsPerPage = 1 << 17
 
   /// Set if the messages are for a feature instead of an edge.
   var completion: ((Result<LogPage, ShardError>) -> Void)?
   let requester: Requester
   var filters: FilterSet
-  let canUseIndex: Bool
+  /// Whether the filters exclude any topics.
+  private let isNarrow: Bool
   /// Everything up to this offset was examined.
   var position: Offset
   /// Where the next entry is in the log's files. This is only a hint, which saves a search.
@@ -50,13 +48,18 @@ struct LogScan {
   var includesExpired = false
 
   /// An edge's own reads are for its feeds, on which all its subscribers depend.
-  var purpose: ReadPurpose { requester.account == .node ? .interactive(.node) : .catchingUp(requester.account) }
+  var purpose: DiskReadPriority { requester.account == .node ? .interactive(.node) : .catchingUp(requester.account) }
 
   /// Whether the disk has brought it further, so that its page would be of use.
   var hasAdvanced: Bool { firstWait.map { position > $0.position } ?? false }
 
+  /// After the index has once found a plain read cheaper, the rest of the page does not pay for asking it again.
+  var canUseIndex: Bool { isNarrow && !cost.hasPassedOverIndex }
+
   /// Each page prepares the filters again, so a page with very many does at least as much work as that.
-  var isExhausted: Bool { filters.steps - filters.setupSteps >= max(LogScan.stepsPerPage, filters.setupSteps) }
+  func isExhausted(_ limits: ReplicaReadLimits) -> Bool {
+    filters.steps - filters.setupSteps >= max(limits.stepsPerPage, filters.setupSteps)
+  }
 
   /// Whether so little space is left that another read from the disk would be mostly wasted.
   var isNearlyFull: Bool { isFull || bytes > maximumBytes - maximumBytes / 4 }
@@ -64,7 +67,7 @@ struct LogScan {
   init(_ request: ReadRequest, for requester: Requester, position start: Offset, committed: Offset) {
     self.requester = requester
     filters = FilterSet(request.filters)
-    canUseIndex = TopicHasher.canNarrow(request.filters)
+    isNarrow = TopicHasher.canNarrow(request.filters)
     maximumBytes = request.maximumBytes
     position = start
     cursor = if case .after(let offset) = request.start { offset } else { nil }
@@ -72,7 +75,7 @@ struct LogScan {
   }
 
   /// Examines complete entries, up to the committed one or until the scan is full.
-  mutating func examine(_ entries: Bytes, _ state: ShardState, wall: WallTime) {
+  mutating func examine(_ entries: Bytes, _ state: ShardState, wall: WallTime, _ limits: ReplicaReadLimits) {
     let (committed, hiddenUpTo) = (state.applied, state.hiddenUpTo)
     var runStart = 0
     var runEnd = 0
@@ -91,7 +94,7 @@ struct LogScan {
         // A page must not end before the time at which it begins, because the next one would not know of that time.
         let isCandidate = entry.kind == .record && entry.time >= notBefore
         if isCandidate, !entry.topic.isEqual(to: last.topic) {
-          if isExhausted { break }
+          if isExhausted(limits) { break }
           let isWanted = filters.matches(entry.topic)
           last = (entry.topic, isWanted, isWanted && offset <= hiddenUpTo ? state.floor(of: entry.topic) : .zero)
         }

@@ -12,14 +12,10 @@ extension ReplicaReader {
     case refused(ShardError)
   }
 
-  /// In a crowd, each read of a page waits for those of all others. The page must arrive before its edge asks again, or
-  /// all that it has found would be read twice.
-  private static var longestPage: TimeSpan { .seconds(2) }
-
   /// Continues a scan to the end of its page, or to the next read from the disk.
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
-      if scan.isFull || scan.isExhausted || hasUsedBudget(scan, at: context.now) { return .done }
+      if scan.isFull || scan.isExhausted(settings.reading) || hasUsedBudget(scan, at: context.now) { return .done }
       let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
       if end > scan.position {
         scan.position = end
@@ -31,7 +27,7 @@ extension ReplicaReader {
         continue
       }
       if let batch = store.tail.batch(holding: scan.position.next), !prefersIndex(scan) {
-        scan.examine(batch, store.state, wall: context.wall)
+        scan.examine(batch, store.state, wall: context.wall, settings.reading)
         continue
       }
       if let last = store.tail.lastSkipped(from: scan.position.next) {
@@ -41,7 +37,7 @@ extension ReplicaReader {
       if scan.isNearlyFull { return .done }
       if let ahead = takeReadAhead(for: scan) {
         guard let entries = ahead.entries else { return .read(ahead.plan) }
-        scan.examine(entries.bytes, store.state, wall: context.wall)
+        scan.examine(entries.bytes, store.state, wall: context.wall, settings.reading)
         scan.readPosition = entries.next
         continue
       }
@@ -62,7 +58,7 @@ extension ReplicaReader {
   /// The budget of a page, forwards and backwards.
   private func isOverBudget(_ cost: ReadCost, since: Instant?, at now: Instant) -> Bool {
     cost.bytes + cost.bytesInMemory >= settings.examinedBytesPerRead || cost.calls >= settings.callsPerRead
-      || since.map { now - $0 >= Self.longestPage } == true
+      || since.map { now - $0 >= settings.reading.longestPage } == true
   }
 
   /// Whether the scan has found so little in memory that the way through another thread costs less than going on.
@@ -79,7 +75,12 @@ extension ReplicaReader {
     } else {
       plan = store.log.plan(from: scan.position.next, maximumBytes: scanning)
     }
-    guard let plan, scan.canUseIndex else { return plan }
+    guard let plan else { return nil }
+    guard scan.canUseIndex else {
+      // A plain read begins at a point of the sparse index, up to 64 KiB before the one message that is wanted.
+      let wantsOneMessage = scan.maximumBytes == 1 && scan.examined == 0
+      return wantsOneMessage ? store.log.narrow(plan, upTo: scan.position.next, maximumBytes: scanning) : plan
+    }
     // The records may turn out to be hidden. A tiny page would then pass them one by one.
     let size = min(settings.readChunkBytes, max(finding, settings.readChunkBytes / 64))
     return store.log.narrow(

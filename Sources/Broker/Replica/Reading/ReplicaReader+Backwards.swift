@@ -16,6 +16,7 @@ extension ReplicaReader {
       maximumRecords: limit,
       maximumBytes: request.maximumBytes, since: context.now)
     guard !chain.isResumed else { return resume(chain, context, into: &output) }
+    chain.isBehind = context.isBehind
     chain.isLast = store.state.topics.areClosed(request.filters)
     // Topics can get newer messages during the search.
     chain.before = store.committed.next
@@ -23,6 +24,7 @@ extension ReplicaReader {
     // The newest messages of all topics are on the chains with the newest heads.
     let search = TopicSearch(for: .heads(atMost: limit), matching: request.filters, after: store.beforeFirst)
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
+      chain.omitsTopics = found.hasMore
       for head in found.heads { chain.push(TopicChainRead.Step(offset: head, remaining: min(count, limit))) }
       continueRead(.chain(chain), context, into: &output)
     }
@@ -41,6 +43,7 @@ extension ReplicaReader {
     let head = request.topic.bytes.withUnsafeBytes { store.state.topics.newest($0) }
     chain.after = request.topic.bytes.withUnsafeBytes { store.state.floor(of: $0) }
     guard !chain.isResumed else { return resume(chain, context, into: &output) }
+    chain.isBehind = context.isBehind
     let gone = request.topic.bytes.withUnsafeBytes {
       max(store.state.visibility.start(of: $0), store.state.expiry.start(of: $0))
     }
@@ -69,15 +72,16 @@ extension ReplicaReader {
 
   func answer(_ chain: TopicChainRead, _ context: ReadContext, into output: inout ReplicaOutput) {
     store.counters.returnedBytes += UInt64(chain.found.reduce(0) { $0 + $1.count })
+    let isBehind = chain.isBehind || context.isBehind
     switch chain.purpose {
     case .history:
       answer(
-        chain.requester, history: .success(chain.found), isBehind: context.isBehind, progress: chain.progress,
+        chain.requester, history: .success(chain.found), isBehind: isBehind, progress: chain.progress,
         into: &output)
     case .last(let upTo):
       let pieces = chain.found.isEmpty ? [] : [Bytes(joining: Array(chain.found.reversed()))]
-      let page = ReadReply.Page(
-        pieces: pieces, upTo: upTo, committed: upTo, isBehind: context.isBehind, isLast: chain.isLast)
+      var page = ReadReply.Page(pieces: pieces, upTo: upTo, committed: upTo, isBehind: isBehind, isLast: chain.isLast)
+      page.isTruncated = chain.omitsTopics || chain.omitsMessages
       answer(chain.requester, .success(page), progress: chain.progress, into: &output)
     }
   }

@@ -4,11 +4,8 @@ internal import Shard
 
 /// The part of the log that a subscriber will probably request next. A shard has at most one.
 struct ReadAhead {
-  /// After this time, the subscriber is too slow to profit, and another one can have its turn.
-  static let lifetime = TimeSpan.milliseconds(100)
-
   let plan: ReadPlan
-  /// See `PendingReads.DiskRead`.
+  /// See `PendingDiskReads.DiskRead`.
   let cuts: UInt64
   let since: Instant
   /// Nil while the disk reads.
@@ -30,7 +27,7 @@ extension ReplicaReader {
   }
 
   /// Errors are left to the read that a subscriber requests, which meets them again.
-  func finishReadAhead(_ read: PendingReads.DiskRead, _ entries: ReadEntries?) {
+  func finishReadAhead(_ read: PendingDiskReads.DiskRead, _ entries: ReadEntries?) {
     guard readAhead?.plan == read.plan, readAhead?.cuts == read.cuts else { return }
     if let entries { readAhead?.entries = entries } else { readAhead = nil }
   }

@@ -16,13 +16,9 @@ extension ReplicaReader {
 
   /// The most reads that wait for their turn. Further ones are refused as overloaded.
   private static var longestQueue: Int { 16_384 }
-  /// The most searches that have begun and are not complete. Each holds a page. Further ones wait.
-  private static var mostSearches: Int { 16 }
   /// A read that could not begin in this time is refused as overloaded, and so is a search that is not complete. Its
   /// edge no longer waits for it.
   static var longestWait: TimeSpan { .seconds(8) }
-  /// How far a search continues between two looks at the clock.
-  private static var searchSteps: Int { 256 }
 
   /// Handles a request for a page or for a history.
   func receive(_ request: ShardRequest, _ context: ReadContext, into output: inout ReplicaOutput) {
@@ -80,7 +76,8 @@ extension ReplicaReader {
     case .topics: break
     }
     return hasTime
-      && AccountID.hasRoom(used: searches.count, own: searches.count { $0 == account }, limit: Self.mostSearches)
+      && AccountID.hasRoom(
+        used: searches.count, own: searches.count { $0 == account }, limit: settings.reading.searches)
   }
 
   /// Continues a search to its end, over as many turns as it needs.
@@ -91,7 +88,9 @@ extension ReplicaReader {
   ) {
     var search = search
     var isComplete: Bool
-    repeat { isComplete = store.state.advance(&search, by: Self.searchSteps) } while !isComplete && !slice.isUsedUp
+    repeat {
+      isComplete = store.state.advance(&search, by: settings.reading.searchSteps)
+    } while !isComplete && !slice.isUsedUp
     guard !isComplete else { return finish(&search, context, &output) }
     guard context.now - since < Self.longestWait else { return answer(requester, .failure(.overloaded), into: &output) }
     searches.append(requester.account)

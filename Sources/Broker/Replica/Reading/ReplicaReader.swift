@@ -13,12 +13,13 @@ struct ReadContext {
   var refusal: ShardError
   /// Why another replica may have more committed entries. If this is nil, a cursor beyond the end was never issued.
   var doubt: ShardError?
-  /// Whether this is not the leader, or a leader that has lost its majority and not stepped down yet.
-  var isBehind: Bool
   var isServing: Bool
   var isOnlyReplica: Bool
   /// Why the replica has stopped.
   var failure: String?
+
+  /// Whether an answer must say that it may lack the newest messages.
+  var isBehind: Bool { doubt != nil }
 }
 
 /// Answers reads of the log: decides where they start, continues them in memory and on the disk, and builds their
@@ -27,9 +28,9 @@ final class ReplicaReader {
   let settings: ReplicaSettings
   let store: ReplicaStore
   var readAhead: ReadAhead?
-  var expiredRuns = ExpiredRuns()
+  var expiredRuns: ExpiredRuns
   var withdrawn = WithdrawnReads()
-  private var pendingReads = PendingReads()
+  private var pendingReads = PendingDiskReads()
   private var exporter = StateExporter()
   /// Without limit, until the owner of the replica shares one among its shards.
   var slice = TimeSlice.unlimited
@@ -38,12 +39,11 @@ final class ReplicaReader {
   var searches: [AccountID] = []
   /// The reads from the disk whose entries wait in `queue`.
   private var heldReads = 0
-  /// With more, further ones are dropped. Their clients can have gone, so nothing else would free that memory.
-  private static let mostHeldReads = 128
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
     self.settings = settings
     self.store = store
+    expiredRuns = ExpiredRuns(settings.reading)
   }
 
   /// The number of reads that wait for the disk.
@@ -126,9 +126,12 @@ final class ReplicaReader {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
     let search = TopicSearch(
       for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
+    // `upTo` is from this moment, so it stays outdated if the replica is elected during the search.
+    let wasBehind = context.isBehind
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       var page = ReadReply.Page(
-        pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true, isBehind: context.isBehind,
+        pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true,
+        isBehind: wasBehind || context.isBehind,
         isLast: (upTo == store.committed || isBeforeEnding) && store.state.topics.areClosed(request.filters))
       page.hasMoreValues = found.hasMore
       answer(requester, .success(page), into: &output)
@@ -171,7 +174,7 @@ final class ReplicaReader {
       case .entries(let entries) where slice.isUsedUp:
         let account = waiting.requester.account
         // A crowd that catches up leaves room for the others.
-        let limit = waiting.isCatchingUp ? Self.mostHeldReads : 2 * Self.mostHeldReads
+        let limit = waiting.isCatchingUp ? settings.reading.heldReads : 2 * settings.reading.heldReads
         guard holders > 0 || AccountID.hasRoom(used: heldReads, own: queue.count(of: account), limit: limit) else {
           endEarly(waiting, context, into: &output)
           continue
@@ -203,7 +206,8 @@ final class ReplicaReader {
   }
 
   /// Returns what a page has found so far. If it has not come further, its edge must ask again.
-  private func endEarly(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
+  private func endEarly(_ waiting: PendingDiskReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput)
+  {
     switch waiting {
     case .scan(let scan) where scan.hasAdvanced && context.canRead: finish(scan, context, into: &output)
     case .chain(let chain) where chain.canEndPage && context.canRead: answer(chain, context, into: &output)
@@ -241,27 +245,27 @@ final class ReplicaReader {
 
   /// Releases what subscribers and backups have stopped asking for.
   func tick(at now: Instant) {
-    if let since = readAhead?.since, now - since >= ReadAhead.lifetime { readAhead = nil }
+    if let since = readAhead?.since, now - since >= settings.reading.readAheadLifetime { readAhead = nil }
     exporter.discardUnused(at: now)
     withdrawn.tick(at: now)
   }
 
   private func resumeRead(
-    _ waiting: PendingReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ cost: ReadCost,
+    _ waiting: PendingDiskReads.Operation, _ plan: ReadPlan, _ entries: ReadEntries, _ cost: ReadCost,
     _ context: ReadContext,
     into output: inout ReplicaOutput
   ) {
     switch waiting {
     case .scan(var scan):
       scan.cost.add(cost)
-      scan.examine(entries.bytes, store.state, wall: context.wall)
+      scan.examine(entries.bytes, store.state, wall: context.wall, settings.reading)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .time(var scan):
       // Everything before this range is earlier than the requested time. The scan skips the earlier messages within the
       // range.
       scan.position = min(store.committed, Offset(plan.from.value - 1))
-      scan.examine(entries.bytes, store.state, wall: context.wall)
+      scan.examine(entries.bytes, store.state, wall: context.wall, settings.reading)
       scan.readPosition = entries.next
       continueRead(.scan(scan), context, into: &output)
     case .chain(var chain):
@@ -272,7 +276,7 @@ final class ReplicaReader {
   }
 
   /// Continues as far as memory allows: to the reply, or to the next read from the disk.
-  func continueRead(_ waiting: PendingReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
+  func continueRead(_ waiting: PendingDiskReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput) {
     guard !withdrawn.contains(waiting.requester) else { return }
     guard context.canRead else { return refuse(waiting, context.refusal, into: &output) }
     switch waiting {
@@ -312,20 +316,20 @@ final class ReplicaReader {
   }
 
   private func wait(
-    _ waiting: PendingReads.Operation, for plan: ReadPlan, at now: Instant, into output: inout ReplicaOutput
+    _ waiting: PendingDiskReads.Operation, for plan: ReadPlan, at now: Instant, into output: inout ReplicaOutput
   ) {
     if !beginRead(plan, for: [waiting], waiting.purpose, at: now, into: &output) { store.counters.joinedReads += 1 }
   }
 
   /// Returns false if an equal read is in progress. The operations then wait for that one.
   func beginRead(
-    _ plan: ReadPlan, for operations: [PendingReads.Operation], _ purpose: ReadPurpose, at now: Instant,
+    _ plan: ReadPlan, for operations: [PendingDiskReads.Operation], _ purpose: DiskReadPriority, at now: Instant,
     into output: inout ReplicaOutput
   ) -> Bool {
     let cuts = store.log.counters.cuts
     if pendingReads.join(operations, to: plan, cuts: cuts) { return false }
     pendingReads.add(
-      PendingReads.DiskRead(plan: plan, cuts: cuts, operations: operations, since: now),
+      PendingDiskReads.DiskRead(plan: plan, cuts: cuts, operations: operations, since: now),
       store.read(plan, for: purpose, into: &output))
     store.counters.diskReads += 1
     return true
@@ -360,7 +364,7 @@ final class ReplicaReader {
     answer(scan.requester, .success(page), into: &output)
   }
 
-  func refuse(_ waiting: PendingReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
+  func refuse(_ waiting: PendingDiskReads.Operation, _ refusal: ShardError, into output: inout ReplicaOutput) {
     if case .scan(let scan) = waiting, let completion = scan.completion { return completion(.failure(refusal)) }
     if case .chain(let chain) = waiting, case .history = chain.purpose {
       return answer(chain.requester, history: .failure(refusal), into: &output)

@@ -40,6 +40,12 @@ struct TopicChainRead {
   var cost = ReadCost()
   /// Whether the topics were closed when the read began, so that nothing can follow what it finds.
   var isLast = false
+  /// Whether the replica may have lacked the newest messages when the read chose the records to start from.
+  var isBehind = false
+  /// For `last`: more topics match than the read may follow.
+  var omitsTopics = false
+  /// For `last`: the read has met a wanted message for which it has no room.
+  private(set) var omitsMessages = false
   /// Only messages after this offset.
   var after = Offset.zero
   /// Only messages before this offset.
@@ -99,7 +105,9 @@ struct TopicChainRead {
 
   /// The last record of a history may exceed the maximum. That shows the edge that the page is full.
   private var isHistory: Bool { if case .history = purpose { true } else { false } }
-  var isDone: Bool { steps.isEmpty || records >= maximumRecords || bytes >= maximumBytes }
+  private var isFull: Bool { records >= maximumRecords || bytes >= maximumBytes }
+  /// A full read of the last messages continues to the next wanted one, to find out whether its answer is complete.
+  var isDone: Bool { steps.isEmpty || (isHistory ? isFull : omitsMessages) }
 
   mutating func push(_ step: Step) { steps.add(step) }
 
@@ -136,8 +144,8 @@ struct TopicChainRead {
       let isExpired = record.isExpired(at: wall)
       if isExpired { step.passExpired(1, to: record.previous, &runs) } else { step.expired = nil }
       if step.offset < before, !isExpired {
-        guard records == 0 || isHistory || bytes + record.length <= maximumBytes else {
-          bytes = maximumBytes
+        guard records == 0 || isHistory || (!isFull && bytes + record.length <= maximumBytes) else {
+          omitsMessages = true
           return
         }
         // Copied, so that a few small records do not keep a large range in memory.
@@ -160,7 +168,7 @@ struct TopicChainRead {
   /// Continues the newest step before a run of expired messages that an earlier read has passed.
   mutating func skipExpired(to previous: Offset, _ runs: inout ExpiredRuns) {
     var step = steps.removeFirst()
-    step.passExpired(ExpiredRuns.shortestRun, to: previous, &runs)
+    step.passExpired(runs.shortestRun, to: previous, &runs)
     step.offset = previous
     if step.offset > after { push(step) }
   }
@@ -175,7 +183,7 @@ extension TopicChainRead.Step {
   fileprivate mutating func passExpired(_ count: Int, to previous: Offset, _ runs: inout ExpiredRuns) {
     let run = (newest: expired?.newest ?? offset, count: (expired?.count ?? 0) + count)
     expired = run
-    if run.count >= ExpiredRuns.shortestRun { runs.note(from: run.newest, previous: previous) }
+    if run.count >= runs.shortestRun { runs.note(from: run.newest, previous: previous) }
   }
 }
 

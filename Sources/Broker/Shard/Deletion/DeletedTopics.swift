@@ -1,9 +1,11 @@
+import COpenSSL
 public import Core
 
 /// Where the messages of each deleted topic ended, so that a reader that has not come so far can be told.
 ///
-/// A name can be personal data, and must leave the disk with its messages. So each level is replaced by its checksum. A
-/// filter that is changed in the same way still matches.
+/// A name can be personal data, and must leave the disk with its messages. So each level is replaced by a hash, which a
+/// filter can still be compared with. Release 0.4.0 stored only a CRC of each level. A user can choose a name with the CRC
+/// of another user's, and would then learn of that user's deletions. So newer entries also have a digest of each level.
 public struct DeletedTopics {
   public struct Entry {
     /// The newest message of the topic when it was deleted.
@@ -11,6 +13,55 @@ public struct DeletedTopics {
     /// The deletion.
     public let cause: Offset
     public let disguisedName: Bytes
+    /// Whether `levels` are digests. Otherwise the entry is from release 0.4.0, and they are the CRCs of its name.
+    let hasDigests: Bool
+    let levels: [UInt64]
+
+    init(last: Offset, cause: Offset, disguisedName: Bytes, digests: [UInt64] = []) {
+      (self.last, self.cause, self.disguisedName) = (last, cause, disguisedName)
+      hasDigests = !digests.isEmpty
+      levels = hasDigests ? digests : disguisedName.text.split(separator: "/").map { UInt64($0, radix: 36) ?? 0 }
+    }
+
+    init(_ topic: UnsafeRawBufferPointer, last: Offset, cause: Offset) {
+      self.init(
+        last: last, cause: cause, disguisedName: DeletedTopics.disguise(topic),
+        digests: DeletedTopics.split(topic).map(DeletedTopics.digest))
+    }
+  }
+
+  /// A filter, as it is compared with one kind of entries.
+  private struct Pattern {
+    let hasDigests: Bool
+    /// Nil stands for `+`.
+    let levels: [UInt64?]
+    /// Whether `#` follows the levels.
+    let isOpen: Bool
+
+    init(_ filter: UnsafeRawBufferPointer, hasDigests: Bool) {
+      let all = DeletedTopics.split(filter)
+      let isOpen = all.last?.elementsEqual("#".utf8) == true
+      (self.hasDigests, self.isOpen) = (hasDigests, isOpen)
+      levels = all.dropLast(isOpen ? 1 : 0).map { level -> UInt64? in
+        if level.elementsEqual("+".utf8) { return nil }
+        return hasDigests ? DeletedTopics.digest(of: level) : UInt64(CRC32C.of(level))
+      }
+    }
+
+    /// The key in `newestByPrefix` that covers all topics that the filter matches.
+    var prefixKey: UInt64 {
+      let literal = levels.prefix { $0 != nil }.compactMap { $0 }
+      let isExact = !isOpen && literal.count == levels.count
+      return DeletedTopics.key(of: literal.prefix(isExact ? .max : DeletedTopics.longestPrefix), hasDigests: hasDigests)
+    }
+
+    func matches(_ entry: Entry) -> Bool {
+      guard entry.hasDigests == hasDigests,
+        isOpen ? entry.levels.count >= levels.count : entry.levels.count == levels.count
+      else { return false }
+      for index in levels.indices { if let level = levels[index], level != entry.levels[index] { return false } }
+      return true
+    }
   }
 
   /// Beyond this number, the oldest ones count as expired messages of their rule.
@@ -21,6 +72,13 @@ public struct DeletedTopics {
 
   /// Topics are deleted in any order, and each insertion moves the later entries of its page. A larger one is divided.
   private static let largestPage = 256
+
+  /// A longer prefix counts as its first levels.
+  private static let longestPrefix = 3
+
+  /// The highest `last` and `cause` under each name and under each of its first prefixes, including the empty one. Most
+  /// filters need only this lookup. For lookups only.
+  private var newestByPrefix: [UInt64: (last: Offset, cause: Offset)] = [:]
 
   /// Sorted by `last`. No page is empty.
   private(set) var pages: [[Entry]] = []
@@ -42,7 +100,41 @@ public struct DeletedTopics {
     }
   }
 
+  /// The last message of the topics that match the filter, of those that were deleted after `known` and had a message
+  /// after `cursor`. It is 0 if there is none.
+  ///
+  /// A filter such as `users/+/inbox` can need a comparison with each entry. Each takes one of the `steps`. When none are
+  /// left, the result is an upper bound.
+  func lastMessage(matching filter: Filter, after cursor: Offset, known: Offset, steps: inout Int) -> Offset {
+    var result = Offset.zero
+    for hasDigests in [true, false] where newestByPrefix[Self.key(of: [], hasDigests: hasDigests)] != nil {
+      let pattern = filter.bytes.withUnsafeBytes { Pattern($0, hasDigests: hasDigests) }
+      guard let bound = newestByPrefix[pattern.prefixKey], bound.last > cursor, bound.cause > known else { continue }
+      result = max(result, lastMessage(matching: pattern, after: cursor, upTo: bound.last, known: known, steps: &steps))
+    }
+    return result
+  }
+
+  private func lastMessage(
+    matching pattern: Pattern, after cursor: Offset, upTo end: Offset, known: Offset, steps: inout Int
+  )
+    -> Offset
+  {
+    for page in pages[..<pages.lowerBound { $0[0].last <= end }].reversed() {
+      for index in (0..<page.lowerBound { $0.last <= end }).reversed() {
+        guard page[index].last > cursor else { return .zero }
+        steps -= 1
+        if steps < 0 || (page[index].cause > known && pattern.matches(page[index])) { return page[index].last }
+      }
+    }
+    return .zero
+  }
+
   mutating func add(_ entry: Entry) {
+    for key in Self.keys(of: entry) {
+      let old = newestByPrefix[key] ?? (last: .zero, cause: .zero)
+      newestByPrefix[key] = (max(old.last, entry.last), max(old.cause, entry.cause))
+    }
     count += 1
     newestCause = max(newestCause, entry.cause)
     guard !isEmpty else { return pages = [[entry]] }
@@ -58,15 +150,38 @@ public struct DeletedTopics {
     count -= 1
     let oldest = pages[0].removeFirst()
     if pages[0].isEmpty { pages.removeFirst() }
+    // If the oldest entry is the newest one under a prefix, it is the only one.
+    for key in Self.keys(of: oldest) where newestByPrefix[key]?.last == oldest.last { newestByPrefix[key] = nil }
     return oldest
   }
 
+  private static func keys(of entry: Entry) -> [UInt64] {
+    let lengths = Array(0..<min(entry.levels.count, longestPrefix + 1)) + [entry.levels.count]
+    return lengths.map { key(of: entry.levels.prefix($0), hasDigests: entry.hasDigests) }
+  }
+
+  private static func key(of levels: ArraySlice<UInt64>, hasDigests: Bool) -> UInt64 {
+    levels.reduce(KeyedHash.of(hasDigests ? UInt64(1) : 0)) { KeyedHash.of($0 ^ $1) }
+  }
+
+  private static func split(_ name: UnsafeRawBufferPointer) -> [UnsafeRawBufferPointer] {
+    let all = name.split(separator: UInt8(ascii: "/"), maxSplits: levels, omittingEmptySubsequences: false)
+    return all.prefix(levels).map { UnsafeRawBufferPointer(rebasing: $0) }
+  }
+
+  /// The first eight bytes of SHA-256. Snapshots contain it, so it must never change.
+  private static func digest(of level: UnsafeRawBufferPointer) -> UInt64 {
+    var digest = [UInt8](repeating: 0, count: 32)
+    precondition(
+      EVP_Digest(level.baseAddress, level.count, &digest, nil, EVP_sha256(), nil) == 1,
+      "OpenSSL does not support SHA-256")
+    return digest.prefix(8).reduce(0) { $0 << 8 | UInt64($1) }
+  }
+
   static func disguise(_ name: UnsafeRawBufferPointer) -> Bytes {
-    let levels = name.split(separator: UInt8(ascii: "/"), maxSplits: levels, omittingEmptySubsequences: false)
-    let disguised = levels.prefix(Self.levels).map { level in
+    let disguised = split(name).map { level in
       let isWildcard = level.elementsEqual("+".utf8) || level.elementsEqual("#".utf8)
-      return isWildcard
-        ? String(decoding: level, as: UTF8.self) : String(CRC32C.of(UnsafeRawBufferPointer(rebasing: level)), radix: 36)
+      return isWildcard ? String(decoding: level, as: UTF8.self) : String(CRC32C.of(level), radix: 36)
     }
     return Bytes(disguised.joined(separator: "/"))
   }

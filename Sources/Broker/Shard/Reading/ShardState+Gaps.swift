@@ -94,18 +94,10 @@ private struct LossSearch {
 
   /// For each filter, the last message of the deleted topics that it matches.
   func lastDeleted() -> [Offset] {
-    var found = [Offset](repeating: .zero, count: page.filters.count)
     let deleted = state.visibility.deletedTopics
-    guard deleted.newestCause > known, deleted.newest > page.cursor else { return found }
-    var trie = FilterTrie()
-    for (index, filter) in page.filters.enumerated() { trie.insert(DeletedTopics.disguise(filter), UInt32(index)) }
-    var matched: [UInt32] = []
-    for topic in deleted.entries(after: page.cursor, upTo: deleted.newest) where topic.cause > known {
-      matched.clear()
-      topic.disguisedName.withUnsafeBytes { trie.match($0, into: &matched) }
-      for index in matched { found[Int(index)] = topic.last }
-    }
-    return found
+    guard deleted.newestCause > known, deleted.newest > page.cursor else { return page.filters.map { _ in .zero } }
+    var stepsLeft = Self.mostSteps
+    return page.filters.map { deleted.lastMessage(matching: $0, after: page.cursor, known: known, steps: &stepsLeft) }
   }
 
   func lastMarked() -> [Offset] { state.gapMarks.newest(for: page.filters, after: max(page.cursor, known)) }

@@ -40,10 +40,13 @@ public struct Expiry: Equatable, Sendable {
     var lastLost = Offset.zero
     var cause = Offset.zero
 
+    /// Whether the tally is too large by at most a thousandth, so that a new count would not be worth a read of the log.
+    var isNearlyExact: Bool { !isEstimate || (!isHalved && deletedBytes <= tally.bytes / 1000) }
+
     var oldest: Offset? { uncounted?.lowerBound ?? tally.stretches.first?.first }
   }
 
-  /// The exact tally of a former rule, for the rule that has its topics except for some. A `Census` reads only those.
+  /// The tally of a former rule, for the rule that has its topics except for some. A `Census` reads only those.
   struct FormerTally {
     let rule: Int
     let range: ClosedRange<Offset>
@@ -176,7 +179,7 @@ public struct Expiry: Equatable, Sendable {
     let rule = rules.all[index]
     let source = ended.first { old, account in
       old.topics.filter == rule.topics.filter && old.topics.except.allSatisfy(rule.topics.except.contains)
-        && account.uncounted == nil && !account.isEstimate && !isTooCoarse(account, for: rule, after: old, time)
+        && account.uncounted == nil && account.isNearlyExact && !isTooCoarse(account, for: rule, after: old, time)
     }
     guard let (old, account) = source, let range = accounts[index].uncounted else { return nil }
     let moved = rule.topics.except.filter { !old.topics.except.contains($0) }

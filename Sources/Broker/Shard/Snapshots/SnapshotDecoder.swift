@@ -8,6 +8,8 @@ public struct SnapshotDecoder: ~Copyable {
   private let skipsFeatures: Bool
   private var featureItems = 0
   private var pending = ByteBuffer()
+  /// Those of the next deleted topic.
+  private var digests: [UInt64] = []
   private var hasHeader = false
   private var hasEnded = false
 
@@ -149,10 +151,14 @@ public struct SnapshotDecoder: ~Copyable {
       state.visibility.requests = try IncompleteRequests(&reader, applied: state.applied)
     case .expiry:
       state.expiry = try Expiry(decoding: Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining))))
+    case .digests:
+      while !reader.isAtEnd { digests.append(try reader.u64()) }
     case .deleted:
       let name = try reader.copiedField()
-      state.visibility.deletedTopics.add(
-        DeletedTopics.Entry(last: Offset(try reader.u64()), cause: Offset(try reader.u64()), disguisedName: name))
+      let entry = DeletedTopics.Entry(
+        last: Offset(try reader.u64()), cause: Offset(try reader.u64()), disguisedName: name, digests: digests)
+      digests = []
+      state.visibility.deletedTopics.add(entry)
     case .ended:
       state.forgottenTopics.unknownUpTo = Offset(try reader.u64())
       while !reader.isAtEnd {

@@ -75,6 +75,11 @@ public struct SnapshotEncoder {
           continue
         }
         for entry in state.visibility.deletedTopics.pages[page] {
+          if entry.hasDigests {
+            SnapshotEncoder.writeItem(.digests, into: &buffer) { buffer in
+              for digest in entry.levels { buffer.append(littleEndian: digest) }
+            }
+          }
           SnapshotEncoder.writeItem(.deleted, into: &buffer) { buffer in
             buffer.append(field: entry.disguisedName)
             buffer.append(littleEndian: entry.last.value)

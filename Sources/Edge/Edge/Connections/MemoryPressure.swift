@@ -97,7 +97,7 @@ final class MemoryPressure: EdgeService {
 
   private func emptyCaches() {
     for index in fanout.feeds.indices { fanout.feeds[index].forgetPushes(upTo: fanout.feeds[index].upTo) }
-    edge.reading.removeKeptPages()
+    edge.reading.sharedReads.removePages()
     edge.access.trimCaches()
     edge.outputs.largeBuffer = ByteBuffer()
   }

@@ -112,3 +112,12 @@ extension RecordSpan {
     if flags.contains(.close), !isCurrent { body(.closed) }
   }
 }
+
+/// Encodes the messages that a reader sends to one client, so that many of them can be compressed together. Live
+/// messages never pass through it, because all subscribers share their encoding.
+public protocol PageEncoder: AnyObject {
+  /// Appends a message in a form that `joinIntoPages` can take, and that the client also accepts as it is.
+  func appendUncompressed(_ record: RecordSpan, _ shard: ShardID, isCurrent: Bool, into buffer: inout ByteBuffer)
+  /// Replaces the output from `start` on by compressed pages that say the same in the same order.
+  func joinIntoPages(_ buffer: inout ByteBuffer, from start: Int)
+}

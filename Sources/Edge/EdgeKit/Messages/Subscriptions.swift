@@ -13,6 +13,8 @@ public protocol Subscriber: AnyObject {
   var namesSubscriptions: Bool { get }
   /// The shared stream that the client can join with its current subscriptions, or `individual`.
   var format: EventFormat { get }
+  /// Set if the client wants compressed pages while it catches up.
+  var pageEncoder: (any PageEncoder)? { get }
   /// Filters that the protocol serves itself. They are revoked like the others.
   var otherFilters: [Filter] { get }
   /// Whether messages may be read for the client now. When that changes, call `continueReading`.
@@ -20,6 +22,7 @@ public protocol Subscriber: AnyObject {
 }
 
 extension Subscriber {
+  public var pageEncoder: (any PageEncoder)? { nil }
   public var otherFilters: [Filter] { [] }
   public func canRead(_ client: Client) -> Bool { true }
 }
@@ -36,8 +39,8 @@ public protocol SubscriptionCommands {
     throws(Problem)
   /// Throws if `subscribe` would refuse these filters now.
   func check(_ filters: [Filter], as name: String, hasStoredCursor: Bool) throws(Problem)
-  /// Says that the client will subscribe to this next. The shards are asked now, which saves the round trips then.
-  func expect(_ query: ReadQuery)
+  /// Says that the client will subscribe to these filters next. Their feeds open now, which saves a round trip then.
+  func expect(_ filters: [Filter])
 
   /// For protocols that answer each filter of a request on its own.
   func makeRequest() -> SubscriptionRequest
@@ -140,6 +143,9 @@ public struct PollRequest {
   public let limit: Int
   /// How long it waits for the first message. Meanwhile, the edge uses the client's timer.
   public let wait: TimeSpan
+  /// Whether the messages of a start with `last` may exceed `limit` and the usual size of a response. A cursor cannot
+  /// say which of them remain, so a further poll would get all messages in between too.
+  public var includesAllLastMessages = false
 
   public init(_ query: ReadQuery, as format: EventFormat, limit: Int, wait: TimeSpan) {
     self.query = query

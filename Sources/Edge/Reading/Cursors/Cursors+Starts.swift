@@ -34,12 +34,12 @@ extension Cursors {
   /// Returns true if the messages of a first page must wait for other starts, or for the announcement. The page is
   /// dropped if it can be read again.
   mutating func postpone(_ page: ReadReply.Page, from start: ReadStart, at slot: CursorSlot) -> Bool {
-    guard haveNames || firstUnknownStart != nil else { return false }
     switch start {
-    case .time: return true
+    case .time: return haveNames || firstUnknownStart != nil
     case .earliest: return haveNames
     case .last:
       // The last messages of each topic are not a contiguous range, so they cannot be read again by offset.
+      // They can also be too many for one turn.
       self[slot].heldPage = page
       return true
     case .latest, .after, .current, .values, .topics, .state, .expiry: return false

@@ -7,16 +7,12 @@ internal import ShardAPI
 /// They would then cross the network twice, and a network that carries less than twice of what is published would never
 /// let the feed catch up. So the shard pauses its pushes until the reads have come as near to the present as they can.
 struct FeedCatchUp {
-  /// The window doubles after a read that was quicker than this and has left more to read, and halves after one that took twice as long. On a
-  /// slow network, a wide one would outlast `RouterSettings.brokerTimeout`, and be read again and again.
-  private static let quickRead = TimeSpan.milliseconds(750)
-
   /// Everything up to this offset must be read.
   private(set) var target = Offset.zero
   /// The filters of new subscribers are pushed from here on. If they moved the target, a feed that gets one during each
   /// read would never reach it.
   var addedFrom = Offset.zero
-  private(set) var pendingRead: (ticket: Ticket, since: Instant)?
+  private(set) var pendingRead: (ticket: Ticket, since: Instant, quickTime: TimeSpan)?
   private var heldPushes: [FeedPush] = []
   private var heldBytes = 0
   /// In pages. With one for each round trip, a distant edge would read more slowly than is published.
@@ -50,7 +46,7 @@ struct FeedCatchUp {
   /// Returns how many bytes to ask for.
   mutating func beginRead(_ ticket: Ticket, _ limits: ReadingLimits, among feeds: Int, at now: Instant) -> Int {
     window = max(1, min(window, limits.catchUpPages / feeds))
-    pendingRead = (ticket, now)
+    pendingRead = (ticket, now, limits.quickCatchUpRead)
     return window * limits.pageBytes
   }
 
@@ -58,8 +54,8 @@ struct FeedCatchUp {
     guard let read = pendingRead.take(), case .success(let page) = result else { return window = 1 }
     let (bytes, time) = (page.byteCount, now - read.since)
     let isAtEnd = page.upTo >= page.committed
-    if time < Self.quickRead, !isAtEnd { window *= 2 }
-    if time.nanoseconds > 2 * Self.quickRead.nanoseconds { window /= 2 }
+    if time < read.quickTime, !isAtEnd { window *= 2 }
+    if time.nanoseconds > 2 * read.quickTime.nanoseconds { window /= 2 }
     // Each read at the end brings what was published during the previous one. While they shrink, the feed gains.
     if isAtEnd, bytes >= lastRemainder { endPause() }
     lastRemainder = isAtEnd ? bytes : .max

@@ -264,6 +264,11 @@ public struct FeedClient {
 
   public func liveFrom(_ filter: Filter) -> Offset? { state(of: filter)?.liveFrom }
 
+  /// Whether the shard pushes these filters now, and has done so without a break since this offset.
+  public func hasPushedAll(matching filters: [Filter], after offset: Offset) -> Bool {
+    filters.allSatisfy { filter in liveFrom(filter).map { $0 <= offset } ?? false }
+  }
+
   /// Moves `upTo` to a record that is being delivered now.
   public mutating func advance(to offset: Offset) {
     if upTo < offset { upTo = offset }

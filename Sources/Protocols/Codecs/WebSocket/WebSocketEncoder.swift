@@ -112,6 +112,19 @@ public enum WebSocketEncoder {
     if let code { append(close: code, into: &buffer) } else { append(header: .close, payloadCount: 0, into: &buffer) }
   }
 
+  /// Describes the first of some frames that this encoder has written for a server. The frame ends with its payload.
+  public static func firstFrame(in frames: UnsafeRawBufferPointer) -> (isPlainText: Bool, payload: Range<Int>) {
+    let (start, count) =
+      switch frames[1] {
+      case UInt8(FrameLayout.twoByteLength):
+        (4, Int(frames.loadUnaligned(fromByteOffset: 2, as: UInt16.self).bigEndian))
+      case UInt8(FrameLayout.eightByteLength):
+        (10, Int(frames.loadUnaligned(fromByteOffset: 2, as: UInt64.self).bigEndian))
+      default: (2, Int(frames[1]))
+      }
+    return (frames[0] == FrameLayout.finalBit | WebSocketOpcode.text.rawValue, start..<start + count)
+  }
+
   private static func write(
     _ opcode: WebSocketOpcode, _ payloadCount: Int, _ isFinal: Bool, _ isCompressed: Bool, mask: UInt8,
     to start: UnsafeMutableRawPointer

@@ -12,8 +12,10 @@ struct Redelivery {
   unowned let mqtt: MQTTService
   private var edge: EdgeContext { mqtt.edge }
 
-  /// The size of one read. Most sessions have few messages in flight, and these are close together.
+  /// The size of one read for messages that are close together. It has the messages of all topics in between.
   static let redeliveryReadBytes = 64 << 10
+  /// Messages that are more entries apart than this are read one by one.
+  private static let largestDistance: UInt64 = 16
 
   private func redeliver(
     _ session: MQTTSession, _ result: Result<ReadReply.Page, Problem>, of shard: ShardID, _ client: Client,
@@ -53,10 +55,14 @@ struct Redelivery {
       persistence.redeliveryRequest = edge.requestNumbers.next()
       // Before a split, the next message is probably in another shard, so a whole page would be wasted.
       let isInherited = position.offset <= edge.shardMap.lastSharedOffset(of: position.shard)
+      let next = persistence.redeliveries.dropFirst().first?.nextPlace(in: edge.shardMap)
+      let isNextClose =
+        next.map { $0.shard == position.shard && $0.offset.value &- position.offset.value <= Self.largestDistance }
+        ?? false
       // A message that has been sent is sent again even if its subscription has ended.
       let query = PageQuery.messages(
         Filter.allTopics, after: Offset(position.offset.value - 1),
-        maximumBytes: isInherited ? 1 : Self.redeliveryReadBytes)
+        maximumBytes: isNextClose && !isInherited ? Self.redeliveryReadBytes : 1)
       // The permission is checked for each message that is sent.
       mqtt.authority.read(query, from: position.shard, for: client) { [self] in
         redeliver(session, $0, of: position.shard, client, persistence)

@@ -8,16 +8,15 @@ struct BackwardPageCheck {
   private let filters: [Filter]
   /// For each topic.
   private let count: Int
-  private let maximumBytes: Int
   private let earlier: BackwardProgress
 
   init?(_ operation: ShardRequest.Operation) {
     guard let progress = operation.progress else { return nil }
     earlier = progress
     if case .history(let history) = operation {
-      (filters, count, maximumBytes) = ([Filter(history.topic)], history.limit, HistoryRequest.pageBytes)
+      (filters, count) = ([Filter(history.topic)], history.limit)
     } else if case .read(let read) = operation, case .last(let last) = read.start {
-      (filters, count, maximumBytes) = (read.filters, last, read.maximumBytes)
+      (filters, count) = (read.filters, last)
     } else {
       return nil
     }
@@ -50,12 +49,18 @@ struct BackwardPageCheck {
     for message in messages where !offsets.contains(message.offset) && matches(message.topic) {
       let own = returned[message.topic, default: []]
       if message.offset < own.last?.offset ?? Offset(.max), own.count == wanted(message.topic) { continue }
-      if message.offset < oldest, progress.bytes >= maximumBytes { continue }
+      if message.offset < oldest, isCutShort(reply, progress) { continue }
       if message.offset <= left[message.topic]?.offset ?? .zero { continue }
       if message.offset >= first, !message.hasTimeToLive, !message.isPart, PageCheck.isReadable(message, in: state) {
         throw CheckError("\(name) lacks offset \(message.offset) of \(message.topic.text)")
       }
     }
+  }
+
+  /// A page of last messages must say so. The edge recognises a full history by its size.
+  private func isCutShort(_ reply: ShardReply, _ progress: BackwardProgress) -> Bool {
+    if case .read(let read) = reply, case .success(let page) = read.result { return page.isTruncated }
+    return progress.bytes >= HistoryRequest.pageBytes
   }
 
   private func matches(_ topic: Bytes) -> Bool { filters.contains { topic.withUnsafeBytes($0.matches) } }

@@ -25,6 +25,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   private var excused: Set<ShardID> = []
   private var reads: [Request: PageCheck] = [:]
   private var backwardReads: [Request: BackwardPageCheck] = [:]
+  private var freshness: [Request: FreshnessCheck] = [:]
   private var logEndRecordedAt: [ShardID: Instant] = [:]
   private var sessionRequests: [Request: SessionChange] = [:]
   /// The correct time at which a majority had confirmed the time of this node.
@@ -53,6 +54,11 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   func received(_ request: ShardRequest, for shard: ShardID) {
     if case .read(let read) = request.operation {
       reads[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = PageCheck(read)
+    }
+    if let check = FreshnessCheck(request.operation, of: shard, cluster.ledger) {
+      // A request that is sent again can still get the reply to its first attempt.
+      let key = Request(shard: shard, edge: request.edge, ticket: request.ticket)
+      if freshness[key] == nil { freshness[key] = check }
     }
     if let check = BackwardPageCheck(request.operation) {
       backwardReads[Request(shard: shard, edge: request.edge, ticket: request.ticket)] = check
@@ -87,6 +93,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       for addressed in output.messages { machine.disk.promises.record(addressed.message, of: shard) }
       for addressed in output.replies {
         if case .read(let reply) = addressed.reply { try check(reply, for: addressed.edge, of: shard) }
+        try checkFreshness(of: addressed.reply, for: addressed.edge, committed: offset)
         if addressed.reply.progress != nil { try check(backwardPage: addressed.reply, for: addressed.edge) }
         guard let reply = SessionReply(addressed.reply) else { continue }
         try check(
@@ -109,6 +116,23 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       let first = status(of: shard.index)?.first
     else { return }
     try read.check(page, of: shard, state, first: first, cluster.retentionCheck)
+  }
+
+  private func checkFreshness(of reply: ShardReply, for edge: EdgeReactorID, committed: Offset) throws(CheckError) {
+    let ticket: Ticket
+    switch reply {
+    case .published(let shard, let results):
+      for result in results {
+        guard case .accepted(let offset, _) = result.outcome else { continue }
+        cluster.ledger.newestAcknowledged[shard] = max(offset, cluster.ledger.newestAcknowledged[shard] ?? .zero)
+      }
+      return
+    case .read(let read): ticket = read.ticket
+    case .history(let history): ticket = history.ticket
+    default: return
+    }
+    let read = freshness.removeValue(forKey: Request(shard: reply.shard, edge: edge, ticket: ticket))
+    try read?.check(reply, committed: committed, by: machine.name)
   }
 
   private func check(backwardPage reply: ShardReply, for edge: EdgeReactorID) throws(CheckError) {

@@ -64,6 +64,8 @@ struct Ledger {
   private(set) var topicMessages: TopicMessages
   var sessionChecker: SessionChecker
   var currentTime = Instant.zero
+  /// The highest offset that a leader of each shard has reported as stored. For lookups only.
+  var newestAcknowledged: [ShardID: Offset] = [:]
   /// False once the brokers with correct clocks have been no majority.
   var areTimesGuaranteed = true
   var sharedSubscriptionChecker = SharedSubscriptionChecker()

@@ -9,7 +9,7 @@ import Testing
   private func name(_ random: inout SeededGenerator, wildcards: Bool = false) -> String {
     let count = [1, 2, 2, 3, 7, 8, 9, 10][random.below(8)]
     var levels = (0..<count).map { $0 < count - 2 ? "a" : Self.levels[random.below(Self.levels.count)] }
-    if wildcards, random.below(3) == 0 { levels[random.below(count)] = "+" }
+    while wildcards, random.below(5) < 2 { levels[random.below(count)] = "+" }
     if wildcards, random.below(3) == 0 { levels.append("#") }
     return levels == [""] ? "b" : levels.joined(separator: "/")
   }
@@ -81,6 +81,32 @@ import Testing
       let expected = scan(filters, from: start, in: bench)
       #expect(found.offsets == expected && !found.hasFailed, "\(filters) from \(start)")
     }
+  }
+
+  @Test(
+    "A wildcard at any level fetches only the records that match all other levels",
+    arguments: ["devices/+/alarm", "+/+/alarm", "+/7/alarm/#", "devices/+/+/+", "+/news"])
+  func wildcardAtAnyLevel(filter: String) throws {
+    var settings = JournalHarness.small
+    settings.smallestIndexingBytes = 1
+    var bench = try JournalHarness(settings: settings)
+    for number in 0..<400 {
+      let kind = number % 100 == 7 ? "alarm" : "temperature"
+      bench.append([[UInt8](repeating: 1, count: 200)], topic: "devices/\(number % 50)/\(kind)")
+      bench.run()
+    }
+    try index(&bench, upTo: Offset(400))
+    let filters = [try Filter(filter)]
+    var fetched: [UInt64] = []
+    var next = Offset(1)
+    while let plain = bench.log.plan(from: next, maximumBytes: 4000) {
+      let plan = bench.log.narrow(
+        plain, to: filters, committed: Offset(400), maximumBytes: 1 << 20, maximumRecords: 1000)
+      let entries = try plan.perform(on: &bench.disk).get().entries()
+      fetched += try entries.bytes.records.filter { try matches([Filter("#")], $0.bytes) }.map(\.offset)
+      next = entries.next.offset
+    }
+    #expect(fetched == scan(filters, from: Offset(1), in: bench))
   }
 
   @Test("A selection of offsets returns these entries and few others")

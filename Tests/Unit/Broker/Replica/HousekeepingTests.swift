@@ -247,6 +247,14 @@ struct HousekeepingTests {
     }
   }
 
+  @Test("A small deletion does not make a new rule read the log")
+  func newRuleAfterDeletion() throws {
+    let harness = try filled(with: [5: Draft("typo", "x")]) { $0.eraseAfter = .seconds(1000) }
+    harness.delete("typo")
+    try harness.use(["nothing/#": .init(age: .seconds(1000))])
+    #expect(harness.replica.state.expiry.bytes != nil && harness.readBytes < harness.replica.status.bytes / 4)
+  }
+
   @Test("A topic that is deleted before or during a count does not stay in a tally", arguments: [false, true])
   func deletedTopic(isDuring: Bool) throws {
     let harness = try filled { $0.eraseAfter = .seconds(1000) }

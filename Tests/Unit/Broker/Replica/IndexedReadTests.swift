@@ -229,7 +229,7 @@ import Testing
     request.operation.progress = BackwardProgress()
     var pages: [[Seen]] = []
     repeat {
-      harness.replica.service.reader.expiredRuns = ExpiredRuns()
+      harness.replica.service.reader.expiredRuns = ExpiredRuns(harness.settings.reading)
       harness.receive(request)
       while !harness.reads.isEmpty {
         harness.now = harness.now + readTime

@@ -194,6 +194,21 @@ import Testing
     #expect(Seen.all(try harness.page(.last(5), ["#"], maximumBytes: 1).pieces) == Array(log.suffix(1)))
   }
 
+  @Test("A page of last messages says that it is truncated exactly if it leaves out a wanted message")
+  func truncatedLast() throws {
+    let (harness, _) = try filled()
+    harness.settings.maximumChainRecords = 6
+    try harness.reopen()
+    let whole = try harness.page(.last(1), ["t/+"])
+    #expect(Seen.all(whole.pieces).count == 6 && !whole.isTruncated)
+    #expect(try !harness.page(.last(1), ["t/+"], maximumBytes: whole.byteCount).isTruncated)
+    #expect(try harness.page(.last(1), ["t/+"], maximumBytes: whole.byteCount - 1).isTruncated)
+    #expect(try harness.page(.last(2), ["t/+"]).isTruncated)
+    harness.settings.maximumChainRecords = 5
+    try harness.reopen()
+    #expect(try harness.page(.last(1), ["t/+"]).isTruncated)
+  }
+
   @Test("A history returns the messages of one topic, newest first, from any offset")
   func history() throws {
     let (harness, log) = try filled()

@@ -24,6 +24,8 @@ struct SharedReadsTests {
 
   func resume(_ cursor: String) -> String { request("/v1/events?topic=%23", eventStream, "Last-Event-ID: \(cursor)") }
 
+  private var noFeeds: FeedClients { FeedClients(shardMap: ShardMap(1), cacheBytes: 0) }
+
   func numbers(_ client: TestClient) -> [Int] { client.events().map { Int($0.data) ?? -1 } }
 
   @Test("If a hundred clients reconnect to an edge with empty caches, each shard is read once")
@@ -83,14 +85,45 @@ struct SharedReadsTests {
     let key = SharedReads.Key(shard: ShardID(0), after: .zero, filters: [])
     let ticket = Ticket(.connection(0), 1)
     let page = ReadReply.Page(pieces: [], upTo: Offset(1), committed: Offset(1))
-    let later = Instant.zero + SharedReads.lifetime
+    let later = Instant.zero + ReadingLimits().sharedPageLifetime
     var count = 0
     for now in [.zero, .zero, later, later] {
-      guard case .mustRead = reads.lookUp(to: key, ticket, at: now) else { continue }
+      guard case .mustRead = reads.lookUp(to: key, ticket, in: noFeeds, at: now) else { continue }
       count += 1
       _ = reads.handleReply(ReadReply(shard: key.shard, ticket: ticket, result: .success(page)), at: now)
     }
     #expect(count == 2)
+  }
+
+  @Test("A cached page is served only if the feed would have told of a removal since the page was read")
+  func unwatchedPage() throws {
+    let (feeds, filter, shard) = (noFeeds, try Filter("room"), ShardID(0))
+    var reads = SharedReads(ReadingLimits())
+    let key = SharedReads.Key(shard: shard, after: .zero, filters: [filter])
+    /// Returns whether the cache has answered. Otherwise the shard does, whose log ends at this offset.
+    func isCached(whenLogEndsAt end: UInt64) -> Bool {
+      let ticket = Ticket(.connection(0), 1)
+      guard case .mustRead = reads.lookUp(to: key, ticket, in: feeds, at: .zero) else { return true }
+      let page = ReadReply.Page(pieces: [], upTo: Offset(end), committed: Offset(end))
+      _ = reads.handleReply(ReadReply(shard: shard, ticket: ticket, result: .success(page)), at: .zero)
+      return false
+    }
+    func openFeed(at offset: UInt64) throws {
+      feeds.changeFilters(of: shard) { $0.hold(filter) }
+      let change = feeds[shard].change(for: EdgeReactorID(0))
+      _ = feeds[shard].handle(
+        InterestReply(shard: shard, ticket: try #require(change).ticket, liveFrom: Offset(offset)))
+    }
+    try openFeed(at: 5)
+    #expect([5, 5].map(isCached) == [false, true])
+
+    feeds.changeFilters(of: shard) { $0.release(filter) }
+    _ = feeds[shard].change(for: EdgeReactorID(0))
+    #expect(!isCached(whenLogEndsAt: 5))
+
+    // Offset 6 can be a removal.
+    try openFeed(at: 6)
+    #expect([6, 6].map(isCached) == [false, true])
   }
 
   @Test("If the client that sent a read disconnects, the others still receive the reply", arguments: 1...16)
@@ -113,7 +146,7 @@ struct SharedReadsTests {
     let key = SharedReads.Key(shard: ShardID(0), after: .zero, filters: [])
     let page = ReadReply.Page(pieces: [], upTo: Offset(1), committed: Offset(1))
     func mustRead(_ number: UInt32) -> Bool {
-      if case .mustRead = reads.lookUp(to: key, Ticket(.feed, number), at: .zero) { true } else { false }
+      if case .mustRead = reads.lookUp(to: key, Ticket(.feed, number), in: noFeeds, at: .zero) { true } else { false }
     }
     func reply(to number: UInt32) -> [UInt32] {
       let reply = ReadReply(shard: key.shard, ticket: Ticket(.feed, number), result: .success(page))

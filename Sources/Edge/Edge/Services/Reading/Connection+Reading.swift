@@ -193,7 +193,7 @@ extension Connection: ReaderClient {
     }
     precondition(
       !rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
-    let encoder = rendered.encoder
+    let (encoder, pages) = (rendered.encoder, subscriber?.pageEncoder)
     let renderer = edge.renderer
     let shardCursors = reader.cursors[0].shardCursors
     var count = 0
@@ -202,6 +202,10 @@ extension Connection: ReaderClient {
       last = record.offset
       guard format.includes(record) else { continue }
       count += 1
+      if let pages {
+        pages.appendUncompressed(record.span, shard, isCurrent: false, into: &output.own)
+        continue
+      }
       guard rendered.carriesCursor else {
         encoder.appendMessage(record.span, shard, at: time, isCurrent: false, into: &output.own)
         continue
@@ -240,7 +244,11 @@ extension Connection: ReaderClient {
     beginOutput(of: reader)
     let encoder = edge.fanout[format].encoder
     let time = edge.time(of: record, shard)
-    write { encoder.appendMessage(record.span, shard, at: time, isCurrent: true, into: &$0) }
+    if let pages = subscriber?.pageEncoder {
+      write { pages.appendUncompressed(record.span, shard, isCurrent: true, into: &$0) }
+    } else {
+      write { encoder.appendMessage(record.span, shard, at: time, isCurrent: true, into: &$0) }
+    }
     observeDelivery(of: record)
     return true
   }
@@ -275,6 +283,16 @@ extension Connection: ReaderClient {
     sendNewest(reader)
     report(.started(started.map { reader.cursors[$0] }))
     return true
+  }
+
+  /// Runs one step of the reader, and compresses its output if the client wants pages. No step sends anything, and a
+  /// step ends after a page of the log or when the output is full, which bounds the time for compressing.
+  func collectingPages<Outcome>(_ step: () -> Outcome) -> Outcome {
+    guard let pages = subscriber?.pageEncoder else { return step() }
+    let start = output.own.count
+    let outcome = step()
+    if output.own.count > start { pages.joinIntoPages(&output.own, from: start) }
+    return outcome
   }
 
   var deliversItself: Bool { traits.contains(.deliversItself) }

@@ -5,11 +5,10 @@ internal import ShardAPI
 
 /// One response with the available messages, which may wait for the first one.
 final class Poll {
-  /// For how long after its deadline a long-poll asks for further pages.
-  fileprivate static let overtime = TimeSpan.seconds(5)
-
   let format: EventFormat
   let limit: Int
+  /// See `PollRequest.includesAllLastMessages`.
+  fileprivate let includesAllLastMessages: Bool
   /// Nil if it does not wait.
   fileprivate var deadline: Instant?
   /// Nil until it is needed, and while the poll waits. Those that wait usually get a result that they share.
@@ -25,6 +24,7 @@ final class Poll {
   init(_ request: PollRequest, at now: Instant, then: @escaping (Result<PollResult, ShardError>) -> Void) {
     format = request.format
     limit = request.limit
+    includesAllLastMessages = request.includesAllLastMessages
     self.then = then
     deadline = request.wait > .zero ? now + request.wait : nil
   }
@@ -113,7 +113,8 @@ final class PollService: EdgeService, PollCommands {
   ) -> Bool {
     let result = poll.result
     let isTooLarge = result.count > 0 && result.events.count + record.length > RequestLimits.bytesPerResponse
-    let isFull = isTooLarge || (!isCurrent && result.count >= poll.limit)
+    var isFull = isTooLarge || (!isCurrent && result.count >= poll.limit)
+    if isFull, poll.includesAllLastMessages { isFull = !reader.isAmongLastMessages(record.offset, in: shard) }
     reader.noteResponse(hasRoom: !isFull)
     guard !isFull else { return false }
     append(record, shard, isCurrent: isCurrent, to: poll, connection)
@@ -150,7 +151,8 @@ final class PollService: EdgeService, PollCommands {
   /// A log without an index can have minutes of pages with no message. The client or its proxy would give up before their
   /// end, and each next poll would read the same ones again.
   func finishIfOverdue(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
-    guard let deadline = poll.deadline, now > deadline + Poll.overtime, reader.isResolved, reader.valuesPosition == nil
+    guard let deadline = poll.deadline, now > deadline + settings.reading.pollOvertime, reader.isResolved,
+      reader.valuesPosition == nil
     else { return }
     poll.result.isUnfinished = true
     edge.reading.hasReaderLeft = true

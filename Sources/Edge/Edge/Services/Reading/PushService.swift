@@ -79,7 +79,7 @@ final class PushService: EdgeService {
     isTurnOver = !isEmpty
     fanout.pause(endsBurst: isEmpty)
     if exchange(&hasDeliveredUnstored, with: false) { edge.reading.unstored.pause() }
-    if exchange(&fanout.hasDeletions, with: false) { edge.reading.removeKeptPages() }
+    if exchange(&fanout.hasDeletions, with: false) { edge.reading.sharedReads.removePages() }
     while let shard = advancedShards.popLast() { edge.reading.wakeReadersWaiting(on: shard) }
   }
 

@@ -41,7 +41,6 @@ final class Reader: LogReader {
   var audience: Audience?
   /// While the reader is in `readersWithPages`, its progress when it was last checked there.
   var watchedProgress: UInt64?
-  var hasBegun = false
   /// Its turn is over, although the client accepts more.
   var hasYielded = false
   /// Only for the only subscription of a client.

@@ -13,17 +13,19 @@ extension ReadingService {
     let ticket = edge.ticket(number, of: connection)
     // A poll sends its own read, so that a client that has published reads its own message.
     let mayShare = if case .subscribe? = connection.reader?.goal { true } else { false }
-    if let page = headStarts.answer(read, for: connection) ?? ask(for: read, ticket, mayShare: mayShare, connection) {
+    if let page = ask(for: read, ticket, mayShare: mayShare, connection) {
       cachedReplies.append(ReadReply(shard: read.shard, ticket: ticket, result: .success(page)))
     }
     return number
   }
 
   /// Returns the page if another reader has just got it. Otherwise the ticket gets a reply.
-  func ask(for read: LogReader.Read, _ ticket: Ticket, mayShare: Bool, _ connection: Connection) -> ReadReply.Page? {
+  private func ask(for read: LogReader.Read, _ ticket: Ticket, mayShare: Bool, _ connection: Connection)
+    -> ReadReply.Page?
+  {
     if mayShare, case .after(let offset) = read.start, !read.isProbe, read.filters.count <= RequestLimits.filters {
       let key = SharedReads.Key(shard: read.shard, after: offset, filters: read.filters, known: read.known)
-      switch sharedReads.lookUp(to: key, ticket, at: now) {
+      switch sharedReads.lookUp(to: key, ticket, in: fanout.feedClients, at: now) {
       case .mustRead: break
       case .pending:
         counters.sharedReads += 1
@@ -40,19 +42,12 @@ extension ReadingService {
     return nil
   }
 
-  /// Removes the pages that wait for later reads.
-  func removeKeptPages() {
-    sharedReads.removePages()
-    headStarts.removePages()
-  }
-
   /// Handles a reply for the reader that sent the request, and for those that wait for an identical one.
   func handle(_ reply: ReadReply) {
     let others = sharedReads.handleReply(reply, at: now)
-    if !headStarts.receive(reply) { deliverOrQueue(reply, isShared: false) }
+    deliverOrQueue(reply, isShared: false)
     for ticket in others {
-      let copy = ReadReply(shard: reply.shard, ticket: ticket, result: reply.result)
-      if !headStarts.receive(copy) { deliverOrQueue(copy, isShared: true) }
+      deliverOrQueue(ReadReply(shard: reply.shard, ticket: ticket, result: reply.result), isShared: true)
     }
   }
 
@@ -84,7 +79,10 @@ extension ReadingService {
     guard case (var reply, let ownBytes)? = oldPages.popFirst() else { return }
     let limit = max(1, settings.reading.pageBytes / Self.partsPerPage)
     if let connection = edge.connection(of: reply.ticket), case .success(var page) = reply.result,
-      connection.reader?.receivePart(of: &page, limit: limit, forRead: reply.ticket.number, connection) == true
+      let reader = connection.reader,
+      connection.collectingPages({
+        reader.receivePart(of: &page, limit: limit, forRead: reply.ticket.number, connection)
+      })
     {
       reply.result = .success(page)
       return oldPages.begun = (reply, ownBytes)
@@ -107,7 +105,7 @@ extension ReadingService {
       // each SUBSCRIBE.
       if page.isCurrentValues, page.isLast, connection.deliversItself { page.upTo = page.committed }
       if page.isBehind { reader.poll?.result.isBehind = true }
-      reader.receive(page, forRead: reply.ticket.number, connection)
+      connection.collectingPages { reader.receive(page, forRead: reply.ticket.number, connection) }
       if reader.heldBytes > 0 { watchPages(of: reader, connection) }
       edge.memory.count(connection)
     }

@@ -29,7 +29,6 @@ extension ReadingService {
     fanout.split(parent, child, in: new)
     unstored.use(new)
     sharedReads = SharedReads(settings.reading)
-    headStarts.removePages()
     host.requestImmediateTurn()
   }
 }

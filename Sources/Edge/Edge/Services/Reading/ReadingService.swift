@@ -21,7 +21,7 @@ final class ReadingService: EdgeService {
   /// Whether a shard may be reading a page for a subscriber that has left.
   var hasReaderLeft = false
   var halfClosed = HalfClosedClients()
-  /// Read replies that were served from `sharedReads` or `headStarts`. They are handled in the next turn.
+  /// Read replies that were served from `sharedReads`. They are handled in the next turn.
   var cachedReplies: [ReadReply] = []
   /// Pages for clients that are more than a page behind. They are delivered after the live messages of a turn. A client
   /// reads no further meanwhile.
@@ -142,16 +142,13 @@ extension ReadingService {
     // drains.
     guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
     if reader.hasSubscriptions, connection.subscriber?.canRead(connection) == false { return }
-    if !exchange(&reader.hasBegun, with: true), headStarts.remaining > 0 {
-      headStarts.send(reader.earlyReads(connection), for: connection)
-    }
     let own = reader.audience?.own
     if let audience = reader.audience {
       let isLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : fanout.isLive(audience)
       reader.feedState = isLive ? .live : .opening
     }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
-    let outcome = reader.advance(for: connection)
+    let outcome = connection.collectingPages { reader.advance(for: connection) }
     counters.cacheReads += reader.cacheReads
     reader.cacheReads = 0
     // What was delivered may have ended the connection, or have changed its subscriptions.

@@ -5,11 +5,12 @@ internal import ShardAPI
 /// Combines identical reads of several subscribers into one request to the shard.
 ///
 /// When an edge starts with an empty cache, thousands of clients can reconnect at the same time with nearly the same
-/// cursor. A read that is already pending is shared, and its page is cached briefly for later readers. The log does not
-/// change, so an older page is still correct for a reader that continues after it.
+/// cursor. A read that is already pending is shared, and its page is cached briefly for later readers.
+///
+/// A cached page stays correct until one of its messages is removed or expires. The event loop learns of that only from
+/// a push, and then drops all pages. So a page is served only if the feed has pushed all its filters ever since the page
+/// was read.
 struct SharedReads {
-  static let lifetime = TimeSpan.seconds(2)
-
   struct Key: Hashable {
     var shard: ShardID
     var after: Offset
@@ -40,10 +41,14 @@ struct SharedReads {
   }
 
   /// Looks up a read. If it is not cached or pending, the caller must send it, and it counts as pending from then on.
-  mutating func lookUp(to key: Key, _ ticket: Ticket, at now: Instant) -> Lookup {
-    if let kept = pages[key], now - kept.since < Self.lifetime { return .page(kept.page) }
-    // An expired page would keep its successor out of the cache.
-    if let expired = pages.removeValue(forKey: key) { byteCount -= expired.page.byteCount }
+  mutating func lookUp(to key: Key, _ ticket: Ticket, in feeds: FeedClients, at now: Instant) -> Lookup {
+    if let kept = pages[key], now - kept.since < limits.sharedPageLifetime,
+      feeds[key.shard].hasPushedAll(matching: key.filters, after: kept.page.committed)
+    {
+      return .page(kept.page)
+    }
+    // An outdated page would keep its successor out of the cache.
+    if let outdated = pages.removeValue(forKey: key) { byteCount -= outdated.page.byteCount }
     if let first = shared[key] {
       reads[first]?.joined.append(ticket)
       return .pending
@@ -90,7 +95,7 @@ struct SharedReads {
   /// Removes pages whose lifetime is over.
   mutating func removeExpired(at now: Instant) {
     guard !pages.isEmpty else { return }
-    pages = pages.filter { now - $0.value.since < Self.lifetime }
+    pages = pages.filter { [limits] in now - $0.value.since < limits.sharedPageLifetime }
     byteCount = pages.values.reduce(0) { $0 + $1.page.byteCount }
   }
 }

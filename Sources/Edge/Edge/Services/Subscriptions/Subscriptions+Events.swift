@@ -23,8 +23,6 @@ extension Subscriptions {
     }
     if subscriber.namesSubscriptions { endClosed(among: cursors) }
     if connection.reader == nil { connection.report(.caughtUp) }
-    // What is left was read for subscriptions that were refused.
-    if connection.reader == nil { edge.reading.headStarts.removePages(of: connection) }
   }
 
   /// Ends the subscriptions whose topics are all closed, and continues with the others.

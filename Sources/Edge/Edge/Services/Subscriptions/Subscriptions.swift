@@ -114,7 +114,7 @@ struct Subscriptions: SubscriptionCommands {
     try checkBudgets(for: request.after, insteadOf: request.before, adding: filters.first)
   }
 
-  func expect(_ query: ReadQuery) { edge.reading.headStarts.expect(query, from: connection) }
+  func expect(_ filters: [Filter]) { edge.reading.headStarts.expect(filters, from: connection) }
 
   private func checkBudgets(for wanted: FilterLoad, insteadOf current: FilterLoad, adding filter: Filter?)
     throws(Problem)

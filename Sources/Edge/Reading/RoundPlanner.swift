@@ -7,7 +7,7 @@ internal import Core
 ///              ├─▶ onlyShard                    an HTTP request, in one shard
 ///              └─▶ mergedPushes ─▶ eachShard    otherwise
 /// ```
-struct ReadSchedule {
+struct RoundPlanner {
   enum Step {
     case run(Round)
     /// Ask the shard whether the offset of this cursor exists.

@@ -4,7 +4,7 @@ internal import Journal
 internal import ShardAPI
 
 /// Reads that wait for the disk. Equal reads are combined.
-struct PendingReads {
+struct PendingDiskReads {
   enum Operation {
     case scan(LogScan)
     /// Searches for a time. The scan starts there.
@@ -20,7 +20,7 @@ struct PendingReads {
 
     var isCatchingUp: Bool { if case .chain = self { false } else { requester.ticket.owner != .feed } }
 
-    var purpose: ReadPurpose {
+    var purpose: DiskReadPriority {
       switch self {
       case .scan(let scan), .time(let scan): scan.purpose
       case .chain(let chain): .interactive(chain.requester.account)
@@ -53,7 +53,7 @@ struct PendingReads {
   var oldestWaitingSince: Instant? { diskReads.values.lazy.filter { !$0.operations.isEmpty }.map(\.since).min() }
 
   mutating func fullPageEnded(at offset: Offset) {
-    if fullPageEnds.newer.count == PendingReads.maximumFullPageEnds { fullPageEnds = ([], fullPageEnds.newer) }
+    if fullPageEnds.newer.count == PendingDiskReads.maximumFullPageEnds { fullPageEnds = ([], fullPageEnds.newer) }
     fullPageEnds.newer.insert(offset)
   }
 

@@ -5,13 +5,13 @@ import Testing
 
 @testable import Replica
 
-@Suite struct ReadScheduleTests {
+@Suite struct DiskReadQueueTests {
   @Test(
     "However many reads an account has, any other read waits for few of them",
-    arguments: [ReadPurpose.catchingUp(AccountID(1)), .interactive(AccountID(1))],
-    [ReadPurpose.catchingUp(AccountID(2)), .interactive(AccountID(2)), .replica])
-  func fair(crowd: ReadPurpose, other: ReadPurpose) {
-    var schedule = ReadSchedule<String>()
+    arguments: [DiskReadPriority.catchingUp(AccountID(1)), .interactive(AccountID(1))],
+    [DiskReadPriority.catchingUp(AccountID(2)), .interactive(AccountID(2)), .replica])
+  func fair(crowd: DiskReadPriority, other: DiskReadPriority) {
+    var schedule = DiskReadQueue<String>()
     for _ in 0..<1000 { schedule.add("crowd", for: crowd, at: .zero) }
     schedule.add("other", for: other, at: .zero)
     let first = (0..<3).map { _ in schedule.next(at: .zero)?.job }
@@ -20,7 +20,7 @@ import Testing
 
   @Test("A history goes before a crowd of accounts that catch up")
   func interactive() {
-    var schedule = ReadSchedule<String>()
+    var schedule = DiskReadQueue<String>()
     for account in 1...1000 as ClosedRange<UInt32> {
       schedule.add("crowd", for: .catchingUp(AccountID(account)), at: .zero)
     }
@@ -33,8 +33,8 @@ import Testing
 
   @Test("Reads whose edges have given up are not awaited, but those of a replica always are")
   func late() {
-    var schedule = ReadSchedule<ReadPurpose>()
-    for purpose in [ReadPurpose.replica, .interactive(AccountID(1)), .catchingUp(AccountID(1))] {
+    var schedule = DiskReadQueue<DiskReadPriority>()
+    for purpose in [DiskReadPriority.replica, .interactive(AccountID(1)), .catchingUp(AccountID(1))] {
       schedule.add(purpose, for: purpose, at: .zero)
     }
     while let (purpose, isAwaited) = schedule.next(at: .zero + .seconds(8)) {
@@ -112,8 +112,8 @@ import Testing
     for reader in readers { withdrawn.insert(reader) }
     #expect(readers.firstIndex(where: withdrawn.contains) == WithdrawnReads.generation)
 
-    var runs = ExpiredRuns()
-    let offsets = (0...ExpiredRuns.mostRuns).map { Offset(UInt64($0 + 2)) }
+    var runs = ExpiredRuns(ReplicaReadLimits())
+    let offsets = (0...ReplicaReadLimits().expiredRuns).map { Offset(UInt64($0 + 2)) }
     for offset in offsets { runs.note(from: offset, previous: Offset(1)) }
     #expect(offsets.filter { runs.previous(ofRunFrom: $0) != nil } == offsets.suffix(1))
   }

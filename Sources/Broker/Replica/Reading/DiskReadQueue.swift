@@ -2,7 +2,7 @@ public import Core
 public import ShardAPI
 
 /// Who waits for a read from the disk.
-public enum ReadPurpose: Hashable, Sendable {
+public enum DiskReadPriority: Hashable, Sendable {
   /// The replica itself or a follower. Such work has one read at a time, and is never dropped.
   case replica
   /// The last messages, a history, or a feed of an edge.
@@ -15,7 +15,7 @@ public enum ReadPurpose: Hashable, Sendable {
 ///
 /// The purposes take turns, and within each of them the accounts. So a crowd that catches up delays another read by at most
 /// one of its own, and no purpose can starve another.
-public struct ReadSchedule<Job> {
+public struct DiskReadQueue<Job> {
   private typealias Line = FairQueue<AccountID, (job: Job, dropsAt: Instant?)>
 
   /// The line of each turn. A history needs many small reads, one after the other, so its line has every other turn.
@@ -26,7 +26,7 @@ public struct ReadSchedule<Job> {
 
   public init() {}
 
-  public mutating func add(_ job: Job, for purpose: ReadPurpose, at now: Instant) {
+  public mutating func add(_ job: Job, for purpose: DiskReadPriority, at now: Instant) {
     let end = now + ReplicaReader.longestWait
     switch purpose {
     case .replica: lines[0].append((job, nil), for: .node)

@@ -1,7 +1,7 @@
 internal import Core
 
 /// What the reader does with the reply to a read.
-enum ReadPurpose {
+enum PagePurpose {
   case messages
   /// It only finds out whether the offset of a cursor exists.
   case probe
@@ -9,11 +9,13 @@ enum ReadPurpose {
   case withoutIndex
   /// The page is from before a split, and goes to `InheritedPages`.
   case inherited
+  /// The last messages did not fit into a usual page, so they were asked for again with `ReadingLimits.lastBytes`.
+  case allLastMessages
 }
 
 /// The reads whose pages a reader waits for.
-struct PendingReads {
-  typealias Entry = (aligned: AlignedCursors, purpose: ReadPurpose)
+struct AwaitedPages {
+  typealias Entry = (aligned: AlignedCursors, purpose: PagePurpose)
 
   private var reads: [(number: UInt32, entry: Entry)] = []
 
@@ -21,7 +23,7 @@ struct PendingReads {
 
   subscript(number: UInt32) -> Entry? { reads.first { $0.number == number }?.entry }
 
-  mutating func add(_ number: UInt32, _ aligned: AlignedCursors, _ purpose: ReadPurpose, hasOnlyValues: Bool) {
+  mutating func add(_ number: UInt32, _ aligned: AlignedCursors, _ purpose: PagePurpose, hasOnlyValues: Bool) {
     assert(
       !reads.contains {
         hasOnlyValues ? $0.entry.aligned.first == aligned.first : $0.entry.aligned.shard == aligned.shard
