@@ -1011,6 +1011,7 @@ class EventStreamParser {
 // src/transports/websocket.js
 
 const openState = 1; // of `readyState`
+const subprotocols = ["tidings.v1.pages", "tidings.v1"];
 
 function webSocketClass(options) {
   return options.WebSocket ?? globalThis.WebSocket;
@@ -1034,13 +1035,15 @@ class Socket {
     this.#token = token;
     this.#listener = listener;
     const url = `${origin.replace("http", "ws")}/v1/ws${globalThis.TextDecoder ? "?binary=true" : ""}`;
-    this.#socket = new (webSocketClass(options))(url, "tidings.v1");
+    this.#socket = new (webSocketClass(options))(url, subprotocols);
     this.#socket.binaryType = "arraybuffer";
     this.#socket.onclose = ({ code, reason }) => scope.end(new Error(reason || `the connection was closed (${code})`));
     this.#socket.onerror = ({ message }) => scope.end(new Error(message || "the WebSocket has failed"));
     this.#socket.onmessage = ({ data }) => {
       try {
-        if (!scope.hasEnded) this.#receive(decoded(() => decodeFrame(data)));
+        for (const message of decoded(() => messagesOf(data))) {
+          if (!scope.hasEnded) this.#receive(decoded(() => decodeMessage(message)));
+        }
       } catch (error) {
         scope.end(error);
       }
@@ -1101,8 +1104,12 @@ class Socket {
   }
 }
 
-function decodeFrame(data) {
-  const message = typeof data === "string" ? JSON.parse(data) : decodeBinaryFrame(new Uint8Array(data));
+function messagesOf(data) {
+  const content = typeof data === "string" ? JSON.parse(data) : decodeBinaryFrame(new Uint8Array(data));
+  return Array.isArray(content) ? content : [content];
+}
+
+function decodeMessage(message) {
   if (typeof message.op !== "string") throw new TypeError("a frame has no operation");
   if (message.op === "event") return { op: "event", event: decodeEvent(message) };
   if (message.op === "gap") return { op: "gap", id: message.id, gap: decodeGap(message) };

@@ -7,6 +7,8 @@ import { onAbort } from "../time.js";
 import { Watchdog } from "./watchdog.js";
 
 const openState = 1; // of `readyState`
+// With the first, missed events arrive in compressed pages. A node of 0.4.0 knows only the second.
+const subprotocols = ["tidings.v1.pages", "tidings.v1"];
 
 export function webSocketClass(options) {
   return options.WebSocket ?? globalThis.WebSocket;
@@ -33,13 +35,15 @@ export class Socket {
     this.#listener = listener;
     // Without a `TextDecoder`, the first line of a binary frame cannot be read. Bytes then come as base64.
     const url = `${origin.replace("http", "ws")}/v1/ws${globalThis.TextDecoder ? "?binary=true" : ""}`;
-    this.#socket = new (webSocketClass(options))(url, "tidings.v1");
+    this.#socket = new (webSocketClass(options))(url, subprotocols);
     this.#socket.binaryType = "arraybuffer";
     this.#socket.onclose = ({ code, reason }) => scope.end(new Error(reason || `the connection was closed (${code})`));
     this.#socket.onerror = ({ message }) => scope.end(new Error(message || "the WebSocket has failed"));
     this.#socket.onmessage = ({ data }) => {
       try {
-        if (!scope.hasEnded) this.#receive(decoded(() => decodeFrame(data)));
+        for (const message of decoded(() => messagesOf(data))) {
+          if (!scope.hasEnded) this.#receive(decoded(() => decodeMessage(message)));
+        }
       } catch (error) {
         // The next frame would move the cursors past this one.
         scope.end(error);
@@ -105,8 +109,13 @@ export class Socket {
   }
 }
 
-function decodeFrame(data) {
-  const message = typeof data === "string" ? JSON.parse(data) : decodeBinaryFrame(new Uint8Array(data));
+/** A frame has one message, or a page, which is an array of messages. */
+function messagesOf(data) {
+  const content = typeof data === "string" ? JSON.parse(data) : decodeBinaryFrame(new Uint8Array(data));
+  return Array.isArray(content) ? content : [content];
+}
+
+function decodeMessage(message) {
   if (typeof message.op !== "string") throw new TypeError("a frame has no operation");
   if (message.op === "event") return { op: "event", event: decodeEvent(message) };
   if (message.op === "gap") return { op: "gap", id: message.id, gap: decodeGap(message) };

@@ -24,6 +24,7 @@ public struct Gap: Sendable, Decodable {
   /// - `deleted`: a client has deleted their topic.
   /// - `foreign`: the cursor belongs to another cluster.
   /// - `future`: the cursor is beyond the newest message.
+  /// - `truncated`: there are more last messages than a subscription can get, so it starts with the newest of them.
   public let reason: String
   /// The number of missing messages, if the node knows it.
   public let skipped: UInt64?
