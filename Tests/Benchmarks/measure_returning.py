@@ -8,7 +8,7 @@
   Tests/Benchmarks/measure_returning.py --topics 1000000
   Tests/Benchmarks/measure_returning.py --plot docs/images/returning.svg --beside PATH_OF_AN_EARLIER_RELEASE
 
-Tests/System/harness/traffic.py describes the log. The exit code is 1 if a stream has ended, a client was not served, or too much was read.
+Tests/System/harness/traffic.py describes the log. The exit code is 1 if a stream has ended, a client was not served, or too much was read or downloaded.
 """
 
 import argparse
@@ -25,7 +25,7 @@ import time
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness import traffic
+from harness import downloads, traffic
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 from harness.postgres import Postgres
@@ -35,6 +35,7 @@ from harness.returning import (
     Crowd,
     Meter,
     allowed,
+    allowed_with_wildcards,
     is_quiet,
     processor_seconds,
     wait_until_alone,
@@ -253,6 +254,24 @@ def read_after_leaving(site, members):
     return max(0, meter.bytes - site.background * meter.seconds)
 
 
+def measure_downloads():
+    """Shows the bytes that a client receives when it catches up. Yields what has gone wrong."""
+    print()
+    print_row("kB downloaded", "gzip -1", "poll", "poll, gzip", "WebSocket", "with pages")
+    with Node() as node:
+        for name, story in downloads.STORIES.items():
+            downloads.publish(node, story(name))
+            events, plain = downloads.by_polls(node, name)
+            _, gzipped = downloads.by_polls(node, name, {"Accept-Encoding": "gzip"})
+            _, single = downloads.by_websocket(node, name, len(events), "tidings.v1")
+            _, paged = downloads.by_websocket(node, name, len(events), downloads.PAGES)
+            best = downloads.size_with_gzip(events)
+            sizes = (f"{size / 1000:,.0f}" for size in (best, plain, gzipped, single, paged))
+            print_row(f"{name} of {len(events):,} messages", *sizes)
+            if max(gzipped, paged) > downloads.ALLOWED_FACTOR * best:
+                yield f"Too much was downloaded for the {name}."
+
+
 def open_site(stack, options):
     """Writes the log, unless the folder of --keep has it."""
     shape = {name: getattr(options, name) for name in ("days", "away", "coarse", "cluster")}
@@ -294,8 +313,16 @@ def measure(options):
             if read > allowed(messages) + site.background * (time.monotonic() - began + CHECK_STEP_SECONDS):
                 failures.append(f"Too much was read for {name}.")
             print_costs(name, messages, read, seconds, table and table.cost([(filters, site.log.matching(filters))]))
+        for name, filters in traffic.WILDCARD_CLIENTS.items():
+            began = time.monotonic()
+            messages, read, seconds = site.return_alone(filters)
+            checked = site.background * (time.monotonic() - began + CHECK_STEP_SECONDS)
+            if read > allowed_with_wildcards(site.size * options.away / options.days) + checked:
+                failures.append(f"Too much was read for {name}.")
+            print_costs(name, messages, read, seconds, None)
         if options.members:
             failures += measure_crowd(site, table, options)
+    failures += measure_downloads()
     sys.exit("\n".join(failures) or None)
 
 

@@ -94,7 +94,8 @@ def test_public_reads(node):
             f"{stream}&live=long-poll",
         ):
             fields = node.get(path, headers)[1]
-            assert (fields["Cache-Control"], fields["Vary"]) == (SHARED, "Accept, Last-Event-ID, Origin"), path
+            assert fields["Cache-Control"] == SHARED, path
+            assert fields["Vary"] == "Accept, Accept-Encoding, Last-Event-ID, Origin", path
 
 
 def test_reads_that_no_cache_can_answer(node):

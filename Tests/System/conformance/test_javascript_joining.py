@@ -12,7 +12,7 @@ PRELUDE = """
   Object.assign(globalThis, { sockets: [], sent: [], heard: [], got: {}, errors: [], gate: null, held: 0 });
   class Watched extends Socket {
     constructor(...options) {
-      super(...options).on("message", (text) => heard.push(JSON.parse(text)));
+      super(...options).on("message", (text) => heard.push(...[JSON.parse(text)].flat()));
       sockets.push(this);
     }
     send(text) { sent.push(JSON.parse(text)); super.send(text); }

@@ -24,6 +24,11 @@ def allowed(messages, resumes=1):
     return 4_000 * messages + 1_000_000 * resumes
 
 
+def allowed_with_wildcards(log_bytes):
+    """The same for a rare message whose filter has a wildcard before its last level: 25 MB for a log of 227 MB."""
+    return log_bytes * 25 / 227
+
+
 def bytes_read(pid):
     """Counts what a process has read from files, also if the page cache had it. The kernel counts, so this works for every version."""
     return int(pathlib.Path(f"/proc/{pid}/io").read_text().split()[1])

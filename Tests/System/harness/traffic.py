@@ -59,6 +59,12 @@ CLIENTS = {
     "users/me/#, three a day": ["users/me/#"],
     "a member of 20 rooms": member(USERS - 1),
 }
+# These filters need the part of the index under their first level, or all of it.
+WILDCARD_CLIENTS = {
+    "devices/+/alarm, four a day": ["devices/+/alarm"],
+    "chat/+/typing, one a day": ["chat/+/typing"],
+    "an inbox and +/news": ["users/me/inbox", "+/news"],
+}
 
 
 def day(number, more=()):
@@ -68,8 +74,9 @@ def day(number, more=()):
     topics += [
         f"users/{box // 2}/{'badge' if box % 2 else 'inbox'}" for box in generator.choices(range(2 * USERS), k=fifth)
     ]
-    topics += [f"devices/{device}" for device in generator.choices(range(DEVICES), k=fifth - 3)]
-    topics += ["users/me/inbox", "users/me/inbox", "users/me/badge", *more]
+    topics += [f"devices/{device}" for device in generator.choices(range(DEVICES), k=fifth - 9)]
+    topics += [f"devices/{device}/alarm" for device in generator.choices(range(DEVICES), k=4)]
+    topics += ["users/me/inbox", "users/me/inbox", "users/me/badge", "chat/7/typing", "site/news", *more]
     generator.shuffle(topics)
     return topics
 
