@@ -348,7 +348,7 @@ paths:
         - {name: cursor, in: query, description: "Resume after this cursor. Takes precedence over `since`, `last` and `retained`.", schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - {name: lastEventId, in: query, description: The same as `cursor`., schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - {name: since, in: query, description: "Where to start: `latest`, `earliest`, a time ago such as `5m`, or an RFC 3339 time.", schema: {$ref: "#/components/schemas/Since"}, example: earliest}
-        - {name: last, in: query, description: Start with the last messages of each topic., schema: {type: integer, minimum: 0, maximum: 10000}}
+        - {name: last, in: query, description: "Start with the last messages of each topic. Beyond 10,000 messages or 4 MiB in all, a gap with the reason `truncated` comes first. Without `limit`, a poll has all of them.", schema: {type: integer, minimum: 0, maximum: 10000}}
         - {name: newest, in: query, description: "While the subscriber is behind, it gets only the newest message of each topic. Not with `consumer`.", schema: {type: boolean, default: false}}
         - {name: retained, in: query, description: Start with the current values., schema: {type: boolean, default: false}}
         - {name: consumer, in: query, description: Resume where this consumer stopped., schema: {$ref: "#/components/schemas/ConsumerName"}}
@@ -604,7 +604,7 @@ paths:
         - {name: Upgrade, in: header, required: true, schema: {const: websocket}}
         - {name: Sec-WebSocket-Version, in: header, required: true, schema: {const: "13"}}
         - {name: Sec-WebSocket-Key, in: header, required: true, description: 16 random bytes in base64., schema: {type: string}, example: dGhlIHNhbXBsZSBub25jZQ==}
-        - {name: Sec-WebSocket-Protocol, in: header, description: "`tidings.v1`, or leave it out.", schema: {type: string}, example: tidings.v1}
+        - {name: Sec-WebSocket-Protocol, in: header, description: "`tidings.v1`; `tidings.v1.pages` to get missed events in compressed pages; or leave it out.", schema: {type: string}, example: tidings.v1}
         - {name: Sec-WebSocket-Extensions, in: header, description: The node supports permessage-deflate., schema: {type: string}}
       responses:
         "101":
@@ -612,7 +612,7 @@ paths:
           headers:
             Upgrade: {schema: {const: websocket}}
             Sec-WebSocket-Accept: {schema: {type: string}}
-            Sec-WebSocket-Protocol: {schema: {const: tidings.v1}}
+            Sec-WebSocket-Protocol: {schema: {enum: [tidings.v1, tidings.v1.pages]}}
         "426":
           description: The request is not a handshake for WebSocket version 13.
           headers:
@@ -3006,7 +3006,7 @@ components:
       additionalProperties: false
       description: Messages after the cursor may be gone. It comes before all events of its answer.
       properties:
-        reason: {enum: [expired, deleted, future, foreign]}
+        reason: {enum: [expired, deleted, future, foreign, truncated]}
         from: {$ref: "#/components/schemas/Cursor"}
         to: {$ref: "#/components/schemas/Cursor"}
         skipped: {type: integer, minimum: 0}
