@@ -9,6 +9,8 @@ public struct EdgeSettings: Sendable {
   public var node: NodeID
   public var nodeName: String
   public var version: String
+  /// The `--cluster-name` of the node.
+  public var clusterName: String?
   /// The map when the edge starts. `EdgeState.shardMap` is the current one.
   package var firstShardMap: ShardMap
   public var fanout = FanoutLimits()

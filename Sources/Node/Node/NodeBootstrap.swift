@@ -456,6 +456,7 @@ final class NodeBootstrap {
     var settings = EdgeSettings(
       cluster: cluster, node: state.node, nodeName: configuration.name, version: TidingsNode.version,
       shardMap: shards)
+    settings.clusterName = configuration.clusterName
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
     settings.fanout.totalCacheBytes = ShardMemory(bytes: configuration.memoryBytes).cache / configuration.reactors

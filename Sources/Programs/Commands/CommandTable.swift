@@ -70,6 +70,9 @@ package struct CommandTable {
     } catch let error as UsageError {
       Console.show(problem: error.problem, hint: error.hint)
       return ExitCode.usage
+    } catch let refusal as Consent.Refused {
+      Console.show(problem: refusal.problem, hint: refusal.hint)
+      return ExitCode.failed
     } catch let error as ClientError {
       Console.show(problem: "\(error)".printable(keeping: ["\n"]), hint: error.hint ?? "")
       return ExitCode.failed

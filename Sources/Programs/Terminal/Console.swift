@@ -53,10 +53,10 @@ public enum Console {
   /// Whether a person can see a question and answer it.
   public static let isInteractive = isatty(0) == 1 && isatty(2) == 1
 
-  /// Asks a question on the terminal. Every answer but "y" and "yes" means no.
-  public static func confirm(_ question: String) -> Bool {
-    write("\(question) [y/N] ", to: 2)
-    return ["y", "yes"].contains(readLine()?.lowercased().filter { !$0.isWhitespace })
+  /// Shows a prompt, and returns the line that is typed. It is empty at the end of the input.
+  public static func ask(_ prompt: String) -> String {
+    write(prompt, to: 2)
+    return readLine() ?? ""
   }
 
   /// Asks for a password on the terminal, without showing it. Returns nil if there is no terminal.

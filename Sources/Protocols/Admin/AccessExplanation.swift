@@ -38,6 +38,7 @@ enum AccessExplanation {
         if let user = client.access.identity.user { json.member("user", user) }
         json.member("admin", client.isAdministrator)
         write(client.access.accounts.map { ($0.account, $0.limits) }, &json)
+        if let name = request.edge.settings.clusterName { json.member("clusterName", name) }
       })
     }
     try client.require(.admin)

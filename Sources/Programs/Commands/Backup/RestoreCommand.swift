@@ -43,7 +43,7 @@ enum RestoreCommand {
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
-      OptionDescription(switch: "yes", letter: "y", "do not ask if --shards or --topic-retention delete messages"),
+      Consent.option(before: "--shards or --topic-retention delete messages"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
     notes: [
@@ -71,7 +71,7 @@ enum RestoreCommand {
       let survivors = isBackup ? nil : try SurvivingDirectories(places, target: path)
       // Their locks keep the brokers from starting until everything is read.
       defer { withExtendedLifetime(survivors) {} }
-      let (messages, shards, time) = try restore(to: path, options, mayDelete: arguments.has("yes")) {
+      let (messages, shards, time) = try restore(to: path, options, arguments) {
         try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
       }
       return Output.result(
@@ -81,14 +81,14 @@ enum RestoreCommand {
         $0.member("shards", shards)
         $0.member("time", time)
       }
-    } catch {
+    } catch let error where !(error is Consent.Refused) {
       Console.show(problem: "nothing was restored: \(error)", hint: "")
       return ExitCode.failed
     }
   }
 
   private static func restore(
-    to path: String, _ options: RestoreOptions, mayDelete: Bool, from read: () throws -> RestoreSource
+    to path: String, _ options: RestoreOptions, _ arguments: Arguments, from read: () throws -> RestoreSource
   ) throws
     -> (
       messages: UInt64, shards: Int, time: String
@@ -125,7 +125,7 @@ enum RestoreCommand {
     let messages: UInt64
     do {
       messages = try build(state, in: unfinished, with: restoration)
-      try confirm(deleting: restoration.deletedMessages, isAccepted: mayDelete)
+      try confirm(deleting: restoration.deletedMessages, Consent(arguments, cluster: nil, in: path))
     } catch {
       try Folder.remove(unfinished)
       if content == nil { rmdir(path) }
@@ -143,16 +143,14 @@ enum RestoreCommand {
     return (messages, state.shardMap.count, source.time)
   }
 
-  private static func confirm(deleting count: UInt64, isAccepted: Bool) throws(BackupError) {
+  private static func confirm(deleting count: UInt64, _ consent: Consent) throws {
     guard count > 0 else { return }
     Console.show(
       warning:
         "this deletes \(ValueText.counted(Int(clamping: count), "message")), which the new shards and rules do not keep",
       hint:
         "each shard gets a part of each size; to keep them, restore with fewer --shards or a higher --topic-retention")
-    guard isAccepted || (Console.isInteractive && Console.confirm("Restore without these messages?")) else {
-      throw BackupError("accept the deletion with --yes")
-    }
+    try consent.require { "Restore without these messages?" }
   }
 
   /// Without `--shards`, the shards stay as they are, and the new cluster makes the splits that were still planned.

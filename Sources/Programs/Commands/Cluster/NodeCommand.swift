@@ -29,7 +29,7 @@ enum NodeCommand {
     summary:
       "Remove a node from the cluster permanently. Other nodes take over its shards and clients, and its process ends.",
     options: [
-      OptionDescription(switch: "yes", letter: "y", "do not ask if shards will have fewer replicas"),
+      Consent.option(before: "leaving shards with fewer replicas"),
       OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
     ] + NodeConnection.options,
     operands: 1...1,
@@ -81,14 +81,12 @@ enum NodeCommand {
 
   static func runLeave(_ arguments: Arguments) throws -> Int32 {
     let name = arguments.operands[0]
-    let admin = NodeAdminClient(client: try NodeConnection.client(arguments))
+    let client = try NodeConnection.client(arguments)
+    let admin = NodeAdminClient(client: client)
     let identity: String
-    do throws(ClientError) {
-      guard let accepted = try requestLeave(of: name, admin, isConfirmed: arguments.has("yes")) else {
-        return ExitCode.failed
-      }
-      identity = accepted
-    } catch {
+    do {
+      identity = try requestLeave(of: name, admin, Consent(arguments, clusterOf: client))
+    } catch let error as ClientError {
       guard case .rejected(let problem) = error, problem.status == 503 else { throw error }
       Console.show(problem: "\(error)".printable(), hint: SurvivingDirectories.hint)
       return ExitCode.failed
@@ -106,19 +104,16 @@ enum NodeCommand {
     return report("'\(name)' has left", identity, arguments)
   }
 
-  /// Returns the identity of the node, or nil if the operator does not accept the cost.
-  private static func requestLeave(of name: String, _ admin: NodeAdminClient, isConfirmed: Bool) throws(ClientError)
-    -> String?
-  {
+  /// Returns the identity of the node.
+  private static func requestLeave(of name: String, _ admin: NodeAdminClient, _ consent: Consent) throws -> String {
     do throws(ClientError) {
       return try admin.request(.leave, for: name)
     } catch {
       guard case .rejected(let problem) = error, problem.status == 412 else { throw error }
       Console.printNotice(problem.detail.printable())
     }
-    guard isConfirmed || (Console.isInteractive && Console.confirm("Remove '\(name)'? You cannot undo this.")) else {
-      Console.show(problem: "nothing was changed", hint: "add or start a broker first, or accept this with --yes")
-      return nil
+    try consent.require(hint: "add or start a broker first, or accept this with --yes") {
+      "Remove '\(name)'? You cannot undo this."
     }
     return try admin.request(.leave, for: name, isConfirmed: true)
   }

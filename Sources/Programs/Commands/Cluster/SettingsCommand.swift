@@ -19,8 +19,7 @@ enum SettingsCommand {
   static var command: Command {
     let options = [
       OptionDescription(switch: "dry-run", "only print the difference"),
-      OptionDescription(
-        switch: "yes", letter: "y", "do not ask before deleting messages, or lowering replicas below 3"),
+      Consent.option(before: "deleting messages, or lowering replicas below 3"),
     ]
     return Command(
       "settings", "show and change the settings of the cluster",
@@ -85,13 +84,13 @@ enum SettingsCommand {
     guard !arguments.has("dry-run") else {
       return Output.done("nothing was changed, because this is a dry run", arguments, json: preview.body)
     }
-    let mustAsk = deleted > 0 || risk != nil
-    let question = deleted > 0 ? "Delete the messages? You cannot undo this." : "Keep fewer replicas?"
-    let isConfirmed = arguments.has("yes") || (mustAsk && Console.isInteractive && Console.confirm(question))
-    guard !mustAsk || isConfirmed else {
-      Console.show(problem: "nothing was changed", hint: "accept this with --yes")
-      return ExitCode.failed
+    let isRisky = deleted > 0 || risk != nil
+    if isRisky {
+      try Consent(arguments, clusterOf: client).require {
+        deleted > 0 ? "Delete the messages? You cannot undo this." : "Keep fewer replicas?"
+      }
     }
+    let isConfirmed = isRisky || arguments.has("yes")
     // The version makes sure that the change is the one that was shown.
     let version = document["version"]?.integer ?? 0
     let result = try client.send(method, path, [("version", "\(version)"), ("confirm", "\(isConfirmed)")], json: body)

@@ -23,7 +23,7 @@ enum ShardsCommand {
         "leading levels that keep one order: with users/+, all of users/ann/# stays together; or 'none'"),
       OptionDescription("topics", "FILTER", "separate these topics from all others, instead of dividing by hash"),
       OptionDescription(switch: "dry-run", "only print what would happen"),
-      OptionDescription(switch: "yes", letter: "y", "do not ask, even if messages are deleted; needs --to or --topics"),
+      Consent.option(before: "the split that --to or --topics describes"),
     ]
     return Command(
       "shards", "show and split the shards", about: "Show the shards of the cluster, and split them while it runs.",
@@ -85,13 +85,9 @@ enum ShardsCommand {
       return Output.done("nothing was changed, because this is a dry run", arguments, json: response.body)
     }
     if !splits.isEmpty {
-      let question =
+      let goal = (arguments.text("to") ?? arguments.text("topics")) == nil ? "--to \(planned) " : ""
+      try Consent(arguments, clusterOf: client).require(hint: "accept this with \(goal)--yes") {
         deleted > 0 ? "Split, and delete the messages? You cannot undo this." : "Split? Only a restore can undo this."
-      guard arguments.has("yes") || (Console.isInteractive && Console.confirm(question))
-      else {
-        let goal = (arguments.text("to") ?? arguments.text("topics")) == nil ? "--to \(planned) " : ""
-        Console.show(problem: "nothing was changed", hint: "accept this with \(goal)--yes")
-        return ExitCode.failed
       }
       // The version makes sure that the plan is the one that was shown.
       let version = preview["version"]?.integer ?? 0

@@ -9,7 +9,7 @@ extension TopicsCommand {
   static var delete: Action {
     let options = [
       OptionDescription(switch: "dry-run", "only print the topics"),
-      OptionDescription(switch: "yes", letter: "y", "do not ask"),
+      Consent.option(before: "deleting"),
     ]
     return Action("delete", "FILTER…", options: options, run: deleteTopics)
   }
@@ -18,25 +18,21 @@ extension TopicsCommand {
   private static let namedTopics = 10
 
   private static func deleteTopics(_ arguments: Arguments, _ filters: [String]) throws -> Int32 {
-    let deletion = TopicDeletion(client: try NodeConnection.client(arguments))
+    let client = try NodeConnection.client(arguments)
+    let deletion = TopicDeletion(client: client)
     let topics = try deletion.topics(matching: filters)
     if arguments.has("dry-run") {
       for topic in topics { Output.result(topic.printable() + "\n", arguments) { $0.member("topic", topic) } }
       return ExitCode.ok
     }
-    if Console.isInteractive, !arguments.has("yes"), !topics.isEmpty {
-      let size = try deletion.size(of: filters).map {
-        "up to \(ValueText.counted($0.messages, "message")) (\(ByteSize.rounded($0.bytes)))"
-      }
-      for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
-      if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
-      guard
-        Console.confirm(
-          "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
-        )
-      else {
-        Console.printNotice("nothing was deleted")
-        return ExitCode.failed
+    if !topics.isEmpty {
+      try Consent(arguments, clusterOf: client).require {
+        let size = try deletion.size(of: filters).map {
+          "up to \(ValueText.counted($0.messages, "message")) (\(ByteSize.rounded($0.bytes)))"
+        }
+        for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
+        if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
+        return "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
       }
     }
     var count = 0
