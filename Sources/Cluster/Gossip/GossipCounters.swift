@@ -33,7 +33,7 @@ public struct GossipCounters: Sendable, Equatable {
     case .tooLong, .truncated, .trailingBytes: refusedMalformed += 1
     case .unknownVersion: refusedVersion += 1
     case .unknownForm, .unknownKind: refusedKind += 1
-    case .foreignCluster, .otherClusterName, .uninvited: refusedCluster += 1
+    case .foreignCluster, .restoredCluster, .otherClusterName, .uninvited: refusedCluster += 1
     case .misdirected: refusedMisdirected += 1
     case .malformedProfile: refusedProfile += 1
     case .unexpected: refusedUnexpected += 1

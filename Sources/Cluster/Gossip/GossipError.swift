@@ -8,8 +8,10 @@ public enum GossipError: FieldReaderError, Hashable, Sendable {
   case unknownVersion(UInt8)
   case unknownForm(UInt8)
   case unknownKind(UInt8)
-  /// The sender belongs to another cluster.
-  case foreignCluster
+  /// The sender belongs to this other cluster. Only an exchange of states shows that the sender is a broker.
+  case foreignCluster(ClusterID, isKnownBroker: Bool)
+  /// The sender belongs to this other cluster, which was restored from the data of this node's cluster.
+  case restoredCluster(ClusterID)
   /// The sender has this name for its cluster, and this node has another.
   case otherClusterName(String?)
   /// This node has no cluster yet, and its seeds have not led it to that of the sender.

@@ -34,15 +34,21 @@ extension GossipNode {
   /// Decodes a frame into `messages`, and checks its cluster and sender.
   mutating func decodeFrame(_ bytes: RawSpan, limit: Int, isFromSeed: Bool = false) throws(GossipError) -> FrameHeader {
     let header = try GossipFrame.decode(bytes, limit: limit, into: &messages)
+    var senderProfile: MemberProfile?
     // A state begins with its sender.
     if header.form == .state, case .claim(let claim)? = messages.first, claim.subject == header.sender,
       claim.status == .alive
     {
-      let name = try MemberProfile(received: bytes.copy(claim.profile)).clusterName
-      guard name == profile.clusterName else { throw .otherClusterName(name) }
+      let sender = try MemberProfile(received: bytes.copy(claim.profile))
+      guard sender.clusterName == profile.clusterName else { throw .otherClusterName(sender.clusterName) }
+      senderProfile = sender
     }
     if header.cluster != 0, header.cluster != cluster {
-      guard profile.cluster == nil else { throw .foreignCluster }
+      if let own = profile.cluster {
+        let other = ClusterID(header.cluster)
+        if senderProfile?.ancestors.contains(own) == true { throw .restoredCluster(other) }
+        throw .foreignCluster(other, isKnownBroker: senderProfile?.role.ownsShards == true)
+      }
       // A cluster keeps calling the addresses of its dead members, and this node may have got one of them.
       let isKnown = table.entries.contains {
         $0.member.id == header.sender || $0.member.profile.cluster?.value == header.cluster

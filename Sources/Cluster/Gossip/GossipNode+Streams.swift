@@ -53,7 +53,7 @@ extension GossipNode {
       output.refusal = error
       switch error {
       // The sender refuses this too, and so learns why it is not admitted.
-      case .foreignCluster, .otherClusterName: output.streamReply = encodeState(of: [])
+      case .foreignCluster, .restoredCluster, .otherClusterName: output.streamReply = encodeState(of: [])
       default: break
       }
     }

@@ -14,6 +14,8 @@ extension MemberProfile: Coded {
     profile.isDraining = c.flag(isDraining)
     profile.clusterName = c.added(1, clusterName, blank: "") { c.text($0, atMost: Self.maximumName) }
     profile.accessControl = c.added(2, accessControl, blank: .onThisNode) { c.choice($0) }
+    profile.ancestors =
+      c.added(3, ancestors.isEmpty ? nil : ancestors, blank: []) { c.list($0, atMost: Ancestor.maximumCount) } ?? []
     return profile
   }
 

@@ -64,8 +64,8 @@ public final class GossipPort {
   /// Requests without an answer yet.
   private var pendingRequests: [UInt32: (address: SocketAddress, isJoin: Bool)] = [:]
 
-  /// The seeds of the last `join`, and whether each has answered for another cluster with this node's name.
-  private var seeds: [GossipAddress: Bool] = [:]
+  /// The seeds of the last `join`, and why the last answer of each was refused.
+  private var seeds: [(address: GossipAddress, refusal: GossipError?)] = []
 
   /// Creates the port. `random` must return 32 new random bytes from the operating system on each call.
   public init(
@@ -98,16 +98,26 @@ public final class GossipPort {
   /// All other known members.
   public var members: [Member] { node.members }
 
-  /// Whether every address in `--join` belongs to another cluster of the same name now.
-  public var areAllSeedsForeign: Bool { !seeds.isEmpty && !seeds.values.contains(false) }
+  /// Whether every address in `--join` belongs to a cluster that was restored from this node's cluster.
+  public var areAllSeedsRestored: Bool {
+    !seeds.isEmpty && seeds.allSatisfy { if case .restoredCluster? = $0.refusal { true } else { false } }
+  }
+
+  /// A cluster at an address in `--join` that does not descend from this node's cluster.
+  public var unrelatedCluster: ClusterID? {
+    for case .foreignCluster(let cluster, _)? in seeds.map(\.refusal) { return cluster }
+    return nil
+  }
 
   // MARK: Commands
 
   /// Exchanges states with these addresses, except those of live members.
   public func join(_ seeds: [SocketAddress]) {
     let addresses = seeds.map { GossipAddress($0) }
-    self.seeds = [:]
-    for address in addresses.prefix(GossipLimits.seeds) where address != node.address { self.seeds[address] = false }
+    let earlier = self.seeds
+    self.seeds = addresses.prefix(GossipLimits.seeds).filter { $0 != node.address }.map { address in
+      (address, earlier.first { $0.address == address }?.refusal)
+    }
     withNode(isJoin: true) { node, now, output in node.join(addresses, at: now, into: &output) }
   }
 
@@ -205,12 +215,18 @@ public final class GossipPort {
 
   private func explain(_ refusal: GossipError?) -> (kind: LinkIssue.Kind, text: String)? {
     switch refusal {
-    case .foreignCluster:
+    case .foreignCluster(let other, _), .restoredCluster(let other):
       let advice =
-        node.profile.role.ownsShards
-        ? "Give each cluster its own secret, and check --join on both nodes."
-        : "This edge joins it when all addresses in --join lead there. If it has not replaced the cluster of this edge, check --join."
-      return (.foreignGossip, "belongs to another cluster with the same secret. \(advice)")
+        if node.profile.role.ownsShards {
+          "Give each cluster its own secret, and check --join on both nodes."
+        } else if refusal == .restoredCluster(other) {
+          "That cluster was restored from this one, so this edge joins it when all addresses in --join lead there."
+        } else {
+          "This edge does not join it. Check the brokers' volumes and --join. If the new cluster is intended, restart this edge."
+        }
+      let own = node.profile.cluster?.description ?? "none"
+      let kind: LinkIssue.Kind = refusal == .foreignCluster(other, isKnownBroker: true) ? .foreignBroker : .foreignGossip
+      return (kind, "belongs to another cluster with the same secret: \(other) instead of \(own). \(advice)")
     case .otherClusterName(let name):
       return (
         .otherClusterName,
@@ -224,6 +240,10 @@ public final class GossipPort {
       )
     default: return nil
     }
+  }
+
+  private func record(_ refusal: GossipError?, ofSeed address: SocketAddress) {
+    for index in seeds.indices where seeds[index].address == GossipAddress(address) { seeds[index].refusal = refusal }
   }
 
   // MARK: Output of the gossip node
@@ -318,12 +338,14 @@ extension GossipPort: GossipRequestHandler {
     case .success(let reply):
       let refusal = withNode { node, now, output in node.receive(reply: reply.bytes, of: token, at: now, into: &output)
       }
-      guard request.isJoin, let (_, text) = explain(refusal) else { return }
-      seeds[GossipAddress(request.address)]? = refusal == .foreignCluster
+      guard request.isJoin else { return }
+      record(refusal, ofSeed: request.address)
+      guard let (_, text) = explain(refusal) else { return }
       report(.joinRefused, request.address, nil, "The --join address \(request.address) \(text)")
     case .failure(let problem):
       withNode { node, _, _ in node.streamFailed(token) }
       if request.isJoin {
+        record(nil, ofSeed: request.address)
         report(
           .joinFailed, request.address, nil,
           "Cannot join the cluster at \(request.address) (\(problem.text)). This node keeps retrying. "

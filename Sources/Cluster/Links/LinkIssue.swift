@@ -33,6 +33,8 @@ public struct LinkIssue: Hashable, Sendable, CustomStringConvertible {
     case undecryptableGossip
     /// A node of another cluster has the same secret.
     case foreignGossip
+    /// The same, if that node is known to be a broker.
+    case foreignBroker
     /// A node with another `--cluster-name` has the same secret.
     case otherClusterName
     /// A cluster calls a node that has not asked to join it.

@@ -64,9 +64,12 @@ final class NodeBootstrap {
   private let access: AccessStore?
   private var clusterEndpoint: Endpoint
   private let started: Instant
+  private let servedCluster: ClusterID?
 
-  init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log) throws(NodeStartError) {
+  /// See `ClusterPlan.servedCluster`.
+  init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log, servedCluster: ClusterID?) throws(NodeStartError) {
     let machine = host.machine
+    self.servedCluster = servedCluster
     self.host = host
     started = machine.monotonicTime()
     self.configuration = configuration
@@ -230,7 +233,8 @@ final class NodeBootstrap {
       awaitsBrokers: configuration.isClustered && configuration.expectedBrokers > 1 && state.origin != .cluster,
       formationSettings: ClusterFormationSettings(
         expectedBrokers: configuration.expectedBrokers, first: configuration.settings),
-      formationRecord: record, earlierBrokerCount: configuration.isClustered ? state.brokerCount : 0)
+      formationRecord: record, earlierBrokerCount: configuration.isClustered ? state.brokerCount : 0,
+      servedCluster: servedCluster)
     var broker = NodeBootstrap.brokerSettings(configuration)
     let shards = cluster == nil ? configuration.shardMap : state.shardMap
     broker.shardMap = shards

@@ -19,7 +19,7 @@ final class NodeRun {
     case ended(Int32)
     /// The node has found or formed a cluster. Its event loops start again as part of it.
     case joinedCluster(ClusterDescription)
-    /// The brokers of this edge were replaced. It starts again like a new process.
+    /// The brokers of this edge were restored. It starts again like a new process.
     case lostCluster
     /// The process must end while its threads are still running.
     case abandoned
@@ -86,7 +86,7 @@ final class NodeRun {
     if state.isClusterReplaced, drainEnds == nil, closeEnds == nil {
       log.warning(
         "join",
-        "The brokers of this edge are gone, and --join leads to a new cluster. The edge disconnects its clients and joins it."
+        "The brokers of this edge are gone, and --join leads to a cluster that was restored from theirs. The edge disconnects its clients and joins it."
       )
       stopLoops()
       return .lostCluster

@@ -18,6 +18,8 @@ public final class TidingsNode {
   private let log: Log
   private var bootstrap: NodeBootstrap?
   private var run: NodeRun?
+  /// See `ClusterPlan.servedCluster`.
+  private var servedCluster: ClusterID?
 
   public init(_ configuration: NodeConfiguration, host: any Host) {
     self.configuration = configuration
@@ -31,7 +33,7 @@ public final class TidingsNode {
   public func step(_ signal: Signal?) -> Int32? {
     let code: Int32
     do throws(NodeStartError) {
-      let bootstrap = if let existing = self.bootstrap { existing } else { try NodeBootstrap(configuration, host, log) }
+      let bootstrap = if let existing = self.bootstrap { existing } else { try NodeBootstrap(configuration, host, log, servedCluster: servedCluster) }
       self.bootstrap = bootstrap
       let run =
         if let existing = self.run { existing } else {
@@ -45,6 +47,7 @@ public final class TidingsNode {
         try bootstrap.join(cluster)
         return step(signal)
       case .lostCluster:
+        servedCluster = run.plan.cluster
         self.run = nil
         self.bootstrap = nil
         bootstrap.close()

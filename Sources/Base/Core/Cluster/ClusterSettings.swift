@@ -60,6 +60,8 @@ public struct ClusterSettings: Hashable, Sendable {
   public var replaceAfter = TimeSpan.seconds(600)
   /// If false, a publish counts as stored at the end of its turn, and is synced afterwards.
   public var waitsForDisk = true
+  /// The clusters from which this one was restored, the parent first. Only a restore changes the list.
+  public var ancestors: [Ancestor] = []
   /// The settings of later releases. If this node dropped them when it saves or forwards the others, a newer node could
   /// learn this version without them, and would never ask for it again.
   private var unknownAdditions: [UInt8] = []
@@ -130,6 +132,8 @@ extension ClusterSettings: Coded {
     settings.replicas = c.number(replicas)
     settings.replaceAfter = time(replaceAfter)
     settings.waitsForDisk = c.flag(waitsForDisk)
+    settings.ancestors =
+      c.added(1, ancestors.isEmpty ? nil : ancestors, blank: []) { c.list($0, atMost: Ancestor.maximumCount) } ?? []
     settings.unknownAdditions = c.unknownAdditions(unknownAdditions, atMost: Self.maximumAddedBytes)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
     c.require(

@@ -292,6 +292,14 @@ extension NodePlan {
 
   private var peerCount: Int { sharedState.peers.members.count { !$0.status.hasEnded } }
 
+  /// Why an edge does not serve the brokers that its `--join` leads to, or nil.
+  var wrongBrokers: String? {
+    sharedState.unrelatedCluster.map {
+      "\(configuration.name) belongs to cluster \(cluster), but --join leads to the unrelated cluster \($0): check that the"
+        + " brokers have their volumes, or restart this edge if the new cluster is intended"
+    }
+  }
+
   /// Why a restored broker does not serve yet, or nil.
   var missingBrokers: String? {
     guard clusterPlan.awaitsBrokers, !sharedState.hasMetBrokers else { return nil }
@@ -322,6 +330,7 @@ final class NodeSharedState: Sendable {
     var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
     var hasMetBrokers = false
     var isClusterReplaced = false
+    var unrelatedCluster: ClusterID?
     var awaitsEvidence = true
     var clockProblem: String?
     var isClockSettled = false
@@ -346,9 +355,13 @@ final class NodeSharedState: Sendable {
   }
   var joinedCluster: ClusterDescription? { state.withLock { $0.joinedCluster } }
 
-  /// The `--join` of this edge leads to another cluster now, and its own is gone.
+  /// The `--join` of this edge leads to a restored cluster now, and its own is gone.
   func clusterWasReplaced() { state.withLock { $0.isClusterReplaced = true } }
   var isClusterReplaced: Bool { state.withLock { $0.isClusterReplaced } }
+
+  /// The brokers of this edge are gone, and its `--join` leads to this cluster, which was not restored from theirs.
+  var unrelatedCluster: ClusterID? { state.withLock { $0.unrelatedCluster } }
+  func setUnrelatedCluster(_ cluster: ClusterID?) { state.withLock { $0.unrelatedCluster = cluster } }
 
   /// The name of a node, or its identifier if the name is unknown.
   func name(of node: NodeID) -> String { peers.member(node)?.name ?? "node \(node)" }

@@ -183,7 +183,7 @@ extension NodeReactor: NodeServices {
   var notReadyReason: String? {
     if isClosing || isDraining { return "The node is draining. Use another node." }
     if !plan.hasCluster { return plan.sharedState.formationStatus }
-    if let missing = plan.missingBrokers { return missing + "." }
+    if let missing = plan.missingBrokers ?? plan.wrongBrokers { return missing + "." }
     if !routing.hasReachableBroker {
       return "The node cannot reach any broker. Start a broker, or check the network and --join."
     }

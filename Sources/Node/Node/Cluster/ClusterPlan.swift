@@ -17,6 +17,8 @@ struct ClusterPlan: Sendable {
   let formationRecord: ClusterFormationRecord
   /// The number of brokers that this node knew before it was started, or 0.
   let earlierBrokerCount: Int
+  /// The cluster that this edge has served before its brokers were restored.
+  let servedCluster: ClusterID?
 
   var isBroker: Bool { role != .edge }
 

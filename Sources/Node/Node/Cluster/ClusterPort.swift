@@ -133,7 +133,7 @@ final class ClusterPort {
 
   // MARK: Other nodes
 
-  var leadsOnlyToOtherCluster: Bool { areAllSeedsResolved && gossip?.areAllSeedsForeign == true }
+  var leadsOnlyToRestoredCluster: Bool { areAllSeedsResolved && gossip?.areAllSeedsRestored == true }
 
   func countDropped(unstored pieces: [Bytes]) {
     for piece in pieces {

@@ -230,10 +230,11 @@ final class ClusterService: LinkHost, GossipHost {
     case .unreachable, .linkTimeout, .replaced, .uninvited, .disconnectedByPeer(.draining),
       .disconnectedByThisNode(.draining):
       plan.log.info("link", fact.text, ["peer": peer])
-    case .foreignGossip where plan.missingBrokers != nil:
+    // The edges of the old cluster may keep running. They move here once the brokers have met.
+    case .foreignBroker where plan.missingBrokers != nil:
       plan.sharedState.failed(
-        "This data directory was restored or standalone, so it begins a new cluster, but a node of another cluster runs at \(fact.address?.description ?? "")."
-          + " Nothing was changed. Stop all nodes of that cluster first. To add this broker to it, start it with an empty directory."
+        "This data directory was restored or standalone, so it begins a new cluster, but a broker of another cluster runs at \(fact.address?.description ?? "")."
+          + " Nothing was changed. Stop all brokers of that cluster first. To add this broker to it, start it with an empty directory."
       )
     case .joinRefused:
       plan.log.error("join", fact.text, ["peer": peer])

@@ -38,6 +38,8 @@ final class JoinService {
   /// This node, which has no cluster, has opened a link to a broker.
   func linked(to hello: NodeHello) {
     guard let found = hello.cluster, let shards = hello.shards, let settings = hello.settings else { return }
+    // An edge that has left its cluster for a restored one must not end up in a third.
+    if let served = cluster.servedCluster, found != served, !settings.descends(from: served) { return }
     let secured = peers.members.first { ($0.status.isLive || $0.id == hello.node) && demandsAccessControl($0.profile) }
     let existing = ClusterDescription(
       cluster: found, shards: shards, settings: settings, securedBroker: secured?.profile)
@@ -50,13 +52,16 @@ final class JoinService {
     other.role.ownsShards && (cluster.isBroker ? other.accessControl == .onThisNode : other.accessControl != nil)
   }
 
-  /// An edge has nothing to lose, so it follows its `--join` to brokers that were restored or created again. While one
-  /// of these addresses is silent, its own cluster may only be cut off.
+  /// An edge follows its `--join` to brokers that were restored from its cluster. While one of these addresses is
+  /// silent, its own cluster may only be cut off. It never follows to an unrelated cluster: brokers that have lost their
+  /// volumes can form one, which has neither the messages nor the revocations.
   private func followReplacedBrokers() {
-    guard !cluster.isBroker, plan.hasCluster, peers.port?.leadsOnlyToOtherCluster == true,
+    guard !cluster.isBroker, plan.hasCluster, let port = peers.port else { return }
+    let unrelated = port.gossip?.unrelatedCluster
+    guard unrelated != nil || port.leadsOnlyToRestoredCluster,
       !peers.members.contains(where: { $0.profile.role.ownsShards && $0.status.isLive })
-    else { return }
-    plan.sharedState.clusterWasReplaced()
+    else { return plan.sharedState.setUnrelatedCluster(nil) }
+    if let unrelated { plan.sharedState.setUnrelatedCluster(unrelated) } else { plan.sharedState.clusterWasReplaced() }
   }
 
   private func tickFormation() {

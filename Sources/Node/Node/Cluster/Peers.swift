@@ -56,6 +56,7 @@ final class Peers {
     profile.cluster = plan.hasCluster ? plan.cluster : nil
     profile.clusterName = plan.configuration.clusterName
     profile.accessControl = plan.access != nil ? .onThisNode : accessHistory == .onEdges ? .onEdges : nil
+    profile.ancestors = plan.settings.current.ancestors.map(\.cluster)
     profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
     profile.isDraining = plan.sharedState.isDraining
     return profile

@@ -124,7 +124,7 @@ struct NodeReportBuilder {
     explanation += Set(reports.flatMap(\.edge.plugins.problems)).sorted().map { "\(plan.configuration.name): \($0)" }
     explanation += lateDeliveries
     if let problem = fitness.diskProblem { explanation.append(problem) }
-    if let missing = plan.missingBrokers { explanation.append(missing) }
+    if let missing = plan.missingBrokers ?? plan.wrongBrokers { explanation.append(missing) }
     if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }
     for certificate in plan.certificates?.summaries ?? [] {
       if let problem = certificate.problem(at: clock) { explanation.append(prefix + problem) }

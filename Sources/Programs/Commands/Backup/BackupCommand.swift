@@ -127,6 +127,7 @@ private final class BackupWriter {
       manifest.shards[0].state.append(try write(Bytes(), named: id + BackupManifest.securedSuffix))
     }
     if let cluster { manifest.shardMap = cluster.shardMap }
+    manifest.cluster = cluster?.id
     manifest.level = level
     let encoded = manifest.encoded
     // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.

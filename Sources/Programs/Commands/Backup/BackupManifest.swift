@@ -15,6 +15,7 @@ struct BackupError: Error, CustomStringConvertible {
 /// release 0.3.0
 /// time 2026-01-31T12:00:00.000Z
 /// shards BASE64            the encoded `ShardMap`
+/// cluster ID               from `FormatLevel.third` on, because older releases refuse a new kind of line
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
 /// state NAME SHA-256       the parts of its snapshot
 /// messages NAME SHA-256    the parts of its records
@@ -42,6 +43,7 @@ struct BackupManifest {
   var level: FormatLevel
   var time: String
   var shardMap = ShardMap.blank
+  var cluster: ClusterID?
   var shards: [Shard] = []
 
   var hadAccessControl: Bool { shards.first?.state.contains { $0.name.hasSuffix(Self.securedSuffix) } == true }
@@ -58,6 +60,7 @@ struct BackupManifest {
     shardMap.encodedWithinLimits().withUnsafeBytes { Base64.append(encoded: $0, into: &map) }
     var text = "tidings backup \(level.number)\nrelease \(level.release)\ntime \(time)\n"
     text += "shards \(map.freeze().text)\n"
+    if let cluster, level >= .third { text += "cluster \(cluster)\n" }
     for shard in shards {
       text += "shard \(shard.start)\n"
       for part in shard.state { text += "state \(part.name) \(part.checksum)\n" }
@@ -87,6 +90,10 @@ extension BackupManifest {
     }
     do throws(CodingError) { shardMap = try ShardMap(decoding: map.freeze()) } catch { throw damaged }
     for words in lines[4..<lines.count - 1] {
+      if words.count == 2, words[0] == "cluster" {
+        cluster = ClusterID(words[1])
+        continue
+      }
       if words.count == 2, words[0] == "shard", let start = UInt64(words[1]) {
         shards.append(Shard(start: Offset(start)))
         continue

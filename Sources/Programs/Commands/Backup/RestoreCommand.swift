@@ -10,6 +10,8 @@ import Terminal
 
 /// The shards that a restore reads.
 struct RestoreSource {
+  /// Nil for a backup that does not say which cluster it is of.
+  let cluster: ClusterID?
   let shards: [ShardBackup]
   let shardMap: ShardMap
   let time: String
@@ -160,6 +162,7 @@ enum RestoreCommand {
     let old = source.shardMap.completed()
     var settings = source.settings ?? .unknown
     settings.level = max(settings.level, source.level)
+    if let parent = source.cluster { settings.descend(from: Ancestor(cluster: parent)) }
     options.setRules(in: &settings)
     let restoration = try Restoration(
       source.shards, from: old, to: options.map(replacing: old), cluster: cluster, settings)
@@ -191,7 +194,7 @@ enum RestoreCommand {
       }
     }
     return RestoreSource(
-      shards: shards, shardMap: manifest.shardMap, time: manifest.time, hadAccessControl: manifest.hadAccessControl,
+      cluster: manifest.cluster, shards: shards, shardMap: manifest.shardMap, time: manifest.time, hadAccessControl: manifest.hadAccessControl,
       level: manifest.level)
   }
 

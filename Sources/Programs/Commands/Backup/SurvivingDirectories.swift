@@ -108,7 +108,7 @@ struct SurvivingDirectories {
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
     let copies = directories.compactMap(\.state.settings)
     return RestoreSource(
-      shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
+      cluster: directories.first?.state.cluster, shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
       hadAccessControl: directories.contains { $0.state.access == .onThisNode || $0.state.access == .onEdges },
       savedSettings: copies)
   }
