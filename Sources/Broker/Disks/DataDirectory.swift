@@ -8,6 +8,7 @@ public import Journal
 /// ```
 /// state.a     all that the node remembers apart from its logs, twice: see `NodeState` and `StateCopies`
 /// state.b
+/// init        allows the node to create a cluster: see `InitRequest`
 /// lock        the process that uses the directory
 /// probe       see `DiskProbe`
 /// reserve     disk space for the time when the disk is full: see `DiskReserve`
@@ -135,6 +136,16 @@ public final class DataDirectory: Sendable {
     }
   }
 
+  /// Whether a process has locked the existing directory at `path`.
+  public static func isInUse(at path: String, in files: any FileSystem) throws(DataDirectoryError) -> Bool {
+    let root = try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) }
+    do throws(DataDirectoryError) { _ = try DirectoryLock(in: root, holder: nil) } catch {
+      guard case .inUse = error else { throw error }
+      return true
+    }
+    return false
+  }
+
   /// Lets the stopped node of this directory start without access control. Its logs are not touched.
   public static func removeAccessControl(at path: String, in files: any FileSystem, holder: String)
     throws(DataDirectoryError)
@@ -187,8 +198,8 @@ public final class DataDirectory: Sendable {
     let copies = try StateCopies(in: root, upTo: level)
     guard copies.newest == nil else { return copies }
     // An interrupted first start leaves only these files. Another process can be writing the state just now.
-    let ours =
-      stateNames + stateNames.map { $0 + DirectoryHandle.temporarySuffix } + [DirectoryLock.name, "lost+found"]
+    let replaced = stateNames + [InitRequest.fileName]
+    let ours = replaced + replaced.map { $0 + DirectoryHandle.temporarySuffix } + [DirectoryLock.name, "lost+found"]
     let names = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.entries.list().map(\.name) }
     if names.contains(shardsName) { throw .lostState(root.path) }
     if let stranger = names.filter({ !ours.contains($0) }).min() {

@@ -16,6 +16,7 @@ extension MemberProfile: Coded {
     profile.accessControl = c.added(2, accessControl, blank: .onThisNode) { c.choice($0) }
     profile.ancestors =
       c.added(3, ancestors.isEmpty ? nil : ancestors, blank: []) { c.list($0, atMost: Ancestor.maximumCount) } ?? []
+    profile.bootstrap = c.added(4, bootstrap, blank: .awaitsInit) { c.choice($0) }
     return profile
   }
 

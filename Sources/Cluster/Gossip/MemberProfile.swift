@@ -17,6 +17,13 @@ public struct MemberProfile: Hashable, Sendable {
     case onEdges = 1
   }
 
+  /// Where a broker without a cluster stands, if it has `--bootstrap manual` or has had `tidings init`.
+  public enum Bootstrap: UInt8, Sendable {
+    case awaitsInit = 0
+    /// This allows all brokers that see it to create a cluster.
+    case hasInit = 1
+  }
+
   public var role: Role
   /// The time of its start, in milliseconds. It distinguishes a restarted member from one that was only unreachable.
   public var boot: UInt64
@@ -35,6 +42,7 @@ public struct MemberProfile: Hashable, Sendable {
   public var ancestors: [ClusterID] = []
   /// The number of brokers that this node waits for before it forms a cluster.
   public var bootstrapExpect: UInt8 = 0
+  public var bootstrap: Bootstrap?
   public var isDraining = false
 
   public init(role: Role, boot: UInt64, name: String) {

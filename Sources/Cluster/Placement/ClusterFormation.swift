@@ -20,6 +20,8 @@ public struct ClusterFormation: Sendable {
   public let id: NodeID
   public let settings: ClusterFormationSettings
   public private(set) var record: ClusterFormationRecord
+  /// While this is false, the broker neither proposes a cluster nor agrees to a new proposal. It can still join one.
+  public var mayCreate = true
 
   private struct Proposal: Sendable {
     let definition: ClusterDefinition
@@ -88,6 +90,8 @@ public struct ClusterFormation: Sendable {
   ) {
     switch message {
     case .propose(let certificate):
+      // No refusal, because the proposer may have heard of the permission first. It asks again.
+      guard mayCreate || record != .none else { return }
       if let refusal = refusalReason(for: certificate, from: sender) {
         output.messages.append((sender, .refuse(certificate.cluster, refusal)))
       } else {
@@ -125,6 +129,7 @@ public struct ClusterFormation: Sendable {
       return .promised(to: certificate.members[0])
     case .none:
       if let cluster = existingCluster { return .waitingToJoin(cluster) }
+      guard mayCreate else { return .waitingForInit }
       let alike = self.matchingBrokers
       guard alike.count >= settings.expectedBrokers else {
         return .waitingForBrokers(
@@ -162,7 +167,7 @@ public struct ClusterFormation: Sendable {
 
   private mutating func proposeIfReady(at now: Instant, into output: inout ClusterFormationOutput) {
     let alike = self.matchingBrokers
-    guard existingCluster == nil, alike.count >= settings.expectedBrokers, alike[0] == id else {
+    guard mayCreate, existingCluster == nil, alike.count >= settings.expectedBrokers, alike[0] == id else {
       lowestSince = nil
       return
     }

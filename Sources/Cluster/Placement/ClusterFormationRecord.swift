@@ -56,6 +56,7 @@ public struct ClusterFormationOutput: Sendable {
 public enum ClusterFormationStatus: Sendable, Hashable, CustomStringConvertible {
   case formed(ClusterID)
   case waitingToJoin(ClusterID)
+  case waitingForInit
   case waitingForBrokers(found: Int, expected: Int, mismatched: Int)
   case waitingForProposal(from: NodeID)
   case proposing(unconfirmed: Int, lastRefusal: ClusterFormationRefusalReason?)
@@ -68,6 +69,9 @@ public enum ClusterFormationStatus: Sendable, Hashable, CustomStringConvertible 
     switch self {
     case .formed(let cluster): "member of cluster \(cluster)"
     case .waitingToJoin(let cluster): "waiting to join cluster \(cluster)"
+    case .waitingForInit:
+      "the brokers have empty data directories. If they had a cluster, mount their volumes again, or restore a backup with"
+        + " 'tidings restore'. To create a new, empty cluster on purpose, run 'tidings init --data DIR' on one broker"
     case .waitingForBrokers(let seen, let expect, let otherwise):
       "\(seen) of \(expect) brokers found"
         + (otherwise > 0

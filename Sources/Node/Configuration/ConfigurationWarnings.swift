@@ -113,6 +113,12 @@ struct ConfigurationWarnings {
       found.append(UsageError("other users can read --cluster-secret-file \(file)", hint: "chmod 600 \(file)"))
     }
     guard isBroker else { return found }
+    if !configuration.needsInit, !configuration.clusterEndpoint.isLoopback {
+      found.append(
+        UsageError(
+          "if all brokers start without their volumes, they create a new, empty cluster",
+          hint: "add --bootstrap manual; only a new cluster then needs 'tidings init', once"))
+    }
     let brokers = configuration.expectedBrokers
     if brokers > 1, brokers < configuration.settings.replicas {
       found.append(
@@ -204,11 +210,11 @@ struct ConfigurationWarnings {
     if !configuration.isClustered {
       found.append(
         unused(
-          ["advertise", "replicas", "replace-after", "rack", "cluster-name", "cluster-secret-file"],
+          ["advertise", "replicas", "replace-after", "rack", "cluster-secret-file"],
           "the node is standalone; for a cluster, use --join, --role or --bootstrap-expect"))
     }
     if configuration.role == .edge {
-      found.append(unused(["data", "shards", "bootstrap-expect", "rack"], "an edge stores no data"))
+      found.append(unused(["data", "shards", "bootstrap", "bootstrap-expect", "rack"], "an edge stores no data"))
       found.append(
         unused(Setting.allCases.map(\.rawValue), "an edge learns the settings from its cluster; see 'tidings settings'")
       )

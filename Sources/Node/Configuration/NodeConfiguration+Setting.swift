@@ -35,6 +35,7 @@ extension NodeConfiguration {
     case "join": join = try NodeConfiguration.endpoints(text, at: location)
     case "cluster-name":
       clusterName = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.clusterName)
+    case "bootstrap": needsInit = try OptionValue.choice(text, of: ["auto", "manual"], for: location) == "manual"
     case "bootstrap-expect":
       bootstrapExpect = try OptionValue.number(text, in: ServeOption.Bounds.brokers, of: location)
     case "rack": rack = try NodeConfiguration.name(text, at: location, longest: ServeOption.Bounds.rack)

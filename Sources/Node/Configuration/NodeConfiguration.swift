@@ -40,6 +40,8 @@ public struct NodeConfiguration: Sendable {
   public var clusterName: String?
   /// The number of brokers that a new cluster waits for, if it was set.
   public var bootstrapExpect: Int?
+  /// With `--bootstrap manual`, an empty data directory becomes a new cluster only after `tidings init`.
+  public var needsInit = false
   public var rack = ""
   public var clusterSecretFile: String?
   /// The content of that file.

@@ -88,6 +88,10 @@ public enum ServeOption {
       "cluster-name", "NAME", .text, default: "none",
       "name of the cluster, fixed when it is formed; nodes and data directories with another name are refused"),
     Option(
+      "bootstrap", "MODE", .choice(["auto", "manual"]), default: "auto",
+      "whether empty brokers create a cluster by themselves (auto), or only after 'tidings init' (manual); use manual in production"
+    ),
+    Option(
       "bootstrap-expect", "COUNT", .number(Bounds.brokers), default: "1 for a node that joins nobody, else 3",
       "number of brokers that a new cluster waits for; the same on all brokers"),
     Option(
@@ -207,7 +211,7 @@ public enum ServeOption {
     options: [
       OptionDescription(configOptionName, "FILE", "JSON5 file that sets the options below"),
       OptionDescription(switch: "help-all", "print all options and exit"),
-      OptionDescription(switch: "yes", "do not ask if a changed retention of a standalone node deletes messages"),
+      OptionDescription(switch: "yes", "do not ask before a changed retention of a standalone node deletes messages; required without a terminal"),
     ]
       + groups.flatMap { group in group.options.map { $0.description(under: group.heading) } },
     notes: [

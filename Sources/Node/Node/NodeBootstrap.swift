@@ -98,6 +98,7 @@ final class NodeBootstrap {
       store = nil
       return
     }
+    if isAlone, configuration.needsInit { try NodeBootstrap.requireDataOrInit(configuration, host) }
     try NodeBootstrap.checkFirstRules(configuration, access, host)
     store = try NodeBootstrap.open(configuration, stateOfEdge, host, log)
     if state.cluster != nil { compareOptions(with: state.shardMap, of: "data directory") }
@@ -117,6 +118,21 @@ final class NodeBootstrap {
     do throws(DataDirectoryError) { try store.directory.change(body) } catch {
       throw NodeStartError(error, at: configuration.dataDirectory)
     }
+  }
+
+  /// A standalone node creates its cluster together with its data directory, so it cannot wait as a broker does.
+  private static func requireDataOrInit(_ configuration: NodeConfiguration, _ host: any Host) throws(NodeStartError) {
+    let path = configuration.dataDirectory
+    do throws(DataDirectoryError) {
+      if try DataDirectory.wasUsed(at: path, in: host.files) { return }
+      if try InitRequest(at: path, in: host.files).read() == .waiting { return }
+    } catch { throw NodeStartError(error, at: path) }
+    throw NodeStartError(
+      event: "data-directory",
+      message:
+        "The data directory is empty, and the node has --bootstrap manual. Nothing was changed. If it had data, mount its volume"
+        + " again, or restore a backup with 'tidings restore'. To start empty on purpose, run 'tidings init --data \(path)'.",
+      fields: ["path": LogValue(path)], isConfiguration: true)
   }
 
   /// Runs before the data directory is created, because that stores the first shards for good.

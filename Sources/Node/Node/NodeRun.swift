@@ -116,6 +116,10 @@ final class NodeRun {
   private func startServing() throws(NodeStartError) {
     if plan.hasCluster, let store = plan.store {
       do throws(DataDirectoryError) {
+        // A refusal stays, because `tidings init` may not have read it yet.
+        if !store.directory.state.hasCreatedShards, try plan.initRequest.read() == .waiting {
+          try plan.initRequest.write(.absent)
+        }
         // The shards have stored their members when they were opened. From now on, these can change.
         try store.directory.change { state in
           state.hasCreatedShards = true
@@ -124,6 +128,7 @@ final class NodeRun {
         }
       } catch { throw NodeStartError(event: "data-directory", message: error.description) }
     }
+    checkInit()
     isServing = true
     post(.startServing)
     logStart()
@@ -158,6 +163,11 @@ final class NodeRun {
         "--durability is 'memory': if the machine loses power, acknowledged messages that are not on disk yet are lost."
           + " To prevent this, run 'tidings settings set durability fsync'.")
     }
+    if plan.store != nil, plan.configuration.isClustered, !plan.configuration.needsInit {
+      log.info(
+        "bootstrap",
+        "If all brokers start without their volumes, they create a new, empty cluster. To prevent this, add --bootstrap manual.")
+    }
     for option in plan.settings.ignoredOptions {
       log.warning(
         "settings", "This node was started with \(option). Remove the option, or use 'tidings settings set NAME VALUE'."
@@ -177,6 +187,7 @@ final class NodeRun {
 
   private func checkFiles(at now: Instant, isRequested: Bool) {
     filesCheckedAt = now
+    checkInit()
     if isRequested, plan.certificates == nil, plan.access == nil {
       log.info("hangup", "SIGHUP has no effect: the node has no certificates and no access rules to load again.")
     }
@@ -202,6 +213,13 @@ final class NodeRun {
       log.info("access", "The node has loaded the access rules again. They apply to all clients now.")
     } catch {
       log.error("access", "The new access rules cannot be used, so the earlier ones remain: \(error)")
+    }
+  }
+
+  private func checkInit() {
+    guard !plan.hasCluster, plan.store != nil else { return }
+    do throws(DataDirectoryError) { state.setHasInit(try plan.initRequest.read() == .waiting) } catch {
+      log.error("init", "The node cannot see whether 'tidings init' was run: \(error). Run it as the node's user.")
     }
   }
 

@@ -38,6 +38,7 @@ package struct CommandTable {
         OwnedCommand.run),
     ]
     let cluster: [Command] = [
+      Command(InitCommand.description, "--data DIR", "create a new cluster, once", InitCommand.run),
       Command(StatusCommand.description, "[--watch]", "show the cluster", StatusCommand.run),
       SettingsCommand.command, ShardsCommand.command, UpgradeCommand.command, PostgresCommand.command,
       Command(

@@ -66,6 +66,7 @@ struct ConfigurationTests {
       "password-file": "p", "cluster-certificate": "cc", "cluster-key": "ck", "cluster-ca": "ca",
       "jwt-secret-file": "t", "jwt-keys": "j", "jwt-issuer": "i", "jwt-audience": "u",
       "diagnostics": "on", "log-format": "json", "log-level": "debug", "cluster-name": "staging",
+      "bootstrap": "manual",
     ]
     let defaults = "\(NodeConfiguration(name: "here", reactors: 2))"
     for option in ServeOption.table {

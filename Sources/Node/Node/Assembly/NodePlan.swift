@@ -108,6 +108,8 @@ final class NodePlan: Sendable {
 
   var certificates: (any Certificates)? { connections.certificates }
 
+  var initRequest: InitRequest { InitRequest(at: configuration.dataDirectory, in: host.files) }
+
   var hasShards: Bool { store != nil && hasCluster }
 
   /// Logs that a replica was created, opened again or deleted on this node.
@@ -328,6 +330,7 @@ final class NodeSharedState: Sendable {
     var joinedCluster: ClusterDescription?
     var peers = PeerView()
     var formationStatus = "This node is not in a cluster yet: it is searching for other nodes."
+    var hasInit = false
     var hasMetBrokers = false
     var isClusterReplaced = false
     var unrelatedCluster: ClusterID?
@@ -377,6 +380,10 @@ final class NodeSharedState: Sendable {
   /// Why a node is not in a cluster yet, as a sentence.
   var formationStatus: String { state.withLock { $0.formationStatus } }
   func setFormationStatus(_ status: String) { state.withLock { $0.formationStatus = status } }
+
+  /// Whether the data directory has an `InitRequest` that waits. The main thread looks once a second.
+  var hasInit: Bool { state.withLock { $0.hasInit } }
+  func setHasInit(_ hasInit: Bool) { state.withLock { $0.hasInit = hasInit } }
 
   /// The brokers that `ClusterPlan.awaitsBrokers` stands for have come.
   var hasMetBrokers: Bool { state.withLock { $0.hasMetBrokers } }

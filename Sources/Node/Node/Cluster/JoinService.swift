@@ -17,12 +17,17 @@ final class JoinService {
   private var existingCluster: ClusterDescription?
   /// Checks whether this broker can replace an earlier one.
   private var replacementCheck = ReplacementCheck()
+  /// Whether the other nodes were told that this broker has had `tidings init`.
+  private var hasAnnouncedInit = false
+  /// Whether enough empty brokers were there to create a cluster. One that appears afterwards is their work.
+  private var hasSeenFounders = false
 
   init(_ peers: Peers) {
     self.peers = peers
     guard cluster.isBroker, cluster.port != nil else { return }
     formation = ClusterFormation(
       id: plan.node, settings: cluster.formationSettings, record: cluster.formationRecord, seed: plan.seed, at: now)
+    formation?.mayCreate = !plan.configuration.needsInit
   }
 
   private var plan: NodePlan { peers.plan }
@@ -30,6 +35,7 @@ final class JoinService {
   private var now: Instant { peers.now }
 
   func tick() {
+    followInit()
     tickFormation()
     awaitBrokers()
     followReplacedBrokers()
@@ -64,12 +70,45 @@ final class JoinService {
     if let unrelated { plan.sharedState.setUnrelatedCluster(unrelated) } else { plan.sharedState.clusterWasReplaced() }
   }
 
+  /// `tidings init` on one broker counts for all that see it.
+  private func followInit() {
+    guard !plan.hasCluster, cluster.port != nil else { return }
+    let others = peers.members.filter(\.status.isLive).compactMap(\.profile.bootstrap)
+    guard cluster.isBroker else {
+      guard !others.isEmpty else { return }
+      let status = others.contains(.hasInit) ? "its brokers are creating it" : ClusterFormationStatus.waitingForInit.description
+      return reportWaiting("This node is not in a cluster yet: \(status).")
+    }
+    let hasInit = plan.sharedState.hasInit
+    if exchange(&hasAnnouncedInit, with: hasInit) != hasInit { peers.announceProfile() }
+    formation?.mayCreate = !plan.configuration.needsInit || hasInit || others.contains(.hasInit)
+  }
+
+  /// A request that stayed would create a cluster later, as soon as the brokers with data are down.
+  private func refuseInit(beside existing: ClusterID) {
+    guard hasAnnouncedInit, !hasSeenFounders else { return }
+    let names = peers.members.filter { $0.profile.role.ownsShards && $0.profile.cluster == existing }.map(\.profile.name)
+    let reason =
+      "\(plan.configuration.name) creates no new cluster, because cluster \(existing) has data on \(names.min() ?? "another broker")."
+      + " To add a broker to that cluster, 'tidings init' is not needed"
+    do throws(DataDirectoryError) { try plan.initRequest.write(.refused(reason)) } catch {
+      return plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
+    }
+    plan.sharedState.setHasInit(false)
+    plan.log.error("init", reason + ".")
+  }
+
   private func tickFormation() {
     guard formation != nil else { return }
     var output = ClusterFormationOutput()
     formation?.updateCandidates(candidates, at: now, into: &output)
     execute(output)
     guard !plan.hasCluster, let status = formation?.status else { return }
+    switch status {
+    case .proposing, .waitingForProposal, .promised: hasSeenFounders = true
+    case .waitingToJoin(let existing): refuseInit(beside: existing)
+    case .formed, .waitingForInit, .waitingForBrokers: break
+    }
     if case .waitingToJoin(let cluster) = status, let existing = existingCluster, existing.cluster == cluster {
       return joinExistingCluster(existing)
     }

@@ -58,6 +58,9 @@ final class Peers {
     profile.accessControl = plan.access != nil ? .onThisNode : accessHistory == .onEdges ? .onEdges : nil
     profile.ancestors = plan.settings.current.ancestors.map(\.cluster)
     profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
+    if cluster.isBroker, !plan.hasCluster {
+      profile.bootstrap = plan.sharedState.hasInit ? .hasInit : plan.configuration.needsInit ? .awaitsInit : nil
+    }
     profile.isDraining = plan.sharedState.isDraining
     return profile
   }

@@ -102,7 +102,7 @@ enum RestoreCommand {
         "\(path) is not empty, it is a data directory; choose an empty or a new one. To make a new cluster from its data, run "
           + "'tidings restore --data NEW \(path)'")
     }
-    if let name = content?.first(where: { $0 != "lost+found" }) {
+    if let name = content?.first(where: { $0 != "lost+found" && $0 != InitRequest.fileName }) {
       let advice =
         name == unfinishedName
         ? "if no other restore is running, delete this folder" : "choose an empty or a new directory"
@@ -133,6 +133,8 @@ enum RestoreCommand {
       if content == nil { rmdir(path) }
       throw error
     }
+    // Compose prepares a new cluster before the operator restores one in its place.
+    try InitRequest(at: path, in: LinuxFiles()).write(.absent)
     // Without the state, no node starts with a directory that has other files.
     let last = DataDirectory.stateNames
     for name in try (Folder.list(unfinished) ?? []).filter({ !last.contains($0) }) + last {
