@@ -19,8 +19,8 @@ public struct NodeState: Equatable, Sendable {
   public enum AccessHistory: UInt8, Sendable {
     /// The node has run with access control, and does not start without it.
     case onThisNode
-    /// Only edges have had it. Others without it cannot join.
-    case onEdges
+    /// Only other nodes of the cluster have had it. This one starts without it, but refuses clients.
+    case onOtherNodes
     /// An operator has run `tidings access open`. Only a node that starts with rules afterwards undoes that.
     case opened
   }

@@ -45,6 +45,18 @@ extension ShardCommand {
     body.count > headerSize && body[headerSize] == splitKind
   }
 
+  /// Whether the body of an entry can have the name of a topic, of a user, or of something that a user has created.
+  public static func mayHaveNames(_ body: UnsafeRawBufferPointer) -> Bool {
+    let commands: [ShardCommand]
+    do throws(ShardStateError) { commands = try decode(body) } catch { return true }
+    return commands.contains { command in
+      switch command {
+      case .feature, .removeOwned, .eraseExpired, .useSettings, .useRules, .count, .split: true
+      case .forgetTopics, .eraseDeleted, .limitMemory, .expire, .recount, .doubtTime, .trustTime: false
+      }
+    }
+  }
+
   /// Decodes the body of an entry. The commands of features remain encoded.
   public static func decode(_ bytes: UnsafeRawBufferPointer) throws(ShardStateError) -> [ShardCommand] {
     if let found = bytes.first, found != version { throw .unknownCommandVersion(found) }

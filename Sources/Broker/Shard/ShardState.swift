@@ -119,7 +119,7 @@ public struct ShardState {
     guard visibility.add(removal) else { return }
     topics.accounts.deposit(UInt32(Self.removalBytes), of: record.owner, at: record.offset)
     deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
-    recentDeletions.add(DeletedRecords(offsets: removal.offset...removal.offset, of: record.topic), at: record.offset)
+    recentDeletions.add(DeletedRecords(offsets: removal.offset...removal.offset), at: record.offset)
     expiry.noteDeleted(bytes: nil, of: record.topic, at: Offset(record.offset.value - 1))
     let value = topics.retainedValue(record.topic)
     if withExtendedLifetime(value, { value?.recordView.offset }) == removal.offset {

@@ -13,8 +13,8 @@ public struct MemberProfile: Hashable, Sendable {
   /// What a node knows about the access control of its cluster.
   public enum AccessControl: UInt8, Sendable {
     case onThisNode = 0
-    /// A broker without access control has seen an edge with it.
-    case onEdges = 1
+    /// A broker without access control has heard of a node with it.
+    case onOtherNodes = 1
   }
 
   /// Where a broker without a cluster stands, if it has `--bootstrap manual` or has had `tidings init`.

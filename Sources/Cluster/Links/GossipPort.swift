@@ -225,7 +225,8 @@ public final class GossipPort {
           "This edge does not join it. Check the brokers' volumes and --join. If the new cluster is intended, restart this edge."
         }
       let own = node.profile.cluster?.description ?? "none"
-      let kind: LinkIssue.Kind = refusal == .foreignCluster(other, isKnownBroker: true) ? .foreignBroker : .foreignGossip
+      let kind: LinkIssue.Kind =
+        refusal == .foreignCluster(other, isKnownBroker: true) ? .foreignBroker : .foreignGossip
       return (kind, "belongs to another cluster with the same secret: \(other) instead of \(own). \(advice)")
     case .otherClusterName(let name):
       return (

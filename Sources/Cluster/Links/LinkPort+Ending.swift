@@ -27,6 +27,11 @@ extension LinkPort {
 
   // MARK: Timeouts
 
+  /// Ends one link. The node that has opened it connects again, and so gets a new hello.
+  public func close(link id: ConnectionID, because reason: String) {
+    if let connection = connections[id.key], connection.phase == .linked { close(connection, reason) }
+  }
+
   func handleTimeout(_ connection: LinkConnection) {
     connection.timer = .none
     switch connection.phase {

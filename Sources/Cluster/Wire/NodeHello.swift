@@ -1,4 +1,5 @@
 public import Core
+public import Gossip
 
 /// The first message of each side after the link is encrypted. It describes the sender.
 public struct NodeHello: Hashable, Sendable {
@@ -22,6 +23,8 @@ public struct NodeHello: Hashable, Sendable {
   public var clusterName: String?
   /// The brokers that the node has heard of, also those that have not run since.
   public var brokers: BrokerNames?
+  /// As in the node's profile. Here it arrives before any message of the link.
+  public var accessControl: MemberProfile.AccessControl?
 
   public init(
     levels: ClosedRange<FormatLevel> = FormatLevel.supported, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
@@ -118,6 +121,7 @@ extension NodeHello: Coded {
       name: c.text(name, atMost: WireLimits.nodeName))
     hello.clusterName = c.added(1, clusterName, blank: "") { c.text($0, atMost: WireLimits.nodeName) }
     hello.brokers = c.added(2, brokers)
+    hello.accessControl = c.added(3, accessControl, blank: .onThisNode) { c.choice($0) }
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
     return hello
   }

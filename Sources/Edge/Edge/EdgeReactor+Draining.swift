@@ -61,6 +61,18 @@ extension EdgeReactor {
     }
   }
 
+  /// Refuses all clients with this reason, or with nil accepts them again. Connected clients are closed in this turn,
+  /// however many they are, because the next message may be private.
+  public func lockOutClients(because reason: String?) {
+    lockout = reason
+    guard reason != nil else { return }
+    for key in connections.keys {
+      guard let connection = connections[key], !connection.traits.contains(.isOfNode) else { continue }
+      connection.noteDisconnect(.accessRevoked)
+      close(connection)
+    }
+  }
+
   /// Closes all connections immediately.
   public func closeAll() {
     // Features treat these clients like those that were asked to reconnect to another node.

@@ -28,6 +28,8 @@ open class EdgeState {
   /// Whether clients are restricted at all.
   public package(set) final var isAccessEnforced: Bool
   public package(set) final var isDraining = false
+  /// Why the node serves no client: its cluster has access control, and it has none.
+  public package(set) final var lockout: String?
   public let refusals = RefusalLog()
   public private(set) final var observer: (any ClientObserver)?
   package final var outputs = OutputPool()
@@ -51,6 +53,13 @@ open class EdgeState {
     shardMap = settings.firstShardMap
     renderer = EventRenderer(cluster: settings.cluster, shardMap: settings.firstShardMap)
     isAccessEnforced = settings.access.state.control != nil
+  }
+
+  /// Why a new connection of MQTT or Redis is refused, or nil.
+  public final var unavailability: String? {
+    isDraining
+      ? "This node is draining. Connect to another node."
+      : settings.isForming ? "This node is not part of a cluster yet." : lockout
   }
 
   /// An observer is called for every message, so set one only while it is needed.

@@ -75,6 +75,7 @@ public final class Registry {
   public var providesStoredAccess = false
   public var topicHolders: [any TopicHolder] = []
   public var clientChanged: [(Client, ClientChange) -> Void] = []
+  public var subscriptionChanged: ((Client, SubscriptionChange) -> Void)?
   /// Called when a client has signed in with the secret of a device. With HTTP, that is every request.
   public var deviceSignedIn: ((Client) -> Void)?
   /// Stores what has been sent for a subscription whose `StoredCursor` is acknowledged automatically.

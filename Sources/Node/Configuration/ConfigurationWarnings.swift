@@ -113,13 +113,13 @@ struct ConfigurationWarnings {
       found.append(UsageError("other users can read --cluster-secret-file \(file)", hint: "chmod 600 \(file)"))
     }
     guard isBroker else { return found }
-    if !configuration.needsInit, !configuration.clusterEndpoint.isLoopback {
+    let brokers = configuration.expectedBrokers
+    if brokers > 1, !configuration.needsInit, !configuration.clusterEndpoint.isLoopback {
       found.append(
         UsageError(
           "if all brokers start without their volumes, they create a new, empty cluster",
           hint: "add --bootstrap manual; only a new cluster then needs 'tidings init', once"))
     }
-    let brokers = configuration.expectedBrokers
     if brokers > 1, brokers < configuration.settings.replicas {
       found.append(
         UsageError(

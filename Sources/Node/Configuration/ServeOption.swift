@@ -211,7 +211,9 @@ public enum ServeOption {
     options: [
       OptionDescription(configOptionName, "FILE", "JSON5 file that sets the options below"),
       OptionDescription(switch: "help-all", "print all options and exit"),
-      OptionDescription(switch: "yes", "do not ask before a changed retention of a standalone node deletes messages; required without a terminal"),
+      OptionDescription(
+        switch: "yes",
+        "do not ask before a changed retention of a standalone node deletes messages; required without a terminal"),
     ]
       + groups.flatMap { group in group.options.map { $0.description(under: group.heading) } },
     notes: [

@@ -67,7 +67,9 @@ final class NodeBootstrap {
   private let servedCluster: ClusterID?
 
   /// See `ClusterPlan.servedCluster`.
-  init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log, servedCluster: ClusterID?) throws(NodeStartError) {
+  init(_ configuration: NodeConfiguration, _ host: any Host, _ log: Log, servedCluster: ClusterID?)
+    throws(NodeStartError)
+  {
     let machine = host.machine
     self.servedCluster = servedCluster
     self.host = host
@@ -218,6 +220,7 @@ final class NodeBootstrap {
       state.clusterName = configuration.clusterName
       state.shardMap = cluster.shards
       state.shards.held = held
+      if cluster.hasSecuredFounder, state.access == nil { state.access = .onOtherNodes }
       settings.store(in: &state)
     }
     do throws(DataDirectoryError) { try store?.directory.settleShards() } catch {

@@ -150,6 +150,7 @@ final class NodeRun {
       ("shards", LogValue(plan.shardCount)),
       ("loops", LogValue(plan.reactors)),
     ]
+    if let reason = plan.missingRules { log.error("access", reason) }
     log.write(
       .info, "started", "The node accepts clients. Its dashboard is at http://\(plan.httpAddress)/",
       node + cluster + addresses + storage)
@@ -166,7 +167,8 @@ final class NodeRun {
     if plan.store != nil, plan.configuration.isClustered, !plan.configuration.needsInit {
       log.info(
         "bootstrap",
-        "If all brokers start without their volumes, they create a new, empty cluster. To prevent this, add --bootstrap manual.")
+        "If all brokers start without their volumes, they create a new, empty cluster. To prevent this, add --bootstrap manual."
+      )
     }
     for option in plan.settings.ignoredOptions {
       log.warning(

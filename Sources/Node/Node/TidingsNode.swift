@@ -33,7 +33,10 @@ public final class TidingsNode {
   public func step(_ signal: Signal?) -> Int32? {
     let code: Int32
     do throws(NodeStartError) {
-      let bootstrap = if let existing = self.bootstrap { existing } else { try NodeBootstrap(configuration, host, log, servedCluster: servedCluster) }
+      let bootstrap =
+        if let existing = self.bootstrap { existing } else {
+          try NodeBootstrap(configuration, host, log, servedCluster: servedCluster)
+        }
       self.bootstrap = bootstrap
       let run =
         if let existing = self.run { existing } else {

@@ -190,8 +190,10 @@ extension HTTPSession {
     if edge.isDraining, traits.contains(.isLongLived) {
       throw Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")
     }
-    if edge.settings.isForming, !traits.contains(.needsNoCluster) {
-      let reason = edge.node.notReadyReason ?? "This node is not part of a cluster yet."
+    // Without rules, everybody would count as an administrator, so only the routes for everybody remain.
+    let isLockedOut = edge.lockout != nil && !traits.isSuperset(of: [.isPublic, .needsNoCluster])
+    if isLockedOut || (edge.settings.isForming && !traits.contains(.needsNoCluster)) {
+      let reason = edge.lockout ?? edge.node.notReadyReason ?? "This node is not part of a cluster yet."
       var problem = Problem(.unavailable, reason)
       if head.method != .get, head.method != .head { problem.outcome = .refused }
       throw problem

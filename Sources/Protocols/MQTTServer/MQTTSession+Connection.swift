@@ -276,9 +276,7 @@ extension MQTTSession {
   }
 
   func accept(_ connect: MQTTConnect, _ client: Client) {
-    if edge.isDraining || edge.settings.isForming {
-      let text =
-        edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+    if let text = edge.unavailability {
       client.recordRefusal(.unavailable, text)
       return withChannel(client) { $0.refuse(.serverUnavailable, text, at: edge.runningTime, into: &$1) }
     }

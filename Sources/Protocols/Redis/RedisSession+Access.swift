@@ -34,9 +34,7 @@ extension RedisSession {
   func start(_ client: Client) -> Bool {
     let edge = redis.edge
     signIn.hasStarted = true
-    if edge.isDraining || edge.settings.isForming {
-      let reason =
-        edge.isDraining ? "This node is draining. Connect to another node." : "This node is not part of a cluster yet."
+    if let reason = edge.unavailability {
       client.recordRefusal(.unavailable, reason)
       end(with: RedisError(code: "LOADING", reason), client)
     } else if edge.isAccessEnforced, let certificate = edge.socketFacts.credentials(of: client) {

@@ -34,14 +34,20 @@ public enum ClusterStatus {
   }
 
   private static func summary(_ cluster: JSONValue, _ totals: JSONValue?, _ palette: Palette) -> String {
+    let name =
+      text(cluster, "name").isEmpty ? text(cluster, "id") : "'\(text(cluster, "name"))' (\(text(cluster, "id")))"
     var lines = [
-      "cluster \(text(cluster, "id")) is \(palette.state(text(cluster, "state"))): \(counted(cluster, "shards")), \(counted(cluster, "replicas"))"
+      "cluster \(name) is \(palette.state(text(cluster, "state"))): \(counted(cluster, "shards")), \(counted(cluster, "replicas"))"
     ]
     // Otherwise the reasons say where it is stopped.
     if text(cluster, "state") == "degraded", text(cluster, "publishing") == "ok" { lines.append("  Publishing works.") }
     for reason in cluster["why"]?.array ?? [] { lines.append("  \(ValueText.plain(reason))") }
     for difference in cluster["differences"]?.array ?? [] { lines.append("  warning: \(ValueText.plain(difference))") }
     for notice in cluster["notices"]?.array ?? [] { lines.append("  note: \(ValueText.plain(notice))") }
+    if let brokers = cluster["erasure"]?["waitingFor"]?.array, !brokers.isEmpty {
+      lines.append(
+        "  erasing: deleted data can still be on the disks of \(brokers.map(ValueText.plain).joined(separator: ", "))")
+    }
     if let totals {
       // The sums since the start are left out. A node that stops takes its part with it, which looks like a loss.
       lines.append(

@@ -69,23 +69,25 @@ struct CopyScenarios {
     }
   }
 
-  @Test("An edge follows its --join to new brokers, but only when all addresses lead there")
+  @Test("An edge does not follow its --join to brokers that have created another cluster")
   func replacedBrokers() {
     scenario { cluster in
       let broker = cluster.startStranger(
         like: cluster.brokers[0], isCopy: false, ["--bootstrap-expect", "1", "--replicas", "1"])
       let edge = cluster.startStranger(like: cluster.edges[0], isCopy: false)
-      let addresses = "\(broker.address(.cluster)),10.9.9.9:7400"
-      let unsure = cluster.startStranger(like: cluster.edges[1], isCopy: false, ["--join", addresses])
-      try cluster.wait(until: "the edges serve") { [edge, unsure].allSatisfy { $0.process?.hasServed == true } }
+      try cluster.wait(until: "the edge serves") { edge.process?.hasServed == true }
+      let volume = broker.disk
       cluster.kill(broker)
       cluster.replaceDisk(of: broker, atNewAddress: false)
       cluster.start(broker)
-      try cluster.wait(until: edge, logs: "leads to a new cluster")
-      try cluster.wait(until: unsure, logs: "This edge joins it when")
-      try cluster.wait(.seconds(3))
-      #expect(try cluster.ask(edge, "POST", "/v1/topics/other", body: "x").status == 200)
-      #expect(try cluster.ask(unsure, "GET", "/readyz").status == 503)
+      try cluster.retry(until: "the edge finds the other cluster") {
+        try cluster.ask(edge, "GET", "/readyz").text.contains("unrelated cluster")
+      }
+      #expect(try cluster.ask(edge, "POST", "/v1/topics/other", body: "x").status == 503)
+      cluster.kill(broker)
+      broker.disk = volume
+      cluster.start(broker)
+      try cluster.retry(until: "the edge serves again") { try cluster.ask(edge, "GET", "/readyz").status == 200 }
       cluster.removeStrangers()
     }
   }

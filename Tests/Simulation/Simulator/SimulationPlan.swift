@@ -435,6 +435,7 @@ public struct SimulationPlan: Sendable {
       --retention \(retentionAge ?? "365d"),1GiB --drain-window 3s --write-timeout 20s
       --mqtt-max-session-expiry 1h --mqtt-max-inflight 12 --redis \(machine.address(.redis))
       """
+    let hasAccessRules = hasAccessRules && !machine.lacksRules
     text += hasAccessRules ? " --access \(Self.rulesPath) --jwt-secret-file \(Self.tokenSecretPath)" : " --auth none"
     if hasAccessRules { text += " --applications \(Self.applicationsPath)" }
     if machine.isBroker { text += " " + brokerOptions }

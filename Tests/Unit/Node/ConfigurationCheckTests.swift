@@ -92,6 +92,7 @@ struct ConfigurationCheckTests {
       (["--mqtt", "0.0.0.0:1883", "--auth", "none"], "--mqtt 0.0.0.0:1883 gives full access to everyone"),
       (["--origins", "https://a.example,*"], "--origins *"),
       (["--bootstrap-expect", "2", "--cluster-secret-file", "s"], "fewer brokers than --replicas 3"),
+      (["--join", "a:1", "--cluster", "10.0.0.1:7400", "--cluster-secret-file", "s"], "without their volumes"),
       (["--replicas", "2", "--cluster", "127.0.0.1:1"], "odd"),
       (["--replicas", "5"], "--replicas has no effect: the node is standalone"),
       (

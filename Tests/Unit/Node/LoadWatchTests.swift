@@ -29,6 +29,14 @@ import Testing
     #expect(notice?.contains("its largest work is \(work);") == true)
   }
 
+  @Test("A loop that copies a shard to a new replica advises no split")
+  func copying() {
+    var watch = LoadWatch(at: .zero)
+    let load = watch.sample(
+      worked: [.links: .seconds(8)], published: [(ShardID(0), 0)], isCopying: true, at: .zero + LoadWatch.period)
+    #expect(load.isBusy && load.busyShard == nil)
+  }
+
   @Test("A loop that its clients keep busy advises more edges, and no split")
   func clients() {
     let load = load([.clientSockets: 2, .delivering: 2, .output: 1, .replicas: 3], leading: [(ShardID(0), 900_000)])

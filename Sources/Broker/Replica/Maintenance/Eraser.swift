@@ -11,8 +11,8 @@ internal import Shard
 /// ```
 ///
 /// A replica that knows what was deleted asks the index by topic, and leaves the segments alone that have none of it.
-/// But a command can have the name of a deleted topic too, in the filter of a consumer or in a will. So it reads the
-/// commands as well. If they are many, it writes their segment again, and later deletions find none there.
+/// But commands have names too: the owner and the filter `users/ann/#` of a deleted consumer, or a will. No deleted
+/// topic tells which commands are concerned, so all that can have a name go. Later deletions find none in that segment.
 ///
 /// Expired messages and bookkeeping only waste space, so each replica cleans by itself, and only where it pays. It
 /// writes a segment again if that frees half of it. So it writes no more than it frees, and the log is at most twice
@@ -29,6 +29,9 @@ final class Eraser {
   private static var bytesPerSecond: Int { 16 << 20 }
   /// One record of a deleted topic decides. The others are commands, or have names whose hashes collide.
   private static var recordsPerSearch: Int { 64 }
+
+  /// The group log keeps a copy of each write for up to 40 s.
+  private static var timeInGroupLog: TimeSpan { .seconds(45) }
 
   private enum Purpose { case searching, erasing, cleaning, surveying }
 
@@ -66,6 +69,8 @@ final class Eraser {
   private var surveyedRules = RetentionRules()
   /// Where the last pass for deleted messages began, until the disk has its result.
   private var erasedFrom: Offset?
+  /// When the group log no longer has anything from before the newest command.
+  private var leavesGroupLogAt = Instant.zero
   /// Set when there is enough to clean, until no segment is worth it.
   var isCleaning = false
 
@@ -81,6 +86,12 @@ final class Eraser {
 
   /// Whether the other shards of the event loop must wait, because a new segment needs memory for all of it.
   var isErasing: Bool { pass != nil || store.log.isReplacingSegment }
+
+  /// Whether what the commands so far have allowed to erase can still be on the disk.
+  func isPending(at now: Instant) -> Bool {
+    store.state.deletions.commands != commands || range != nil || now < leavesGroupLogAt
+      || (erasedFrom != nil && store.log.isReplacingSegment)
+  }
 
   /// The offset that both snapshots must have passed before erasing can go on; nil if it does not wait for that.
   var awaitedSnapshot: Offset? { range != nil && store.snapshots.olderOffset < commandOffset ? commandOffset : nil }
@@ -114,7 +125,7 @@ final class Eraser {
     from transfers: ReplicaTransfers, mayBegin: Bool, isSpaceNeeded: Bool, at now: Instant,
     into output: inout ReplicaOutput
   ) {
-    noteCommands()
+    noteCommands(at: now)
     saveProgress()
     guard reading == nil, now >= pausedUntil else { return }
     if let range { store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output.disk) }
@@ -152,7 +163,7 @@ final class Eraser {
     return now < pace.restsUntil && !isSpaceNeeded && !isOverwhelmed && firstUndivided == nil
   }
 
-  private func noteCommands() {
+  private func noteCommands(at now: Instant) {
     let deletions = store.state.deletions
     guard deletions.commands != commands, let erasable = deletions.erasable else { return }
     let new = store.state.recentDeletions.remove(after: erasableUpTo, upTo: erasable.upperBound)
@@ -167,6 +178,7 @@ final class Eraser {
     commands = deletions.commands
     erasableUpTo = erasable.upperBound
     commandOffset = store.committed
+    leavesGroupLogAt = now + Self.timeInGroupLog
   }
 
   private func abandonPass() {
@@ -182,9 +194,8 @@ final class Eraser {
     for segment in store.log.closedSegments(before: Offset(.max)) where range.overlaps(segment.first...segment.last) {
       let offsets = segment.first...segment.last
       guard let deleted, !deleted.hasOthers(in: offsets) else { return _ = begin(.erasing, offsets) }
-      let comparedBytes = segment.bookkeepingBytes * deleted.names.count
-      if deleted.topics.isEmpty, comparedBytes == 0 { continue }
-      guard comparedBytes <= settings.examinedBytesPerErasure, store.log.isIndexed(segment.last) else {
+      if deleted.topics.isEmpty, segment.bookkeepingBytes == 0 { continue }
+      guard segment.bookkeepingBytes <= settings.examinedBytesPerErasure, store.log.isIndexed(segment.last) else {
         return _ = begin(.erasing, offsets)
       }
       return pass = Pass(purpose: .searching, first: segment.first, last: segment.last, next: segment.first)
@@ -202,9 +213,7 @@ final class Eraser {
     let isFound = entries.bytes.withUnsafeBytes { memory in
       for entry in RecordSequence(trusting: memory) {
         if entry.kind == .record, names.matches(entry.topic) { return true }
-        if entry.kind == .command, deleted?.names.contains(where: { $0.occurs(in: entry.body) }) != false {
-          return true
-        }
+        if entry.kind == .command, ShardCommand.mayHaveNames(entry.body) { return true }
       }
       return false
     }

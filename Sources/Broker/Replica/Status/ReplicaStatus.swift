@@ -82,6 +82,12 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var indexObstacle: IndexObstacle?
   /// For how long the oldest read of a reader has been waiting for the disk.
   public var readerWait = TimeSpan.zero
+  /// How many erasures the replica has heard of. A replica with fewer than another one is behind.
+  public var erasures: UInt64 = 0
+  /// Whether what those erasures cover can still be on this disk.
+  public var isErasurePending = false
+  /// The time of the oldest deletion that no erasure covers yet.
+  public var deletedSince: WallTime?
 
   public var isDamaged: Bool { if case .damaged = condition { true } else { false } }
   /// Whether the replica votes and stores new messages.

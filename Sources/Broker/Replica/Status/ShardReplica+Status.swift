@@ -21,7 +21,9 @@ extension ShardReplica {
       topicMemory: store.state.topicMemory, topicMemoryLimit: service.writer.memory.topics,
       snapshotBytes: snapshotSizes.next, unindexedBytes: store.log.unindexedBytes,
       indexObstacle: maintenance.indexObstacle,
-      readerWait: role.now - (service.reader.oldestWaitingSince ?? role.now))
+      readerWait: role.now - (service.reader.oldestWaitingSince ?? role.now),
+      erasures: store.state.deletions.commands, isErasurePending: maintenance.eraser.isPending(at: role.now),
+      deletedSince: store.state.deletions.waiting?.since)
   }
 
   /// An eviction is reported for as long as the evicted messages were kept, and at least for an hour.

@@ -4,8 +4,6 @@ public import Core
 public struct DeletedRecords {
   /// Each names one deleted topic, or topics whose expired messages must go.
   public private(set) var topics: [Filter] = []
-  /// Those, and the topics of the removed messages. A command that has one of these names must go too.
-  public private(set) var names: [Bytes] = []
   private var ranges: [ClosedRange<Offset>] = []
 
   var count: Int { topics.count + ranges.count }
@@ -13,21 +11,12 @@ public struct DeletedRecords {
   init() {}
 
   init(topic: UnsafeRawBufferPointer) {
-    names = [Bytes(copying: topic)]
-    topics = [Filter(Topic(trusting: names[0]))]
+    topics = [Filter(Topic(trusting: Bytes(copying: topic)))]
   }
 
-  /// The names of the topics all begin with the levels before the first wildcard.
-  init(matching filter: Filter) {
-    topics = [filter]
-    let start = filter.bytes.array.prefix { $0 != UInt8(ascii: "+") && $0 != UInt8(ascii: "#") }
-    names = [filter.hasWildcard ? Bytes(Array(start.dropLast())) : filter.bytes]
-  }
+  init(matching filter: Filter) { topics = [filter] }
 
-  init(offsets: ClosedRange<Offset>, of topic: UnsafeRawBufferPointer? = nil) {
-    ranges = [offsets]
-    if let topic { names = [Bytes(copying: topic)] }
-  }
+  init(offsets: ClosedRange<Offset>) { ranges = [offsets] }
 
   /// Whether records between these offsets must go, besides those of `topics`.
   public func hasOthers(in offsets: ClosedRange<Offset>) -> Bool { ranges.contains { $0.overlaps(offsets) } }
@@ -43,7 +32,6 @@ public struct DeletedRecords {
   mutating func add(_ other: DeletedRecords) {
     topics += other.topics
     ranges += other.ranges
-    names += other.names
   }
 }
 

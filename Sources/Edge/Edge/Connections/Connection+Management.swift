@@ -1,5 +1,6 @@
 internal import Core
 internal import EdgeKit
+internal import Reading
 
 extension Connection {
   func markConnected() {
@@ -18,6 +19,24 @@ extension Connection {
     guard connectedAt != nil else { return }
     let reason = disconnectReason ?? (isClosed || peerHasShutDown ? .connectionClosed : .closedByNode)
     for changed in edge.registry.clientChanged { changed(self, .disconnected(reason)) }
+  }
+
+  /// Nil unless a plug-in records the subscriptions of this client.
+  var subscriptionChanged: ((Client, SubscriptionChange) -> Void)? {
+    connectedAt == nil ? nil : edge.registry.subscriptionChanged
+  }
+
+  /// Call this when the cursor knows its start, and before it has passed a message.
+  func reportStart(of cursor: SubscriptionCursor, isResumed: Bool) {
+    guard let subscriptionChanged else { return }
+    // With `last`, the start offset is after the first messages. A gap can have moved the offset past the start.
+    let start = zip(cursor.shardCursors, cursor.startOffsets).map { Position($0.shard, min($0.offset, $1)) }
+    subscriptionChanged(self, .started(cursor.filters, start: start, isResumed: isResumed))
+  }
+
+  var sentPositions: [Position] {
+    guard let audience else { return positions(onlyKnown: reader?.isParked != true) }
+    return zip(audience.shards, edge.reading.offsets(ofMember: self, in: audience)).map { Position($0, $1) }
   }
 
   func noteDisconnect(_ reason: DisconnectReason) { if disconnectReason == nil { disconnectReason = reason } }

@@ -49,6 +49,8 @@ struct Administration: AdministrationCommands {
     }
   }
 
+  func sentPositions(of client: Client) -> [Position] { client.connection.sentPositions }
+
   func lag(of client: Client) -> (entries: Int, bytes: Int) {
     let connection = client.connection
     let unsent = connection.output.pendingBytes

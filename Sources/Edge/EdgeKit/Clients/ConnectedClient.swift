@@ -1,4 +1,5 @@
 public import Core
+public import Reading
 
 /// What administrators see of other clients, and do to them.
 public protocol AdministrationCommands {
@@ -7,6 +8,8 @@ public protocol AdministrationCommands {
   func isSubscribed(_ client: Client, to topic: Topic) -> Bool
   /// How many log entries of its shards the client has not reached, and how many bytes wait for it in the node.
   func lag(of client: Client) -> (entries: Int, bytes: Int)
+  /// For each shard of the client's subscriptions, the position up to which all their messages are in its output.
+  func sentPositions(of client: Client) -> [Position]
   /// Ends the connection. The protocol gets the event `accessEnded`, to tell the client.
   func disconnect(_ client: Client)
   /// Records what an administrator has done.
@@ -18,6 +21,15 @@ public enum ClientChange {
   case connected
   /// The client still has its protocol, its user and its subscriptions.
   case disconnected(DisconnectReason)
+}
+
+/// What happens to the subscriptions of a client that is marked as connected.
+public enum SubscriptionChange {
+  /// The messages after `start` follow. A subscription `isResumed` if a cursor or a session has given its start.
+  case started([Filter], start: [Position], isResumed: Bool)
+  /// The client stays connected. See `AdministrationCommands.sentPositions`.
+  case ended([Filter], sent: [Position])
+  case gap(SubscriptionGap)
 }
 
 public enum DisconnectReason: String, CaseIterable, Sendable {

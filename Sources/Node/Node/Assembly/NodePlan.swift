@@ -75,6 +75,7 @@ final class NodePlan: Sendable {
     self.log = log
     self.httpAddress = httpAddress
     self.started = started
+    sharedState.setLacksRules(access == nil && store?.directory.state.access == .onOtherNodes)
   }
 
   /// Makes all event loops use these settings, unless the node knows newer ones.
@@ -345,6 +346,7 @@ final class NodeSharedState: Sendable {
   private let draining = Atomic<Bool>(false)
   private let stopping = Atomic<Bool>(false)
   private let left = Atomic<Bool>(false)
+  private let rulesMissing = Atomic<Bool>(false)
   private let changes = Atomic<UInt64>(0)
   private let pushes = Atomic<UInt64>(0)
 
@@ -431,6 +433,10 @@ final class NodeSharedState: Sendable {
     draining.store(isDraining, ordering: .relaxed)
     statusChanged()
   }
+
+  /// See `AccessGuard`.
+  var lacksRules: Bool { rulesMissing.load(ordering: .relaxed) }
+  func setLacksRules(_ lacksRules: Bool) { rulesMissing.store(lacksRules, ordering: .relaxed) }
 
   /// Whether the process is stopping.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }

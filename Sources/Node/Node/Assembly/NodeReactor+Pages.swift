@@ -126,7 +126,7 @@ extension NodeReactor: NodeServices {
       loop.now - maintenanceCheckedAt >= NodeReactor.maintenanceCheckInterval
     else { return }
     maintenanceCheckedAt = loop.now
-    collectReports { [unowned self] in answerMaintenanceRequests(makeStatus($0).health) }
+    collectReports { [unowned self] in answerMaintenanceRequests(makeStatus($0).healthOfStorage) }
   }
 
   private func answerMaintenanceRequests(_ health: ClusterHealth) {
@@ -183,6 +183,7 @@ extension NodeReactor: NodeServices {
   var notReadyReason: String? {
     if isClosing || isDraining { return "The node is draining. Use another node." }
     if !plan.hasCluster { return plan.sharedState.formationStatus }
+    if let reason = plan.missingRules { return reason }
     if let missing = plan.missingBrokers ?? plan.wrongBrokers { return missing + "." }
     if !routing.hasReachableBroker {
       return "The node cannot reach any broker. Start a broker, or check the network and --join."

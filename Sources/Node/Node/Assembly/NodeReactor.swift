@@ -101,6 +101,7 @@ final class NodeReactor: EventLoopApplication {
       host: clientHost, nodeServices: self, shards: self)
     edge.service(StatusSource.self).collect = { [unowned self] in collectStatus(then: $0) }
     edge.setTimeUsable(false)
+    edge.lockOutClients(because: plan.missingRules)
     edge.use(plan.settings.current)
     edge.limitConnections(to: plan.connectionLimit)
     latencyWindow = LatencyWindow(at: loop.now, transports: edge.latencies.count)
@@ -311,8 +312,11 @@ final class NodeReactor: EventLoopApplication {
 
   private func watchLoad() {
     guard loadWatch.isDue(at: loop.now) else { return }
-    let published = (broker?.statuses() ?? []).filter(\.isServing).map { ($0.shard, $0.counters.published) }
-    load = loadWatch.sample(worked: LoopWork.times(in: loop.workTimes), published: published, at: loop.now)
+    let led = (broker?.statuses() ?? []).filter(\.isServing)
+    let isCopying = led.contains { $0.lacksReplica(of: plan.replicas, on: plan.node) }
+    let published = led.map { ($0.shard, $0.counters.published) }
+    load = loadWatch.sample(
+      worked: LoopWork.times(in: loop.workTimes), published: published, isCopying: isCopying, at: loop.now)
     if let broker, let shard = load?.busyShard?.shard { load?.busyShard?.prefixes = broker.busiestPrefixes(of: shard) }
   }
 
@@ -364,6 +368,7 @@ final class NodeReactor: EventLoopApplication {
       if problem == nil { edge.service(SettingsSaves.self).saved(saved.settings.settings.version) }
     case .shardMapChanged: useShardMap()
     case .accessChanged: edge.accessChanged()
+    case .rulesDemandChanged: edge.lockOutClients(because: plan.missingRules)
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
     case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)

@@ -42,6 +42,8 @@ enum ReactorMessage: Sendable {
   indirect case adminResult(ResponseTicket, Result<Bytes, Problem>)
   /// The rules, revocations or devices in `SharedAccess` have changed.
   case accessChanged
+  /// `NodePlan.missingRules` has changed.
+  case rulesDemandChanged
   /// `NodePlan.settings` has a newer version.
   case settingsChanged
   /// `NodePlan.shardMap` has a newer version.

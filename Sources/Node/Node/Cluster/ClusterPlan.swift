@@ -63,6 +63,8 @@ struct ClusterDescription: Sendable {
   let settings: ClusterSettings
   /// A broker that demands access control of this node.
   var securedBroker: MemberProfile?
+  /// Whether this broker has formed the cluster with one that has access control. It cannot back out like a newcomer.
+  var hasSecuredFounder = false
 }
 
 extension ClusterDescription {

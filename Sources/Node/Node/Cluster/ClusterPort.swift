@@ -62,6 +62,7 @@ final class ClusterPort {
       name: node.configuration.name)
     hello.clusterName = node.configuration.clusterName
     hello.brokers = plan.brokerNames
+    hello.accessControl = node.accessControl
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
     settings.budgetBytes = node.configuration.memory.links(atMost: settings.budgetBytes)

@@ -31,6 +31,7 @@ final class ClusterService: LinkHost, GossipHost {
   let saver: KnowledgeSaver
   private let plan: NodePlan
   private let joining: JoinService
+  private let accessGuard: AccessGuard
   private let placement: PlacementService
   private var memories = BrokerMemories()
   private var leaderLog = LeaderLog()
@@ -46,6 +47,7 @@ final class ClusterService: LinkHost, GossipHost {
     membership = MembershipService(peers, ask: ask)
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
+    accessGuard = AccessGuard(peers)
     fitness = FitnessService(peers)
     settings = SettingsService(peers)
     saver = KnowledgeSaver(plan)
@@ -92,7 +94,6 @@ final class ClusterService: LinkHost, GossipHost {
       brokers: members.filter { $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && $0.status.isLive }
         .map { SocketAddress($0.address).description })
     knowledge.brokerNames = peers.brokerNames?.encodedWithinLimits()
-    knowledge.access = peers.accessHistory
     saver.saveIfDue(knowledge, at: peers.now)
   }
 
@@ -126,6 +127,7 @@ final class ClusterService: LinkHost, GossipHost {
     plan.log.info(
       "linked", dialled ? "Connected to \(hello.name)." : "\(hello.name) has connected to this node.",
       ["node": LogValue(hello.node), "name": LogValue(hello.name)])
+    accessGuard.linked(hello, connection: connection)
     // The link must be listed first. Handling its hello can announce a map that another event loop has learned, and
     // each map is announced only once.
     if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
@@ -142,6 +144,7 @@ final class ClusterService: LinkHost, GossipHost {
 
   func unlinked(_ node: NodeID, dialled: Bool, connection: ConnectionID) {
     settings.unlinked(connection)
+    accessGuard.unlinked(connection)
     if dialled {
       timekeeper.unlinked(from: node)
       peers.postToAll(.brokerLink(node, isUp: false))
@@ -253,6 +256,7 @@ final class ClusterService: LinkHost, GossipHost {
     switch fact {
     case .joined(let member), .updated(let member):
       peers.remember(member)
+      accessGuard.updated(member)
       if case .joined = fact {
         if member.profile.cluster == nil { newcomers.insert(member.id) } else { newcomers.remove(member.id) }
         if member.profile.role.ownsShards { peers.watchPath(to: member.id) }
@@ -279,10 +283,12 @@ final class ClusterService: LinkHost, GossipHost {
         "node-died",
         "\(plan.sharedState.name(of: node)) no longer responds. Its clients reconnect to other nodes."
           + " Start it again, or see 'A broker is lost' in docs/operate/operations.md.", logFields(of: node))
+      accessGuard.forget(node)
       linkToSuccessor(of: node)
     case .left(let node):
       plan.log.info("node-left", "\(plan.sharedState.name(of: node)) was stopped.", logFields(of: node))
       port?.links.disconnect(from: node)
+      accessGuard.forget(node)
       linkToSuccessor(of: node)
     case .removed(let node):
       port?.links.disconnect(from: node)

@@ -1,4 +1,5 @@
 internal import Broker
+internal import Configuration
 internal import Core
 internal import Disks
 internal import Gossip
@@ -53,7 +54,7 @@ final class JoinService {
     if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
   }
 
-  /// Where only the edges have rules, a new broker needs none, like the others.
+  /// A broker that joins others without rules may start like them. `AccessGuard` then keeps its clients out.
   private func demandsAccessControl(_ other: MemberProfile) -> Bool {
     other.role.ownsShards && (cluster.isBroker ? other.accessControl == .onThisNode : other.accessControl != nil)
   }
@@ -76,7 +77,8 @@ final class JoinService {
     let others = peers.members.filter(\.status.isLive).compactMap(\.profile.bootstrap)
     guard cluster.isBroker else {
       guard !others.isEmpty else { return }
-      let status = others.contains(.hasInit) ? "its brokers are creating it" : ClusterFormationStatus.waitingForInit.description
+      let status =
+        others.contains(.hasInit) ? "its brokers are creating it" : ClusterFormationStatus.waitingForInit.description
       return reportWaiting("This node is not in a cluster yet: \(status).")
     }
     let hasInit = plan.sharedState.hasInit
@@ -87,7 +89,8 @@ final class JoinService {
   /// A request that stayed would create a cluster later, as soon as the brokers with data are down.
   private func refuseInit(beside existing: ClusterID) {
     guard hasAnnouncedInit, !hasSeenFounders else { return }
-    let names = peers.members.filter { $0.profile.role.ownsShards && $0.profile.cluster == existing }.map(\.profile.name)
+    let names = peers.members.filter { $0.profile.role.ownsShards && $0.profile.cluster == existing }.map(
+      \.profile.name)
     let reason =
       "\(plan.configuration.name) creates no new cluster, because cluster \(existing) has data on \(names.min() ?? "another broker")."
       + " To add a broker to that cluster, 'tidings init' is not needed"
@@ -201,7 +204,11 @@ final class JoinService {
     }
     for (node, message) in output.messages { peers.send(.formation(message), to: node) }
     if let formed = output.formed {
-      plan.sharedState.setJoinedCluster(ClusterDescription(formed))
+      var description = ClusterDescription(formed)
+      description.hasSecuredFounder = peers.members.contains {
+        formed.members.contains($0.id) && $0.profile.accessControl != nil
+      }
+      plan.sharedState.setJoinedCluster(description)
     }
   }
 }

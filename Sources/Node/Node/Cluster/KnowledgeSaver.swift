@@ -11,15 +11,13 @@ struct ClusterKnowledge: Equatable, Sendable {
   var brokerCount: Int
   var brokerAddresses: [String]
   var brokerNames: Bytes?
-  var access: NodeState.AccessHistory?
 }
 
 extension ClusterKnowledge {
   init(_ state: NodeState) {
     self.init(
       settings: StoredSettings(state) ?? StoredSettings(.unknown), shardMap: state.shardMap,
-      brokerCount: state.brokerCount, brokerAddresses: state.brokerAddresses, brokerNames: state.brokerNames,
-      access: state.access)
+      brokerCount: state.brokerCount, brokerAddresses: state.brokerAddresses, brokerNames: state.brokerNames)
   }
 
   /// The addresses of brokers that have stopped stay while there is room, because they may return first.
@@ -35,7 +33,6 @@ extension ClusterKnowledge {
     state.brokerCount = brokerCount
     state.brokerAddresses = brokerAddresses
     state.brokerNames = brokerNames
-    state.access = access
   }
 }
 

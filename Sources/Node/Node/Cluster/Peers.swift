@@ -21,9 +21,6 @@ final class Peers {
   var reports = PeerReports()
   /// The newest map that this node has sent to the others.
   var shardMap: ShardMap
-  /// What the data directory has, or will have soon. Nil on an edge.
-  private(set) var accessHistory: NodeState.AccessHistory?
-  private let openedSince: UInt64?
   private let loop: EventLoop<NodeReactor>
   /// How often this edge has requested the reports.
   private var statusRequests = 0
@@ -36,8 +33,6 @@ final class Peers {
     self.loop = loop
     self.post = post
     shardMap = plan.broker.shardMap
-    accessHistory = plan.store?.directory.state.access
-    openedSince = plan.store?.directory.state.openedSince
   }
 
   var now: Instant { loop.now }
@@ -55,7 +50,7 @@ final class Peers {
     profile.rack = plan.configuration.rack
     profile.cluster = plan.hasCluster ? plan.cluster : nil
     profile.clusterName = plan.configuration.clusterName
-    profile.accessControl = plan.access != nil ? .onThisNode : accessHistory == .onEdges ? .onEdges : nil
+    profile.accessControl = plan.accessControl
     profile.ancestors = plan.settings.current.ancestors.map(\.cluster)
     profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
     if cluster.isBroker, !plan.hasCluster {
@@ -65,7 +60,10 @@ final class Peers {
     return profile
   }
 
-  func announceProfile() { port?.gossip?.update(profile: profile) }
+  func announceProfile() {
+    port?.links.own.accessControl = plan.accessControl
+    port?.gossip?.update(profile: profile)
+  }
 
   var brokerNames: BrokerNames? { port?.links.own.brokers }
 
@@ -73,20 +71,9 @@ final class Peers {
 
   /// Keeps what must be known about a member even when gossip has forgotten it.
   func remember(_ member: Member) {
-    guard plan.hasCluster, member.profile.cluster == plan.cluster else { return }
-    if member.profile.role.ownsShards {
-      let voters = voters
-      port?.links.own.brokers?.record(member.profile.name, of: member.id, voters: voters)
-    } else if cluster.isBroker, securesCluster(member.profile) {
-      accessHistory = .onEdges
-      announceProfile()
-    }
-  }
-
-  /// After `tidings access open`, the edges that still run have their old rules. One that starts later has new ones.
-  private func securesCluster(_ edge: MemberProfile) -> Bool {
-    guard edge.accessControl != nil else { return false }
-    return accessHistory == nil || (accessHistory == .opened && edge.boot > (openedSince ?? profile.boot))
+    guard plan.hasCluster, member.profile.cluster == plan.cluster, member.profile.role.ownsShards else { return }
+    let voters = voters
+    port?.links.own.brokers?.record(member.profile.name, of: member.id, voters: voters)
   }
 
   /// The voters that have not run since this node started. One has no name if that is unknown, or if it would also

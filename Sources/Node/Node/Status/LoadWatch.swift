@@ -57,9 +57,11 @@ struct LoadWatch {
   func isDue(at now: Instant) -> Bool { now - sampledAt >= Self.period }
 
   /// Takes totals since the start, for the shards that the loop leads, and returns the load since the last call.
-  mutating func sample(worked: [LoopWork: TimeSpan], published: [(shard: ShardID, count: UInt64)], at now: Instant)
-    -> LoopLoad
-  {
+  ///
+  /// While the loop `isCopying` a shard to a new replica, that can be all its work, and it ends without a split.
+  mutating func sample(
+    worked: [LoopWork: TimeSpan], published: [(shard: ShardID, count: UInt64)], isCopying: Bool = false, at now: Instant
+  ) -> LoopLoad {
     let span = now - exchange(&sampledAt, with: now)
     let workedBefore = exchange(&self.worked, with: worked)
     let publishedBefore = exchange(&self.published, with: Dictionary(uniqueKeysWithValues: published))
@@ -72,7 +74,7 @@ struct LoadWatch {
       largestWork: LoopWork.allCases.max { time(of: $0) < time(of: $1) } ?? .mailbox,
       cause: LoopWork.Cause.allCases.max { total(of: $0) < total(of: $1) } ?? .node)
     // A split also divides the copies for edges and the reads of those who return, however few messages there are.
-    guard load.isBusy, load.cause == .shards || load.cause == .links else { return load }
+    guard load.isBusy, !isCopying, load.cause == .shards || load.cause == .links else { return load }
     let shards = published.map { shard, count in
       let added = max(0, Int(count) - Int(publishedBefore[shard] ?? 0))
       return BusyShard(

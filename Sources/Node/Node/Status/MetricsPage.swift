@@ -27,6 +27,10 @@ struct MetricsPage {
       .gauge("tidings_build_info", "The version of the node; always 1."), 1,
       ["version": plan.edge.version, "node": plan.configuration.name])
     writer.write(
+      .gauge(
+        "tidings_cluster_info", "The name and the ID of the node's cluster, each empty if there is none; always 1."), 1,
+      ["name": plan.configuration.clusterName ?? "", "id": plan.hasCluster ? plan.cluster.description : ""])
+    writer.write(
       .gauge("tidings_uptime_seconds", "Time since the node started."), Double((now - plan.started).nanoseconds) / 1e9)
     writer.write(
       .gauge("tidings_settings_version", "The version of the cluster's settings that this node uses."),

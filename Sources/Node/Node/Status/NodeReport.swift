@@ -74,6 +74,10 @@ struct NodeReport: Sendable {
   var unproven: [ShardID] = []
   /// Of the node's program.
   var newestLevel = FormatLevel.first
+  /// See `AccessGuard`.
+  var lacksRules = false
+  /// Nil on an edge, and from a release before 0.5.0.
+  var erasure: ErasureReport?
 
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }
@@ -91,7 +95,7 @@ struct NodeReport: Sendable {
   func hasSameStatus(as other: NodeReport) -> Bool {
     problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady
       && fitness.handicap == other.fitness.handicap && shards.count == other.shards.count
-      && mapVersion == other.mapVersion
+      && mapVersion == other.mapVersion && lacksRules == other.lacksRules
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition
           && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters

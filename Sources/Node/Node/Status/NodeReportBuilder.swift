@@ -61,6 +61,8 @@ struct NodeReportBuilder {
     report.latencies = LatencyTable(reports.flatMap { zip($0.edge.transports, $0.latencies).map { ($0.name, $1) } })
     report.problems = problems
     report.newestLevel = plan.configuration.levels.upperBound
+    report.lacksRules = plan.sharedState.lacksRules
+    report.erasure = plan.hasShards ? ErasureReport(shards, at: clock) : nil
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions
     report.notices = [evictionNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }

@@ -71,10 +71,18 @@ struct StatusPage {
 
   /// The state of the cluster, as seen from this node.
   var health: ClusterHealth {
+    let refusing = reports.filter(\.lacksRules).map { $0.description?.name ?? $0.node.description }
+    return assess(adding: refusing.sorted().map(NodePlan.describeMissingRules))
+  }
+
+  /// Decides whether a broker may be stopped. Nodes that lack rules do not count, because their remedy is a restart.
+  var healthOfStorage: ClusterHealth { assess(adding: []) }
+
+  private func assess(adding notes: [String]) -> ClusterHealth {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
     return ClusterHealth(
       shards: map.count, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
-      notes: reports.flatMap(\.problems), viewer: own.node, unproven: own.unproven)
+      notes: notes + reports.flatMap(\.problems), viewer: own.node, unproven: own.unproven)
   }
 
   /// All nodes, this one first.
@@ -105,6 +113,8 @@ struct StatusPage {
       json.member(
         "publishing", health.state == .unavailable ? "stopped" : health.refusingPublishes > 0 ? "partial" : "ok")
       json.member("durability", Setting.durability.text(in: plan.settings.current))
+      json.member("name", orNull: plan.configuration.clusterName)
+      if plan.hasCluster { json.object("erasure", ErasureProgress(self).write) }
       json.array("why", of: health.reasons)
       json.array("differences", of: differences)
       json.array(

@@ -196,7 +196,8 @@ enum RestoreCommand {
       }
     }
     return RestoreSource(
-      cluster: manifest.cluster, shards: shards, shardMap: manifest.shardMap, time: manifest.time, hadAccessControl: manifest.hadAccessControl,
+      cluster: manifest.cluster, shards: shards, shardMap: manifest.shardMap, time: manifest.time,
+      hadAccessControl: manifest.hadAccessControl,
       level: manifest.level)
   }
 

@@ -109,7 +109,7 @@ struct SurvivingDirectories {
     let copies = directories.compactMap(\.state.settings)
     return RestoreSource(
       cluster: directories.first?.state.cluster, shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
-      hadAccessControl: directories.contains { $0.state.access == .onThisNode || $0.state.access == .onEdges },
+      hadAccessControl: directories.contains { $0.state.access == .onThisNode || $0.state.access == .onOtherNodes },
       savedSettings: copies)
   }
 

@@ -49,7 +49,9 @@ enum InitCommand {
     return try awaitCluster(request, at: path, for: patience, arguments)
   }
 
-  private static func awaitCluster(_ request: InitRequest, at path: String, for patience: TimeSpan, _ arguments: Arguments)
+  private static func awaitCluster(
+    _ request: InitRequest, at path: String, for patience: TimeSpan, _ arguments: Arguments
+  )
     throws -> Int32
   {
     let deadline = ClientClock.now + patience

@@ -53,7 +53,8 @@ package struct Consent {
     }
     let answer = Console.ask("\(text) [y/N] ")
     guard ["y", "yes"].contains(answer.lowercased().filter { !$0.isWhitespace }) else {
-      throw Refused(problem: "nothing was changed, because the answer was '\(answer.printable())', not 'yes'", hint: hint)
+      throw Refused(
+        problem: "nothing was changed, because the answer was '\(answer.printable())', not 'yes'", hint: hint)
     }
   }
 }

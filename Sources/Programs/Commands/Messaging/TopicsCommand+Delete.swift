@@ -32,7 +32,8 @@ extension TopicsCommand {
         }
         for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
         if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
-        return "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
+        return
+          "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
       }
     }
     var count = 0

@@ -9,7 +9,7 @@ public struct ClientAdminPlugin: Plugin {
   private static let events = Option(
     "client-events", "MODE", .choice(ClientEvents.Mode.allCases.map(\.rawValue)),
     default: ClientEvents.Mode.live.rawValue,
-    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored, or off",
+    "connects and disconnects on the topic $tidings/clients: live (for current subscribers), stored (also with subscriptions and positions), or off",
     mustAgree: true)
   public static let options = [events]
 

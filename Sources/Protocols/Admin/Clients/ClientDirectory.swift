@@ -73,6 +73,7 @@ final class ClientDirectory {
         if let terms = client.session.status(of: client).terms { json.members(of: terms) }
         json.member("subscriptions", count)
         json.array("filters") { json in for filter in filters { json.member(nil, filter.description) } }
+        json.array("sent", of: edge.administration.sentPositions(of: client).map(\.description))
         json.object("behind") { json in
           json.member("entries", lag.entries)
           json.member("bytes", lag.bytes)

@@ -3,8 +3,13 @@ internal import Clocks
 internal import Core
 internal import EdgeKit
 internal import JSON
+internal import Reading
+internal import ShardAPI
 
 /// Publishes the connects and disconnects of one event loop for administrators, and counts the disconnects by reason.
+///
+/// Stored events also say what each connection has subscribed to, and how far it was sent. So an operator can find out
+/// afterwards why a client has not received a message.
 final class ClientEvents {
   enum Mode: String, CaseIterable {
     /// The events are unstored, so clients that only connect cannot fill a disk, or displace the messages of others.
@@ -18,6 +23,9 @@ final class ClientEvents {
   /// Events are collected for this time. Published at once, an event would count as its client's message, and the next
   /// one would wait for it.
   private static let delay = TimeSpan.milliseconds(10)
+
+  /// A subscription with more filters gets several events, so that each stays small.
+  private static let filtersPerEvent = 32
 
   private unowned let edge: EdgeContext
   private let authority: any NodeAuthority
@@ -37,6 +45,7 @@ final class ClientEvents {
     self.directory = directory
     timer = registry.addTimer(publish)
     registry.clientChanged.append(handle)
+    if mode == .stored { registry.subscriptionChanged = record }
     registry.everySecond.append(refill)
     registry.reports.append(report)
   }
@@ -45,11 +54,49 @@ final class ClientEvents {
     let reason: DisconnectReason? = if case .disconnected(let reason) = change { reason } else { nil }
     if let reason { disconnects[reason, default: 0] += 1 }
     guard mode != .off else { return }
+    add(reason == nil ? "connected" : "disconnected", of: client) { json in
+      guard let reason else { return }
+      json.member("reason", reason.rawValue)
+      guard mode == .stored else { return }
+      json.array("sent", of: edge.administration.sentPositions(of: client).map(\.description))
+      json.member("unsentBytes", client.output.pendingBytes)
+    }
+  }
+
+  private func record(_ client: Client, _ change: SubscriptionChange) {
+    switch change {
+    case .started(let filters, let start, let isResumed):
+      add("subscribed", of: client, filters) { json in
+        json.array("start", of: start.map(\.description))
+        json.member("resumed", isResumed)
+      }
+    case .ended(let filters, let sent):
+      add("unsubscribed", of: client, filters) { $0.array("sent", of: sent.map(\.description)) }
+    case .gap(let gap):
+      add("gap", of: client, gap.filters) { json in
+        json.member("reason", gap.reason.rawValue)
+        guard let lost = gap.shardGap else { return }
+        json.member("from", Position(lost.shard, lost.gap.from).description)
+        json.member("to", Position(lost.shard, lost.gap.to).description)
+      }
+    }
+  }
+
+  private func add(_ type: String, of client: Client, _ filters: [Filter], _ fields: (inout JSONBuilder) -> Void) {
+    for first in stride(from: 0, to: filters.count, by: Self.filtersPerEvent) {
+      add(type, of: client) { json in
+        json.array("filters", of: filters[first...].prefix(Self.filtersPerEvent).map(\.description))
+        fields(&json)
+      }
+    }
+  }
+
+  private func add(_ type: String, of client: Client, _ fields: (inout JSONBuilder) -> Void) {
     guard allowance > 0 else { return skipped += 1 }
     allowance -= 1
-    add(reason == nil ? "connected" : "disconnected") { json in
+    add(type) { json in
       directory.identify(client, in: &json)
-      if let reason { json.member("reason", reason.rawValue) }
+      fields(&json)
     }
   }
 

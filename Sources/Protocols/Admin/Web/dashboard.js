@@ -157,7 +157,10 @@ function show(status) {
   const here = nodes[0]; // the node that sent the status is first
   own = here?.name ?? own;
   say(byId("node"), own);
-  say(byId("cluster"), cluster.id ?? "not created yet");
+  say(
+    byId("cluster"),
+    cluster.name ? `${cluster.name} (${cluster.id ?? "not created yet"})` : (cluster.id ?? "not created yet"),
+  );
   showHealth(cluster, nodes, totals);
   const sorted = [...nodes].sort(
     (a, b) => (a.role === "edge") - (b.role === "edge") || a.name.localeCompare(b.name, "en", { numeric: true }),
@@ -197,7 +200,8 @@ function showHealth(cluster, nodes, totals) {
     () => element("li"),
     say,
   );
-  document.title = cluster.state === "healthy" ? `${own} · Tidings` : `${cluster.state} · ${own} · Tidings`;
+  const title = [cluster.state !== "healthy" && cluster.state, cluster.name, own, "Tidings"];
+  document.title = title.filter(Boolean).join(" · ");
 }
 
 let samples = [];

@@ -24,6 +24,8 @@ final class SimulatedMachine {
   var refusal: String?
   /// Whether the next start runs `NextRelease`.
   var hasNextRelease = false
+  /// Whether the operator forgets the access rules at the next start.
+  var lacksRules = false
   /// They override those of the plan at the next start.
   var extraOptions: [String] = []
   /// The operator has stopped the node, so nothing else starts it.

@@ -8,7 +8,8 @@ extension SimulatedCluster {
   /// Starts a node with the options of `model` and these. A copy gets a snapshot of its disk, as after a power cut.
   @discardableResult
   func startStranger(
-    like model: SimulatedMachine, isCopy: Bool, at address: SocketAddress? = nil, _ options: [String] = []
+    like model: SimulatedMachine, isCopy: Bool, at address: SocketAddress? = nil, lacksRules: Bool = false,
+    _ options: [String] = []
   ) -> SimulatedMachine {
     let stranger = SimulatedMachine(
       index: machines.count + strangers.count, name: Self.strangerPrefix + model.name, isBroker: model.isBroker,
@@ -16,6 +17,7 @@ extension SimulatedCluster {
       address: address ?? nextAddress(), disk: isCopy ? model.disk.copy() : SimulatedDisk(capacity: plan.diskBytes))
     stranger.disk.restart(afterPowerLoss: true, &random)
     stranger.isStranger = true
+    stranger.lacksRules = lacksRules
     stranger.extraOptions = options
     strangers.append(stranger)
     start(stranger)

@@ -55,21 +55,30 @@ struct HousekeepingTests {
   }
 
   @Test(
-    "The first deletion leaves the segments alone whose commands lack its name, unless these are too many to compare",
-    arguments: [false, true])
-  func firstDeletion(areMany: Bool) throws {
-    let harness = try filled(count: 0) { if areMany { $0.examinedBytesPerErasure = 50 } }
+    "A deletion erases the old commands with names, and later deletions leave their segments alone",
+    arguments: [50, 1 << 20])
+  func firstDeletion(examinedBytes: Int) throws {
+    let harness = try filled(count: 0) { $0.examinedBytesPerErasure = examinedBytes }
     for round in 0..<10 {
-      try harness.use(["other": .init(age: .seconds(1000 + round))])
+      try harness.use(["users/ann/#": .init(age: .seconds(1000 + round))])
       harness.publish((0..<16).map { _ in Draft("room", String(repeating: ".", count: 450)) })
       harness.settle()
     }
-    harness.publish([Draft("secret")])
-    harness.settle()
-    harness.index()
-    harness.delete("secret")
-    harness.run(seconds: 60)
-    #expect(!has("secret", harness) && (rewrittenSegments(harness) > 2) == areMany)
+    try harness.use([:])
+    func publishAndErase(_ topic: String) {
+      harness.publish([Draft(topic)])
+      harness.settle()
+      harness.index()
+      harness.delete(topic)
+      harness.run(seconds: 60)
+    }
+    publishAndErase("users/ann/inbox")
+    for case (.segment, let file) in harness.disk.files {
+      #expect(file.content.firstRange(of: Array("users/ann".utf8)) == nil)
+    }
+    let segments = harness.disk.files.keys.filter { if case .segment = $0 { true } else { false } }
+    publishAndErase("secret")
+    #expect(!has("secret", harness) && segments.count { harness.disk.files[$0] == nil } <= 2)
   }
 
   @Test("Two passes of erasing together know no more names than one")

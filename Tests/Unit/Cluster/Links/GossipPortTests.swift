@@ -112,7 +112,7 @@ struct GossipPortTests {
     cluster.extraWork = { relay.turn() }
     #expect(
       cluster.turn {
-        one.hasReported(.ownJoinAddress) && foreign.hasReported(.foreignGossip) && one.hasReported(.joinRefused)
+        one.hasReported(.ownJoinAddress) && foreign.hasReported(.foreignBroker) && one.hasReported(.joinRefused)
           && alive(one) == [two.id]
       }
     )

@@ -19,6 +19,7 @@ extension Connection {
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
     // A client that resumes with a cursor knows its start.
     if case .cursor = query.start { reader.hasAnnouncedStart = true }
+    reader.hasUnreportedStart = edge.registry.subscriptionChanged != nil
     reader.storedCursor = cursor
     wantsNewest = query.wantsNewest
     edge.observer?.subscribed(self, to: query.filters)
@@ -258,8 +259,12 @@ extension Connection: ReaderClient {
     edge.counters.gaps += 1
     if let poll = reader.poll { return poll.add(gap) }
     sendNewest(reader)
-    guard let format = reader.format, !deliversItself else { return report(SubscriptionEvent.gap(gap)) }
+    guard let format = reader.format, !deliversItself else {
+      subscriptionChanged?(self, .gap(gap))
+      return report(SubscriptionEvent.gap(gap))
+    }
     beginOutput(of: reader)
+    subscriptionChanged?(self, .gap(gap))
     let encoder = edge.fanout[format].encoder
     let before = output.own.count
     write { encoder.appendGap(gap, reader.positions, into: &$0) }
@@ -269,6 +274,7 @@ extension Connection: ReaderClient {
   func announceStart() -> Bool {
     guard let reader, reader.format != nil else { return false }
     guard reader.hasSubscriptions else {
+      reportOnlyStart(of: reader)
       guard !reader.hasAnnouncedStart, reader.isResolved else { return false }
       // A client that starts at the newest message only learns where that is. It need not, if no message can follow.
       guard reader.hasOutput || !edge.fanout.areClosed(reader.filters) else { return false }
@@ -281,6 +287,9 @@ extension Connection: ReaderClient {
     let started = reader.announceStarts()
     guard !started.isEmpty else { return false }
     sendNewest(reader)
+    for index in started where !reader.cursors[index].isResumed {
+      reportStart(of: reader.cursors[index], isResumed: false)
+    }
     report(.started(started.map { reader.cursors[$0] }))
     return true
   }
@@ -307,6 +316,16 @@ extension Connection: ReaderClient {
     guard !reader.hasOutput, !reader.hasSubscriptions else { return }
     reader.hasOutput = true
     report(.outputBegins)
+    reportOnlyStart(of: reader)
+  }
+
+  /// An event stream counts as connected only when its response has begun.
+  private func reportOnlyStart(of reader: Reader) {
+    guard reader.hasUnreportedStart, connectedAt != nil, reader.isResolved, let cursor = reader.cursors.first else {
+      return
+    }
+    reader.hasUnreportedStart = false
+    reportStart(of: cursor, isResumed: cursor.isResumed)
   }
 
   /// The only subscription of the client has delivered everything that exists.

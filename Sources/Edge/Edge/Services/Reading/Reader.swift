@@ -49,6 +49,8 @@ final class Reader: LogReader {
   var hasAnnouncedStart = false
   /// Whether the protocol has had the event `outputBegins`.
   var hasOutput = false
+  /// Whether `Registry.subscriptionChanged` has yet to hear where the only subscription of the client starts.
+  var hasUnreportedStart = false
   var newest: NewestMessages?
 
   init(goal: Goal, cursors: [SubscriptionCursor]) {

@@ -155,6 +155,10 @@ struct Subscriptions: SubscriptionCommands {
 
   private func add(_ added: Cursors) {
     edge.observer?.subscribed(connection, to: added.flatMap(\.filters))
+    // These continue from a cursor or a session. The others are reported when their start is announced.
+    for cursor in added where cursor.isResumed || cursor.isAnnounced {
+      connection.reportStart(of: cursor, isResumed: true)
+    }
     change { cursors in
       makeOwnAudience(for: cursors, ifMoreThan: edge.settings.fanout.sharedFilters)
       cursors += added
@@ -173,6 +177,7 @@ struct Subscriptions: SubscriptionCommands {
 
   func unsubscribe(from filters: [Filter]) {
     edge.observer?.unsubscribed(connection, from: filters)
+    connection.subscriptionChanged?(connection, .ended(filters, sent: connection.sentPositions))
     change { cursors in
       cursors.remove(filters)
       if let audience = connection.ownAudience { edge.fanout.remove(filters, from: audience, everywhere: true) }
@@ -180,10 +185,12 @@ struct Subscriptions: SubscriptionCommands {
   }
 
   func remove(_ names: [String]) {
+    let sent = connection.subscriptionChanged == nil ? [] : connection.sentPositions
     change { cursors in
       for name in names {
         let filters = cursors.remove(subscription: name)
         edge.observer?.unsubscribed(connection, from: filters)
+        connection.subscriptionChanged?(connection, .ended(filters, sent: sent))
         if let audience = connection.ownAudience { edge.fanout.remove(filters, from: audience, everywhere: false) }
       }
     }

@@ -1,0 +1,123 @@
+internal import Broker
+internal import Configuration
+internal import Core
+internal import Disks
+internal import Gossip
+internal import Links
+internal import Logging
+internal import Wire
+
+/// Keeps a node without access rules from serving a cluster in which other nodes have them.
+///
+/// Every node says in its gossip profile and in the hello of each link what it knows. The hello comes before the first
+/// message of its link, so a node that was away closes its doors before it gets anything private.
+///
+/// ```
+///   a node has rules ─▶ each broker stores that, and passes it on ─▶ nodes without rules refuse clients
+/// ```
+///
+/// Such a node keeps running, and a broker keeps its replicas. Otherwise adding rules to one broker after the other
+/// would stop the cluster.
+final class AccessGuard {
+  /// What one run of another node has said.
+  private struct Announcement {
+    let node: NodeID
+    let boot: UInt64
+    let isBroker: Bool
+    let control: MemberProfile.AccessControl?
+  }
+
+  private let peers: Peers
+  /// Only on an edge, which has no disk and follows its brokers: whether the newest run of each is secured.
+  private var brokers: [NodeID: (boot: UInt64, isSecured: Bool)] = [:]
+
+  /// The links whose other end has said nothing about access control.
+  private var openLinks: [ConnectionID] = []
+
+  init(_ peers: Peers) { self.peers = peers }
+
+  private var plan: NodePlan { peers.plan }
+
+  func linked(_ hello: NodeHello, connection: ConnectionID) {
+    guard plan.hasCluster, plan.access == nil else { return }
+    if hello.accessControl == nil { openLinks.append(connection) }
+    guard hello.cluster == plan.cluster else { return }
+    let isBroker = hello.roles.contains(.broker)
+    hear(Announcement(node: hello.node, boot: hello.incarnation, isBroker: isBroker, control: hello.accessControl))
+  }
+
+  func unlinked(_ connection: ConnectionID) { openLinks.removeAll { $0 == connection } }
+
+  func updated(_ member: Member) {
+    let profile = member.profile
+    guard plan.hasCluster, plan.access == nil, profile.cluster == plan.cluster else { return }
+    hear(
+      Announcement(
+        node: member.id, boot: profile.boot, isBroker: profile.role.ownsShards, control: profile.accessControl))
+  }
+
+  private func hear(_ other: Announcement) {
+    if let store = plan.store { return remember(other, in: store.directory) }
+    guard other.isBroker else { return }
+    // Within one run, a broker can only become secured. So it does not matter whether gossip or the hello is older.
+    let known = brokers[other.node]
+    if known.map({ other.boot > $0.boot || (other.boot == $0.boot && !$0.isSecured) }) ?? true {
+      brokers[other.node] = (other.boot, other.control != nil)
+    }
+    followBrokers()
+  }
+
+  /// A broker that has ended no longer counts. But an edge opens only on the word of another broker.
+  func forget(_ node: NodeID) {
+    guard brokers.removeValue(forKey: node) != nil, !brokers.isEmpty else { return }
+    followBrokers()
+  }
+
+  private func followBrokers() { setRefusing(brokers.values.contains { $0.isSecured }) }
+
+  private func remember(_ other: Announcement, in directory: DataDirectory) {
+    guard !plan.sharedState.lacksRules, Self.secures(other, directory.state) else { return }
+    setRefusing(true)
+    // This waits for the disk, once. After a crash, the broker must not have private messages without the mark.
+    do throws(DataDirectoryError) { try directory.change { $0.access = .onOtherNodes } } catch {
+      plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
+    }
+    peers.announceProfile()
+    // Gossip is slower than the next message on a link. A new link begins with a hello that has the news.
+    for link in exchange(&openLinks, with: []) {
+      peers.port?.links.close(link: link, because: "the cluster has access control now")
+    }
+  }
+
+  /// After `tidings access open`, the nodes that still run have their old rules. One that starts later has new ones.
+  private static func secures(_ other: Announcement, _ state: NodeState) -> Bool {
+    guard state.access == .opened else { return other.control != nil }
+    return other.control == .onThisNode && other.boot > (state.openedSince ?? state.incarnation)
+  }
+
+  private func setRefusing(_ isRefusing: Bool) {
+    guard isRefusing != plan.sharedState.lacksRules else { return }
+    plan.sharedState.setLacksRules(isRefusing)
+    peers.postToAll(.rulesDemandChanged)
+    plan.sharedState.statusChanged()
+    guard let reason = plan.missingRules else {
+      return plan.log.warning("access", "All brokers were opened, so this node serves everyone again.")
+    }
+    plan.log.error("access", reason)
+  }
+}
+
+extension NodePlan {
+  /// What this node tells the others. An edge without rules says nothing, or it would undo `tidings access open`.
+  var accessControl: MemberProfile.AccessControl? {
+    access != nil ? .onThisNode : store != nil && sharedState.lacksRules ? .onOtherNodes : nil
+  }
+
+  /// Why the node refuses all clients, or nil.
+  var missingRules: String? { sharedState.lacksRules ? Self.describeMissingRules(of: configuration.name) + "." : nil }
+
+  static func describeMissingRules(of name: String) -> String {
+    "\(name) refuses all clients, because its cluster has access control and it was started without rules: restart it with"
+      + " --access or the keys for tokens, like the other nodes; to let everyone in, see 'Without rules' in docs/operate/access.md"
+  }
+}
