@@ -4,6 +4,8 @@ services:
     image: ${TIDINGS_IMAGE:-tidings}
     build: { context: .., dockerfile: docker/Dockerfile }
     command: serve --auth none
+    environment:
+      TIDINGS_CLUSTER_NAME: ${CLUSTER_NAME:-single}
     ports: ["127.0.0.1:8080:8080", "127.0.0.1:1883:1883", "127.0.0.1:7379:6379"]
     volumes: ["data:/var/lib/tidings"]
     read_only: true

@@ -27,6 +27,10 @@ x-guard: &guard |
   if [ "$$TIDINGS_AUTH $$TIDINGS_ROLE $$2" = "none broker serve" ] && [ -e /secrets/open-to-everyone ]; then
     tidings access open --data /var/lib/tidings
   fi
+  # `setup` names a new cluster. One that was created before 0.5.0 keeps running without a name.
+  if [ -z "$$TIDINGS_CLUSTER_NAME" ] && [ -e /secrets/cluster-name ]; then
+    export TIDINGS_CLUSTER_NAME="$$(cat /secrets/cluster-name)"
+  fi
   exec "$$@"
 
 x-node: &node
@@ -35,6 +39,7 @@ x-node: &node
     TIDINGS_AUTH: none
     TIDINGS_CLUSTER: 0.0.0.0:7400 # Other nodes connect to the address that the container's host name resolves to.
     TIDINGS_JOIN: broker:7400 # This name resolves to all brokers.
+    TIDINGS_CLUSTER_NAME: ${CLUSTER_NAME:-}
     TIDINGS_CLUSTER_SECRET_FILE: /secrets/cluster-secret
     TIDINGS_DRAIN_WINDOW: 15s
   command: [serve]
@@ -47,6 +52,7 @@ x-broker: &broker
   environment:
     <<: *environment
     TIDINGS_ROLE: broker
+    TIDINGS_BOOTSTRAP: manual # Only the first run of `setup` creates a cluster. Brokers that lose their volumes later wait.
     TIDINGS_BOOTSTRAP_EXPECT: "3"
     TIDINGS_CONFIG: /secrets/settings.json5 # The first settings of a new cluster.
   entrypoint: [sh, -c, *guard, guard, tidings]
@@ -57,7 +63,7 @@ x-broker: &broker
     setup: { condition: service_completed_successfully }
 
 services:
-  # Creates the secrets that are missing, checks and copies the settings, and exits.
+  # Prepares a new cluster at the first start, creates the secrets that are missing, checks and copies the settings, and exits.
   setup:
     <<: *tidings
     # Only if the image is missing. The other services have no build, because parallel builds of one image can collide.
@@ -67,11 +73,13 @@ services:
     network_mode: none
     environment:
       TIDINGS_AUTH: none
+      CLUSTER_NAME: ${CLUSTER_NAME:-}
+      PROJECT: ${COMPOSE_PROJECT_NAME:-tidings}
     entrypoint: [env]
     command: [sh, -c, *guard, guard, sh, /setup]
     working_dir: /secrets
     healthcheck: { disable: true }
-    volumes: ["./setup:/setup:ro", "./settings.json5:/settings.json5:ro", "secrets:/secrets"]
+    volumes: ["./setup:/setup:ro", "./settings.json5:/settings.json5:ro", "secrets:/secrets", "broker-1:/var/lib/tidings"]
 
   broker-1:
     <<: *broker

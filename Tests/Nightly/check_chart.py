@@ -136,8 +136,9 @@ def check_settings():
     )
     for kind in ("StatefulSet", "Deployment"):
         assert only(before, kind)["template"] == only(after, kind)["template"], kind
-    [first] = [each["data"] for each in after if each["kind"] == "ConfigMap"]
+    [first] = [each["data"] for each in after if each["metadata"]["name"] == "shop-tidings-settings" and "data" in each]
     assert first == {
+        "TIDINGS_BOOTSTRAP": "manual",
         "TIDINGS_BOOTSTRAP_EXPECT": "5",
         "TIDINGS_REPLICAS": "5",
         "TIDINGS_MAX_MESSAGE": "2000000",
@@ -174,6 +175,22 @@ def check_opening():
             assert variables & {"TIDINGS_AUTH", "TIDINGS_ACCESS"} == {"TIDINGS_AUTH" if guarded else "TIDINGS_ACCESS"}
 
 
+def check_creation():
+    """Only an installation names and creates a cluster, and the permission to create one ends with it."""
+
+    def hooks(values):
+        maps = [each for each in render(values) if each["kind"] == "ConfigMap" and "annotations" in each["metadata"]]
+        return [(each["metadata"]["annotations"]["helm.sh/hook"], each["data"]) for each in maps]
+
+    ending = ("post-install,post-upgrade,post-rollback", {"create": "no"})
+    named = ("pre-install", {"name": "production"})
+    values = {"options": {"cluster-name": "production"}}
+    assert hooks(values) == [named, ("pre-install", {"create": "yes"}), ending]
+    assert hooks(values | {"restore": EVERYTHING["restore"]}) == [named, ending]
+    assert hooks({"existingCluster": True}) == [ending]
+    assert hooks({})[0] == ("pre-install", {"name": "default/shop"})
+
+
 def main():
     run("helm", "lint", "--strict", CHART)
     for values, peers in (
@@ -190,6 +207,7 @@ def main():
     check_settings()
     check_applications()
     check_opening()
+    check_creation()
     for advice, values in MISTAKES.items():
         done = helm(values)
         assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"

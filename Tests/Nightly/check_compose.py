@@ -1,7 +1,7 @@
 #!/usr/bin/python3 -B
 """Runs the Compose commands of README.md and docs/install/docker.md. Then scales, configures, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Nightly/check_compose.py RELEASE NEXT [readme | page | secured | scale | settings | upgrade | releases]…
+usage: Tests/Nightly/check_compose.py RELEASE NEXT [readme | page | secured | volumes | scale | settings | upgrade | releases]…
 
 RELEASE and NEXT are folders that cluster/maintainers/release has written. NEXT needs only the image, of a higher version. Only `releases` also takes its
 Compose files and finishes the upgrade, and it runs only if it is named. The check needs Docker,
@@ -392,6 +392,81 @@ def check_secured(release, _):
         log("one command opens the cluster, until it is secured again")
 
 
+def check_volumes(release, _):
+    with release_copy(release) as folder:
+        unpack(folder)
+        check_empty_volumes(folder / "tidings-compose")
+
+
+def check_empty_volumes(folder):
+    """Everything restarts while the brokers' volumes are empty, as after a failed mount. Then their data returns."""
+    balancer = Port()
+    variables = os.environ | PROJECT_VARIABLES | published(balancer, Port())
+
+    def do(command, check=True):
+        words = ["sh", "-c", command.replace("docker compose", COMPOSE)]
+        done = subprocess.run(
+            words, cwd=folder, env=variables, stdin=subprocess.DEVNULL, capture_output=True, text=True
+        )
+        assert done.returncode == 0 or not check, f"{command}\n{done.stdout}{done.stderr}"
+        return done.stdout
+
+    def publish(address, token):
+        request = f"-H 'Authorization: Bearer {token}' -d hello http://{address}:8080/v1/topics/users/ann/inbox"
+        return do(f"curl -s --max-time 20 -o /dev/null -w '%{{http_code}}' {request}", check=False)
+
+    def await_cluster():
+        do("docker compose up -d && docker compose run --rm -T cli status --wait 2m")
+        return json.loads(do("docker compose run --rm -T cli status --json"))["cluster"]
+
+    def restart_with(script):
+        do("docker compose down")
+        for number in 1, 2, 3:
+            do(
+                f"docker compose run --rm -T -v {PROJECT}_broker-{number}:/data -v {PROJECT}_away:/away setup sh -c '{script.format(number)}'"
+            )
+
+    def restart_empty():
+        restart_with("rm -rf /away/{0} && mkdir /away/{0} && cp -a /data/. /away/{0} && rm -r /data/*")
+        # The load balancer would wait for a healthy edge.
+        do("docker compose up -d edge")
+
+        def are_waiting():
+            answers = [do(f"curl -s http://{address}:8080/readyz", check=False) for address in node_addresses()]
+            return len(answers) == 5 and all("mount their volumes" in answer for answer in answers)
+
+        until(are_waiting, 120, "all nodes to wait for the volumes")
+
+    run("docker", "volume", "create", "--label", f"com.docker.compose.project={PROJECT}", f"{PROJECT}_away")
+    do(compose.additions()["secure"])
+    first = await_cluster()
+    assert first["name"].startswith(PROJECT), first
+    ann, mallory = (
+        do(f"docker compose run --rm -T cli token --secret-file token-secret --user {user} --publish '#'").strip()
+        for user in ("ann", "mallory")
+    )
+    do("docker compose run --rm -T cli revoke user mallory")
+    assert publish(node_addresses()[0], ann) == "200"
+
+    restart_empty()
+    assert {publish(address, token) for address in node_addresses() for token in (ann, mallory)} == {"503"}
+    log("with empty volumes, all nodes wait, and accept no publish")
+
+    restart_with("rm -r /data/* && cp -a /away/{0}/. /data")
+    again = await_cluster()
+    assert (again["id"], again["name"]) == (first["id"], first["name"])
+    assert {publish(address, mallory) for address in node_addresses()} == {"401"}
+    assert do("docker compose run --rm -T cli sub users/ann/inbox --since earliest -n 1") == "hello\n"
+    log("when the data returns, the cluster is as before")
+
+    restart_empty()
+    do("docker compose exec -T broker-1 tidings init")
+    assert await_cluster()["id"] != first["id"]
+    do("docker compose down -v")
+    assert await_cluster()["name"].startswith(PROJECT)
+    log("'tidings init' creates a new cluster, and so does 'up' after 'down -v'")
+
+
 # -- Under load
 
 
@@ -750,6 +825,7 @@ def main():
         "readme": check_readme,
         "page": check_page,
         "secured": check_secured,
+        "volumes": check_volumes,
         "scale": check_scaling,
         "settings": check_settings,
         "upgrade": check_upgrades,

@@ -11,6 +11,11 @@ image:
 # The Secret that lets nodes join the cluster. Key: cluster-secret.
 clusterSecret: tidings-cluster
 
+# 'helm install' creates a cluster and names it NAMESPACE/RELEASE, or as options.cluster-name says, unless it finds the volumes of one.
+# A tool that only renders the chart, such as Argo CD, cannot see them, and takes every sync for an installation. With such a tool,
+# set this to true as soon as the cluster exists.
+existingCluster: false
+
 access:
   # If this is false, everybody who can connect may do everything.
   enabled: true

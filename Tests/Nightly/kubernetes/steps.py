@@ -146,6 +146,22 @@ class Service:
         self.await_agreement()
 
 
+class Pod:
+    """One node, also while it is not ready and the Service does not lead to it."""
+
+    port = 8080
+    request, get = Node.request, Node.get
+
+    def __init__(self, pod):
+        self.host = pod["status"].get("podIP")
+
+    def advises(self, text):
+        try:
+            return self.host is not None and text.encode() in self.get("/readyz")[2]
+        except OSError:
+            return False
+
+
 class SignedInConnection(http.client.HTTPConnection):
     """Stays open between requests. Like the pool of any HTTP library, it is not used again once the server has closed it."""
 
@@ -398,6 +414,48 @@ def lost_volume(follow_page, service):
     follow_page()
     service.await_balance(3)
     assert service.brokers()[name] != identity and pods("broker")[name]["status"]["podIP"] != address
+
+
+@step("If all volumes are empty", load=False)
+def empty_volumes(follow_page):
+    """All pods restart while the brokers' volumes are empty, as after a failed mount. Then the data returns."""
+    service = Service()
+    before = service.status()["cluster"]
+    assert before["name"] == "tidings/tidings"
+    token = shell(
+        "kubectl -n tidings exec deploy/tidings-edge -- "
+        "tidings token --secret-file /run/secrets/access/token-secret --user mallory --publish 'news/#'"
+    )
+    revoked = {"Authorization": f"Bearer {token.strip()}"}
+    assert service.request("POST", "/v1/revocations", '{"user":"mallory"}', service.credentials)[0] < 300
+    names = [each["spec"]["volumeName"] for each in get("pvc")["items"]]
+    folders = [get(f"pv {name}")["spec"]["local"]["path"] for name in names]
+
+    def restart_all(command):
+        shell("kubectl -n tidings scale statefulset/tidings-broker --replicas 0")
+        until(lambda: not pods("broker"), "the brokers to end")
+        for folder in folders:
+            shell(command.format(folder))
+        shell("kubectl -n tidings scale statefulset/tidings-broker --replicas 3")
+        shell("kubectl -n tidings delete pod -l app.kubernetes.io/component=edge")
+
+    def waiting_nodes():
+        nodes = [Pod(pod) for pod in (pods("broker") | pods("edge")).values()]
+        return len(nodes) == 5 and all(node.advises("tidings init") for node in nodes) and nodes
+
+    restart_all("mv {0} {0}.away && mkdir {0} && chown --reference {0}.away {0} && chmod --reference {0}.away {0}")
+    for node in until(waiting_nodes, "all nodes to wait for the volumes"):
+        for credentials in service.credentials, revoked:
+            assert node.request("POST", "/v1/topics/news/a", "lost", credentials)[0] == 503
+    assert "mount their volumes" in follow_page()
+
+    restart_all("rm -r {0} && mv {0}.away {0}")
+    shell(
+        "kubectl -n tidings wait pod --for condition=Ready --timeout 5m -l 'app.kubernetes.io/component in (broker,edge)'"
+    )
+    service.await_balance(3)
+    assert service.status()["cluster"]["id"] == before["id"]
+    assert service.request("POST", "/v1/topics/news/a", "x", revoked)[0] == 401
 
 
 @step("Backup and restore", load=False)

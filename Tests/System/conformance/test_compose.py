@@ -121,6 +121,39 @@ def test_forgetting(project):
     assert refusals(forgetful) == []
 
 
+def test_only_the_first_setup_creates_and_names_a_cluster(project, tmp_path):
+    volume = tmp_path / "broker-1"
+    script = (project.folder / "setup").read_text()
+    for old, new in (
+        ("/secrets", project.secrets),
+        ("/var/lib/tidings", volume),
+        ("/settings", project.folder / "settings"),
+    ):
+        script = script.replace(old, str(new))
+    programs = tmp_path / "programs"
+    programs.mkdir()
+    (programs / "tidings").symlink_to(BINARY)
+    (programs / "chown").symlink_to(shutil.which("true"))
+
+    def set_up_with_empty_volume():
+        """Returns whether the broker may create a cluster, and the name with which it starts."""
+        shutil.rmtree(volume, ignore_errors=True)
+        volume.mkdir()
+        variables = {"PATH": f"{programs}:{os.environ['PATH']}", "PROJECT": "shop"}
+        subprocess.run(["sh", "-c", script], env=variables, check=True, capture_output=True)
+        started = project.start(broker, 'printf %s "$TIDINGS_CLUSTER_NAME"')
+        return (volume / "init").exists(), started.stdout
+
+    broker = project.services()["broker-1"]
+    assert broker["environment"]["TIDINGS_BOOTSTRAP"] == "manual"
+    creates, name = set_up_with_empty_volume()
+    assert creates and name.startswith("shop-")
+    assert set_up_with_empty_volume() == (False, name)
+    # An installation of 0.4.0 has the secrets, but no name.
+    (project.secrets / "cluster-name").unlink()
+    assert set_up_with_empty_volume() == (False, "")
+
+
 def test_an_opened_cluster_can_change_its_image(project):
     """`upgrade` runs check-config beside a broker that has locked its directory, and 0.3.0 has no `access open`"""
     (project.secrets / "open-to-everyone").touch()

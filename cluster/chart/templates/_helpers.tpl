@@ -60,6 +60,7 @@ size={{ .Values.brokers.storage.size }},className={{ .Values.brokers.storage.cla
 
 {{/* The variables with which brokers form a cluster, as YAML. Further brokers join the cluster that the first ones form. */}}
 {{- define "tidings.firstSettings" -}}
+TIDINGS_BOOTSTRAP: manual
 TIDINGS_BOOTSTRAP_EXPECT: {{ include "tidings.replicasPerShard" . | quote }}
 {{- range $name, $value := include "tidings.settings" . | fromJson }}
 TIDINGS_{{ upper $name | replace "-" "_" }}: {{ quote $value }}
@@ -117,6 +118,7 @@ tls:
 - {name: TIDINGS_ROLE, value: {{ $role }}}
 - {name: TIDINGS_HTTP, value: "0.0.0.0:8080"}
 - {name: TIDINGS_CLUSTER, value: "0.0.0.0:7400"}
+- {name: TIDINGS_CLUSTER_NAME, valueFrom: {configMapKeyRef: {name: {{ include "tidings.name" $ }}-name, key: name, optional: true}}}
 - {name: TIDINGS_ADVERTISE, value: "$(POD_IP):7400"}
 - {name: TIDINGS_JOIN, value: "{{ include "tidings.name" $ }}-broker:7400"}
 - {name: TIDINGS_DRAIN_WINDOW, value: "{{ $.Values.drainSeconds }}s"}

@@ -45,6 +45,14 @@ spec:
           env:
             - {name: TIDINGS_DATA, value: /var/lib/tidings}
           resources: {{ toJson .Values.brokers.resources }}
+        - name: init
+          {{- include "tidings.container" $brokers | nindent 10 }}
+          command: [sh, -c, {{ .Files.Get "scripts/init.sh" | toJson }}]
+          env:
+            - {name: TIDINGS_DATA, value: /var/lib/tidings}
+            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
+            - {name: CREATE, valueFrom: {configMapKeyRef: {name: {{ include "tidings.name" . }}-init, key: create, optional: true}}}
+          resources: {{ toJson .Values.brokers.resources }}
         {{- /* Only at the installation: a volume that is lost later must stay empty. */}}
         {{- if and .Release.IsInstall .Values.restore.from }}
         - name: restore

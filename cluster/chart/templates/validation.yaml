@@ -59,7 +59,7 @@
 {{- if eq $option "config" }}
 {{- fail "The chart cannot see the settings in a configuration file, and would undo them. Move the file's content to settings and options." }}
 {{- end }}
-{{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap-expect data drain-window auth access applications jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
+{{- if has $option (splitList " " "role node http https mqtt mqtts redis redis-tls cluster advertise join bootstrap bootstrap-expect data drain-window auth access applications jwt-secret-file password-file cluster-secret-file certificate key client-ca") }}
 {{- fail (printf "The chart sets the option '%s' itself. Remove it from the options and extraEnv; values.yaml describes the values to use instead." $option) }}
 {{- end }}
 {{- end }}
