@@ -107,7 +107,7 @@ class UsedSite:
 
     def erase_and_split(self, topic):
         """A split begins the erasing at once. It writes the segments again, so their index no longer fits."""
-        self.sample.run("topics", "delete", topic, "--url", self.node.url, "--token", self.node.token)
+        self.sample.run("topics", "delete", topic, "--yes", "--url", self.node.url, "--token", self.node.token)
         self.deleted.add(topic)
         oldest = traffic.payload(self.log.by_topic.pop(topic)[0]).encode()
         split(self.node, to=3, together=["+/messages"])

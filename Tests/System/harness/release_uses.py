@@ -201,7 +201,9 @@ class Deletions(Use):
     def store(self):
         for end in ("gone", "reused"):
             self.node.publish(f"{self.topic}/{end}", DELETED)
-        self.node.sample.run("topics", "delete", f"{self.topic}/+", "--url", self.node.url, "--token", self.node.token)
+        self.node.sample.run(
+            "topics", "delete", f"{self.topic}/+", "--yes", "--url", self.node.url, "--token", self.node.token
+        )
         self.node.publish(f"{self.topic}/reused", "again")
         self.node.call("DELETE", f"/v1/history?topic={self.topic}&position={self.publish('kept', DELETED)['position']}")
 

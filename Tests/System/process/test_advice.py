@@ -20,6 +20,7 @@ FOLLOWED_BY = {
     "drain": "test_remedies.test_a_broker_that_was_lost_before_all_others_restarted",
     "export": "test_divergence.test_rescue",
     "failures": "test_failures.test_one_bad_device_among_200",
+    "init": "test_creation.test_brokers_without_their_volumes_wait",
     "leave": "test_remedies.test_a_broker_that_was_lost_before_all_others_restarted",
     "passwd": "operate/access.md",
     "postgres schema": "guides/postgresql.md",

@@ -67,7 +67,7 @@ class Original:
             node.publish("run", "last word", {"Tidings-Close": "true"})
             node.publish("payment", "once", {"Idempotency-Key": "k"})
             node.publish("private/ann", "a secret of ann")
-            succeed("topics", "delete", "private/#", "--url", node.url)
+            succeed("topics", "delete", "private/#", "--yes", "--url", node.url)
             self.producer = JSON | {"Producer-Id": "p", "Producer-Epoch": "0", "Producer-Seq": "0"}
             assert node.request("PUT", "/v1/streams/source", "[1,2]", JSON)[0] == 201
             assert node.request("POST", "/v1/streams/source", "[3,4]", self.producer)[0] == 200

@@ -334,7 +334,9 @@ class CommandTests(unittest.TestCase):
             self.node.publish(topic, "12345")
         code, shown = on_terminal("topics", "delete", "asked/#", "--url", self.node.url, typed="\n")
         self.assertEqual(code, 1)
-        self.assertIn("  asked/a\n  asked/b\nDelete 2 topics with up to 3 messages (", shown)
+        self.assertIn(
+            f"  asked/a\n  asked/b\nCluster at {self.node.url}: Delete 2 topics with up to 3 messages (", shown
+        )
         self.assertEqual(
             self.run_here("topics", "delete", "asked/#", "--dry-run", "--json")[1],
             '{"topic":"asked/a"}\n{"topic":"asked/b"}\n',

@@ -25,7 +25,7 @@ class DeletionTests(unittest.TestCase):
             for _ in range(2):
                 node.publish("users/secret-ann/photo", "secret-photo" * 60_000)
             node.publish("kept", "visible")
-            self.assertEqual(tidings(node, "topics", "delete", "users/#").stderr, "6 topics deleted\n")
+            self.assertEqual(tidings(node, "topics", "delete", "users/#", "--yes").stderr, "6 topics deleted\n")
             until(lambda: not node.files_with(b"secret-"), 40, "no file to contain deleted data")
             node.kill()
             node.start()
@@ -59,7 +59,7 @@ class DeletionTests(unittest.TestCase):
                 broker.kill()
             for path in paths:
                 until(lambda: alone.get(path)[1]["Tidings-Behind"] == "true", 10, f"the mark on {path}")
-            self.assertEqual(tidings(alone, "topics", "delete", "unknown/#").returncode, 1)
+            self.assertEqual(tidings(alone, "topics", "delete", "unknown/#", "--yes").returncode, 1)
 
 
 class CurrentValueTests(unittest.TestCase):

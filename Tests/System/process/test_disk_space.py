@@ -47,7 +47,7 @@ class DeletionTests(unittest.TestCase):
             self.assertGreater(min(before), 24_000_000)
 
             deleted = subprocess.run(
-                [str(BINARY), "topics", "delete", "users/ann/#", "--url", edge.url],
+                [str(BINARY), "topics", "delete", "users/ann/#", "--yes", "--url", edge.url],
                 capture_output=True,
                 text=True,
                 timeout=60,
@@ -89,7 +89,7 @@ class DeletionTests(unittest.TestCase):
                 for _ in range(2):
                     edge.publish(f"users/ann/{number}", TEXT * 1000)
             subprocess.run(
-                [str(BINARY), "topics", "delete", "users/ann/#", "--url", edge.url],
+                [str(BINARY), "topics", "delete", "users/ann/#", "--yes", "--url", edge.url],
                 check=True,
                 capture_output=True,
                 timeout=60,

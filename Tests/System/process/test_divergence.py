@@ -153,7 +153,9 @@ class DivergenceTests(unittest.TestCase):
             for stop in (node.terminate, node.kill):
                 node.publish("gone/a", "deleted", method="PUT")
                 node.publish("gone/b", "deleted")
-                self.assertEqual(tidings("topics", "delete", "gone/#", "--url", node.url).stderr, "2 topics deleted\n")
+                self.assertEqual(
+                    tidings("topics", "delete", "gone/#", "--yes", "--url", node.url).stderr, "2 topics deleted\n"
+                )
                 node.publish("gone/b", "new")
                 stop()
                 events = [json.loads(line) for line in tidings("export", "--data", node.data).stdout.splitlines()]

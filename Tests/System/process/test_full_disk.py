@@ -34,7 +34,10 @@ def fill(node, method="POST"):
 
 def delete(node):
     done = subprocess.run(
-        [str(BINARY), "topics", "delete", "old/#", "--url", node.url], capture_output=True, text=True, timeout=60
+        [str(BINARY), "topics", "delete", "old/#", "--yes", "--url", node.url],
+        capture_output=True,
+        text=True,
+        timeout=60,
     )
     assert done.returncode == 0, done.stderr
 

@@ -124,7 +124,7 @@ class RefusalTests(unittest.TestCase):
     def test_deletion_is_recorded(self):
         """`tidings topics delete` of an administrator leaves an event for each topic"""
         self.edge.publish("orders/old", "x", basic("ann"))
-        command = [BINARY, "topics", "delete", "orders/old", "--url", self.edge.url, "--user", "root"]
+        command = [BINARY, "topics", "delete", "orders/old", "--yes", "--url", self.edge.url, "--user", "root"]
         subprocess.run(command, check=True, capture_output=True, env=os.environ | {"TIDINGS_PASSWORD": "secret"})
 
         def commands():

@@ -8,7 +8,6 @@ import shutil
 
 import pytest
 
-from harness import mqtt_packets
 from harness.advice import advice, follow
 from harness.cluster import Cluster, run_to_exit
 from harness.node import BINARY, ROOT, Node, until
@@ -88,11 +87,21 @@ def test_opening_needs_a_data_directory(tmp_path):
     assert [path.name for path in tmp_path.iterdir()] == ["photo"]
 
 
+@contextlib.contextmanager
+def secured_edge(rules, has_broker_rules):
+    """A broker without rules is never ready here, so this waits only for the edge."""
+    cluster = Cluster(brokers=1, edges=1, options=SMALL, edge_options=rules, broker_options=rules * has_broker_rules)
+    try:
+        cluster.brokers[0].start(wait=False)
+        cluster.edges[0].start()
+        yield cluster
+    finally:
+        cluster.stop()
+
+
 @pytest.mark.parametrize("has_broker_rules", [True, False])
 def test_a_cluster_admits_open_nodes_only_after_the_command(rules, has_broker_rules):
-    with Cluster(
-        brokers=1, edges=1, options=SMALL, edge_options=rules, broker_options=rules * has_broker_rules
-    ) as cluster:
+    with secured_edge(rules, has_broker_rules) as cluster:
         [broker], forgetful = cluster.brokers, cluster.add("forgetful", "edge", None, "--auth", "none")
         error = refusal(forgetful)
         assert broker.name in error
@@ -113,7 +122,7 @@ def test_a_cluster_admits_open_nodes_only_after_the_command(rules, has_broker_ru
 
 
 def test_the_guard_returns_also_if_the_edge_with_new_rules_starts_before_the_broker(rules):
-    with Cluster(brokers=1, edges=1, options=SMALL, edge_options=rules) as cluster:
+    with secured_edge(rules, has_broker_rules=False) as cluster:
         [broker], [edge], forgetful = cluster.brokers, cluster.edges, cluster.add("forgetful", "edge", None)
         error = refusal(forgetful)
         for node in edge, broker:
@@ -124,7 +133,7 @@ def test_the_guard_returns_also_if_the_edge_with_new_rules_starts_before_the_bro
         failures = edge.whole_log().count("Cannot join")
         edge.start(wait=False)
         until(lambda: edge.whole_log().count("Cannot join") > failures, 30, "the edge to miss the broker")
-        broker.start()
+        broker.start(wait=False)
         edge.wait_ready()
         assert broker.name in refusal(forgetful)
 
@@ -246,18 +255,3 @@ def test_a_retention_without_a_size(tmp_path):
     report = run_to_exit([BINARY, "check-config", "--data", tmp_path, "--retention", "365d"])[1]
     with Node(*re.search(r"add a size: (.*)", report)[1].split()) as node:
         assert re.fullmatch(r"365d,\d+GiB", node.json("/v1/settings")["settings"]["retention"])
-
-
-def test_an_edge_needs_no_remedy_when_its_brokers_are_created_again():
-    cluster = Cluster(brokers=1, edges=1, options=SMALL)
-    [broker], [edge], [port] = cluster.brokers, cluster.edges, cluster.serve_mqtt()
-    with cluster, contextlib.closing(mqtt_packets.Client(port, "device", timeout=20)) as device:
-        device.subscribe(("#", 1))
-        broker.terminate()
-        shutil.rmtree(broker.data)
-        broker.start()
-        cluster.wait_healthy(60)
-        device.read_to_end()
-        edge.publish("new", "1", method="PUT")
-        assert broker.get("/v1/topics/new")[2] == b"1"
-        assert "empty data directory" not in edge.whole_log()

@@ -99,7 +99,7 @@ def test_a_rule_limits_the_bytes_of_each_user(tmp_path):
             request("ann", f"/v1/topics/chat/{name}", "", **{"Tidings-Close": "true"})[0] for name in ("new", "1")
         ] == [507, 200]
         # Its messages fill the log until they are erased.
-        succeed("topics", "delete", "chat/0", "--url", node.url, "--token", create_token(secret, "root", 600))
+        succeed("topics", "delete", "chat/0", "--yes", "--url", node.url, "--token", create_token(secret, "root", 600))
         for stop in (node.kill, node.terminate):
             stop()
             node.start()
@@ -388,7 +388,7 @@ def test_deleting_a_forgotten_topic_erases_its_expired_messages(tmp_path):
         node.publish("kept", "x" * 10_000)
         node.publish("brief/ann/1", "a secret")
         until(lambda: not node.json("/v1/topics?topic=brief/%23")["topics"], 30, "the node to forget the topic")
-        succeed("topics", "delete", "brief/ann/#", "--url", node.url)
+        succeed("topics", "delete", "brief/ann/#", "--yes", "--url", node.url)
         # So small a deletion waits for an hour.
         clock.set(2 * 3600)
         until(lambda: not node.files_with(b"a secret") and not node.files_with(b"brief/ann"), 60, "the erasure")

@@ -145,7 +145,7 @@ def test_keys_values_and_conditions_hold(node):
 def test_closed_and_deleted_topics_and_leases_hold(node):
     node.publish("runs/closed", "x", {"Tidings-Close": "true"})
     node.publish("runs/deleted", "x")
-    succeed("topics", "delete", "runs/deleted", "--url", node.url)
+    succeed("topics", "delete", "runs/deleted", "--yes", "--url", node.url)
     node.publish("runs/leased", "x", {"Tidings-Lease": "3s"})
     split(node, topics="runs/#")
     assert node.request("POST", "/v1/topics/runs/closed", "more")[0] == 409

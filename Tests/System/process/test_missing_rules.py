@@ -1,0 +1,135 @@
+"""A node without access rules serves no client in a cluster that has them, however it came to be there."""
+
+import contextlib
+
+import pytest
+
+from harness import mqtt_packets
+from harness.cluster import Cluster
+from harness.node import until
+from harness.resp import RedisConnection
+from harness.stored import succeed
+from harness.websocket import WebSocket, WebSocketClosed
+
+SMALL = ("--event-loops", "2", "--drain-window", "0s")
+
+
+@pytest.fixture
+def rules(tmp_path):
+    (tmp_path / "rules").write_text("anyone status, publish #\n")
+    return ("--access", str(tmp_path / "rules"))
+
+
+def readiness(node):
+    with contextlib.suppress(OSError):
+        return node.get("/readyz")[2].decode()
+    return ""
+
+
+def assert_refuses(node):
+    until(lambda: "without rules" in readiness(node), 60, f"{node.name} to say that it lacks rules")
+    assert node.get("/readyz")[0] == 503 and node.get("/healthz")[0] == 200
+    for method, path in (
+        ("GET", "/v1/topics/private"),
+        ("GET", "/v1/events?topic=%23&since=earliest"),
+        ("POST", "/v1/topics/private"),
+        ("GET", "/v1/backup"),
+        ("GET", "/v1/refusals"),
+        ("POST", f"/v1/cluster/nodes/{node.name}/leave"),
+    ):
+        status, _, body = node.request(method, path)
+        assert status == 503 and b"without rules" in body, (method, path, status)
+
+
+def secure(node, rules):
+    node.kill()
+    node.options = (*node.options, *rules)
+    node.start(wait=False)
+
+
+def test_a_founder(rules):
+    with contextlib.ExitStack() as stack:
+        cluster = Cluster(edges=0, options=SMALL)
+        stack.callback(cluster.stop)
+        forgetful, *others = cluster.brokers
+        for broker in others:
+            broker.options = (*broker.options, *rules)
+        for broker in cluster.brokers:
+            broker.start(wait=False)
+        others[0].wait_ready(60)
+        others[0].publish("private", "secret", method="PUT")
+        assert_refuses(forgetful)
+
+        # The status names it, but it keeps its replicas, so that a rolling restart can bring it the rules.
+        until(
+            lambda: any(forgetful.name in reason for reason in others[0].status()["cluster"]["why"]), 30, "the status"
+        )
+        assert others[0].status()["cluster"]["state"] == "degraded"
+        succeed("status", "--wait", "60s", "--url", others[0].url)
+
+        # Alone, it has nobody to ask, and remembers.
+        for broker in cluster.brokers:
+            broker.kill()
+        assert_refuses(forgetful.start(wait=False))
+
+        secure(forgetful, rules)
+        for broker in others:
+            broker.start(wait=False)
+        cluster.wait_healthy(60)
+        assert forgetful.get("/v1/topics/private")[0] == 401
+
+
+def test_a_broker_that_was_down(rules):
+    with Cluster(edges=0, options=SMALL) as cluster:
+        absent, *others = cluster.brokers
+        absent.kill()
+        for broker in others:
+            secure(broker, rules)
+        others[0].wait_ready(60)
+        others[0].publish("private", "secret", method="PUT")
+
+        def is_refused():
+            with contextlib.suppress(OSError):
+                status, _, body = absent.get("/v1/topics/private")
+                assert body != b"secret"
+                return status == 503 and b"without rules" in body
+
+        absent.start(wait=False)
+        until(is_refused, 60, "the broker to refuse")
+        assert_refuses(absent)
+
+
+def test_an_edge_that_kept_running(rules):
+    cluster = Cluster(brokers=1, edges=1, options=SMALL)
+    [broker], [edge], [mqtt], [redis] = cluster.brokers, cluster.edges, cluster.serve_mqtt(), cluster.serve_redis()
+    with cluster, contextlib.closing(WebSocket(edge.port)) as stranger:
+        stranger.subscribe("#")
+        open_options = broker.options
+        secure(broker, rules)
+        broker.wait_ready()
+        broker.publish("private", "secret", method="PUT")
+        with pytest.raises((WebSocketClosed, ConnectionError)):
+            while True:
+                assert "secret" not in str(stranger.message())
+        assert_refuses(edge)
+        with pytest.raises(ConnectionError, match="not accepted"):
+            mqtt_packets.Client(mqtt, "stranger")
+        with contextlib.closing(RedisConnection(redis)) as client:
+            assert "without rules" in str(client.call("SUBSCRIBE", "private"))
+
+        # The edge does not open when its broker has gone, but when the operator opens the broker.
+        broker.kill()
+        assert_refuses(edge)
+        succeed("access", "open", "--data", broker.data)
+        broker.options = open_options
+        broker.start()
+        edge.wait_ready(60)
+        assert edge.get("/v1/topics/private")[2] == b"secret"
+
+
+def test_one_edge_with_rules_secures_the_others_and_the_brokers(rules):
+    with Cluster(brokers=1, edges=1, options=SMALL) as cluster:
+        secured = cluster.add("secured", "edge", None, *SMALL, *rules).start()
+        secured.publish("private", "secret", method="PUT")
+        for node in cluster.nodes:
+            assert_refuses(node)
