@@ -689,6 +689,7 @@ paths:
                   enforced: {type: boolean, description: Whether the node has access rules.}
                   user: {type: string, description: "The name of this client. Only without `action`."}
                   admin: {type: boolean, description: "Whether this client has the permission `admin`. Only without `action`."}
+                  clusterName: {type: string, description: "The name of the cluster, if it has one. Only without `action`."}
                   allowed: {type: boolean}
                   reason: {type: string, description: The rule that decides.}
                   limits:
@@ -2765,6 +2766,7 @@ components:
         will: {$ref: "#/components/schemas/Will"}
         subscriptions: {type: integer, minimum: 0}
         filters: {type: array, items: {type: string}, description: "Up to 3 in a list, otherwise up to 1,000."}
+        sent: {type: array, items: {type: string}, description: "For each shard, the position up to which the client was sent its messages."}
         behind:
           type: object
           required: [entries, bytes]
@@ -3189,6 +3191,16 @@ components:
             refusing: {type: integer, description: "Number of shards that refuse publishes."}
             publishing: {enum: [ok, partial, stopped], description: Whether publishing works.}
             durability: {type: string}
+            name: {type: [string, "null"], description: "The `--cluster-name`, or null."}
+            erasure:
+              type: object
+              description: Whether deleted data has left the disks of all brokers. Missing until the cluster is created.
+              required: [finished, waitingFor, erasedBefore]
+              additionalProperties: false
+              properties:
+                finished: {type: boolean}
+                waitingFor: {type: array, items: {type: string}, description: The brokers that can still have deleted data.}
+                erasedBefore: {type: [string, "null"], description: "Everything that was deleted before this time is gone. Null while a broker is erasing or down."}
             why: {type: array, items: {type: string}}
             differences: {type: array, items: {type: string}, description: "Ignored flags, and what should be the same on all nodes but is not. They do not change `state`."}
             notices: {type: array, items: {type: string}, description: "What an operator should know, although nothing is broken."}
