@@ -118,7 +118,7 @@ struct ConfigurationWarnings {
       found.append(
         UsageError(
           "if all brokers start without their volumes, they create a new, empty cluster",
-          hint: "add --bootstrap manual; only a new cluster then needs 'tidings init', once"))
+          hint: "add --bootstrap manual; only a new cluster then needs 'tidings init --data DIR', once"))
     }
     if brokers > 1, brokers < configuration.settings.replicas {
       found.append(

@@ -221,7 +221,10 @@ final class NodeRun {
   private func checkInit() {
     guard !plan.hasCluster, plan.store != nil else { return }
     do throws(DataDirectoryError) { state.setHasInit(try plan.initRequest.read() == .waiting) } catch {
-      log.error("init", "The node cannot see whether 'tidings init' was run: \(error). Run it as the node's user.")
+      log.error(
+        "init",
+        "The node cannot see whether it may create a cluster: \(error). Run 'tidings init --data DIR' as the node's user."
+      )
     }
   }
 

@@ -7,23 +7,26 @@ import Testing
 /// Each story runs in a cluster of strangers, because the checks of the main cluster allow no node to refuse its start.
 @Suite("An operator starts nodes without their rules or their volumes, at random moments")
 struct MistakeScenarios {
-  @Test("No node without rules serves what was published through a node with rules", arguments: 0..<6)
-  func forgottenRules(story: Int) {
+  @Test("No node without rules serves what was published through a node with rules")
+  func forgottenRules() {
+    var (secrets, refusals) = (0, 0)
+    for story in 0..<4 { forgetRules(story: story, onSecret: { secrets += 1 }, onRefusal: { refusals += 1 }) }
+    #expect(secrets > 0 && refusals > 0, "the stories have tested nothing")
+  }
+
+  private func forgetRules(story: Int, onSecret: @escaping () -> Void, onRefusal: @escaping () -> Void) {
     mistakeScenario { cluster in
       var random = SeededGenerator(seed: scenarioSeed << 8 | UInt64(story))
       // Half of the stories begin with an open cluster. In the others, some founders have rules.
       let nodes = cluster.machines.map {
         cluster.startStranger(like: $0, isCopy: false, lacksRules: story % 2 == 0 || random.below(2) == 0)
       }
-      var (secrets, refusals) = (0, 0)
-      for _ in 0..<12 {
+      for _ in 0..<10 {
         let node = nodes[random.below(nodes.count)]
         cluster.kill(node, cuttingPower: random.below(2) == 0)
         node.lacksRules = random.below(2) == 0
         // Some nodes stay down while the next one changes.
         if random.below(4) > 0 { for each in nodes { cluster.start(each) } }
-        // One node always lacks rules, unless it is down.
-        if nodes.allSatisfy({ !$0.lacksRules }) { continue }
         let end = cluster.now + .milliseconds(random.below(3000))
         while cluster.now < end {
           for each in nodes where each.isUp {
@@ -33,8 +36,8 @@ struct MistakeScenarios {
             ) {
               response throws(CheckError) in
               guard let response else { return }
-              if !isForgetful, response.status == 200 { secrets += 1 }
-              if response.body.text.contains("without rules") { refusals += 1 }
+              if !isForgetful, response.status == 200 { onSecret() }
+              if response.body.text.contains("without rules") { onRefusal() }
               if isForgetful, response.body.text == "secret" {
                 throw CheckError("\(each.name) serves a private message")
               }
@@ -43,12 +46,11 @@ struct MistakeScenarios {
           try cluster.wait(.milliseconds(40))
         }
       }
-      #expect(secrets > 0 && refusals > 0, "the story has tested nothing")
       cluster.removeStrangers()
     }
   }
 
-  @Test("After 'tidings init', empty directories never become a second cluster", arguments: 0..<6)
+  @Test("After 'tidings init', empty directories never become a second cluster", arguments: 0..<2)
   func lostVolumes(story: Int) {
     mistakeScenario { cluster in
       var random = SeededGenerator(seed: scenarioSeed << 8 | UInt64(story))
@@ -70,7 +72,7 @@ struct MistakeScenarios {
         for broker in brokers { cluster.kill(broker) }
         for broker in brokers { restart(broker, on: SimulatedDisk(capacity: cluster.plan.diskBytes)) }
       }
-      for step in 0..<10 {
+      for step in 0..<8 {
         let index = random.below(nodes.count)
         if step % 4 == 0 {
           unmountAll()

@@ -55,7 +55,7 @@ def use_every_feature(node, mqtt, redis):
     call(node, "POST", f"/v1/streams/{HOME}/document", "more", Content_Type="text/plain", **producer)
     with contextlib.closing(RedisConnection(redis)) as client:
         assert client.call("AUTH", TOKEN) == b"+OK" and client.call("PUBLISH", f"{HOME}/cache", USER) == 0
-    with contextlib.closing(WebSocket(node.port, headers={"Authorization": f"Bearer {TOKEN}"})) as socket:
+    with contextlib.closing(WebSocket(node.port, headers=[f"Authorization: Bearer {TOKEN}"])) as socket:
         socket.send({"op": "presence", "ref": 1, "topic": "rooms/7", "member": {"data": USER}})
         socket.message("entered")
     return json.loads(call(node, "POST", "/v1/topics/rooms/7", f"I am {USER}"))["position"]

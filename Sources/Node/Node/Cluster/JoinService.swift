@@ -93,7 +93,7 @@ final class JoinService {
       \.profile.name)
     let reason =
       "\(plan.configuration.name) creates no new cluster, because cluster \(existing) has data on \(names.min() ?? "another broker")."
-      + " To add a broker to that cluster, 'tidings init' is not needed"
+      + " An empty broker joins that cluster by itself, as soon as that is safe"
     do throws(DataDirectoryError) { try plan.initRequest.write(.refused(reason)) } catch {
       return plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
     }
