@@ -117,7 +117,8 @@ public struct ShardState {
 
   private mutating func apply(_ removal: MessageRemoval, of record: RecordView) {
     guard visibility.add(removal) else { return }
-    topics.accounts.deposit(UInt32(Self.removalBytes), of: record.owner, at: record.offset)
+    topics.accounts.deposit(UInt32(Self.removalBytes), underPseudonymOf: record.owner, at: record.offset)
+    topics.hideCreator(of: record.topic)
     deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
     recentDeletions.add(DeletedRecords(offsets: removal.offset...removal.offset), at: record.offset)
     expiry.noteDeleted(bytes: nil, of: record.topic, at: Offset(record.offset.value - 1))
@@ -146,7 +147,7 @@ public struct ShardState {
       let creator = head.map(topics.creator) ?? Bytes(copying: record.owner)
       let topicBytes = TopicHeads.memory(ofTopic: record.topic)
       let bytes = effect == .delete ? topicBytes / 2 : topicBytes + Self.rowBytes
-      creator.withUnsafeBytes { topics.accounts.deposit(UInt32(bytes), of: $0, at: offset) }
+      creator.withUnsafeBytes { topics.accounts.deposit(UInt32(bytes), underPseudonymOf: $0, at: offset) }
     }
     if effect == .delete {
       deletions.add(bytes: head?.bytes ?? 0, after: start, at: offset, record.time)

@@ -5,6 +5,7 @@ import datetime
 import itertools
 import json
 import pathlib
+import re
 
 from harness import mqtt_packets
 from harness.access import create_token
@@ -102,6 +103,11 @@ def test_no_file_has_the_name_of_an_erased_user(tmp_path):
         audit = json.loads(call(node, "GET", "/v1/events?topic=$tidings/access&since=earliest", token=ROOT))["events"]
         remaining = sum(json.dumps(event).count(USER) for event in audit)
         files = {path: path.read_bytes() for path in pathlib.Path(node.data).rglob("*") if path.is_file()}
-        found = {path.name: content.count(USER.encode()) for path, content in files.items() if USER.encode() in content}
-        assert remaining > 0 and sum(found.values()) == remaining, found
+        # With the bytes around the name, a failure shows which table has kept it.
+        found = [
+            (path.name, content[max(0, match.start() - 24) : match.end() + 24])
+            for path, content in files.items()
+            for match in re.finditer(USER.encode(), content)
+        ]
+        assert remaining > 0 and len(found) == remaining, "\n".join(map(str, found))
         assert b"xxx" in call(node, "GET", "/v1/events?topic=rooms/busy&since=earliest", token=ROOT)

@@ -27,7 +27,21 @@ struct OwnerAccounts {
 
   init() { accounts.append((Bytes(), 0)) }
 
-  func bytes(of owner: UnsafeRawBufferPointer) -> Int { numbers[owner].map { accounts[Int($0)].bytes } ?? 0 }
+  /// What an owner is called in charges that outlast its messages, because its name must leave the disk with those.
+  ///
+  /// Only the leader's admission looks at single accounts, so a replica of 0.4.0, which keeps the names, does not differ
+  /// in any outcome.
+  static func pseudonym(of owner: UnsafeRawBufferPointer) -> Bytes {
+    let prefix = "hash:"
+    guard !owner.isEmpty, !owner.starts(with: prefix.utf8) else { return Bytes(copying: owner) }
+    return Bytes(prefix + StableHash.of(owner).hexadecimal)
+  }
+
+  /// Includes the charges under the owner's pseudonym.
+  func bytes(of owner: UnsafeRawBufferPointer) -> Int {
+    func own(_ name: UnsafeRawBufferPointer) -> Int { numbers[name].map { accounts[Int($0)].bytes } ?? 0 }
+    return own(owner) + Self.pseudonym(of: owner).withUnsafeBytes(own)
+  }
 
   func owner(of number: Number) -> Bytes { accounts[Int(number)].owner }
 
@@ -50,6 +64,10 @@ struct OwnerAccounts {
 
   mutating func deposit(_ bytes: UInt32, of owner: UnsafeRawBufferPointer, at offset: Offset) {
     deposits.append(Deposit(account: charge(Int(bytes), to: owner), bytes: bytes, offset: offset))
+  }
+
+  mutating func deposit(_ bytes: UInt32, underPseudonymOf owner: UnsafeRawBufferPointer, at offset: Offset) {
+    Self.pseudonym(of: owner).withUnsafeBytes { deposit(bytes, of: $0, at: offset) }
   }
 
   mutating func releaseOldestDeposit(ifBefore first: Offset) -> Bool {

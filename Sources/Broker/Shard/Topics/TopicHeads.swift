@@ -196,6 +196,16 @@ public struct TopicHeads {
     return index
   }
 
+  /// The topic stays, but a message of it is removed. That may be the last trace of the user who has created the topic.
+  mutating func hideCreator(of topic: UnsafeRawBufferPointer) {
+    guard let index = table.index(of: topic) else { return }
+    let (number, bytes) = (table[at: index].creator, Self.memory(ofTopic: topic))
+    let pseudonym = accounts.owner(of: number).withUnsafeBytes { OwnerAccounts.pseudonym(of: $0) }
+    let hidden = pseudonym.withUnsafeBytes { accounts.charge(bytes, to: $0) }
+    table[at: index].creator = hidden
+    accounts.release(bytes, from: number)
+  }
+
   mutating func setFloor(at index: Int, to floor: Offset) { table[at: index].floor = floor }
 
   private mutating func register(_ topic: UnsafeRawBufferPointer, at index: Int, creator: UnsafeRawBufferPointer) {
