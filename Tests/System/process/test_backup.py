@@ -411,7 +411,7 @@ def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_p
         succeed("restore", "--data", first.data, tmp_path / "backup")
         for _ in range(2):
             assert first.start(wait=False).process.wait(30) == 1
-            assert "Stop all nodes of that cluster first" in first.log()
+            assert "Stop all brokers of that cluster first" in first.log()
 
         for other in others:
             other.kill()
