@@ -3,6 +3,7 @@ import Glibc
 import Hosting
 import Raft
 import Replica
+import TestSupport
 import Testing
 
 @testable import Simulator
@@ -10,6 +11,11 @@ import Testing
 /// It decides the timing of networks, disks and elections. `TIDINGS_SCENARIO_SEED` runs the same scripts with another
 /// one.
 let scenarioSeed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
+
+extension Trait where Self == ConditionTrait {
+  /// Every suite of scenarios has this trait.
+  static var slow: Self { .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit") }
+}
 
 /// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The
 /// simulator checks all guarantees during the script, and afterwards that the cluster recovers and survives a power

@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Shards that split")
+@Suite("Shards that split", .slow)
 struct SplitScenarios {
   @Test(
     "Splits without a fault lose no stored message, disconnect nobody and fail no publish", arguments: [false, true])

@@ -4,7 +4,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("An upgrade to a release with a new format level")
+@Suite("An upgrade to a release with a new format level", .slow)
 struct UpgradeScenarios {
   @Test(
     "Until the upgrade is finished, the new feature is refused and all nodes can go back", arguments: [false, true])

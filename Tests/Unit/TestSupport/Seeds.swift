@@ -1,13 +1,18 @@
 internal import Glibc
 
-/// The short run of Tests/run sets `TIDINGS_SEEDS=few`.
-private let runsFewSeeds = getenv("TIDINGS_SEEDS").map { String(cString: $0) } == "few"
+/// `Tests/run` sets this to `few` for the short run, and otherwise to `all`. With plain `swift test`, it is not set.
+private let chosenSeeds = getenv("TIDINGS_SEEDS").map { String(cString: $0) }
 
-/// Returns all these seeds, or in the short run the first tenth of them. Most mistakes already show with those.
+/// False with plain `swift test`. That does not optimise, so it skips the tests that would take minutes. It also runs
+/// all tests side by side in one process, so it skips those that start a child process.
+public let isStartedByTestsRun = chosenSeeds != nil
+
+/// Returns all these seeds in the full run, and otherwise the first tenth of them. Most mistakes already show with
+/// those.
 public func seedsToRun<Seed: FixedWidthInteger>(_ all: ClosedRange<Seed>) -> ClosedRange<Seed> {
-  guard runsFewSeeds else { return all }
+  guard chosenSeeds != "all" else { return all }
   return all.lowerBound...(all.lowerBound + (all.upperBound - all.lowerBound) / 10)
 }
 
-/// Returns all these seeds, or in the short run the first.
-public func seedsToRun(_ all: [UInt64]) -> [UInt64] { runsFewSeeds ? Array(all.prefix(1)) : all }
+/// Returns all these seeds in the full run, and otherwise the first.
+public func seedsToRun(_ all: [UInt64]) -> [UInt64] { chosenSeeds == "all" ? all : Array(all.prefix(1)) }

@@ -1,10 +1,13 @@
 import Foundation
+import TestSupport
 import Testing
 
 /// The formatting that contributors and editors apply.
 @Suite("Format")
 struct FormatTests {
-  @Test("Swift files have the format that .swift-format describes")
+  @Test(
+    "Swift files have the format that .swift-format describes",
+    .enabled(if: isStartedByTestsRun, "It must run apart from other tests. Run: Tests/run unit"))
   func swiftFormatInChildProcess() throws {
     let process = Process()
     process.executableURL = URL(filePath: "/usr/bin/env")
@@ -32,6 +35,13 @@ struct FormatTests {
         let startsProcess = line.hasSuffix(" Process()") || line.contains("(process" + "ExitsWith:")
         #expect(isNamed || !startsProcess, "\(file.path):\(index + 1): end the test's name with InChildProcess")
       }
+    }
+  }
+
+  @Test("Every suite of scenarios is marked as slow, so that plain 'swift test' skips it")
+  func slowScenarios() {
+    for file in SourceTree.here.files where file.path.hasPrefix("Tests/Simulation/Scenarios/") {
+      #expect(!file.text.contains("@Suite(") || file.text.contains(", .slow)"), "\(file.path): add the trait .slow")
     }
   }
 

@@ -35,7 +35,9 @@ struct TimerWheelTests {
   }
 
   @Test(
-    "The wheel returns the same timers in the same order as a simple model", arguments: [1, 20_260_101, 77] as [UInt64])
+    "The wheel returns the same timers in the same order as a simple model",
+    .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit"),
+    arguments: [1, 20_260_101, 77] as [UInt64])
   func agreesWithModel(seed: UInt64) {
     var random = SeededGenerator(seed: seed)
     var now = RunningInstant(nanoseconds: Int64(random.below(1 << 50)))

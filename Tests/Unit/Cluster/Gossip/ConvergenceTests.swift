@@ -1,10 +1,13 @@
 import Core
+import TestSupport
 import Testing
 
 @testable import Gossip
 
 /// One period is a second. The limits are about half above what these seeds need; the README has the measured values.
-@Suite("A cluster of 100 nodes with 20 % packet loss")
+@Suite(
+  "A cluster of 100 nodes with 20 % packet loss",
+  .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit"))
 struct ConvergenceTests {
   static let loss = 0.2
   static let seeds: [UInt64] = [1, 2]

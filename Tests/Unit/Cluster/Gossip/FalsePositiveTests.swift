@@ -1,11 +1,14 @@
 import Core
+import TestSupport
 import Testing
 
 @testable import Gossip
 
 /// The experiment of the Lifeguard paper. Some members are paused repeatedly and run only briefly in between. The test
 /// counts how often members that were never paused are declared dead.
-@Suite("False positives when members are paused")
+@Suite(
+  "False positives when members are paused",
+  .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit"))
 struct FalsePositiveTests {
   struct Variant {
     let name: String

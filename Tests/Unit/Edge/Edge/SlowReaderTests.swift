@@ -4,6 +4,7 @@ import Hosting
 import Linux
 import Reading
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import Edge
@@ -194,7 +195,9 @@ struct SlowReaderTests {
     #expect(harness.shards[0].heldFilters.isEmpty)
   }
 
-  @Test("Deliveries to members that keep up do not allocate memory permanently")
+  @Test(
+    "Deliveries to members that keep up do not allocate memory permanently",
+    .enabled(if: isStartedByTestsRun, "It must run apart from other tests. Run: Tests/run unit"))
   func allocationsInChildProcess() async {
     // In a process of its own, because the allocator also counts the memory of other tests.
     await #expect(processExitsWith: .success) { try SlowReaderTests().checkAllocations() }

@@ -4,6 +4,7 @@ import Core
 import EdgeKit
 import ShardAPI
 import Streams
+import TestSupport
 import Testing
 import Webhooks
 
@@ -259,7 +260,9 @@ struct UncheckedRequestTests {
     #expect(mustYield)
   }
 
-  @Test("A service cannot read without a client")
+  @Test(
+    "A service cannot read without a client",
+    .enabled(if: isStartedByTestsRun, "It must run apart from other tests. Run: Tests/run unit"))
   func serviceInChildProcess() async {
     await #expect(processExitsWith: .failure) {
       let harness = try EdgeHarness()

@@ -4,6 +4,7 @@ import HTTP
 import Hosting
 import Linux
 import ShardAPI
+import TestSupport
 import Testing
 
 @testable import API
@@ -60,7 +61,9 @@ struct WriteDeadlineTests {
     #expect(harness.edge.counters.writeTimeouts == 0)
   }
 
-  @Test("Clients that receive the same current value share its memory, and a new value has its own")
+  @Test(
+    "Clients that receive the same current value share its memory, and a new value has its own",
+    .enabled(if: isStartedByTestsRun, "It must run apart from other tests. Run: Tests/run unit"))
   func sharingInChildProcess() async {
     // In a process of its own, because the allocator also counts the memory of other tests.
     await #expect(processExitsWith: .success) { try WriteDeadlineTests().checkSharing() }

@@ -1,4 +1,5 @@
 import Glibc
+import TestSupport
 import Testing
 
 @testable import Hosting
@@ -47,7 +48,9 @@ struct SystemResourcesTests {
     #expect(limit.rlim_cur == limit.rlim_max && raised == Int(clamping: limit.rlim_cur))
   }
 
-  @Test("The number of allocated bytes includes new allocations")
+  @Test(
+    "The number of allocated bytes includes new allocations",
+    .enabled(if: isStartedByTestsRun, "It must run apart from other tests. Run: Tests/run unit"))
   func allocatedInChildProcess() async {
     // In a process of its own, because the allocator also counts the memory of other tests.
     await #expect(processExitsWith: .success) {
