@@ -2,6 +2,8 @@
 
 import json
 
+import pytest
+
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
 from harness.dashboard import CONTRAST, Dashboard
@@ -218,6 +220,7 @@ class DashboardTests(BrowserTestCase):
             self.assertEqual(set(page.evaluate("refused")), {"script-src-elem", "img-src", "style-src-attr"})
             self.assertFalse(page.evaluate("'ran' in window"))
 
+    @pytest.mark.alone
     def test_status_events(self):
         """The page receives new leaders and dead nodes about one second after the node detects them"""
         with Cluster(shards=16, brokers=3, edges=1) as cluster:

@@ -5,6 +5,8 @@ import pathlib
 import secrets
 import tempfile
 
+import pytest
+
 from harness.browser import BrowserTestCase
 from harness.cluster import Cluster
 from harness.node import ROOT, Node
@@ -51,6 +53,7 @@ class RunTests(BrowserTestCase):
     def open(self, node):
         return self.browser.open(node.url + EMPTY_PAGE)
 
+    @pytest.mark.alone
     def test_failures(self):
         """2,000 words reach two tabs exactly, although one is reloaded three times, and an edge and a leader are killed"""
         expected = "".join(f"{number} " for number in range(TOKENS))

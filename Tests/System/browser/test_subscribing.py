@@ -9,6 +9,8 @@ import threading
 import time
 import unittest
 
+import pytest
+
 from harness.browser import BrowserTestCase
 from harness.node import Node
 from harness.proxy import Proxy
@@ -133,6 +135,7 @@ class SubscribingTests(BrowserTestCase):
             page.until("source.readyState === EventSource.CLOSED", 20)
             self.assertEqual(page.evaluate("got"), ["two"])
 
+    @pytest.mark.alone
     def test_at_once(self):
         """EventSource and fetch receive an event on a quiet topic immediately"""
         with Node() as node:

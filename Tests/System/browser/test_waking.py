@@ -1,5 +1,7 @@
 """tidings.js on a phone: its network changes while it sleeps."""
 
+import pytest
+
 from harness import javascript
 from harness.browser import BrowserTestCase
 from harness.node import Node
@@ -48,6 +50,7 @@ class WakingTests(BrowserTestCase):
                 self.assertEqual(page.evaluate("got"), [str(number) for number in range(10)])
                 self.assertLess(page.evaluate("gotAt - wokeAt"), CURRENT_WITHIN)
 
+    @pytest.mark.alone
     def test_new_network(self):
         """The same holds for a page that stays awake while its device changes the network"""
         for transport in javascript.transports():

@@ -6,6 +6,8 @@ import statistics
 import time
 import unittest
 
+import pytest
+
 from harness.libraries import EVENT_LIBRARIES, LIBRARIES, Library
 from harness.node_test import NodeTest
 
@@ -41,6 +43,7 @@ class StreamTests(NodeTest):
         finally:
             client.stop()
 
+    @pytest.mark.alone
     def test_at_once(self):
         """requests, httpx, aiohttp, curl and Node.js deliver each event immediately, as an SSE event and as a line of JSON"""
         for name in LIBRARIES:

@@ -14,6 +14,8 @@ import time
 import urllib.parse
 import urllib.request
 
+import pytest
+
 from harness import javascript
 from harness.access import create_grant, create_token
 from harness.node import BINARY, Node, free_port, until
@@ -751,6 +753,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check, only=["python", "swift"])
 
+    @pytest.mark.alone
     def test_swift_changed_network(self):
         """Swift: after `checkConnection`, no request waits for the timeout of a connection that has died silently"""
         swift = self.libraries["swift"]

@@ -8,6 +8,8 @@ import time
 import unittest
 import urllib.parse
 
+import pytest
+
 from harness import tools
 from harness.durable_streams import BYTES, JSON, START, TEXT, Events, StreamTest, names
 
@@ -36,6 +38,7 @@ class LifeSpanTests(StreamTest):
             self.assertEqual(self.text(path), "[1]")
         self.assertEqual(self.text(written), "abbbb")
 
+    @pytest.mark.alone
     def test_other_protocols(self):
         """The messages of an expired stream are deleted for everybody"""
         path = self.create({**TEXT, "Stream-TTL": "1"}, "a")
@@ -77,6 +80,7 @@ class LiveTests(StreamTest):
         appended.result()
         self.assertEqual(waited["ETag"], self.read(path, offset=offset, live="long-poll")["ETag"])
 
+    @pytest.mark.alone
     def test_long_poll_without_data(self):
         """A long-poll without new data ends in time, with the offset to continue from, and the connection can be used again"""
         path = self.create()

@@ -3,6 +3,8 @@
 import threading
 import time
 
+import pytest
+
 from harness.node import until
 from harness.node_test import NodeTest
 from harness.wire import ConnectionEnded, Wire, fetch, request, stays_silent
@@ -214,6 +216,7 @@ class Connections(NodeTest):
             self.assertEqual(wire.response().json()["events"][0]["data"], "here")
             self.assertTrue(wire.is_closed(1))
 
+    @pytest.mark.alone
     def test_slow_reader_of_answers(self):
         """A client that does not read its responses is slowed down, and gets them when it reads again"""
         self.publish("slow/value", b"v" * 500_000, method="PUT")
@@ -247,6 +250,7 @@ class SlowClients(NodeTest):
                     return None, time.monotonic() - began, True
         return "nothing", limit, False
 
+    @pytest.mark.alone
     def test_slow_attacks(self):
         """Requests that arrive too slowly are ended in time. Slow but steady bodies are accepted, and other clients are not delayed"""
 

@@ -229,7 +229,7 @@ class MercureTest(NodeTest):
         )
         for stream in streams:
             self.assert_receives(stream, "allowed")
-        until(lambda: "allows nothing" in self.node.log_path.read_text(), what="the warning")
+        self.node.wait_for_event("selector-ignored")
 
     def test_algorithms(self):
         """A secret verifies all three HMACs. A key set is public, so it is never taken for a secret."""

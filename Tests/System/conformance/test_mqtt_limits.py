@@ -4,6 +4,8 @@ import select
 import struct
 import time
 
+import pytest
+
 from harness.node import until
 from harness.frames import BINARY, Socket, TEXT, frame, handshake, key
 from harness.mqtt_packets import (
@@ -58,6 +60,7 @@ class Limits(MQTTTest):
         self.assertNotIn("server_keep_alive", self.client("short", keep_alive=1).connack.properties)
         self.assertEqual(self.client("none", keep_alive=0).connack.properties["server_keep_alive"], 1)
 
+    @pytest.mark.alone
     def test_keep_alive(self):
         """The keep-alive that the server announces applies [MQTT-3.2.2-22] [MQTT-3.1.2-21]"""
         clients = {version: self.client(f"overruled {version}", version, keep_alive=600) for version in VERSIONS}

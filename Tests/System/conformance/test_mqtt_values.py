@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness.mqtt_packets import (
     RETAIN_AS_PUBLISHED,
     RETAIN_IF_NEW,
@@ -223,6 +225,7 @@ class Wills(MQTTTest):
         self.assert_ends(client, 0x8E)
         self.assertEqual(watcher.receive().payload, b"taken over")
 
+    @pytest.mark.alone
     def test_keep_alive(self):
         """After 1.5 times the keep-alive without a packet, the client gets 0x8D and is disconnected, and its will is sent. PINGREQ prevents this [MQTT-3.1.2-22] [MQTT-3.12.4-1]"""
         watcher = self.watcher("will/alive")

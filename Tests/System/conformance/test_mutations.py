@@ -10,6 +10,8 @@ import socket
 import threading
 import time
 
+import pytest
+
 from harness.frames import (
     BINARY,
     CLOSE,
@@ -214,6 +216,7 @@ class Mutations(NodeTest):
             flush=True,
         )
 
+    @pytest.mark.alone
     def test_requests(self):
         """The node survives mutated HTTP requests"""
 
@@ -239,6 +242,7 @@ class Mutations(NodeTest):
 
         self.run_mutations("requests", once)
 
+    @pytest.mark.alone
     def test_frames(self):
         """The node survives mutated WebSocket frames and operations"""
 

@@ -5,6 +5,8 @@ import ssl
 import time
 import unittest
 
+import pytest
+
 from harness.cluster import Cluster
 from harness.mqtt_publisher import MQTTPublisher, MQTTOverWebSocket
 from harness.node import free_port, until
@@ -52,6 +54,7 @@ class ProxyTests:
         self.assertEqual(stream.status, 200)
         return (line.decode() for line in stream.lines())
 
+    @pytest.mark.alone
     def test_streams(self):
         """Events and heartbeats of Server-Sent Events, and lines of NDJSON, are forwarded one by one and immediately"""
         lines = self.stream_lines("/v1/events?topic=stream", EVENTS)
@@ -76,6 +79,7 @@ class ProxyTests:
         self.addCleanup(proxy.stop)
         check_streamed_publish(proxy.start(), self.cluster.brokers[0], "streamed", pause=3)
 
+    @pytest.mark.alone
     def test_long_polling(self):
         """A long-poll returns as soon as there is a message"""
         cursor = self.proxy.get("/v1/events?topic=poll")[1]["Tidings-Cursor"]
@@ -89,6 +93,7 @@ class ProxyTests:
             self.assertIn(b"200 OK", line.recv(1 << 16))
             self.assert_immediate(began)
 
+    @pytest.mark.alone
     def test_websocket(self):
         """A WebSocket works in both directions"""
         stream = WebSocket(self.proxy.port, timeout=5)
@@ -126,6 +131,7 @@ class ProxyTests:
         until(lambda: len(refusals()) == len(sent), 5, "the refusals")
         self.assertEqual({item["address"].split(":")[0] for item in refusals()}, {"127.0.0.2"})
 
+    @pytest.mark.alone
     def test_mqtt(self):
         """MQTT works over WebSocket, and over TCP if the proxy supports it"""
         for client, other in zip(self.clients("a"), self.clients("b")):

@@ -8,6 +8,8 @@ import threading
 import time
 import unittest.mock
 
+import pytest
+
 from harness.clients import Balancer, running, website
 from harness.node import until
 from harness.node_test import NodeTest
@@ -27,6 +29,7 @@ class RecoveryTests(NodeTest):
         self.balancer = self.enterContext(running(Balancer([self.node.port])))
         self.client = self.enterContext(tidings.Client(self.balancer.url))
 
+    @pytest.mark.alone
     def test_sleep(self):
         """Python: a subscription whose connections have died during a sleep is current 3 s after it"""
         subscription = self.client.subscribe("sleep", timeout=PATIENCE)

@@ -5,6 +5,8 @@ import json
 import threading
 import time
 
+import pytest
+
 from harness.node import until
 from harness.node_test import NodeTest
 from harness.sse import LINES, SSEStream, HTTPStream
@@ -232,6 +234,7 @@ class Reading(NodeTest):
 
     # -- Long-poll
 
+    @pytest.mark.alone
     def test_long_poll(self):
         """A long-poll returns as soon as there are events, or 204 after its timeout, always with a cursor"""
         began = time.monotonic()
@@ -391,6 +394,7 @@ class Reading(NodeTest):
             with SSEStream(self.port, "topic=resume/%23", {"Last-Event-ID": cursor}) as again:
                 self.assertEqual(sorted(again.kind_and_data()[1] for _ in rest), rest)
 
+    @pytest.mark.alone
     def test_heartbeat(self):
         """An idle stream sends a heartbeat at the configured interval"""
         with (

@@ -5,6 +5,8 @@ import json
 import threading
 import time
 
+import pytest
+
 from harness.node import until
 from harness.frames import BINARY, CLOSE, PING, PONG, TEXT, Socket, closing, deflated, frame
 from harness.node_test import NodeTest
@@ -340,6 +342,7 @@ class Protocol(NodeTest):
             client.say({"op": "ack", "consumer": "by-socket", "cursor": cursor})
             until(lambda: unread() == [], 5, "the consumer's position to advance")
 
+    @pytest.mark.alone
     def test_heartbeat_and_limits(self):
         """Idle connections receive pings. Messages larger than --max-message end with 1009, unmasked frames with 1002"""
         for topics in ((), ("quiet/#",)):

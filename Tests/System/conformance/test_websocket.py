@@ -8,6 +8,8 @@ import itertools
 import random
 import time
 
+import pytest
+
 from harness.frames import (
     BINARY,
     CLOSE,
@@ -502,6 +504,7 @@ class Closing(Echo):
         ]
         self.run_cases(cases)
 
+    @pytest.mark.alone
     def test_ends_promptly(self):
         """After the closing handshake, the server closes the connection immediately"""
         for sent in (closing(1000), closing(), frame(TEXT, b"\xff"), frame(3)):
@@ -540,6 +543,7 @@ class Limits(Echo):
                     socket.send(piece)
                 self.check_messages(socket.read_to_close(20), [(BINARY, payload), NORMAL])
 
+    @pytest.mark.alone
     def test_many_messages(self):
         """A thousand messages of each size are returned in order, within 5 s"""
         for size in (0, 16, 64, 256, 1024, 4096, 16384):
@@ -554,6 +558,7 @@ class Limits(Echo):
                         self.assertEqual(socket.message(), (BINARY, b"%08d" % index + b"x" * size))
                 self.assertLess(time.monotonic() - began, 5)
 
+    @pytest.mark.alone
     def test_a_client_that_does_not_read(self):
         """A client that sends but does not read is slowed down, and others are not affected"""
         with Socket(self.port, timeout=0.5, receive_buffer=4096) as greedy:

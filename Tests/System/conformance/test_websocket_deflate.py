@@ -6,6 +6,8 @@ import random
 import time
 import zlib
 
+import pytest
+
 from harness.frames import (
     BINARY,
     CLOSE,
@@ -231,6 +233,7 @@ class Compression(Echo):
             self.assertEqual(socket.message(), (PONG, b"x"))
             self.assertEqual(socket.message(), (TEXT, b"between " * 100))
 
+    @pytest.mark.alone
     def test_a_thousand(self):
         """A thousand compressed messages are returned in order, within 5 s"""
         for offer in (

@@ -7,6 +7,7 @@ import json
 import os
 import pathlib
 import random
+import re
 import shutil
 import signal
 import socket
@@ -167,6 +168,25 @@ class Node:
 
     def log(self):
         return self.whole_log()[-4000:]
+
+    def events(self, name, level=None, naming=""):
+        """Returns the lines of the log that report an event, in either format.
+
+        `naming` is something that the line must mention, such as an option, a file or an address. It is no sentence: those get edited.
+        """
+        found = []
+        for line in self.whole_log().splitlines():
+            start = re.match(r'{"time":"[^"]*","level":"(\w+)","event":"([^"]+)"|\S+ ([A-Z]+) +([\w-]+)', line)
+            if start:
+                its_level, event = filter(None, start.groups())
+                if event == name and naming in line and (not level or level.startswith(its_level.lower())):
+                    found.append(line)
+        return found
+
+    def wait_for_event(self, name, level=None, naming="", count=1, seconds=30):
+        """Waits until the log has reported an event `count` times, and returns that line."""
+        what = f"the event '{name}' {naming}".strip()
+        return until(lambda: self.events(name, level, naming)[count - 1 :], seconds, what)[0]
 
     def __enter__(self):
         try:

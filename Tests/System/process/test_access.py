@@ -14,6 +14,8 @@ import threading
 import time
 import unittest
 
+import pytest
+
 from harness.access import MQTTPackets
 from harness.cluster import Cluster
 from harness.mqtt import wire
@@ -83,6 +85,7 @@ class AccessTests(unittest.TestCase):
                     break
         return ended
 
+    @pytest.mark.alone
     def test_revocation(self):
         """A thousand streams on a cluster end within two seconds when their rule is removed, also while a broker is down; others continue"""
         with Cluster(options=self.options) as cluster:
@@ -161,7 +164,7 @@ class AccessTests(unittest.TestCase):
             headers = self.header("ann")
             self.assertEqual(node.get("/v1/events?topic=orders/1", headers)[0], 200)
             self.set_rules("anyone status\nusers subscribe orders/#/x\n")
-            until(lambda: "line 2" in node.log() and "the earlier ones remain" in node.log(), 10, "the report")
+            self.assertIn("line 2", node.wait_for_event("access", "error"))
             self.assertEqual(node.get("/v1/events?topic=orders/1", headers)[0], 200)
             self.set_rules("anyone status\n")
             until(lambda: node.get("/v1/events?topic=orders/1", headers)[0] == 403, 10, "the new rules")
@@ -204,7 +207,7 @@ class AccessTests(unittest.TestCase):
             "--access", str(self.folder / "rules"), "--jwt-keys", f"http://127.0.0.1:{port}/realms/a/certs"
         ) as node:
             self.assertEqual(node.get(path, token("first"))[0], 503)
-            until(lambda: "cannot be downloaded" in node.log(), 10, "the report")
+            self.assertIn("cannot be downloaded", node.wait_for_event("access", "error"))
             provider = start_provider()
             until(lambda: node.get(path, token("first"))[0] == 200, 15, "the first download")
             Provider.keys = create_key("second")
@@ -215,7 +218,7 @@ class AccessTests(unittest.TestCase):
             provider.shutdown()
             provider.server_close()
             node.process.send_signal(signal.SIGHUP)
-            until(lambda: node.log().count("cannot be downloaded") == 2, 10, "the second report")
+            self.assertIn("cannot be downloaded", node.wait_for_event("access", "error", count=2))
             self.assertEqual(node.get(path, token("second"))[0], 200)
 
     def test_a_password_as_a_redis_command(self):
@@ -227,7 +230,7 @@ class AccessTests(unittest.TestCase):
             socket.create_connection(("127.0.0.1", port)) as client,
         ):
             client.sendall(f"{password}\r\n".encode())
-            until(lambda: "unknown command" in node.log(), 10, "the report of the refusal")
+            self.assertIn("unknown command", node.wait_for_event("refused"))
             self.assertNotIn(password, node.log())
 
     def test_secrets(self):
@@ -247,7 +250,7 @@ class AccessTests(unittest.TestCase):
                 {"X-Other": token},
             ]
             node.get(f"/v1/events?{password}=1", requests[0])
-            until(lambda: "Unknown parameter" in node.log(), 10, "the report of the refusal")
+            self.assertIn("Unknown parameter", node.wait_for_event("refused"))
             for headers in requests:
                 for path in (
                     "/v1/events?topic=orders/1",

@@ -121,7 +121,7 @@ class AccessApplicationTests(unittest.TestCase):
         self.addCleanup(stream.close)
 
         self.application.is_silent = True
-        until(lambda: "does not answer as expected" in self.node.log(), 20, "the report")
+        self.node.wait_for_event("access", "error")
         self.assertEqual(self.status(password("ann", "another")), 503)
         self.node.publish("orders/1", "still there", self.root)
         while b"still there" not in stream.read_line():

@@ -11,6 +11,8 @@ import tempfile
 import time
 import unittest
 
+import pytest
+
 from harness.access import (
     ALLOWED,
     HTTP,
@@ -505,6 +507,7 @@ class AccessMatrixTests(unittest.TestCase):
         """An expired token is refused"""
         self.for_each(ROWS, lambda row: self.expect(NOT_SIGNED_IN, row, self.own_client(row, "allowed", lifetime=-1)))
 
+    @pytest.mark.alone
     def test_expires_while_connected(self):
         """Connections end when their token expires"""
         lifetime = 3
@@ -522,10 +525,12 @@ class AccessMatrixTests(unittest.TestCase):
 
         self.for_each([row for row in ROWS if row.is_connected], check)
 
+    @pytest.mark.alone
     def test_rule_is_removed(self):
         """Within two seconds after a rule was removed, subscriptions end and everything else is refused"""
         self.check_change("changed", lambda: self.set_rules("allowed", "expiring", "revoked"), REFUSED)
 
+    @pytest.mark.alone
     def test_user_is_revoked(self):
         """Within two seconds after a user was revoked, subscriptions end, and the user can neither publish nor sign in"""
         revocations = "".join(f"revoke user revoked-{row.name}\n" for row in ROWS)

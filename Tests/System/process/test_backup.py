@@ -416,9 +416,9 @@ def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_p
         for other in others:
             other.kill()
             shutil.rmtree(other.data)
-        earlier = len(first.whole_log())
+        earlier = len(first.events("waiting"))
         first.start(wait=False)
-        until(lambda: "waits until 3 brokers run" in first.whole_log()[earlier:], 20, "the broker to wait")
+        assert "waits until 3 brokers run" in first.wait_for_event("waiting", count=earlier + 1)
         assert [
             first.get("/readyz")[0],
             first.get("/readyz/cluster")[0],

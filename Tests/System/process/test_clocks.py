@@ -3,6 +3,8 @@
 import time
 import unittest
 
+import pytest
+
 from harness.clock import Clock
 from harness.cluster import Cluster
 from harness.mqtt import TIMEOUT, wire
@@ -47,6 +49,7 @@ class JumpTests(unittest.TestCase):
         self.assertLess(time.monotonic() - lost, 5.5)
         self.assertEqual(count_left(), 0)
 
+    @pytest.mark.alone
     def test_a_leader_jumps(self):
         """When a leader's clock jumps an hour ahead and back, no idempotency key or session is lost, and no will is sent early"""
         # With several shards, the broker with the wrong clock leads one.

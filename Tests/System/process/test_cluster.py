@@ -6,6 +6,8 @@ import shutil
 import time
 import unittest
 
+import pytest
+
 from harness.cluster import Cluster, run_to_exit
 from harness.node import BINARY, until
 from harness.powercut import GroupLog
@@ -54,6 +56,7 @@ class FailureTests(unittest.TestCase):
     def check(self, report):
         self.assertTrue(report.is_good, f"{report}\n" + "\n".join(report.problems[:10]))
 
+    @pytest.mark.alone
     def test_leader_killed(self):
         """After a leader is killed under load, publishing works again within 5 s, and no subscriber misses a message"""
         with Cluster() as cluster:
@@ -112,6 +115,7 @@ class FailureTests(unittest.TestCase):
                     cluster.wait_healthy()
                 self.check(workload.finish())
 
+    @pytest.mark.alone
     def test_no_quorum(self):
         """Without a majority of brokers, publishes are refused with Retry-After, soon immediately. Stored messages can still be read"""
         with Cluster() as cluster:
@@ -165,7 +169,7 @@ class FailureTests(unittest.TestCase):
                 segment.seek(700)
                 segment.write(bytes([byte[0] ^ 0x10]))
             broker.start(wait=False)
-            until(lambda: "repaired" in broker.whole_log(), 30, "the broker to report the repair")
+            broker.wait_for_event("repaired")
             self.assertIn("corrupt", broker.whole_log())
             cluster.wait_healthy()
             # Writes to several shards go to the group log first. A killed broker leaves it behind.
@@ -183,7 +187,7 @@ class FailureTests(unittest.TestCase):
                 log.seek(place)
                 log.write(bytes([byte ^ 1]))
             broker.start(wait=False)
-            until(lambda: "group-0.log is damaged" in broker.whole_log(), 10, "the broker to report the damage")
+            broker.wait_for_event("group-log", "error", "group-0.log")
             until(
                 lambda: all(
                     [replica["role"] for replica in shard["replicas"]] == ["voter"] * 3
@@ -211,7 +215,7 @@ class ForeignNodeTests(unittest.TestCase):
             secret.write_text("another secret than the others have\n")
             stranger = cluster.add("stranger", "edge", None, "--cluster-secret-file", str(secret))
             stranger.start(wait=False)
-            until(lambda: "cluster-secret-file" in stranger.whole_log(), 15, "the node to report the wrong secret")
+            stranger.wait_for_event("link", naming="--cluster-secret-file")
             self.assertEqual(stranger.get("/readyz")[0], 503)
             # A broker with the data of another cluster.
             with Cluster(brokers=1, edges=0) as other:
@@ -221,7 +225,10 @@ class ForeignNodeTests(unittest.TestCase):
                 shutil.copytree(other.brokers[0].data, foreign.data)
             foreign.start(wait=False)
             until(
-                lambda: "another cluster" in foreign.whole_log() + cluster.brokers[0].whole_log(),
+                lambda: (
+                    foreign.events("join", "error")
+                    + cluster.brokers[0].events("link", "warning", foreign.cluster_address)
+                ),
                 15,
                 "a report of the other cluster",
             )
@@ -232,9 +239,10 @@ class ForeignNodeTests(unittest.TestCase):
             cluster.wait_healthy()
             twin.start(wait=False)
             until(
-                lambda: (
-                    "data directory was copied"
-                    in twin.whole_log() + "".join(broker.whole_log() for broker in cluster.brokers)
+                lambda: any(
+                    node.events(event, naming="copied")
+                    for node in (twin, *cluster.brokers)
+                    for event in ("join", "link", "failed")
                 ),
                 15,
                 "a report of the copied directory",
@@ -252,11 +260,8 @@ class ForeignNodeTests(unittest.TestCase):
             b = cluster.add("b", "broker", [a.cluster_address], "--bootstrap-expect", "3")
             a.start(wait=False)
             b.start(wait=False)
-            until(
-                lambda: "--bootstrap-expect" in a.whole_log() and "--bootstrap-expect" in b.whole_log(),
-                20,
-                "both brokers to report the reason",
-            )
+            for broker in (a, b):
+                broker.wait_for_event("waiting", naming="--bootstrap-expect")
             status, _, body = a.request("POST", "/v1/topics/x", body=b"1")
             self.assertEqual(status, 503)
             self.assertIn(b"is not in a cluster yet", body)

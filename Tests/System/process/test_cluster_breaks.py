@@ -22,18 +22,14 @@ class ShortFailureTests(unittest.TestCase):
             late = cluster.add("late", "edge")
             waiting = cluster.add("waits", "edge", [late.cluster_address])
             waiting.start(wait=False)
-            until(
-                lambda: "refuses clients until it has joined" in waiting.whole_log(),
-                10,
-                "the node to wait for its cluster",
-            )
+            waiting.wait_for_event("started")
             early = [socket.create_connection(("127.0.0.1", waiting.port), timeout=15) for _ in range(8)]
             for each in early[::2]:
                 each.sendall(b"GET /readyz HTTP/1.1\r\nHost: x\r\n\r\n")
                 self.assertIn(b" 503 ", each.recv(4096))
             # Another node connects it to the cluster.
             late.start()
-            until(lambda: "The node accepts clients" in waiting.whole_log(), 20, "the node to join the cluster")
+            waiting.wait_for_event("started", count=2)
             for each in early:
                 with each:
                     try:
@@ -103,7 +99,7 @@ class ShortFailureTests(unittest.TestCase):
             expected = [f"message {number}" for number in range(100)]
             # The reader waits until another broker leads the shard, and notices nothing else.
             self.assertEqual([data for _, data in cluster.read_all("rot")][1:], expected)
-            until(lambda: "repaired" in broker.whole_log(), 20, "the broker to report the repair")
+            broker.wait_for_event("repaired")
             cluster.wait_healthy()
             self.assertEqual([data for _, data in cluster.read_all("rot")][1:], expected)
 

@@ -13,6 +13,8 @@ import time
 import unittest
 import unittest.mock
 
+import pytest
+
 from harness.node import BINARY, Node, free_port, until
 from harness.terminal import VARIABLES, on_terminal
 
@@ -145,7 +147,7 @@ class StartTests(unittest.TestCase):
     def test_dashboard_address(self):
         """A node prints the address of its dashboard"""
         with Node() as node:
-            until(lambda: f"Its dashboard is at {node.url}/" in node.log(), 20, "the address in the log")
+            self.assertIn(f"Its dashboard is at {node.url}/", node.wait_for_event("started"))
 
     def test_port_in_use(self):
         """A port that is in use is named, with the option that changes it"""
@@ -167,7 +169,11 @@ class StartTests(unittest.TestCase):
             node = Node("--role", "edge", "--cluster", f"{host}:0", "--join", f"{host}:1")
             self.addCleanup(node.stop)
             node.start(wait=False)
-            until(lambda: node.process.poll() is not None or f"{host}:1" in node.log(), 20, "an attempt to join")
+            until(
+                lambda: node.process.poll() is not None or node.events("link", naming=f"{host}:1"),
+                20,
+                "an attempt to join",
+            )
             self.assertIsNone(node.process.poll(), node.log())
             node.stop()
 
@@ -499,11 +505,12 @@ class StandaloneTests(unittest.TestCase):
     def test_mqtt_port(self):
         """With port 0, the log names the port on which the node serves MQTT"""
         with Node("--mqtt", "127.0.0.1:0", "--log-format", "text") as node:
-            found = until(lambda: re.search(r"started: .* mqtt=127\.0\.0\.1:(\d+)", node.log()), 10, "the log line")
+            found = re.search(r"mqtt=127\.0\.0\.1:(\d+)", node.wait_for_event("started"))
             with socket.create_connection(("127.0.0.1", int(found[1])), timeout=5) as client:
                 client.sendall(bytes.fromhex("101000044d5154540502003c000003616263"))
                 self.assertEqual(client.recv(1)[0] >> 4, 2)
 
+    @pytest.mark.alone
     def test_ready_means_healthy(self):
         """A script that has waited for /readyz finds a healthy node, however soon it asks"""
         with Node("--shards", "64") as node:

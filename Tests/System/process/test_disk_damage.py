@@ -67,11 +67,7 @@ class ClusterTests(unittest.TestCase):
             damage(GroupLog(damaged.data))
             damaged.start(wait=False)
             lagging.start(wait=False)
-            found = until(
-                lambda: re.search(r'group-0.log is damaged.* shards="?([0-9 ]+)', damaged.whole_log()),
-                20,
-                "the broker to report the damage",
-            )
+            found = re.search(r' shards="?([0-9 ]+)', damaged.wait_for_event("group-log", "error", "group-0.log"))
             affected = {int(shard) for shard in found[1].split()}
             # If a shard that lost messages accepted new ones now, they would get the offsets of the lost ones.
             acknowledged, deadline = {}, time.monotonic() + 5
@@ -113,7 +109,7 @@ class ClusterTests(unittest.TestCase):
             fourth.kill()
             GroupLog(fourth.data).flip_bit_of_last_message()
             fourth.start(wait=False)
-            until(lambda: "repaired" in fourth.whole_log(), 30, "broker-4 to report the repair")
+            fourth.wait_for_event("repaired")
             until(lambda: is_balanced(edge, names), 60, "broker-4 to have all its replicas again")
             self.assertTrue(fourth.is_running)
             for topic in TOPICS:
@@ -132,10 +128,10 @@ class StandaloneTests(unittest.TestCase):
             self.assertEqual(node.request("POST", f"/v1/topics/{TOPICS[0]}", body=b"message 20")[0], 200)
             node.kill()
             GroupLog(node.data).flip_bit_of_last_message()
-            for _ in range(2):  # The restriction persists after a restart.
-                reports = node.whole_log().count("group-0.log")
+            for event in ("group-log", "corrupt"):  # The restriction persists after a restart.
+                reports = len(node.events(event, "error", "group-0.log"))
                 node.start(wait=False)
-                until(lambda: node.whole_log().count("group-0.log") > reports, 10, "the broker to report the damage")
+                node.wait_for_event(event, "error", "group-0.log", count=reports + 1)
                 responses = until(lambda: self.publish_each(node), 10, "responses from the node")
                 self.assertEqual(
                     set(responses), {200, 503}, "some shards must accept publishes, and some must refuse them"

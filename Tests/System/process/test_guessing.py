@@ -60,7 +60,7 @@ class GuessingTests(TestWithUsers):
         for number in range(100):
             self.send(basic("ann", number), GUESSER).close()
         until(lambda: self.node.metric("tidings_sign_ins_refused_total") >= 95, 5, "the guesses to be counted")
-        until(lambda: GUESSER in self.node.log(), 5, "the address in the log")
+        self.node.wait_for_event("sign-in-refused", naming=GUESSER)
 
     def test_others_sign_in(self):
         """While a password is guessed, its user signs in from other addresses and keeps its connections, and other users sign in from the same address"""

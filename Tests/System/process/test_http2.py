@@ -11,6 +11,8 @@ import unittest
 
 import h2.exceptions
 
+import pytest
+
 from harness.http2 import Connection
 from harness.node import Node, until
 
@@ -218,6 +220,7 @@ class HTTP2Tests(unittest.TestCase):
             incomplete.socket.sendall(b"\x00\x00\x01\x01\x01\x00\x00\x00\x01\x82")
             incomplete.until(lambda: incomplete.is_closed)
 
+    @pytest.mark.alone
     def test_stop(self):
         """A node that stops ends the event streams, so that their clients connect to another node"""
         node = Node().start()

@@ -7,7 +7,7 @@ import signal
 import subprocess
 
 from harness.cluster import Cluster
-from harness.node import BINARY, until
+from harness.node import BINARY
 
 SECRET = b"the secret of this test's cluster"
 
@@ -64,7 +64,7 @@ def test_pre_shared_key(tmp_path):
         assert "Temp Key: X25519" in accepted
         for options in (identity + wrong, ["-psk_identity", "another"] + right, [], ["-tls1_2"]):
             assert "Cipher is (NONE)" in handshake(node, *options), options
-        until(lambda: "could not prove that it has the cluster secret" in node.whole_log(), 15, "the report")
+        assert "cluster secret" in node.wait_for_event("link", "warning")
 
 
 def test_certificates(tmp_path):
@@ -79,14 +79,10 @@ def test_certificates(tmp_path):
             'tidings_certificate_expiry_timestamp_seconds{names="node.example"}' in broker.get("/metrics")[2].decode()
         )
         handshake(broker, "-quiet")
-        until(
-            lambda: "did not return a certificate" in broker.whole_log(),
-            15,
-            "the refusal of a client without a certificate",
-        )
+        broker.wait_for_event("link", "warning", "certificate")
 
         stranger = cluster.add("stranger", "edge", None, *certificate_options(theirs)).start(wait=False)
-        until(lambda: "--cluster-ca" in stranger.whole_log(), 30, "the report")
+        stranger.wait_for_event("link", naming="--cluster-ca")
         assert stranger.get("/readyz")[0] == 503
         shutil.copytree(ours, theirs, dirs_exist_ok=True)
         stranger.process.send_signal(signal.SIGHUP)

@@ -121,7 +121,11 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
             # An old broker returns, and finds the new cluster at the addresses that it knows.
             other.join = new.join
             other.start(wait=False)
-            until(lambda: "another cluster" in other.whole_log(), 30, "the old broker to be turned away")
+            until(
+                lambda: [line for event in ("join", "link") for line in other.events(event, naming="another cluster")],
+                30,
+                "the old broker to be turned away",
+            )
             added = publish_round(edge, "new")
             assert consume(edge, "billing") == added + unread
             assert len(edge.status()["nodes"]) == len(new.nodes)

@@ -81,8 +81,11 @@ class RefusedTests(NodeTestCase):
                     wire.Client(self.mqtt, f"will-{version}{number}", version, will=will)
                 if version != wire.V5:
                     until(
-                        lambda: f"will-{version}{number}" in self.node.log_path.read_text(),
-                        what="a log line that names the client",
+                        lambda: any(
+                            self.node.events(event, naming=f"will-{version}{number}")
+                            for event in ("refused", "sign-in-refused")
+                        ),
+                        what="an event that names the client",
                     )
 
 

@@ -6,6 +6,8 @@ import time
 import unittest
 from collections import Counter
 
+import pytest
+
 from harness.mqtt import TIMEOUT, ClusterTestCase, wire
 from harness.node import until
 
@@ -140,6 +142,7 @@ class Sessions(ClusterTestCase):
         self.addCleanup(client.close)
         return client
 
+    @pytest.mark.alone
     def test_any_edge(self):
         """A client resumes its session at another edge, receives what it missed, and can move back"""
         first = self.client(0, "walker", **PERSISTENT)
@@ -158,6 +161,7 @@ class Sessions(ClusterTestCase):
         self.assertLess(time.monotonic() - began, 0.45)
         self.assertEqual([(each.kind, each.code) for each in second.read_to_end()], [(wire.DISCONNECT, 0x8E)])
 
+    @pytest.mark.alone
     def test_edge_killed(self):
         """When an edge is killed, its clients' wills are sent, except for clients that reconnected. All sessions are available at the other edge"""
         watcher = self.client(1, keep_alive=0)

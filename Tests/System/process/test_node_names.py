@@ -23,7 +23,7 @@ class NodeNameTests(unittest.TestCase):
             # This takes 4 s, in which both report.
             self.assertEqual(run_to_exit([BINARY, "status", "--wait", "60s", "--url", namesake.url], 90)[0], 0)
             lost.kill()
-            until(lambda: "node-died" in first.whole_log(), 30, "the death to be reported")
+            first.wait_for_event("node-died")
             until(
                 lambda: f"{lost.name} is dead" in first.status()["cluster"]["why"], 30, "the status to miss the broker"
             )

@@ -11,6 +11,8 @@ import urllib.parse
 
 import websockets
 
+import pytest
+
 from harness.node import Node, until
 from harness.sse import HTTPStream, SSEStream
 from harness.websocket import WebSocket
@@ -217,6 +219,7 @@ class ReadingTests(unittest.TestCase):
         self.assertEqual(resumed.message()[2], base64.b64encode(bytes([0xFF, 0, 1])).decode())
         resumed.close()
 
+    @pytest.mark.alone
     def test_long_poll(self):
         """A long-poll returns as soon as there is a message, and 204 after its timeout. Both include a cursor"""
         start = self.node.json("/v1/events?topic=poll/a")["cursor"]

@@ -92,13 +92,7 @@ class RefusalTests(unittest.TestCase):
         )
         self.assertIn("password is wrong", third["detail"])
         self.assertEqual(self.edge.metric('tidings_refusals_total{reason="tls"}'), 2)
-        until(
-            lambda: any(
-                "A client was refused" in line and "reason=tls" in line for line in self.edge.log().splitlines()
-            ),
-            5,
-            "a line in the log",
-        )
+        self.edge.wait_for_event("refused", naming="reason=tls")
 
     def test_refused_by_the_shard(self):
         """A message that only its shard can refuse is recorded with its topic, although MQTT 3.1.1 acknowledges it"""

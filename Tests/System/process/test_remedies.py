@@ -130,9 +130,9 @@ def test_the_guard_returns_also_if_the_edge_with_new_rules_starts_before_the_bro
         follow(error, "access", DIR=broker.data)
         broker.start().kill()
 
-        failures = edge.whole_log().count("Cannot join")
+        failures = len(edge.events("link", "warning"))
         edge.start(wait=False)
-        until(lambda: edge.whole_log().count("Cannot join") > failures, 30, "the edge to miss the broker")
+        edge.wait_for_event("link", "warning", count=failures + 1)
         broker.start(wait=False)
         edge.wait_ready()
         assert broker.name in refusal(forgetful)
@@ -159,7 +159,7 @@ def test_a_directory_that_belongs_elsewhere(tmp_path):
         follow(error, "restore", NEW=copy.data)
         assert copy.start().get("/v1/topics/kept")[2] == b"1"
         # Its --join still names production.
-        until(lambda: "belongs to the cluster 'production'" in copy.whole_log(), 30, "the refusal")
+        copy.wait_for_event("join", "error", "'production'")
         assert copy.name not in broker.get("/v1/cluster")[2].decode()
 
 
@@ -197,7 +197,7 @@ def test_an_option_that_comes_too_late():
         node.kill()
         node.options = ("--shards", "2")
         node.start()
-        until(lambda: advice(node.whole_log(), "shards"), 10, "the warning")
+        node.wait_for_event("shards", "warning")
         follow(node.whole_log(), "shards", "--url", node.url, "--yes")
         assert node.json("/v1/cluster")["cluster"]["shards"] == 2
 
@@ -231,7 +231,7 @@ def test_an_option_asks_before_it_deletes():
 
 def test_a_risky_durability():
     with Node("--durability", "memory") as node:
-        until(lambda: advice(node.whole_log(), "settings"), 10, "the warning")
+        node.wait_for_event("durability", "warning")
         follow(node.whole_log(), "settings", "--url", node.url)
         node.kill()
         assert node.start().json("/v1/settings")["settings"]["durability"] == "fsync"

@@ -28,9 +28,9 @@ def fill(node, rounds):
 class RestartTestCase(unittest.TestCase):
     def restart_at(self, broker, event, way):
         """Starts the broker, and stops it as soon as it logs the event once more."""
-        seen = broker.whole_log().count(event)
+        seen = len(broker.events(event))
         broker.start(wait=False)
-        until(lambda: broker.whole_log().count(event) > seen, 40, f"{broker.name} to log '{event}'")
+        broker.wait_for_event(event, count=seen + 1, seconds=40)
         broker.process.send_signal(way)
         broker.process.wait(30)
 
@@ -85,7 +85,7 @@ class LeavingTests(RestartTestCase):
             with subprocess.Popen(
                 [str(BINARY), "leave", new.name, "--url", edge.url], stderr=subprocess.PIPE, text=True
             ) as leave:
-                until(lambda: "An operator removes this node" in new.whole_log(), 40, "broker-4 to begin to leave")
+                new.wait_for_event("draining", seconds=40)
                 # Its share is 12 of the 48 replicas.
                 until(lambda: len(os.listdir(f"{new.data}/shards")) < 12, 40, "broker-4 to delete a replica")
                 new.kill()
@@ -112,7 +112,7 @@ class FormerStandaloneTests(RestartTestCase):
             for shard in range(16):
                 shutil.rmtree(f"{first.data}/shards/{shard}")
             first.join = [other.cluster_address for other in others]
-            self.restart_at(first, "deletes its replica", signal.SIGKILL)
+            self.restart_at(first, "repairing", signal.SIGKILL)
             first.start(wait=False)
             self.check(cluster, names, sent)
 

@@ -49,6 +49,7 @@ def signs_in(node, user, password):
     return status == 200
 
 
+@pytest.mark.alone
 def test_all_protocols(access):
     """One request ends the connections of every protocol on another node within two seconds, also those without a subscription, until it is undone"""
     cluster = Cluster(brokers=1, edges=1, options=access, shards=2)

@@ -388,7 +388,7 @@ def test_brokers_with_different_first_values_form_no_cluster():
         for broker in cluster.brokers:
             broker.start(wait=False)
         until(
-            lambda: "must be the same on all brokers" in first.whole_log() + second.whole_log(),
+            lambda: any(broker.events("waiting", naming="must be the same") for broker in (first, second)),
             30,
             "the reason in the log",
         )

@@ -11,6 +11,8 @@ import threading
 import time
 import unittest
 
+import pytest
+
 from harness.node import Node, until
 from harness.sse import SSEStream
 from harness.websocket import WebSocket
@@ -21,6 +23,7 @@ STOPPED = 20  # subscribers that stop reading
 
 
 class SlowReaderTests(unittest.TestCase):
+    @pytest.mark.alone
     def test_stopped(self):
         """Subscribers that stop reading use a bounded amount of memory, delay no one else, and receive everything in order when they continue"""
         with Node(shards=16) as node:

@@ -72,11 +72,7 @@ class DescriptorTests(unittest.TestCase):
             # With this retention, these need a new segment.
             for _ in range(15):
                 publish()
-            line = until(
-                lambda: re.search("writes of a shard do not end.*", node.whole_log()),
-                30,
-                "the node to report its waiting writes",
-            )[0]
+            line = node.wait_for_event("disk-unfit", naming="hangs")
             resource.prlimit(node.process.pid, resource.RLIMIT_NOFILE, limits)
             node.publish("large", "afterwards")
             self.assertIn("too many open files", line)
@@ -97,14 +93,25 @@ class DamageTests(unittest.TestCase):
                 file.seek(position + 100)
                 file.write(b"y")
             replaced = next(broker for broker in cluster.brokers if broker is not leader)
+            added = len(leader.events("replica-added"))
             replaced.kill()
             shutil.rmtree(replaced.data)
             replaced.start(wait=False)
-            until(lambda: segment.name in leader.whole_log(), 30, "the leader to name the damaged file")
+            until(
+                lambda: any(leader.events(event, "error", segment.name) for event in ("corrupt", "damaged")),
+                30,
+                "the leader to name the damaged file",
+            )
             self.assertEqual(edge.request("POST", "/v1/topics/new", body=b"meanwhile", timeout=30)[0], 200)
             # While the shard has a member too many, the planner can drop the damaged replica, and add it again later.
             until(
-                lambda: re.search(r"repaired|(?s:replica-removed.*replica-added)", leader.whole_log()), 60, "the repair"
+                lambda: (
+                    leader.events("repaired")
+                    or len(leader.events("replica-added")) > added
+                    and leader.events("replica-removed")
+                ),
+                60,
+                "the repair",
             )
             cluster.wait_healthy()
             self.assertTrue([data for _, data in cluster.read_all("old")] == sent, "the messages differ")

@@ -204,12 +204,12 @@ class TLSTest(unittest.TestCase):
         folder = self.copy()
         with SecureNode(folder) as node:
             pathlib.Path(folder, "node.pem").write_text("damaged")
-            until(lambda: "continues with the earlier ones" in node.log(), 10, "the report")
+            node.wait_for_event("certificate", "error")
             with node.connect() as connection:
                 self.assertIn(b"200 OK", node.ask(connection))
             create_certificates(folder, "localhost")
             node.process.send_signal(signal.SIGHUP)
-            until(lambda: "has loaded its certificates again" in node.log(), 10, "the new certificate")
+            node.wait_for_event("certificate", "info")
 
     def test_a_session_continues_on_another_node_with_the_same_secret(self):
         """A session of TLS 1.3 continues on another node with the same secret. TLS 1.2 gets no ticket, with which the secret would decrypt it"""

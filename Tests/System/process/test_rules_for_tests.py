@@ -1,0 +1,74 @@
+"""Rules that keep the system tests reliable on a busy machine. Tests/README.md explains them."""
+
+import ast
+import pathlib
+import re
+
+SYSTEM = pathlib.Path(__file__).resolve().parents[1]
+FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
+
+
+def files():
+    return {str(path.relative_to(SYSTEM)): ast.parse(path.read_text()) for path in sorted(SYSTEM.glob("*/test_*.py"))}
+
+
+def upper_bounds(function):
+    """Returns the expressions that the function asserts to be less than something."""
+    for node in ast.walk(function):
+        method = getattr(getattr(node, "func", None), "attr", None)
+        if method in ("assertLess", "assertLessEqual"):
+            yield node.args[0]
+        condition = node.test if isinstance(node, ast.Assert) else node.args[0] if method == "assertTrue" else None
+        if isinstance(condition, ast.Compare) and isinstance(condition.ops[-1], (ast.Lt, ast.LtE)):
+            yield [condition.left, *condition.comparators][-2]
+
+
+def bounds_wall_time(function):
+    """Whether the function asserts that a time which it has measured is short."""
+    clock = ["monotonic", "perf_counter"]
+    for node in ast.walk(function):
+        if isinstance(node, (ast.Assign, ast.Expr)) and re.search(rf"\b({'|'.join(clock)})\b", ast.unparse(node)):
+            clock += re.findall(r"^(\w+)(?: =|\.append)", ast.unparse(node))
+    return any(re.search(rf"\b({'|'.join(clock)})\b", ast.unparse(each)) for each in upper_bounds(function))
+
+
+def unmarked_timed_tests(tree):
+    """Returns the tests without the mark `alone` that bound wall time, themselves or through a helper of their file."""
+    scopes = [tree, *(node for node in tree.body if isinstance(node, ast.ClassDef))]
+    functions = [node for scope in scopes for node in scope.body if isinstance(node, FUNCTIONS)]
+    helpers = [each.name for each in functions if not each.name.startswith("test") and bounds_wall_time(each)]
+    return [
+        each
+        for each in functions
+        if each.name.startswith("test")
+        and (bounds_wall_time(each) or any(re.search(rf"\b{name}\(", ast.unparse(each)) for name in helpers))
+        and "pytest.mark.alone" not in map(ast.unparse, each.decorator_list)
+    ]
+
+
+def waits_for_log_text(tree):
+    calls = (node for node in ast.walk(tree) if getattr(getattr(node, "func", None), "id", None) == "until")
+    return [call for call in calls if re.search(r"\.(whole_)?log\(\)|log_path", ast.unparse(call))]
+
+
+def test_timed_tests_run_alone():
+    """A test that bounds wall time has the mark `alone`. Better still, it bounds a count or CPU time"""
+    assert [f"{name}::{test.name}" for name, tree in files().items() for test in unmarked_timed_tests(tree)] == []
+
+
+def test_no_test_waits_for_a_sentence():
+    """A test waits for a field of the status, or with `wait_for_event`, and not for text in a log"""
+    assert [f"{name}:{call.lineno}" for name, tree in files().items() for call in waits_for_log_text(tree)] == []
+
+
+def test_the_rules_find_violations():
+    tree = ast.parse("""
+def check(self): took = time.monotonic() - began; self.assertTrue(1 < took < 2)
+def test_direct(): assert time.monotonic() - began < 2
+def test_through_helper(self): self.check()
+def test_lower_bound(): assert 2 < time.monotonic() - began; until(lambda: "up" in node.log())
+@pytest.mark.alone
+def test_marked(): assert time.monotonic() - began < 2
+""")
+    assert [test.name for test in unmarked_timed_tests(tree)] == ["test_direct", "test_through_helper"]
+    assert len(waits_for_log_text(tree)) == 1
