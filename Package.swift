@@ -19,7 +19,7 @@ enum Kind {
 /// How much time a node spends in a module. Four fifths of the compiler's time go into optimising, so each build
 /// optimises only the modules that it needs to be fast.
 enum Heat {
-  /// Every message passes through it. All builds optimise it.
+  /// Every message passes through it, or every step of a simulation. All builds optimise it.
   case hot
   /// The long tests spend their time in it. The quick build does not optimise it.
   case warm
@@ -79,7 +79,7 @@ let modules: [Module] = [
     path: "Sources/Features/Webhooks", kind: .plugin,
     imports: ["Core", "JSON", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures", "COpenSSL"]),
   Module(path: "Sources/Features/Postgres", kind: .plugin, imports: ["Core", "JSON", "ShardAPI", "EdgeKit"]),
-  Module(path: "Sources/Cluster/Gossip", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Cluster/Gossip", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
@@ -180,7 +180,7 @@ let modules: [Module] = [
       "Shard", "Broker", "Logging", "Configuration", "Reading",
     ]),
   Module(
-    path: "Tests/Simulation/Simulator", kind: .pure,
+    path: "Tests/Simulation/Simulator", kind: .pure, heat: .hot,
     imports: [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal",
       "GroupLogs",
@@ -230,9 +230,9 @@ let strict: [SwiftSetting] = [
 
 /// The three builds. Each has its own folder, see cluster/lib.sh, and `TIDINGS_BUILD` chooses one.
 enum Build: String {
-  /// What `cluster/up` and `Tests/run` use. It has assertions.
+  /// What `cluster/up` and `Tests/run` use. It has assertions, and checks exclusive access in the unoptimised modules.
   case quick
-  /// What `Tests/run all` and the searches for new seeds use. It has assertions.
+  /// What the searches for new seeds use, and the tests that count allocations. It has assertions, and checks exclusive access everywhere.
   case checked
   /// What is shipped and measured. It omits assertions and the checks of exclusive access, which cost time.
   case release
@@ -246,10 +246,10 @@ enum Build: String {
   }
 
   /// With `-enable-testing`, the unit tests use the same compiled modules as the programs.
-  var checks: [String] {
+  func checks(_ heat: Heat) -> [String] {
     switch self {
-    case .quick: ["-assert-config", "Debug", "-enable-testing", "-enforce-exclusivity=unchecked"]
-    case .checked: ["-assert-config", "Debug", "-enable-testing"]
+    case .quick where heat == .hot: ["-assert-config", "Debug", "-enable-testing", "-enforce-exclusivity=unchecked"]
+    case .quick, .checked: ["-assert-config", "Debug", "-enable-testing"]
     case .release: ["-enforce-exclusivity=unchecked"]
     }
   }
@@ -258,9 +258,9 @@ enum Build: String {
 guard let build = Build(rawValue: Context.environment["TIDINGS_BUILD"] ?? "release") else {
   fatalError("TIDINGS_BUILD must be quick, checked or release")
 }
-let release: [SwiftSetting] = [
-  .unsafeFlags(build.checks + ["-cross-module-optimization"], .when(configuration: .release))
-]
+@MainActor func release(_ heat: Heat) -> [SwiftSetting] {
+  [.unsafeFlags(build.checks(heat) + ["-cross-module-optimization"], .when(configuration: .release))]
+}
 
 /// Without optimisation, the compiler would by default write the module in a second process, which repeats part of the
 /// work.
@@ -299,7 +299,7 @@ func closure(of name: String) -> Set<String> {
 let otherFiles = ["Admin": ["Clients/README.md", "Webhooks/README.md", "Web"], "Postgres": ["schema.sql"]]
 
 let moduleTargets: [Target] = modules.map { module in
-  var settings = strict + release + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
+  var settings = strict + release(module.heat) + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
   if module.kind == .program {
     if build == .quick { settings.append(.define("QUICK_BUILD")) }
     return .executableTarget(
@@ -331,13 +331,14 @@ func tests(_ folder: String, _ imports: [String], exclude: [String] = [], isOpti
     dependencies: dependencies(imports + testSupport.filter { !imports.contains($0) }),
     path: "Tests/\(folder)",
     exclude: exclude,
-    swiftSettings: strict + (isOptimised && build != .quick ? [] : [.unsafeFlags(unoptimised)]))
+    swiftSettings: strict + (isOptimised ? [] : [.unsafeFlags(unoptimised)]))
 }
 
 let testTargets: [Target] =
   [
     .target(
-      name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport", swiftSettings: strict + release),
+      name: "TestSupport", dependencies: ["Core"], path: "Tests/Unit/TestSupport",
+      swiftSettings: strict + release(.warm)),
     tests("Unit/Base/Core", ["Core"]),
     tests("Unit/Base/Clocks", ["Clocks"], isOptimised: true),
     tests("Unit/Base/JSON", ["JSON"]),

@@ -38,13 +38,13 @@ NEXT = """
     .build/rehearsal/cluster/maintainers/release image --binary .build/rehearsal/.build/release/tidings --out "$out/next"
     cp .build/rehearsal/.build/release/tidings "$out/next"
 """
-# A tag never changes, so its build is kept. Release 0.3.0 was not published, and has only its commit.
+# A tag never changes, so its build is kept. Release 0.4.0 was not published, and has only its commit.
 PREVIOUS = """
     rm -f "$out"/previous{,-dist}
     tag=$(git tag --list 'v*' --merged HEAD --no-contains HEAD --sort=-version:refname | sed -n 1p)
-    tag=${tag:-f3ae85a1}
+    tag=${tag:-5fdb86d7}
     mkdir -p ".build/$tag" && git archive "$tag" | tar -xC ".build/$tag" && cd ".build/$tag"
-    [ -d .build/dist ] || cluster/maintainers/release tarball image compose chart
+    [ -d .build/dist ] || "$(find cluster -name release -type f)" tarball image compose chart
     tar -xzf .build/dist/tidings-*-linux-*.tar.gz --strip-components=1
     ln -s "$PWD/bin/tidings" "$out/previous"
     ln -s "$PWD/.build/dist" "$out/previous-dist"
@@ -100,6 +100,22 @@ CHECKS = {
         gate="process/test_{backup,http2,link_tls,mqtt,postgres,pusher}.py process/test_releases.py::test_data_directories "
         "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
     ),
+    "checked": Step(
+        "the unit tests and scenarios, optimised and with checks of exclusive access in all modules",
+        "TIDINGS_BUILD=checked Tests/run all unit",
+        nightly="",
+        gate=None,
+        after=("simulator",),
+        packages="",
+    ),
+    "swift-test": Step(
+        "plain 'swift build' and 'swift test' pass, with no variable set",
+        'unset TIDINGS_BINARY TIDINGS_BUILD; swift build --scratch-path "$out/plain" && swift test --scratch-path "$out/plain"',
+        nightly="",
+        gate="",
+        after=(),
+        packages="",
+    ),
     "scenarios": Step(
         "breaks real clusters under load",
         "Tests/ClusterFailures/all",
@@ -129,7 +145,7 @@ CHECKS = {
         "simulates new clusters with failures",
         "Tests/Nightly/seeds",
         nightly="2000",
-        gate="20",
+        gate="60",
         after=("simulator",),
         packages="",
     ),

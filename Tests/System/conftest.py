@@ -1,5 +1,6 @@
 """What holds for all tests with real processes."""
 
+import os
 import signal
 
 import pytest
@@ -24,8 +25,19 @@ LONGEST = [
 ]
 
 
-def pytest_collection_modifyitems(items):
+def pytest_addoption(parser):
+    parser.addoption(
+        "--leave-out",
+        action="append",
+        default=[],
+        help="a file, class or test. Unlike --deselect, it does not match tests whose name only begins the same way",
+    )
+
+
+def pytest_collection_modifyitems(config, items):
     """Long tests begin first. Otherwise the run would end with them alone."""
+    left_out = tuple(name + end for name in config.getoption("leave_out") for end in ("::", "["))
+    items[:] = [item for item in items if not f"{item.nodeid}::".startswith(left_out)]
 
     def rank(item):
         folder = item.path.parent.name
@@ -51,4 +63,22 @@ def pytest_runtest_makereport(item):
 
 
 def pytest_configure(config):
+    config.addinivalue_line("markers", "alone: the test bounds wall time, so Tests/run runs nothing beside it")
+    config.addinivalue_line("markers", "optimised: the test needs a program that is optimised, like a release")
     config.addinivalue_line("markers", "known_long_turn(cause): a node is known to have a long turn in this test")
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item):
+    """Appends the CPU time and the wall time of each test to the file that TEST_COSTS names.
+
+    A process counts when it has ended, so a node that several tests share counts for the last of them.
+    """
+    before = os.times()
+    yield
+    after = os.times()
+    if path := os.environ.get("TEST_COSTS"):
+        cpu, wall = sum(after[:4]) - sum(before[:4]), after.elapsed - before.elapsed
+        file, _, test = item.nodeid.partition("::")
+        with open(path, "a") as costs:
+            print(f"{cpu:.2f}", f"{wall:.2f}", "system", file, test, sep="\t", file=costs)

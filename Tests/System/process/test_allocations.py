@@ -7,12 +7,16 @@ import sys
 import tempfile
 import unittest
 
+import pytest
+
 from harness.bursts import BURST, PAYLOAD, batch, connect, http, mqtt, receive, subscribe
 from harness.mqtt import wire
 from harness.node import Node, free_port
 from harness.websocket import WebSocket
 
 SUBSCRIBERS = 500
+
+pytestmark = pytest.mark.optimised
 
 
 class CountingNode(Node):

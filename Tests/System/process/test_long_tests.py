@@ -127,7 +127,7 @@ def test_resuming(shell):
     ):
         assert f"2 passed ({skipped} in earlier runs)" in shell(script), script
     assert "The gate of no commit" in shell("touch b; Tests/Nightly/gate seeds")
-    assert shell("cat .build/{gate,nightly}/seeds.log") == "20 seeds\n2000 seeds\nexit 0\n"
+    assert shell("cat .build/{gate,nightly}/seeds.log") == "60 seeds\n2000 seeds\nexit 0\n"
 
 
 def test_actions_are_pinned():

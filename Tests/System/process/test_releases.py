@@ -67,6 +67,7 @@ def prefix(release, tmp_path_factory):
     return folder
 
 
+@pytest.mark.optimised
 def test_checksums(release):
     """Every file has a checksum, and the bill of materials names the libraries in the tarball"""
     assert (
@@ -81,11 +82,13 @@ def test_checksums(release):
     assert {"swift-runtime", "libssl3", "zlib1g"} <= {each["name"] for each in files["tidings-tarball"]}
 
 
+@pytest.mark.optimised
 def test_modes(release):
     """Other users can read every file"""
     assert [file.name for file in release.iterdir() if file.stat().st_mode & 0o777 != 0o644] == []
 
 
+@pytest.mark.optimised
 def test_licences(release, prefix):
     """Both wheels have the licence, and the tarball has the texts to which the notices of its libraries point"""
     for wheel in release.glob("*.whl"):
@@ -95,6 +98,7 @@ def test_licences(release, prefix):
     assert texts and [text for text in texts if not (folder / text).exists()] == []
 
 
+@pytest.mark.optimised
 def test_wheel_tag(release, prefix):
     """The wheel asks for the glibc that its symbols need, so pip takes it wherever it runs"""
     symbols = run("nm", "--dynamic", "--undefined-only", prefix / "bin/tidings", *(prefix / "lib/tidings").iterdir())
@@ -102,6 +106,7 @@ def test_wheel_tag(release, prefix):
     assert f"-manylinux_2_{newest}_" in next(release.glob("*manylinux*.whl")).name
 
 
+@pytest.mark.optimised
 def test_tarball(prefix):
     """The program in the tarball serves, and loads only the C and C++ runtimes from the system"""
     loaded = re.findall(r"(\S+) => (\S+)", run("ldd", prefix / "bin/tidings"))
@@ -116,6 +121,7 @@ def test_tarball(prefix):
         node.publish("packed", "works")
 
 
+@pytest.mark.optimised
 def test_debian_package(release):
     """The Debian package depends on the system's OpenSSL, and its unit starts its program"""
     package = next(release.glob("*.deb"))
@@ -127,6 +133,7 @@ def test_debian_package(release):
     )
 
 
+@pytest.mark.optimised
 def test_wheel(release, tmp_path):
     """The Python library starts the program in its wheel, although that is not on the PATH"""
     run("/usr/bin/python3", "-m", "venv", "--system-site-packages", "--without-pip", tmp_path)
@@ -144,6 +151,7 @@ def test_wheel(release, tmp_path):
         ("tidings subscribe --verb", "--verbose"),
     ],
 )
+@pytest.mark.optimised
 def test_completions(prefix, line, expected):
     """The completions know the commands, their actions and their options"""
     script = 'source "$0"; COMP_WORDS=($1); COMP_CWORD=$((${#COMP_WORDS[@]} - 1)); _tidings; echo "${COMPREPLY[@]}"'
@@ -162,6 +170,7 @@ def test_completions(prefix, line, expected):
     assert expected in zsh.read_text()
 
 
+@pytest.mark.optimised
 def test_version(tmp_path):
     """One command changes the version in all packages, and a program of another version is not packed"""
     names = [
@@ -181,6 +190,7 @@ def test_version(tmp_path):
     assert done.returncode == 1 and "cluster/maintainers/version" in done.stderr, done.stderr
 
 
+@pytest.mark.optimised
 def test_used_folder(release):
     """A folder that has files is refused"""
     done = subprocess.run(

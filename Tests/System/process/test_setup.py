@@ -1,14 +1,16 @@
 """What `cluster/up`, `Tests/run` and `.ci/run` do before they run anything. The compiler and apt-get are imitations."""
 
 import os
+import pathlib
 import pty
+import re
 import shutil
 import signal
 import subprocess
 
 import pytest
 
-from harness.node import ROOT, free_port
+from harness.node import ROOT, free_port, until
 
 SCRIPTS = ["cluster/up", "Tests/run"]
 SERVERS = {"nginx", "postgresql", "redis-server", "mosquitto", "prometheus"}
@@ -104,12 +106,12 @@ def test_interrupted_build(clone, script):
 
 
 def test_builds_have_their_own_folders(clone):
-    """cluster/up and the short run share the quick build, and the other builds leave it alone"""
+    """cluster/up and all tests share the quick build, and a release leaves it alone"""
     for words, build, folder in [
         (["cluster/up"], "quick", ".build/quick"),
         (["Tests/run"], "quick", ".build/quick"),
         (["cluster/up", "--release"], "release", ".build"),
-        (["Tests/run", "all"], "checked", ".build/checked"),
+        (["Tests/run", "all"], "quick", ".build/quick"),
     ]:
         clone.fails(*words)
         said = clone.words_in("builds")
@@ -142,6 +144,48 @@ def test_full_run_asks_about_servers(clone, answer):
         assert set(clone.words_in("starters")) == {os.path.realpath("/bin/true")}
 
 
+def with_unit_tests(clone, script):
+    """Lets the build succeed, and gives it one unit test, which runs this shell script."""
+    clone.compiler("exit 0")
+    shutil.copy(ROOT / "Tests/short-run", clone.folder / "Tests")
+    (clone.folder / ".build/quick").mkdir(parents=True)
+    clone.imitate(
+        ".build/quick/release/tidingsPackageTests.xctest",
+        f"""[ $3 != --list-tests ] || exec echo 'AboutJournal.RecoveryTests/tornTail()'
+        echo '◇ Test "A torn tail is removed" started.'; {script}""",
+    )
+
+
+def test_hanging_test(clone):
+    """A unit test that hangs is named, and the run ends by itself"""
+    with_unit_tests(clone, "exec sleep 600")
+    clone.environment["TEST_GROUP_TIMEOUT"] = "1"
+    output = clone.fails("Tests/run", "unit")
+    assert "the unit tests of AboutJournal hang" in output
+    assert "These had not finished:\n  A torn tail is removed\n" in output
+
+
+def test_leftover_process(clone):
+    """A process that a test leaves running is named and ended, and the run fails"""
+    with_unit_tests(
+        clone,
+        f"""PYTEST_CURRENT_TEST=test_forgetful setsid sh -c 'sleep 600 & echo $! >{clone.folder}/leftover'
+        echo '✔ Test run with 1 test passed after 0.1 seconds.'""",
+    )
+    output = clone.fails("Tests/run", "unit")
+    assert " of test_forgetful\n" in output and output.endswith("1 passed, 1 failed\n")
+    command = pathlib.Path("/proc", *clone.words_in("leftover"), "cmdline")
+    until(lambda: not command.exists() or not command.read_text(), what="the process to end")
+
+
+def test_costs(clone):
+    """The run ends with the CPU time of its build and of each group of tests"""
+    with_unit_tests(clone, "echo '✔ Test run with 1 test passed after 0.1 seconds.'")
+    output = clone.start("Tests/run", "unit").communicate(timeout=60)[0]
+    assert re.search(r"\d  build: quick\n", output) and re.search(r"\d  unit: AboutJournal\n", output)
+    assert output.endswith("1 passed, 0 failed\n")
+
+
 @pytest.mark.parametrize(
     "short_run, full_run, last_line",
     [
@@ -155,7 +199,7 @@ def test_full_run_asks_about_servers(clone, answer):
 def test_ci_counts_everything(clone, short_run, full_run, last_line):
     """The last line of CI counts the format check and both runs, and fails if one of them dies"""
     clone.imitate("cluster/maintainers/format", "exit 0")
-    clone.imitate("Tests/run", f'if [ "$1" = all ]; then {full_run}; else {short_run}; fi')
+    clone.imitate("Tests/run", f'if [ "$1" = rest ]; then {full_run}; else {short_run}; fi')
     process = clone.start(".ci/run")
     assert process.communicate(timeout=30)[0].splitlines()[-1] == last_line
     assert (process.returncode == 0) == last_line.endswith(" 0 failed")
