@@ -3,6 +3,7 @@ internal import Core
 internal import EdgeKit
 internal import HTTPServer
 internal import JSON
+internal import Security
 internal import ShardAPI
 
 /// The parameters of `GET /v1/access`, which explains whether a client may do something.
@@ -37,6 +38,7 @@ enum AccessExplanation {
         json.member("enforced", control != nil)
         if let user = client.access.identity.user { json.member("user", user) }
         json.member("admin", client.isAdministrator)
+        json.member("status", client.access.permissions.allows(.status))
         write(client.access.accounts.map { ($0.account, $0.limits) }, &json)
         if let name = request.edge.settings.clusterName { json.member("clusterName", name) }
       })

@@ -126,6 +126,20 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
             dashboard.sign_out()
             self.assertEqual(page.evaluate("[sessionStorage.length, localStorage.length, document.cookie]"), [0, 0, ""])
 
+    def test_opening_the_sign_in_page_is_not_a_refusal(self):
+        """Opening the sign-in page records no refusal. A user who signs in without the permission 'status' is refused, and told why"""
+        node = self.start(RULES)
+        dashboard = Dashboard(self.browser.open(node.url + "/"))
+        dashboard.submit_credentials("bob", "secret")
+        dashboard.wait_for("requires the permission 'status'", "#refused")
+
+        def refused_users():
+            return [refusal.get("user") for refusal in node.json("/v1/refusals", basic("ann"))["items"]]
+
+        # A refusal for opening the page would have come before Bob's.
+        until(lambda: "bob" in refused_users(), 20, "Bob's refusal to be listed")
+        self.assertEqual(set(refused_users()), {"bob"})
+
     def test_topic_of_an_application(self):
         """The page of a topic shows who is present, and follows a run until it ends"""
         node = self.start(RULES, "--heartbeat", "5m")  # A member's stream ends after two heartbeats.

@@ -45,8 +45,11 @@ async function listen() {
     // A node that hangs does not close its connections, so only missing messages reveal it.
     let timer = setTimeout(() => control.abort(), SILENCE);
     try {
+      const access = heardAt ? undefined : await request("GET", "/v1/access", {}, { signal });
+      // Requesting the status now would record a refusal for everyone who merely opens the sign-in page.
+      if (access?.status === false && !access.user && !authorization) return askToSignIn("");
       const response = await send("GET", "/v1/cluster/events", {}, { signal });
-      if (!heardAt) await enter(signal);
+      if (access) await enter(access, signal);
       const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
       let rest = "";
       for (let piece = await reader.read(); !piece.done; piece = await reader.read()) {
@@ -88,10 +91,8 @@ function link(state, words) {
 // -- Signing in
 
 /** Loads the last hour, and offers what the user may do. */
-async function enter(signal) {
-  const [{ enforced, user, admin }, history] = await Promise.all(
-    ["/v1/access", "/v1/cluster/history"].map((path) => request("GET", path, {}, { signal })),
-  );
+async function enter({ enforced, user, admin }, signal) {
+  const history = await request("GET", "/v1/cluster/history", {}, { signal });
   samples = history.items.map(({ time, totals }) => sampleOf(totals, Date.parse(time)));
   say(byId("user"), user ?? "");
   byId("sign-out").hidden = !authorization;

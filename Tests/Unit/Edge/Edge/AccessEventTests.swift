@@ -41,8 +41,9 @@ struct AccessEventTests {
     func explain(_ query: String, _ user: String = "root") throws -> TestClient.Response? {
       try fixture.harness.connect(sending: request("/v1/access?\(query)", try fixture.bearer(user))).responses().first
     }
-    #expect(try explain("")?.body == #"{"enforced":true,"user":"root","admin":true}"#)
-    #expect(try explain("", "reader")?.body == #"{"enforced":true,"user":"reader","admin":false}"#)
+    #expect(try explain("")?.body == #"{"enforced":true,"user":"root","admin":true,"status":true}"#)
+    #expect(try explain("", "reader")?.body == #"{"enforced":true,"user":"reader","admin":false,"status":false}"#)
+    #expect(try explain("", "viewer")?.body == #"{"enforced":true,"user":"viewer","admin":false,"status":true}"#)
     #expect(
       try explain("user=reader&action=subscribe&topic=orders/1")?.body.contains(
         #""allowed":true,"reason":"line 2 allows"#) == true)
