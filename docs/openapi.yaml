@@ -355,7 +355,7 @@ paths:
         - {name: ack, in: query, description: "Whether the node acknowledges for the consumer, or the client.", schema: {enum: [auto, explicit], default: auto}}
         - {name: group, in: query, description: "Share the messages of one filter with the other workers of this group. `limit` and `wait` then default to 1.", schema: {$ref: "#/components/schemas/GroupName"}}
         - {name: ackWait, in: query, description: "With `group`: seconds after which an unacknowledged message is delivered again.", schema: {type: integer, minimum: 1, maximum: 43200}}
-        - {name: attempts, in: query, description: "With `group`: after this many deliveries without an acknowledgement, a message goes to the topic of failures. 10 by default; never with 0.", schema: {type: integer, minimum: 0, maximum: 1000}}
+        - {name: attempts, in: query, description: "With `group`: after this many deliveries without an acknowledgement, a message goes to the dead-letter queue. 10 by default; never with 0.", schema: {type: integer, minimum: 0, maximum: 1000}}
         - {name: wait, in: query, description: "Long-poll: seconds to wait for the first event. Higher values than 60 count as 60.", schema: {type: integer, minimum: 0, default: 0}}
         - {name: round, in: query, description: "Lets a cache answer a long-poll. Send 0 with a new cursor, and count up while it stays the same.", schema: {type: integer, minimum: 0}}
         - {name: limit, in: query, description: Maximum number of events in the answer of a poll. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 10}
@@ -689,6 +689,7 @@ paths:
                   enforced: {type: boolean, description: Whether the node has access rules.}
                   user: {type: string, description: "The name of this client. Only without `action`."}
                   admin: {type: boolean, description: "Whether this client has the permission `admin`. Only without `action`."}
+                  status: {type: boolean, description: "Whether this client may read the status and the metrics. Only without `action`."}
                   clusterName: {type: string, description: "The name of the cluster, if it has one. Only without `action`."}
                   allowed: {type: boolean}
                   reason: {type: string, description: The rule that decides.}
@@ -1117,7 +1118,7 @@ paths:
               properties:
                 user: {type: string, minLength: 1, maxLength: 1024}
                 token: {type: string, minLength: 1, maxLength: 1024, description: "The claim `jti` of the token."}
-                topic: {type: string, minLength: 1, maxLength: 1024, description: "Revokes only the user's grants for this topic, or with `/#` also for those below. `before` is then `now` by default."}
+                topic: {type: string, minLength: 1, maxLength: 1024, description: "Revokes only the user's grants for this topic, or with `/#` also for its subtopics. `before` is then `now` by default."}
                 before: {type: string, description: "A time, or `now`. Revokes only the user's tokens, grants, certificates and secrets that were issued earlier."}
                 reason: {type: string, maxLength: 256}
             example: {user: bob, reason: has left}
@@ -1730,7 +1731,7 @@ paths:
     post:
       operationId: giveUpForGroup
       tags: [consumers]
-      summary: Move a message of a group to the topic of failures
+      summary: Move a message of a group to the dead-letter queue
       description: The group must have delivered the message, and must not be done with it. Otherwise the answer is 404.
       requestBody:
         required: true
@@ -1765,7 +1766,7 @@ paths:
     post:
       operationId: resendFailure
       tags: [webhooks]
-      summary: Send a message again that a webhook or a group has given up
+      summary: Resend a message from the dead-letter queue
       requestBody:
         description: "For a webhook: data to post instead of the message's."
         content:
@@ -1790,7 +1791,7 @@ paths:
     delete:
       operationId: discardFailure
       tags: [webhooks]
-      summary: Remove a message from the topic of failures
+      summary: Remove a message from the dead-letter queue
       responses:
         "204": {description: It is removed.}
         "400": {$ref: "#/components/responses/Malformed"}
@@ -2053,7 +2054,7 @@ paths:
               properties:
                 to: {type: integer, minimum: 1, maximum: 1024, description: Halve shards until the cluster has this many.}
                 shard: {type: integer, minimum: 0, description: Divide only this shard.}
-                together: {type: [string, array], items: {type: string}, description: "Leading levels that keep one order. By default, those of the shard's last halving."}
+                together: {type: [string, array], items: {type: string}, description: "Topic prefixes to keep in one shard, and so in order. By default, those of the shard's last halving."}
                 topics: {type: string, description: A filter whose topics are separated from all others. It allows no other field.}
             example: {to: 4, together: [users/+]}
       responses:
@@ -2284,7 +2285,7 @@ paths:
     post:
       operationId: resume
       tags: [operate]
-      summary: Let a drained node take part again
+      summary: Put a drained node back in service
       responses: *commandStored
   /v1/cluster/nodes/{node}/leave:
     parameters:
@@ -2609,7 +2610,7 @@ components:
       content:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
-          example: {type: about:blank, title: Precondition Failed, status: 412, detail: "If-Match does not match the topic's newest offset, which is 7. Read the topic and decide again.", head: 7}
+          example: {type: about:blank, title: Precondition Failed, status: 412, detail: "If-Match does not match the topic's newest offset, which is 7. Read the topic again before you retry.", head: 7}
     TooLarge:
       description: "The body is larger than `--max-message`, or the batch has too many messages."
       content:
@@ -3050,8 +3051,8 @@ components:
         cursor: {$ref: "#/components/schemas/Cursor"}
         format: {enum: [standard, data, pusher], default: standard, description: The form of bodies and signatures.}
         headers: {type: object, maxProperties: 16, propertyNames: {pattern: '^[A-Za-z0-9_-]{1,128}$'}, additionalProperties: {type: string, pattern: '^[ -~]{1,2048}$'}, description: They replace all earlier ones.}
-        batch: {type: integer, minimum: 1, maximum: 10000, default: 1, description: "The most messages in a request. Above 1, the body has a line for each."}
-        attempts: {type: integer, minimum: 0, maximum: 1000, default: 10, description: A message that is refused this often goes to the topic of failures; never with 0.}
+        batch: {type: integer, minimum: 1, maximum: 10000, default: 1, description: "The maximum number of messages in a request. Above 1, the body has a line for each."}
+        attempts: {type: integer, minimum: 0, maximum: 1000, default: 10, description: A message that is refused this often goes to the dead-letter queue; never with 0.}
         newSecret: {type: boolean, default: false, description: Replace the secret.}
     Webhook:
       type: object
@@ -3072,7 +3073,7 @@ components:
         node: {type: string, description: The node that posts.}
         lagSeconds: {type: integer, minimum: 0, description: The age of the oldest message that waits.}
         delivered: {type: integer, minimum: 0}
-        givenUp: {type: integer, minimum: 0, description: Messages that went to the topic of failures.}
+        givenUp: {type: integer, minimum: 0, description: Messages that went to the dead-letter queue.}
         failedAttempts: {type: integer, minimum: 0, description: "Failed attempts in a row, for the message that has most."}
         lastError:
           type: object
@@ -3269,7 +3270,7 @@ components:
           properties:
             index: {type: integer}
             percent: {type: integer, description: how much of the time it has worked}
-            work: {type: string, description: "its largest work, in words that can change"}
+            work: {type: string, description: "what most of its time goes to, in words that can change"}
         rates: {type: object, required: [published, delivered], additionalProperties: false, properties: {published: {type: number}, delivered: {type: number}}}
         latency: {$ref: "#/components/schemas/Latency"}
     Upgrade:

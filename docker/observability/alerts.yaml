@@ -7,7 +7,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not respond: restart it; if it is a broker, with its data directory"
+          summary: "{{ $labels.instance }} does not respond: restart it, and keep its data directory if it is a broker"
           description: Clients can use other nodes while more than half of each shard's brokers are available. Run `tidings status` on another node to see what is affected.
 
       - alert: TidingsNodesMissing
@@ -39,7 +39,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} shards refuse the publishes of clients of {{ $labels.instance }}: run `tidings status` on that node for the reason"
+          summary: "{{ $value }} shards refuse publishes made through {{ $labels.instance }}: run `tidings status` on that node for the reason"
           description: A shard can have a leader and still store nothing, because most of its disks hang or this node cannot reach the leader.
 
       - alert: TidingsDiskUnusable
@@ -64,7 +64,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} cannot reach a broker that is running: `tidings status` names it; check the network between them"
-          description: The broker hands over its shards, unless this node misses most brokers.
+          description: The broker hands over its shards, unless this node cannot reach most of the brokers.
 
       - alert: TidingsClusterDegraded
         expr: avg by (job) (avg_over_time(tidings_cluster_healthy[5m])) < 0.5
@@ -72,7 +72,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster is not healthy most of the time: `tidings status` gives the cause"
-          description: A fault that comes and goes, such as a path that loses packets, does not last long enough for the other alerts.
+          description: An intermittent fault, such as packet loss, may not last long enough to trigger the other alerts.
 
       - alert: TidingsElectionsRepeat
         expr: sum by (job, shard) (increase(tidings_shard_elections_total[15m])) > 10
@@ -95,7 +95,7 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "The event loop of shard {{ $labels.shard }} is nearly busy: divide it with `tidings shards split --shard {{ $labels.shard }}`"
+          summary: "The event loop of shard {{ $labels.shard }} is nearly saturated: split the shard with `tidings shards split --shard {{ $labels.shard }}`"
           description: >-
             Its busiest prefixes:{{ range printf "tidings_shard_prefix_ratio{job=%q,shard=%q}" $labels.job $labels.shard | query }}
             {{ .Labels.prefix }} ({{ .Value | humanizePercentage }}){{ end }}. A single topic cannot be divided.
@@ -135,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "1 % of the deliveries over {{ $labels.transport }} take longer than 0.5 s: check event loops, disks and slow subscribers"
-          description: If event loops are busy, `tidings status` says with what, and what helps. If journals wait for disks, use faster disks. If the machines' clocks differ, synchronize them.
+          description: If event loops are busy, `tidings status` shows the cause and a remedy. If journals wait for disks, use faster disks. If the machines' clocks differ, synchronize them.
 
       - alert: TidingsEventLoopBusy
         expr: rate(tidings_event_loop_busy_seconds_total[5m]) > 0.9
@@ -182,8 +182,8 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Clients are refused {{ $value | humanize }} times per second with the reason '{{ $labels.reason }}': see who at /v1/refusals"
-          description: Devices may have old credentials or wrong topics, or somebody is guessing.
+          summary: "Clients are refused {{ $value | humanize }} times per second with the reason '{{ $labels.reason }}': /v1/refusals lists the clients"
+          description: Devices may have old credentials or wrong topics, or somebody is guessing passwords.
 
       - alert: TidingsDiskBehind
         expr: sum by (job, instance) (tidings_journal_pending_bytes) > 1e8
@@ -198,7 +198,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Readers wait at {{ $labels.instance }}: see with `tidings status` whether a log lacks its index, or give the brokers faster disks"
+          summary: "Reads are slow on {{ $labels.instance }}: run `tidings status` to see whether a log lacks its index, or give the brokers faster disks"
           description: Subscribers catch up slowly. If a shard returns no page for 8 s, they get 503.
 
       - alert: TidingsSubscribersBehind
@@ -231,7 +231,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "{{ $value }} webhooks keep failing: see the last error with `tidings webhooks`, and repair the receiver or change the URL"
-          description: A webhook tries again about once a minute. Its messages wait until they expire. If only one is bad, `tidings webhooks skip` gives it up.
+          description: A webhook tries again about once a minute. Its messages wait until they expire. If only one message is bad, `tidings webhooks skip` moves it to the dead-letter queue.
 
       - alert: TidingsWebhookLags
         expr: max by (job) (tidings_webhook_lag_seconds) > 900
@@ -245,15 +245,15 @@ groups:
         expr: sum by (job) (increase(tidings_messages_given_up_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A webhook or a group has given up messages: see why with `tidings failures`, and send them again or discard them"
-          description: Their receiver does not have them. They stay in the topic of failures until they expire.
+          summary: "A webhook or a consumer group has moved messages to the dead-letter queue: see why with `tidings failures`, and resend or discard them"
+          description: These messages were not processed. They stay in the dead-letter queue until they expire.
 
       - alert: TidingsDatabaseRowsWait
         expr: max by (job) (tidings_postgres_up) == 0 or max by (job) (tidings_postgres_lag_seconds) > 60
         for: 2m
         labels: {severity: warning}
         annotations:
-          summary: "What PostgreSQL commits does not reach its subscribers: see why with `tidings status`"
+          summary: "Messages committed in PostgreSQL are not being published: see why with `tidings status`"
           description: The rows wait in the table tidings.outbox, and none is lost.
 
       - alert: TidingsDatabaseRowsRefused
@@ -261,7 +261,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The cluster has refused {{ $value }} rows of PostgreSQL: see why in the table tidings.failures, and publish them again or delete them"
-          description: Their subscribers do not have them.
+          description: Subscribers have not received these messages.
 
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)
@@ -284,7 +284,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} for {{ $labels.names }} expires in {{ $value | humanizeDuration }}: renew it"
-          description: Clients refuse expired certificates. A node loads the new file by itself; the load balancer of Compose needs a restart.
+          description: Clients refuse expired certificates. A node loads the new file by itself; the load balancer in the Compose setup needs a restart.
 
       - alert: TidingsPeersRefused
         expr: increase(tidings_link_refusals_total[10m]) > 10 or increase(tidings_gossip_packets_refused_total[10m]) > 10

@@ -10,12 +10,12 @@ extension NodeClock.Finding {
     case .isOff(let ahead):
       """
       The clock of \(node) is \(text(ahead)) \(ahead > 0 ? "ahead of" : "behind") the brokers' clocks. \
-      The cluster ignores it, so nothing expires early or late. Correct it, preferably with NTP.
+      The cluster ignores this clock, so nothing expires early or late. Correct the clock, preferably with NTP.
       """
     case .differs(let other, let ahead):
       """
       The clock of \(node) is \(text(ahead)) \(ahead > 0 ? "behind" : "ahead of") the clock of \(other), and no majority of the brokers agrees. \
-      The earlier time counts, so nothing expires early. Correct the clocks, preferably with NTP.
+      Tidings uses the earlier time, so nothing expires early. Correct the clocks, preferably with NTP.
       """
     case .jumped(let ahead) where isAlone:
       """

@@ -244,8 +244,8 @@ extension DataDirectoryError: CustomStringConvertible {
       "\(path) is not a data directory: it holds '\(name)' and no file 'state.a'; choose an empty or a new one"
     case .unsupportedFormat(let path, let reason): "data directory \(path) \(reason); nothing was changed"
     case .lostState(let path):
-      "the files 'state.a' and 'state.b' in data directory \(path) are both missing or damaged, so the node cannot tell who it is and"
-        + " what it has promised; nothing was changed; see 'Damage' in docs/operate/operations.md"
+      "the files 'state.a' and 'state.b' in data directory \(path) are both missing or damaged, so the node has lost its identity and"
+        + " its saved state; nothing was changed; see 'Damage' in docs/operate/operations.md"
     case .mixedState(let path):
       "the files 'state.a' and 'state.b' in data directory \(path) belong to different nodes; nothing was changed; delete the one that"
         + " was copied here"

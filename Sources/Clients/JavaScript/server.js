@@ -54,7 +54,9 @@ export class RunTakenError extends RefusedError {
 export class Piece {
   constructor(type, data) {
     if (["started", "stopped", "failed"].includes(type))
-      throw new TypeError(`The type '${type}' begins or ends a run. Throw a RunError to fail, or choose another type.`);
+      throw new TypeError(
+        `The type '${type}' is reserved for the start or end of a run. Throw a RunError to fail the run, or choose another type.`,
+      );
     this.type = type;
     this.data = data;
   }
@@ -98,7 +100,9 @@ export async function createGrants(
     await Promise.all(
       [...new Set([subscribe, ...writable].flat())].map(async (topic) => {
         if (typeof topic !== "string" || !/^[^+#]+$/.test(topic))
-          throw new TypeError(`A grant is for one topic, which '${topic}' is not. Put filters into the token.`);
+          throw new TypeError(
+            `A grant needs a single topic, but got '${topic}'. To allow a filter, put it in the token.`,
+          );
         return [topic, await sign({ tidings: { topic, publish: writable.has(topic) }, ...claims })];
       }),
     ),
@@ -136,7 +140,7 @@ function keyOf(secret) {
 function nameOf(user) {
   if ((typeof user === "string" && user !== "") || Number.isSafeInteger(user) || typeof user === "bigint")
     return String(user);
-  throw new TypeError("The user must be a name or an integer. Check that the visitor is logged in, and pass its ID.");
+  throw new TypeError("The user must be a name or an integer. Check that the user is logged in, and pass their ID.");
 }
 
 async function webCrypto() {
@@ -177,7 +181,9 @@ class ServerClient extends Client {
 
   async writeRun(topic, job, options) {
     if (typeof job !== "function")
-      throw new TypeError("The job must be a function. It gets the run, to which it reports.");
+      throw new TypeError(
+        "The job must be a function. It receives the run as its argument, and writes its output to it.",
+      );
     return new RunWriter(this, this.#standIn, topic, options).perform(job);
   }
 
@@ -371,7 +377,7 @@ class RunWriter {
     if (this.#size > LARGEST_BUFFER)
       this.#giveUp(
         new UnavailableError(
-          `More than ${LARGEST_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less.`,
+          `More than ${LARGEST_BUFFER >> 20} MiB of output are waiting to be stored. Check the cluster, or write less.`,
         ),
       );
     this.#notify();
@@ -441,7 +447,7 @@ class RunWriter {
         const [newest] =
           ifMatch === "0" ? await this.#persist(() => this.client.history(this.topic, { limit: 1 })) : [];
         if (newest?.type !== "queued")
-          throw taken(problem, "already has a writer. Leave the work to it, or use a new topic.");
+          throw taken(problem, "already has a writer. Let that writer finish, or use a new topic.");
         ifMatch = newest.position;
       }
     }

@@ -148,7 +148,9 @@ function decoded(decode) {
   try {
     return decode();
   } catch (cause) {
-    throw new UnavailableError(`The node, or a proxy before it, has sent malformed data: ${cause.message}`, { cause });
+    throw new UnavailableError(`The node, or a proxy in front of it, has sent malformed data: ${cause.message}`, {
+      cause,
+    });
   }
 }
 
@@ -669,7 +671,7 @@ class HTTP {
 
   async #sendOnce({ path, json, accept, signal, ...init }, token, grants, mayBeMissing) {
     if (/[^ -~]/.test(token)) {
-      const detail = "The token contains a line break or another character that a header cannot have.";
+      const detail = "The token contains a line break or another character that is not allowed in an HTTP header.";
       throw new AuthenticationError({ detail });
     }
     const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
@@ -682,7 +684,7 @@ class HTTP {
     if (this.#isPathDoubtful || this.#probe) await abortable(this.#probePath(), signal);
     const response = await exchange(`${this.origin}/${path}`, { ...init, headers, body, signal }).catch((error) => {
       if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
-      throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
+      throw this.#wrongAddress(`has an untrusted TLS certificate (${error.cause.code})`);
     });
     if (response.ok) return response;
     const problem = { status: response.status, ...(response.json ?? { title: response.statusText }) };
@@ -1132,7 +1134,7 @@ const transports = {
   sse: {
     follow: followEventStream,
     holdsGrants: true,
-    lack: () => !canStream() && "fetch that streams. Use another transport than 'sse'",
+    lack: () => !canStream() && "streaming fetch. Use a transport other than 'sse'",
   },
   longpoll: {
     follow: followLongPolls,
@@ -2981,7 +2983,9 @@ class Subscription {
 
 function checkedCursor(cursor) {
   if (typeof cursor !== "string") {
-    throw new TypeError("it must return a cursor: that of tidings.cursor(), or that of now() before it loads");
+    throw new TypeError(
+      "it must return a cursor, either from tidings.cursor() in SQL, or from calling now() before loading the data",
+    );
   }
   new Cursor(cursor);
   return cursor;

@@ -180,7 +180,7 @@ export class TidingsProvider {
       this.#isDamaged = true;
       this.#report(
         new Error(
-          `Yjs or an observer has failed on the value of '${this.#topicOf(value.id)}'. This editor writes no more snapshots.`,
+          `Yjs or an observer threw an error on the value of '${this.#topicOf(value.id)}'. This editor stops writing snapshots.`,
           { cause },
         ),
       );
@@ -451,7 +451,7 @@ export class TidingsProvider {
     try {
       const update = bytesOf(data);
       // Yjs would take a state with this editor's ID for its own, and publish it from then on.
-      if (!isStateOf(id, update)) throw new TypeError("It is not the state of the one editor that its topic names.");
+      if (!isStateOf(id, update)) throw new TypeError("The state must belong only to the editor named in the topic.");
       // The topic gives the order. After a forged clock, Yjs would ignore all true states of that editor.
       const known = this.awareness.meta.get(Number(id));
       if (known) known.clock = -1;

@@ -19,7 +19,7 @@ extension LinkPort {
         connection.pendingDisconnect = disconnect
         finish(connection, disconnect.text, waitsLongest: false)
       } else if connection.phase != .finishing {
-        close(connection, "this node stops")
+        close(connection, "this node is stopping")
       }
     }
     flush()

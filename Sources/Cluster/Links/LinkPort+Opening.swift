@@ -16,7 +16,7 @@ extension LinkPort {
       report(
         .tooManyUnidentified, oldest,
         "\(unidentified.count) connections to the cluster port have not identified themselves, so the oldest ones are closed. "
-          + "Something scans or floods this port. Only nodes of the cluster should reach it.")
+          + "Something is scanning or flooding this port. Only nodes of the cluster should reach it.")
       close(oldest, "too many connections have not identified themselves")
     }
     let connection: LinkConnection

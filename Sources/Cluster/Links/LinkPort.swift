@@ -172,7 +172,7 @@ public final class LinkPort {
       counts.overflows += 1
       report(
         .behind, connection,
-        "More is published for \(describe(connection)) than it receives: \(ByteSize.rounded(queued)) wait for it, and "
+        "Cannot send fast enough to \(describe(connection)): \(ByteSize.rounded(queued)) are queued for that node, and "
           + "\(ByteSize.rounded(usedBudget)) for all nodes. Its clients miss unstored messages, and get stored ones later. "
           + "After a burst, nothing needs to be done. If this repeats, see 'Late messages' in docs/operate/operations.md."
       )

@@ -101,12 +101,12 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
 
   private static func cost(brokers: Int, replicas: Int) -> String {
     let shards =
-      "shards will have \(brokers) \(brokers == 1 ? "replica" : "replicas") instead of \(replicas) on brokers that run and are not drained"
+      "shards will have \(brokers) \(brokers == 1 ? "replica" : "replicas") instead of \(replicas) on running, undrained brokers"
     return switch brokers {
     case ...1:
-      "\(shards); after that, no broker can stop without stopping publishing, and one lost disk can lose all messages"
-    case 2: "\(shards); after that, no broker can stop without stopping publishing"
-    default: "\(shards); after that, at most \((brokers - 1) / 2) of them can stop without stopping publishing"
+      "\(shards); after that, publishing stops if any broker stops, and one lost disk can lose all messages"
+    case 2: "\(shards); after that, publishing stops if any broker stops"
+    default: "\(shards); after that, publishing stops if more than \((brokers - 1) / 2) of them stop"
     }
   }
 }

@@ -61,7 +61,7 @@ public struct SafetyCheckQueue<Request> {
   ) -> Answer? {
     guard health.isSafeToContinue else {
       entry.safe = nil
-      let reasons = health.reasons.isEmpty ? ["a shard is changing its members"] : health.reasons
+      let reasons = health.reasons.isEmpty ? ["a shard is moving replicas between brokers"] : health.reasons
       return now >= entry.deadline ? .unsafe(reasons) : nil
     }
     var safe = entry.safe ?? (now, [:])

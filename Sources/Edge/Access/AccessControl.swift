@@ -156,7 +156,8 @@ public struct AccessControl: Sendable {
       }
       return accept(
         identity,
-        unlessRevoked: "The token was revoked. It has no claim 'iat', so it counts as older than the revocation.")
+        unlessRevoked: "The token was revoked. It has no 'iat' claim, so it is treated as issued before the revocation."
+      )
     } catch {
       if isWaitingForKeys { return .notReady }
       return asksApplication

@@ -76,7 +76,7 @@ public struct AccessFile: Hashable, Sendable {
       return .claim(String(parts[0]), String(parts[1]))
     default:
       throw words.error(
-        "'\(word)' is not the beginning of a rule",
+        "a rule cannot begin with '\(word)'",
         hint: "a line begins with 'anyone', 'users', 'user NAME', 'claim NAME=VALUE' or 'revoke'")
     }
   }
@@ -88,7 +88,7 @@ public struct AccessFile: Hashable, Sendable {
     repeat {
       guard let verb = try words.next() else {
         throw words.error(
-          "it does not say what is allowed", hint: "add 'publish FILTER', 'subscribe FILTER', 'status' or 'admin'")
+          "the rule has no permission", hint: "add 'publish FILTER', 'subscribe FILTER', 'status' or 'admin'")
       }
       switch verb {
       case "status": permissions.append(.privilege(.status))
@@ -113,7 +113,7 @@ public struct AccessFile: Hashable, Sendable {
           let hint =
             "write 'publish FILTER', 'subscribe FILTER', 'manage FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', "
             + "'server', 'admin', 'connections COUNT', 'messages COUNT/s' or 'writes SIZE/day' after each comma"
-          throw words.error("'\(verb)' cannot be allowed", hint: hint)
+          throw words.error("'\(verb)' is not a permission", hint: hint)
         }
         guard let filter = try words.next() else {
           throw words.error("'\(verb)' has no filter", hint: "write '\(verb) orders/#'")
@@ -127,8 +127,8 @@ public struct AccessFile: Hashable, Sendable {
     } while try words.skipComma()
     if let extra = try words.next() {
       throw words.error(
-        "'\(extra)' is too much",
-        hint: extra.hasPrefix("#") ? "write comments into lines of their own" : "separate permissions with commas")
+        "unexpected word '\(extra)'",
+        hint: extra.hasPrefix("#") ? "put comments on their own lines" : "separate permissions with commas")
     }
     return permissions
   }
@@ -168,9 +168,9 @@ public struct AccessFile: Hashable, Sendable {
     case "tokens":
       guard let time = try time(&words, hint) else { throw words.error("the time is missing", hint: hint) }
       target = .tokens(issuedBefore: time)
-    default: throw words.error("it does not say what is revoked", hint: hint)
+    default: throw words.error("'revoke' needs 'user', 'token' or 'tokens'", hint: hint)
     }
-    if let extra = try words.next() { throw words.error("'\(extra)' is too much", hint: hint) }
+    if let extra = try words.next() { throw words.error("unexpected word '\(extra)'", hint: hint) }
     return Revocation(line: words.number, text: written, target: target)
   }
 
@@ -207,7 +207,7 @@ private struct AccessLine {
       if word.isEmpty {
         throw error(
           "there is a comma in the wrong place",
-          hint: "commas separate permissions; write a text with a comma in quotes")
+          hint: "commas separate permissions; put a value that contains a comma in quotes")
       }
       return String(word)
     }

@@ -147,7 +147,7 @@ public struct AccessPolicy: Sendable {
       case .manage, .privilege: break
       }
       if !unseen.isEmpty {
-        return "\(explanation), but \(unseen.joined(separator: " or ")) can, which is not known here"
+        return "\(explanation), but \(unseen.joined(separator: " or ")) might, which cannot be checked here"
       }
     }
     guard explanation.isAllowed, case .publish = request else { return explanation.description }

@@ -25,7 +25,7 @@ extension AccessPolicy {
           throw AccessRequestError("'\(filter)' is not a filter: \(error)")
         }
         self = .subscribe(filter)
-      default: throw AccessRequestError("it is unclear what the client wants to do; \(AccessRequestError.hint)")
+      default: throw AccessRequestError("the action is missing or not valid; \(AccessRequestError.hint)")
       }
     }
   }

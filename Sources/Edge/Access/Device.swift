@@ -86,7 +86,7 @@ public struct DeviceSecret: Hashable, Coded {
   static let prefix = "tds_"
   private static let digits = 32
   static let wrongForm =
-    "The password of the device is not a secret, which is '\(prefix)' and \(digits) hexadecimal digits in lower case."
+    "The password is not a device secret. A secret is '\(prefix)' followed by \(digits) lowercase hexadecimal digits."
 
   private let high: UInt64
   private let low: UInt64

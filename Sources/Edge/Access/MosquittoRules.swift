@@ -41,7 +41,7 @@ public enum MosquittoRules {
       default:
         throw AccessFileError(
           index + 1, "'\(keyword)' is unknown",
-          hint: "an ACL file of Mosquitto has the lines 'user', 'topic' and 'pattern'")
+          hint: "lines in a Mosquitto ACL file begin with 'user', 'topic' or 'pattern'")
       }
     }
     return rules

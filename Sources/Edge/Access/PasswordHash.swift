@@ -117,7 +117,7 @@ public struct PasswordFile: Sendable {
       // A hash contains no colon, but a name could.
       guard let colon = line.lastIndex(of: ":"), colon > line.startIndex else {
         throw AccessFileError(
-          index + 1, "it is not a name and a hash", hint: "add users with 'tidings passwd FILE NAME'")
+          index + 1, "the line is not in the form NAME:HASH", hint: "add users with 'tidings passwd FILE NAME'")
       }
       guard let hash = PasswordHash(parsing: String(line[line.index(after: colon)...])) else {
         throw AccessFileError(
@@ -125,7 +125,7 @@ public struct PasswordFile: Sendable {
           hint: "set the password again with 'tidings passwd FILE NAME'")
       }
       guard hashes.updateValue(hash, forKey: Bytes(String(line[..<colon]))) == nil else {
-        throw AccessFileError(index + 1, "user '\(line[..<colon])' exists twice")
+        throw AccessFileError(index + 1, "user '\(line[..<colon])' is listed twice")
       }
       firstHash = firstHash ?? hash
     }

@@ -18,7 +18,7 @@ enum TokenClaims {
   static func user(_ value: JSONValue?) throws(TokenError) -> String? {
     guard let value else { return nil }
     guard let user = value.string ?? value.integer.map({ "\($0)" }) else {
-      throw TokenError("'sub' is neither a text nor an integer")
+      throw TokenError("'sub' is neither a string nor an integer")
     }
     return user
   }
@@ -62,7 +62,7 @@ private enum TokenPermissions {
   static func permissions(in claims: JSONValue) throws(TokenError) -> [Permission] {
     guard let own = claims["tidings"] else { return [] }
     guard let members = own.object?.members else { throw TokenError("'tidings' is not an object") }
-    guard own["topic"] == nil else { throw TokenError("it is the grant for a topic, with which nobody can sign in") }
+    guard own["topic"] == nil else { throw TokenError("it is a grant for one topic, and cannot be used to sign in") }
     var permissions: [Permission] = []
     for member in members {
       if member.name == "writes" {
@@ -105,7 +105,7 @@ private enum TokenPermissions {
   private static func permission(_ verb: String, on filter: String?) throws(TokenError) -> Permission {
     if filter == nil, let privilege = Permissions.Privilege(rawValue: verb) { return .privilege(privilege) }
     guard let filter, let makePermission = Permission.withFilter(named: verb) else {
-      throw TokenError("'\(verb)' cannot be allowed")
+      throw TokenError("'\(verb)' is not a permission")
     }
     do throws(TopicError) { return makePermission(try FilterTemplate(filter)) } catch {
       throw TokenError("'\(filter)' is not a filter: \(error)")

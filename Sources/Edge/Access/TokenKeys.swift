@@ -113,7 +113,8 @@ final class TokenKey: @unchecked Sendable {
     }
     guard !Self.looksPublic(secret) else {
       throw TokenError(
-        "this is a public key or an address, so anybody could sign with it; give public keys as PEM or as a key set")
+        "this is a public key or a URL, not a secret, so anybody could sign tokens with it; give public keys as PEM or as a key set"
+      )
     }
     algorithm = .hs256
     identifier = nil

@@ -41,7 +41,7 @@ public struct TokenVerifier: Sendable {
     guard parts.count == 3, let header = TokenVerifier.object(parts[0]),
       let signature = TokenText.decode(String(parts[2]))
     else {
-      throw TokenError("it is not a token")
+      throw TokenError("it is not a JSON Web Token (JWT)")
     }
     // An extension that this code does not know could change the meaning of the token (RFC 7515, section 4.1.11).
     guard header["crit"] == nil else { throw TokenError("the token requires an unsupported extension") }
@@ -49,7 +49,7 @@ public struct TokenVerifier: Sendable {
     let algorithm = header["alg"]?.string
     let candidates = keys.keys.filter { $0.isFor(algorithm: algorithm) }
     guard !candidates.isEmpty else {
-      throw TokenError("no key of this node is for the algorithm \(algorithm ?? "of the token")")
+      throw TokenError("this node has no key for the algorithm \(algorithm ?? "of the token")")
     }
     // A key without an identifier can belong to any token.
     let suitable = candidates.filter { identifier == nil || $0.identifier == nil || $0.identifier == identifier }

@@ -45,9 +45,11 @@ extension TopicGrant {
       throw TokenError("'tidings' can only have 'topic', and 'publish' with true or false")
     }
     // The client chooses the topic that its application signs.
-    guard !name.hasPrefix("$tidings/") else { throw TokenError("the events of the cluster are for administrators") }
+    guard !name.hasPrefix("$tidings/") else { throw TokenError("topics under $tidings/ are only for administrators") }
     let topic: Topic
-    do throws(TopicError) { topic = try Topic(name) } catch { throw TokenError("'topic' is not one topic: \(error)") }
+    do throws(TopicError) { topic = try Topic(name) } catch {
+      throw TokenError("'topic' must be a single topic: \(error)")
+    }
     guard try TokenClaims.user(claims["sub"])?.hasSameBytes(as: user) == true else {
       throw TokenError("it is for another user")
     }

@@ -75,8 +75,8 @@ extension ConsumerOperation: FeatureValue {
   ]
 
   static let wording = RequiredAccess.Wording(
-    notUser: "Only users can be durable consumers.",
-    notOwner: "The consumers of other users require the permission 'admin'.")
+    notUser: "Only signed-in users can use durable consumers.",
+    notOwner: "You need the permission 'admin' to access another user's consumers.")
 
   public var home: RequestHome? {
     switch self {

@@ -91,9 +91,10 @@ public final class FailureService {
   fileprivate func report(into report: inout PluginReport) {
     report.count(
       "tidings_messages_given_up_total",
-      "Messages that webhooks and groups have given up, and put into the topic of failures.",
+      "Messages that webhooks and consumer groups have moved to the dead-letter queue.",
       stored.count)
     guard let time = stored.at, edge.now - time < PluginReport.noticeTime else { return }
-    report.notices.append("a webhook or a group has given up messages; see 'tidings failures'")
+    report.notices.append(
+      "a webhook or a consumer group has moved messages to the dead-letter queue; see 'tidings failures'")
   }
 }

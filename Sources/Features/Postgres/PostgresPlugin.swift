@@ -5,7 +5,8 @@ internal import ShardAPI
 /// Publishes what transactions of a PostgreSQL database have passed to `tidings.publish`.
 public struct PostgresPlugin: Plugin {
   private static let file = Option(
-    "postgres-file", "FILE", .text, default: "none", "publish what a PostgreSQL database commits; the file has its URL")
+    "postgres-file", "FILE", .text, default: "none",
+    "file with the URL of a PostgreSQL database whose committed messages are published")
   private static let topics = Option(
     "postgres-topics", "FILTER,…", .list, default: "none", "the topics to which that database may publish"
   ) { text throws(TextParseError) in
@@ -38,8 +39,9 @@ public struct PostgresPlugin: Plugin {
   private static func report(_ relay: Relay?, into report: inout PluginReport) {
     let (waiting, refused) = relay?.counts ?? (0, 0)
     let lag = relay?.lagMilliseconds ?? 0
-    report.count("tidings_postgres_up", "Whether rows of PostgreSQL reach the log.", relay?.isUp == true ? 1 : 0)
-    report.count("tidings_postgres_lag_seconds", "Age of the oldest row that waits.", lag / 1000)
+    report.count(
+      "tidings_postgres_up", "Whether the messages from PostgreSQL are being published.", relay?.isUp == true ? 1 : 0)
+    report.count("tidings_postgres_lag_seconds", "Age of the oldest row that is not published yet.", lag / 1000)
     report.count("tidings_postgres_waiting_rows", "Committed rows that are not in the log yet.", waiting)
     report.count("tidings_postgres_refused_rows", "Rows in the table tidings.failures.", refused)
     report.count("tidings_postgres_published_total", "Rows that this node has stored.", relay?.publishedCount ?? 0)
@@ -47,7 +49,7 @@ public struct PostgresPlugin: Plugin {
     let advice = refused > 0 ? " (see the table tidings.failures)" : ""
     let state = relay.problem.map { "is not read: \($0)" } ?? "is read"
     if relay.needsOperator {
-      report.problems.append("what PostgreSQL commits does not reach the log through this node")
+      report.problems.append("this node cannot publish the messages from PostgreSQL")
     }
     report.notices.append(
       "PostgreSQL \(state); lag: \(lag) ms, waiting rows: \(waiting), refused rows: \(refused)\(advice)")

@@ -64,7 +64,9 @@ final class Relay: ClientProtocol {
   var lagMilliseconds: Int { oldestRowAt.map { Int((edge.now - $0).milliseconds) } ?? 0 }
 
   func startIfNeeded() {
-    guard !filters.isEmpty else { return problem = "name the topics to which it may publish, with --postgres-topics" }
+    guard !filters.isEmpty else {
+      return problem = "set --postgres-topics to the topics that the database may publish to"
+    }
     guard client == nil, !edge.isDraining, !edge.settings.isForming else { return }
     client = authority.startClient(speaking: self)
     client?.setTimer(after: .zero)

@@ -30,8 +30,8 @@ extension ShardRequest.Operation {
 
 extension GroupName {
   static let wording = RequiredAccess.Wording(
-    notUser: "Only users can be workers of a group.",
-    notOwner: "The groups of other users require the permission 'admin'.")
+    notUser: "Only signed-in users can join a consumer group.",
+    notOwner: "You need the permission 'admin' to access another user's groups.")
 
   var requiredAccess: RequiredAccess { .owner(of: name, reading: [filter], Self.wording) }
 }

@@ -37,7 +37,7 @@ struct ConfigurationWarnings {
     {
       found.append(
         UsageError(
-          "--origins * lets every web page that a user opens use this node, from the user's network",
+          "--origins * lets any website use this node through the browser of a user who can reach it",
           hint: "list the origins of your pages: https://app.example.com"))
     }
     let files = configuration.access

@@ -34,7 +34,7 @@ public enum ServeOption {
   private static let groups: [(heading: String, options: [Option])] =
     [("Node", node), ("Addresses and TLS", addresses), ("Cluster", cluster), ("Storage", storage)]
     + [
-      ("First settings of the cluster ('tidings settings' changes them)", settings), ("Access", access),
+      ("Initial settings of the cluster ('tidings settings' changes them)", settings), ("Access", access),
       ("Clients", clients),
     ]
     + pluginGroups + [("Logging and diagnostics", logging)]
@@ -50,9 +50,9 @@ public enum ServeOption {
       "role", "ROLE", .choice(["all", "broker", "edge"]), default: "all",
       "'broker' stores messages, 'edge' only serves clients, 'all' does both"),
     Option("node", "NAME", .text, default: "the host's name", "display name of the node"),
-    Option("event-loops", "COUNT", .number(Bounds.reactors), default: "processors it may use", "number of event loops"),
+    Option("event-loops", "COUNT", .number(Bounds.reactors), default: "available processors", "number of event loops"),
     Option(
-      "memory", "SIZE", .size(Bounds.memoryBytes), default: "memory it may use",
+      "memory", "SIZE", .size(Bounds.memoryBytes), default: "available memory",
       "memory that the node may use; it refuses new topics, sessions and clients before that is full"),
   ]
 
@@ -63,14 +63,14 @@ public enum ServeOption {
       "addresses for HTTP, SSE and WebSocket with TLS; needs --certificate"),
     Option(
       "certificate", "FILE,…", .list, default: "none",
-      "PEM files with the certificates for TLS, each followed by its issuers; clients get the first one that is valid for the name they connect to"
+      "PEM files with TLS certificate chains; a client gets the first one that is valid for the host name it asks for (SNI)"
     ),
     Option(
       "key", "FILE,…", .list, default: "in the files of --certificate",
       "PEM files with the private keys, in the order of the certificates"),
     Option(
       "client-ca", "FILE", .text, default: "none",
-      "PEM file with the authorities whose certificates identify clients; the user is the certificate's common name"),
+      "PEM file with the CAs that sign client certificates (mutual TLS); the user is the certificate's common name"),
   ]
 
   private static let cluster: [Option] = [
@@ -124,7 +124,7 @@ public enum ServeOption {
       "maximum age and size of the stored messages; you can leave out either"),
     Option(
       "topic-retention", "FILTER=LIMITS,…", .list, default: "none",
-      "topics with limits of their own: runs/#=1h,chat/#=forever:10GiB:100MiB/user; the first filter that matches decides"
+      "retention per topic filter, such as runs/#=1h,chat/#=forever:10GiB:100MiB/user; the first matching filter applies"
     ),
     Option(
       "unstored", "FILTER,…", .list, default: "none",
@@ -142,10 +142,10 @@ public enum ServeOption {
   private static let access: [Option] = [
     Option(
       "access", "FILE", .text, default: "none",
-      "file with the rules that say who may do what, in addition to the permissions in tokens"),
+      "file with the access rules (ACL), in addition to the permissions in tokens"),
     Option(
       "access-url", "URL", .text, default: "none",
-      "your application, which is asked who a client is and what it may do, if no password or key of this node decides it"
+      "URL at which your application authenticates and authorizes the clients that the node's own passwords and keys do not cover"
     ),
     Option(
       "password-file", "FILE", .text, default: "none", "file with user names and passwords; 'tidings passwd' writes it"),
@@ -161,19 +161,19 @@ public enum ServeOption {
       "'none' gives everyone full access; required if the node listens on other addresses than loopback"),
     Option(
       "origins", "ORIGIN,…", .list, default: "same origin and loopback",
-      "origins whose web pages can read and publish; '*' for all", mustAgree: true),
+      "allowed origins (CORS): their web pages can read and publish; '*' for all", mustAgree: true),
     Option(
       "hosts", "NAME,…", .list, default: "local names; with access control all",
-      "host names to which the node answers without TLS, besides IP addresses and local names; '*' for all"),
+      "allowed Host headers without TLS, besides IP addresses and local names; '*' for all"),
     Option(
       "trusted-proxies", "NETWORK,…", .list, default: "none",
-      "addresses of proxies that may say where a client is, in a header or with the PROXY protocol"),
+      "addresses of proxies that are trusted to report the client's IP address, in a header or with the PROXY protocol"),
     Option(
       "proxy-header", "NAME", .choice(["x-forwarded-for", "forwarded"]), default: "x-forwarded-for",
       "the HTTP header to which trusted proxies add the client's address: 'x-forwarded-for' or 'forwarded'"),
     Option(
       "proxy-protocol", "OPTION,…", .list, default: "none",
-      "the listeners, such as mqtt,mqtts, at which trusted proxies must begin with the PROXY protocol (version 1 or 2)"),
+      "listeners, such as mqtt,mqtts, on which trusted proxies must use the PROXY protocol (version 1 or 2)"),
   ]
 
   private static let clients: [Option] = [
@@ -182,7 +182,7 @@ public enum ServeOption {
       "memory for one user's filters, and again for its data in transit"),
     Option(
       "write-timeout", "TIME", .duration(Bounds.writeTimeout), default: "60s",
-      "disconnect a client that reads nothing for this long while data waits for it"),
+      "disconnect a slow client that has not read any of its pending data for this long"),
     Option(
       "heartbeat", "TIME", .duration(Bounds.heartbeat), default: EdgeSettings.defaultHeartbeat.text,
       "interval of heartbeats on idle streams"),

@@ -35,7 +35,8 @@ package struct SplitPlanner {
     }
     // The same request again has nothing to do, but other levels would be forgotten.
     if count == shares.count, let wanted, splits.last?.test ?? .hash(together: []) != .hash(together: wanted) {
-      throw TopicError("the cluster has \(count) shards already, and only a split can name levels that stay together")
+      throw TopicError(
+        "the cluster has \(count) shards already, and the prefixes that stay together can change only in a split")
     }
     var candidates: [Int] = []
     for index in shares.indices where only?.index ?? index == index {
@@ -44,7 +45,7 @@ package struct SplitPlanner {
     }
     while shares.count < count {
       guard let largest = candidates.min(by: { shares[$0].halvings < shares[$1].halvings }) else {
-        throw TopicError("all topics of this shard must stay together, so it cannot be halved")
+        throw TopicError("all topics of this shard must stay together, so it cannot be split")
       }
       candidates.append(shares.count)
       add(ShardMap.Split(ShardID(largest), by: .hash(together: wanted ?? shares[largest].prefixes), slot: freeSlot))

@@ -191,12 +191,12 @@ final class NodeRun {
     filesCheckedAt = now
     checkInit()
     if isRequested, plan.certificates == nil, plan.access == nil {
-      log.info("hangup", "SIGHUP has no effect: the node has no certificates and no access rules to load again.")
+      log.info("hangup", "SIGHUP has no effect: the node has no certificates and no access rules to reload.")
     }
     if let certificates = plan.certificates, isRequested || certificates.hasChanged {
       do throws(UsageError) {
         try certificates.reload()
-        log.info("certificate", "The node has loaded its certificates again. New connections use them.")
+        log.info("certificate", "The node has reloaded its certificates. New connections use them.")
         logCertificateProblems()
       } catch {
         log.error(
@@ -212,7 +212,7 @@ final class NodeRun {
     do throws(UsageError) {
       plan.edge.access.replace(try access.reload())
       post(.accessChanged)
-      log.info("access", "The node has loaded the access rules again. They apply to all clients now.")
+      log.info("access", "The node has reloaded the access rules. They apply to all clients now.")
     } catch {
       log.error("access", "The new access rules cannot be used, so the earlier ones remain: \(error)")
     }

@@ -55,7 +55,7 @@ package struct CommandTable {
       Command(NodeCommand.leave, "NODE", "remove a node from the cluster permanently", NodeCommand.runLeave),
     ]
     return [
-      ("Run a node", node), ("Publish and subscribe", messages), ("Look after clients", clients),
+      ("Run a node", node), ("Publish and subscribe", messages), ("Manage clients", clients),
       ("Control access", files + access + stored),
       ("Operate a cluster", cluster),
       ("Set up your shell", [ContextCommand.command, CompletionCommand.command { all }]),

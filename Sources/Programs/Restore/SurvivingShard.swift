@@ -186,7 +186,7 @@ private struct Candidate<Storage: Disk> {
       let rest = UnsafeRawBufferPointer(rebasing: entries[position...])
       guard let start = rest.baseAddress, case .valid(let length) = RecordView.check(rest) else {
         throw RestoreError(
-          "the files of shard \(id) have changed while they were read; copy the directory to a sound disk, and use the copy"
+          "the files of shard \(id) have changed while they were read; copy the directory to a healthy disk, and use the copy"
         )
       }
       let entry = RecordView(trusting: start)

@@ -15,7 +15,7 @@ enum AccessCommand {
     synopsis:
       "explain [OPTION…] USER publish|manage|subscribe TOPIC, explain USER status|server|admin, convert FILE, or open --data DIR",
     summary:
-      "Explain whether a client may do something, and which rule decides. Or convert an ACL file of Mosquitto into rules. Or let a node that has had access control start without it.",
+      "Explain whether a client may do something, and which rule decides. 'convert' turns a Mosquitto ACL file into rules. 'open' lets a node that has had access control start without it.",
     options: [
       OptionDescription(
         "access", "FILE", default: "TIDINGS_ACCESS",
@@ -23,8 +23,8 @@ enum AccessCommand {
       OptionDescription("claim", "NAME=VALUE", "a claim of the user's token; can be repeated"),
       OptionDescription(
         "jwt", "TOKEN", "use the user, claims and permissions of this token; needs --jwt-secret-file or --jwt-keys"),
-      OptionDescription("jwt-secret-file", "FILE", "as on the node"),
-      OptionDescription("jwt-keys", "FILE", "as on the node"),
+      OptionDescription("jwt-secret-file", "FILE", "the file that the node has for this option"),
+      OptionDescription("jwt-keys", "FILE", "the file that the node has for this option"),
       OptionDescription("data", "DIR", "for 'open': the data directory of a stopped node"),
     ] + NodeConnection.options,
     operands: 1...4,
@@ -48,7 +48,7 @@ enum AccessCommand {
       guard rules.contains(MosquittoRules.notConverted) else { return ExitCode.ok }
       Console.show(
         problem: "some lines have no equivalent",
-        hint: "search for '\(MosquittoRules.notConverted)' in the result, and decide what to do")
+        hint: "search the output for '\(MosquittoRules.notConverted)', and rewrite those rules by hand")
       return ExitCode.failed
     default:
       throw UsageError(
@@ -63,7 +63,7 @@ enum AccessCommand {
     var operands = words
     let identity = try identity(arguments, &operands)
     guard let action = operands.first, operands.count <= 2 else {
-      throw UsageError("it is unclear what the client wants to do", hint: "\(AccessRequestError.hint)")
+      throw UsageError("the action is missing or not valid", hint: "\(AccessRequestError.hint)")
     }
     let topic = operands.count == 2 ? operands.last : nil
     let request: AccessPolicy.Request

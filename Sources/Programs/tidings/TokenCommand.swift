@@ -16,21 +16,22 @@ enum TokenCommand {
       OptionDescription(
         "key", "FILE", "instead of a secret: a PEM file with a private key; nodes have the public key (--jwt-keys)"),
       OptionDescription("user", "NAME", "the user, for rules such as 'user NAME …' and '{user}'"),
-      OptionDescription("publish", "FILTER", "allow to publish to these topics; can be repeated"),
-      OptionDescription("subscribe", "FILTER", "allow to subscribe to these topics; can be repeated"),
+      OptionDescription("publish", "FILTER", "allow publishing to these topics; can be repeated"),
+      OptionDescription("subscribe", "FILTER", "allow subscribing to these topics; can be repeated"),
       OptionDescription(
-        "manage", "FILTER", "allow to publish to these topics, and to close and delete them; can be repeated"),
-      OptionDescription(switch: "status", "allow to see status and metrics"),
+        "manage", "FILTER", "allow publishing to, closing and deleting these topics; can be repeated"),
+      OptionDescription(switch: "status", "allow reading the status and metrics"),
       OptionDescription(switch: "server", "free from the limits for users, as the server of an application"),
       OptionDescription(switch: "admin", "allow everything that operators do"),
-      OptionDescription("claim", "NAME=VALUE", "add a text, for rules such as 'claim NAME=VALUE …'; can be repeated"),
+      OptionDescription(
+        "claim", "NAME=VALUE", "add a string claim, for rules such as 'claim NAME=VALUE …'; can be repeated"),
       OptionDescription("expires", "TIME", default: "1h", "how long the token is valid"),
       OptionDescription("id", "TEXT", default: "random", "identifier with which the token can be revoked"),
       OptionDescription("issuer", "TEXT", "the issuer, if nodes require one"),
       OptionDescription("audience", "TEXT", "the audience, if nodes require one"),
       Output.option,
     ],
-    notes: ["The rules of the nodes apply as well: what a token allows is added to them."],
+    notes: ["A client gets the permissions in its token in addition to those in the nodes' access rules."],
     examples: [
       "openssl rand -hex 32 >token.secret",
       "tidings token --secret-file token.secret --user ann --subscribe 'orders/#' --expires 8h",
@@ -65,7 +66,7 @@ enum TokenCommand {
       return try sign("key") { () throws(TokenError) in try TokenSigner(privateKey: key) }
     default:
       throw UsageError(
-        "there must be either --secret-file or --key", hint: "create a secret with 'openssl rand -hex 32 >token.secret'"
+        "give either --secret-file or --key", hint: "create a secret with 'openssl rand -hex 32 >token.secret'"
       )
     }
   }

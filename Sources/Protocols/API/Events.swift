@@ -55,7 +55,8 @@ final class Events {
     if parameters.consumer != nil || worker != nil || !parameters.presence.topicsToEnter.isEmpty,
       request.mayBeFromOtherSite
     {
-      throw Problem(.forbidden, "Pages of other sites cannot be durable consumers or workers, or enter topics.")
+      throw Problem(
+        .forbidden, "Pages of other sites cannot use durable consumers or consumer groups, or enter topics.")
     }
     if let worker { return try workers.join(worker, stream?.session, waitSeconds: parameters.waitSeconds, request) }
     if stream == nil, !parameters.presence.topicsToWatch.isEmpty {

@@ -54,7 +54,7 @@ struct Removals {
     case .needsRemoval(let previous, let closesTopic):
       guard let removal = MessageRemoval(offset: position.offset, previous: previous), !closesTopic else {
         throw Problem(
-          .conflict, "This message has closed its topic, and tells readers so. Delete the whole topic instead.")
+          .conflict, "This message marks its topic as closed, so it cannot be removed. Delete the whole topic instead.")
       }
       try write(removal, at: position, on: topic, request)
     }

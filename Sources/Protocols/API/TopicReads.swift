@@ -112,7 +112,8 @@ final class TopicReads {
     // A shard that has split may have none of these topics left.
     guard let start, shards.contains(where: { shardMap.ancestry(of: $0).contains(start.shard) }) else {
       throw Problem(
-        .badRequest, "Add topic=FILTER, and as the cursor only the one from the previous response for these filters.")
+        .badRequest,
+        "Add topic=FILTER. If you send a cursor, it must come from the previous response for the same filters.")
     }
     list(parameters.filters, from: start, request)
   }

@@ -82,7 +82,7 @@ enum AccessLists<Row: ListedRow> {
       )
     case .unknownOutcome:
       Problem(
-        .unavailable, "A broker failed or is too slow, so the outcome is unknown. Look at the list, and try again.")
+        .unavailable, "A broker failed or is too slow, so the outcome is unknown. Check the list, and try again.")
     default: Problem(error)
     }
   }
@@ -93,7 +93,7 @@ extension JSONValue {
   func text(_ name: String, atMost limit: Int) throws(Problem) -> String? {
     guard let value = self[name] else { return nil }
     guard let text = value.string, text.utf8.count <= limit else {
-      throw Problem(.badRequest, "'\(name)' must be a text of at most \(limit) bytes.")
+      throw Problem(.badRequest, "'\(name)' must be a string of at most \(limit) bytes.")
     }
     return text
   }

@@ -40,12 +40,15 @@ private struct FailureRoutes {
         let original = copy.withRecord { failure.original(from: $0, data: data) }
         request.send(.show(name: name)) { webhook throws(Problem) in
           try webhooks.post(original, at: failure.position, to: webhook) { result in
-            sent(result.mapError { Problem(.conflict, "It stays among the failures. \($0.detail)") })
+            sent(result.mapError { Problem(.conflict, "The message stays in the dead-letter queue. \($0.detail)") })
           }
         }
       case .group(let name, let owner, let filter):
         guard data == nil else {
-          throw Problem(.conflict, "Workers get a message as it is stored. Publish the repaired one, and discard this.")
+          throw Problem(
+            .conflict,
+            "A message cannot be changed when it is resent to a consumer group. Publish the corrected message, and discard this failure."
+          )
         }
         guard let filter = try? Filter(filter) else { throw Self.notFound }
         let group = try groups.name(name, filter, of: Owner(owner), request.client)
@@ -57,7 +60,8 @@ private struct FailureRoutes {
   private func reopen(
     _ failure: Failure, in group: GroupName, _ request: Request, then: @escaping (Result<Void, Problem>) -> Void
   ) {
-    let gone = Problem(.gone, "The original message no longer exists. Publish its data again, and discard this.")
+    let gone = Problem(
+      .gone, "The original message no longer exists. Publish its data again, and discard this failure.")
     failures.read(failure.position, of: failure.topic, for: request.client) { result in
       switch result {
       // After a restore, another message can have this position.

@@ -38,7 +38,7 @@ enum OwnedRoutes {
     guard selection.owner != nil || (selection.name != nil && !request.edge.isAccessEnforced) else {
       throw Problem(
         .badRequest,
-        "Say whose things to remove, for example owner=user:ann. Without access control, give 'name', or an empty 'owner' for all."
+        "Specify an owner, for example owner=user:ann. Without access control, give 'name', or an empty 'owner' for all."
       )
     }
     request.client.recordCommand(
@@ -99,7 +99,7 @@ extension OwnedSelection {
       if owner == nil { throw .invalidOwner }
     case "name":
       guard value.utf8.count <= Self.maximumNameLength else {
-        throw Problem(.badRequest, "'name' is too long. Nothing has such a name.")
+        throw Problem(.badRequest, "'name' is too long to match anything.")
       }
       name = Bytes(value)
     default: throw Problem(unknownParameter: parameter)

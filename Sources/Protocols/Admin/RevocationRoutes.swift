@@ -35,7 +35,7 @@ enum RevocationRoutes {
       author: access.publicName ?? Bytes(), time: now)
     guard request.client.isAdministrator || revocation.topic.map({ request.client.allows(.manage, $0) }) == true else {
       throw request.client.accessProblem(
-        "Without the permission 'admin', you can only take a 'topic' from a user, and need the permission 'manage' for it."
+        "Without the permission 'admin', you can only revoke a user's grants for a 'topic' on which you have the permission 'manage'."
       )
     }
     guard body["before"] == nil || (before != nil && revocation.kind != .token) else {
@@ -97,7 +97,8 @@ enum RevocationRoutes {
       else {
         throw Problem(
           .badRequest,
-          "'topic' needs a 'user', and must be a topic such as rooms/7, or one with all below it, such as rooms/7/#.")
+          "'topic' needs a 'user', and must be a topic such as rooms/7, or a topic with its subtopics, such as rooms/7/#."
+        )
       }
       return StoredRevocation.name(ofTopic: topic, user: named[0].subject)
     }

@@ -37,7 +37,7 @@ extension Problem {
     case .tooManyProducers:
       self.init(
         .tooManyRequests,
-        "This stream has had too many producers within an hour. Use a Producer-Id again, with a higher epoch.")
+        "This stream has had too many producers within an hour. Reuse a Producer-Id, with a higher epoch.")
     }
   }
 }

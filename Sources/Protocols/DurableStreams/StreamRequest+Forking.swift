@@ -27,7 +27,8 @@ extension StreamRequest {
         return respond(
           Problem(
             .conflict,
-            "This is a fork of a fork, \(StreamLimits.forkDepth) times. Copy the data to a new stream instead."))
+            "Forks can be nested at most \(StreamLimits.forkDepth) levels deep. Copy the data to a new stream instead.")
+        )
       }
       guard let properties = status.properties else {
         return respond(Problem(.conflict, "Only streams that were created with PUT can be forked."))

@@ -11,7 +11,7 @@ enum MQTTOptions {
     "longest keep-alive; MQTT 5 clients that request a longer one, or none, must use this value")
   private static let inFlight = Option(
     "mqtt-max-inflight", "COUNT", .number(1...0xffff), default: "1024",
-    "unacknowledged QoS 1 and 2 messages to an MQTT client")
+    "maximum number of unacknowledged QoS 1 and 2 messages sent to an MQTT client")
   private static let sessionExpiry = Option(
     "mqtt-max-session-expiry", "TIME", .duration(TimeSpan.seconds(1)...TimeSpan.seconds(3650 * 24 * 3600)),
     default: "7d", "longest time to keep the session of a disconnected MQTT client", mustAgree: true)

@@ -27,7 +27,7 @@ struct Claims {
   init(_ claims: JSONValue, text: Bytes, for action: Action) throws(TopicError) {
     if let claim = claims["mercure"] ?? claims["https://mercure.rocks/"] {
       for entry in claim[action.rawValue]?.array ?? [] {
-        guard let template = entry.string else { throw TopicError("'mercure.\(action)' must be a list of texts") }
+        guard let template = entry.string else { throw TopicError("'mercure.\(action)' must be an array of strings") }
         if let selector = compile(.template, template) { try selectors.add(selector) }
       }
       defaultPayload = Self.payload(of: claim, text)

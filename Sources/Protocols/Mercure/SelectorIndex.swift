@@ -22,7 +22,7 @@ struct SelectorIndex {
       let depth = parent.map { entries[$0].depth + 1 } ?? 1
       guard depth <= MercureLimits.patternsPerTopic else {
         throw TopicError(
-          "more than \(MercureLimits.patternsPerTopic) selectors begin alike up to their first variable, so matching would be slow; use fewer and wider ones"
+          "more than \(MercureLimits.patternsPerTopic) selectors have the same prefix before their first variable, so matching would be slow; use fewer and wider ones"
         )
       }
       entries.append(Entry(pattern: pattern, parent: parent, depth: depth))

@@ -10,7 +10,7 @@ public struct RedisPlugin: Plugin {
   public static let options = [prefixOption, messageOption]
   private static let prefixOption = Option(
     "redis-prefix", "TEXT", .text, default: "@redis/",
-    "what precedes a Redis channel in its topic; with 'none', Redis clients reach all topics, but channels have no common order",
+    "topic prefix for Redis channels; with 'none', Redis clients reach all topics, but channels have no common order",
     mustAgree: true,
     check: { text throws(TextParseError) in
       guard text != "none", !ChannelPrefix.isValid(text) else { return }

@@ -78,7 +78,7 @@ struct EdgeScenarios {
         cluster.post(number, bytes: 20_000, to: "h/all", isStored: number % 4 > 0)
         try cluster.wait(.milliseconds(20))
       }
-      try cluster.wait(until: broker, logs: "More is published for edge-2")
+      try cluster.wait(until: broker, logs: "Cannot send fast enough to edge-2")
       try cluster.wait(until: "all stored messages arrive") {
         (slow + [near]).allSatisfy { $0.messages.last?.payload.hasPrefix("79 ") == true }
       }
@@ -105,7 +105,7 @@ struct EdgeScenarios {
         cluster.post(number, bytes: 30_000, to: "h/all")
         try cluster.wait(.milliseconds(20))
       }
-      let cause = isBudgetSmall ? "it is catching up from the log" : "they wait in its link from broker-1"
+      let cause = isBudgetSmall ? "it is catching up from the log" : "they are queued on its link from broker-1"
       try cluster.retry(until: "the status names the edge", within: .seconds(6)) {
         let status = try cluster.ask(cluster.brokers[0], "GET", "/v1/cluster").text
         return status.contains("edge-2 delivers messages late, because \(cause)") && status.contains("degraded")

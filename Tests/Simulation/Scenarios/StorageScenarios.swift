@@ -38,7 +38,7 @@ struct StorageScenarios {
       try cluster.fillSegments()
       let processes = cluster.brokers.map(\.process)
       for broker in cluster.brokers { broker.disk.faults = [DiskFault(cause: .noDescriptors)] }
-      for broker in cluster.brokers { try cluster.wait(until: broker, logs: "Writes to the disk wait") }
+      for broker in cluster.brokers { try cluster.wait(until: broker, logs: "Disk writes are paused") }
       cluster.request("GET", "/v1/events?topic=h/%23&since=earliest", to: cluster.machines[cluster.machines.count - 1])
       { _ in }
       try cluster.wait(.seconds(5))

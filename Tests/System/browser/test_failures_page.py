@@ -71,7 +71,7 @@ class FailureTests(BrowserTestCase, TestWithUsers):
             dashboard.click("Send again", row=DEVICE)
             self.assertEqual(self.page.until("document.querySelector('dialog textarea')?.value"), GARBAGE)
             self.submit("Send again")
-            self.assertIn(ANSWER, dashboard.wait_for("It stays among the failures.", "dialog"))
+            self.assertIn(ANSWER, dashboard.wait_for("The message stays in the dead-letter queue.", "dialog"))
             self.assertEqual(self.page.evaluate("document.querySelectorAll('img').length"), 0)
             self.submit("Send again", data="21")
             dashboard.wait_for("There are no failures.")

@@ -293,7 +293,7 @@ class MercureTest(NodeTest):
         """A split cannot be undone, so one that would take the hub's order is refused."""
         status, _, answer = self.node.request("POST", SHARDS, json.dumps({"topics": "@shop/private/#"}))
         self.assertEqual(status, 400)
-        self.assertIn(b"needs one order", answer)
+        self.assertIn(b"needs all its topics in one shard", answer)
 
     def test_resuming(self):
         """A subscriber resumes after any ID, also that of another topic, and is told if the ID is unknown."""
@@ -519,11 +519,11 @@ class MercureTest(NodeTest):
             ("matchRegexp=a", "unknown"),
             ("match_urlpattern=/(a)", "regular expressions"),
             ("&".join(f"match={n}" for n in range(401)), "400"),
-            ("&".join(f"match_urlpattern=/*x{n}" for n in range(65)), "begin alike"),
+            ("&".join(f"match_urlpattern=/*x{n}" for n in range(65)), "have the same prefix"),
         ]:
             self.assertIn(reason, self.assert_problem(self.fetch("GET", f"{PATH}?{query}"), 400)["detail"])
-        for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token(7), "list of texts"):
+        for token, reason in (subscriber_token(lifetime=-1), "expired"), (subscriber_token(7), "array of strings"):
             response = self.fetch("GET", f"{PATH}?topic=a", bearer(token))
             self.assertIn(reason, self.assert_problem(response, 401)["detail"])
             self.assertIn("invalid_token", response["WWW-Authenticate"])
-        self.assertIn(b"list of texts", self.fetch("GET", "/v1/refusals").body)
+        self.assertIn(b"array of strings", self.fetch("GET", "/v1/refusals").body)

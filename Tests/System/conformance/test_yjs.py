@@ -484,7 +484,7 @@ class YjsTests(unittest.TestCase):
         # The text "x" of the client 1, after a character of the same client that does not exist.
         self.node.publish("doc/updates/bad", bytes([1, 1, 1, 0, 0x84, 1, 9, 1, ord("x"), 0]), method="PUT")
         self.js.run("globalThis.ann = open(url); await typeLines(ann, 105)")
-        self.assertIn("'doc/updates/bad'. This editor writes no more snapshots.", self.js.evaluate("ann.errors.join()"))
+        self.assertIn("'doc/updates/bad'. This editor stops writing snapshots.", self.js.evaluate("ann.errors.join()"))
         self.assertEqual(len(self.values()), 106)
         self.assertEqual(len(self.stored_text()), 105 * 601)
 

@@ -163,7 +163,7 @@ class AdminCommandTests(unittest.TestCase):
             self.assertEqual(edge.request("POST", "/v1/cluster/nodes/broker-3/leave")[0], 412)
             refused = tidings(*leave)
             self.assertEqual(refused.returncode, 1)
-            for text in (cost, "no broker can stop without stopping publishing", "--yes"):
+            for text in (cost, "publishing stops if any broker stops", "--yes"):
                 self.assertIn(text, refused.stderr)
             self.assertEqual(on_terminal(*leave, typed="\n")[0], 1)
             # A broker that is leaving already would not be asked about again.

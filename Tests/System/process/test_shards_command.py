@@ -31,7 +31,7 @@ def test_split():
             assert done.returncode == 0 and "the cluster has 3 shards" in done.stderr, done.stderr
         for others, reason in [
             (("--to", "2"), "only a restore can merge"),
-            (("--to", "3", "--together", "rooms/+"), "only a split can name"),
+            (("--to", "3", "--together", "rooms/+"), "can change only in a split"),
         ]:
             refused = command(node, "shards", "split", *others, "--yes")
             assert refused.returncode != 0 and reason in refused.stderr, refused.stderr

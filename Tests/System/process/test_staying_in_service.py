@@ -211,7 +211,7 @@ def test_a_broker_that_stands_still_again_and_again_gets_no_shards_back():
         until(
             lambda: not any(leads_after_a_pause() for _ in range(2)), PATIENCE, f"{pausing.name} to stay without shards"
         )
-        assert "stands still again and again" in pausing.whole_log()
+        assert "stalls repeatedly" in pausing.whole_log()
         publisher.check_stored()
 
 

@@ -26,7 +26,7 @@ import Testing
   @Test("Copies and reads make a shard busy, however few messages it stores", arguments: [LoopWork.links, .shardJobs])
   func fewMessages(work: LoopWork) {
     let notice = load([work: 8], leading: [(ShardID(0), 100)]).busyShard?.notice
-    #expect(notice?.contains("its largest work is \(work);") == true)
+    #expect(notice?.contains("most of its time goes to \(work);") == true)
   }
 
   @Test("A loop that copies a shard to a new replica advises no split")

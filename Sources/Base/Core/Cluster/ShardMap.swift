@@ -89,7 +89,7 @@ public final class ShardMap: Sendable {
       }
       if case .hash = split.test {
         branch.bit = branches[parent].nextBit
-        guard branch.bit != 0 else { throw TopicError("shard \(parent) cannot be halved again") }
+        guard branch.bit != 0 else { throw TopicError("shard \(parent) cannot be split any further") }
         branches[parent].nextBit <<= 1
       }
       branch.nextBit = branches[parent].nextBit

@@ -13,7 +13,7 @@ extension TimeSpan {
   /// Parses a duration as users write it: `30s`, `5m`, `24h`, `250ms`, `7d`, `1h30m`.
   public init(reading text: String) throws(TextParseError) {
     let hint = "use a number and a unit, such as 250ms, 30s, 5m, 24h or 7d"
-    guard !text.isEmpty else { throw TextParseError("an empty text is not a duration; \(hint)") }
+    guard !text.isEmpty else { throw TextParseError("an empty value is not a duration; \(hint)") }
     var rest = text[...]
     var total: Int64 = 0
     var smallest = Int64.max

@@ -75,7 +75,7 @@ extension DiskError: CustomStringConvertible {
       case .missing: "not found"
       case .unreadable: "failed, although other files can be read"
       case .notPermitted: "not allowed"
-      case .newerRelease: "a newer release of Tidings wrote this file; nothing was changed, start that release"
+      case .newerRelease: "a newer release of Tidings wrote this file; nothing was changed; start that release"
       case .failed: "failed"
       }
     return

@@ -71,7 +71,7 @@ final class ReplicaRepair {
   /// What follows from a contradiction between this replica's log and that of a leader.
   func cause(of divergence: Divergence) -> RepairCause {
     if store.hasUniqueData(from: divergence.offset) { return .diverged(divergence) }
-    return .damaged("the other replicas have lost entries of elections that this one has, but no messages")
+    return .damaged("the other replicas have lost election entries that this replica has; no messages are lost")
   }
 
   /// `isStored` is true for a divergence that was found on the disk at the start, and for damage that was reported

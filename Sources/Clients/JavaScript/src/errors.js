@@ -108,7 +108,9 @@ export function decoded(decode) {
   try {
     return decode();
   } catch (cause) {
-    throw new UnavailableError(`The node, or a proxy before it, has sent malformed data: ${cause.message}`, { cause });
+    throw new UnavailableError(`The node, or a proxy in front of it, has sent malformed data: ${cause.message}`, {
+      cause,
+    });
   }
 }
 

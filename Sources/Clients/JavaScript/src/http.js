@@ -182,7 +182,7 @@ export class HTTP {
   async #sendOnce({ path, json, accept, signal, ...init }, token, grants, mayBeMissing) {
     // The error of `fetch` would show the token.
     if (/[^ -~]/.test(token)) {
-      const detail = "The token contains a line break or another character that a header cannot have.";
+      const detail = "The token contains a line break or another character that is not allowed in an HTTP header.";
       throw new AuthenticationError({ detail });
     }
     const body = json ? JSON.stringify({ ...json, ...(grants.length > 0 && { grants }) }) : init.body;
@@ -196,7 +196,7 @@ export class HTTP {
     const response = await exchange(`${this.origin}/${path}`, { ...init, headers, body, signal }).catch((error) => {
       // Only Node.js says why TLS has failed.
       if (!/CERT|UNABLE_TO_VERIFY|WRONG_VERSION/.test(error.cause?.code)) throw error;
-      throw this.#wrongAddress(`has no TLS certificate that is trusted (${error.cause.code})`);
+      throw this.#wrongAddress(`has an untrusted TLS certificate (${error.cause.code})`);
     });
     if (response.ok) return response;
     const problem = { status: response.status, ...(response.json ?? { title: response.statusText }) };

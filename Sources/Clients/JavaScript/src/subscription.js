@@ -162,7 +162,9 @@ export class Subscription {
 
 function checkedCursor(cursor) {
   if (typeof cursor !== "string") {
-    throw new TypeError("it must return a cursor: that of tidings.cursor(), or that of now() before it loads");
+    throw new TypeError(
+      "it must return a cursor, either from tidings.cursor() in SQL, or from calling now() before loading the data",
+    );
   }
   new Cursor(cursor);
   return cursor;

@@ -18,7 +18,7 @@ export const transports = {
   sse: {
     follow: followEventStream,
     holdsGrants: true,
-    lack: () => !canStream() && "fetch that streams. Use another transport than 'sse'",
+    lack: () => !canStream() && "streaming fetch. Use a transport other than 'sse'",
   },
   longpoll: {
     follow: followLongPolls,

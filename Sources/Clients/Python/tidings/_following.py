@@ -38,7 +38,7 @@ class PlainLoad:
 
 def load_on_this_thread(load: Callable[[], str]) -> str:
     """Nothing can interrupt the calling thread, so a `load` that hangs is only reported."""
-    warning = "The load function has not returned within %g s, and no messages arrive meanwhile. Pass load_timeout to have it repeated."
+    warning = "The load function has not returned within %g s, and no messages arrive meanwhile. Pass load_timeout to retry slow loads."
     timer = threading.Timer(LOAD_TIMEOUT, log.warning, (warning, LOAD_TIMEOUT))
     timer.daemon = True
     timer.start()

@@ -167,7 +167,9 @@ class Publisher:
         for name, value in fields.items():
             # A batch would accept more than headers do, and the size of a message must not decide what is valid.
             if isinstance(value, str) and (not value or value != value.strip() or "\n" in value or "\r" in value):
-                raise InvalidRequestError(f"The {name} is empty, or contains a line break or outer spaces. Correct it.")
+                raise InvalidRequestError(
+                    f"The {name} is empty, or contains a line break, or leading or trailing spaces. Correct it."
+                )
         line = None
         if len(payload) <= self._max_batch:
             event: dict[str, object] = {

@@ -39,7 +39,7 @@ class Piece:
     def __post_init__(self) -> None:
         if self.type in (STARTED, "stopped", "failed"):
             raise ValueError(
-                f"The type '{self.type}' begins or ends a run. Raise RunError to fail, or choose another type."
+                f"The type '{self.type}' is reserved for the start or end of a run. Raise RunError to fail the run, or choose another type."
             )
 
 

@@ -42,7 +42,7 @@ class AsyncSubscription:
     ) -> None:
         if on_refused and consumer is not None:
             raise InvalidRequestError(
-                "A consumer cannot continue without one of its topics. Pass either consumer or on_refused."
+                "A consumer cannot skip a topic that is refused. Pass either consumer or on_refused."
             )
         self.cursor = ""
         """Subscribe with this cursor to continue after the last item that this subscription has returned."""

@@ -76,7 +76,7 @@ def _sign(secret: str | bytes, user: str | int, expires_in: float, claims: Mappi
 def name_of(user: str | int | None) -> str:
     """Without this check, all visitors who are not logged in would be the user "None"."""
     if user is None or user == "":
-        raise ValueError("The user is missing. Check that the visitor is logged in, and pass its ID.")
+        raise ValueError("The user is missing. Check that the user is logged in, and pass their ID.")
     return str(user)
 
 

@@ -351,7 +351,7 @@ class Transport:
         if (token := credentials.token) is not None:
             if not token.strip().isprintable():
                 raise AuthenticationError(
-                    "The token contains a line break or another character that a header cannot have. Check it."
+                    "The token contains a line break or another character that is not allowed in an HTTP header. Check it."
                 )
             fields[b"Authorization"] = b"Bearer " + token.strip().encode()
         timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
@@ -359,7 +359,7 @@ class Transport:
             async with self._sleep_watch.interrupting():
                 response = await self._http.request(method, url + path, content=body, headers=fields, timeout=timeout)
         except SleptError:
-            error = UnavailableError(f"No answer from {url} since this process has slept or stood still.")
+            error = UnavailableError(f"No answer from {url} since this process was suspended.")
             error.outcome = "unknown"
             raise error from None
         except httpx.InvalidURL:
@@ -367,7 +367,7 @@ class Transport:
         except httpx.LocalProtocolError:
             # The original error could show the token.
             raise InvalidRequestError(
-                "A key, type or token is empty, or contains a character that a header cannot have. Correct it."
+                "A key, type or token is empty, or contains a character that is not allowed in an HTTP header. Correct it."
             ) from None
         except (httpx.RequestError, OSError) as cause:
             if "CERTIFICATE_VERIFY_FAILED" in str(cause) or "WRONG_VERSION_NUMBER" in str(cause):

@@ -151,7 +151,7 @@ class RunWriter:
         if is_over:
             self._give_up(
                 UnavailableError(
-                    f"More than {MAX_BUFFER >> 20} MiB of output wait to be stored. Check the cluster, or write less."
+                    f"More than {MAX_BUFFER >> 20} MiB of output are waiting to be stored. Check the cluster, or write less."
                 )
             )
         elif was_empty:
@@ -243,7 +243,10 @@ class RunWriter:
         """Returns what readers get in place of a piece."""
         if not self._has_omitted:
             log.warning(
-                "The run %s omits a piece of the type %r, and does not log further ones. %s", self._topic, type, reason
+                "The run %s omits a piece of the type %r. Further omissions are not logged. %s",
+                self._topic,
+                type,
+                reason,
             )
         self._has_omitted = True
         return _Encoded(OMITTED, *encode({"type": type}))
@@ -305,7 +308,7 @@ class RunWriter:
                 await start(position)
         except ConflictError:
             raise RunTakenError(
-                f"The run {self._topic} already has a writer. Leave the work to it, or use a new topic."
+                f"The run {self._topic} already has a writer. Let that writer finish, or use a new topic."
             ) from None
         except TopicClosedError:
             raise RunTakenError(

@@ -24,7 +24,7 @@ public struct ApplicationFields {
 
   /// A field that is required.
   public mutating func text(_ name: String) throws(AccessFileError) -> String {
-    guard let text = read(name)?.string, !text.isEmpty else { throw error("'\(name)' must be a text in quotes") }
+    guard let text = read(name)?.string, !text.isEmpty else { throw error("'\(name)' must be a string") }
     return text
   }
 
@@ -32,7 +32,7 @@ public struct ApplicationFields {
   public mutating func texts(_ name: String) throws(AccessFileError) -> [String] {
     guard let value = read(name) else { return [] }
     let texts = TokenClaims.texts(value)
-    guard texts.count == value.array?.count ?? 1 else { throw error("'\(name)' must be a list of texts in quotes") }
+    guard texts.count == value.array?.count ?? 1 else { throw error("'\(name)' must be an array of strings") }
     return texts
   }
 

@@ -51,7 +51,7 @@ public struct Applications: Sendable {
     let isPlain = name.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "-_.".contains($0)) }
     guard isPlain, (1...Self.maximumNameLength).contains(name.utf8.count) else {
       throw AccessFileError(
-        value.line, "'\(name)' is not the name of an application",
+        value.line, "'\(name)' is not a valid application name",
         hint: "use up to \(Self.maximumNameLength) letters, digits, '-', '_' and '.'")
     }
     guard let kind = protocols.first(where: { $0.protocolName == value["protocol"]?.string }) else {
@@ -63,7 +63,7 @@ public struct Applications: Sendable {
     try fields.refuseUnread()
     for identifier in settings.identifiers {
       guard byIdentifier.updateValue(settings, forKey: [kind.protocolName, identifier]) == nil else {
-        throw fields.error("another application has '\(identifier)' too")
+        throw fields.error("another application already uses '\(identifier)'")
       }
     }
     byName[name] = settings

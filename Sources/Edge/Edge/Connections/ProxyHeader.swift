@@ -117,7 +117,8 @@ final class ProxyHeaderReader: ClientProtocol {
   private func refuse(_ client: Client) {
     client.recordRefusal(
       .invalid,
-      "A trusted proxy has sent no valid header of the PROXY protocol. Turn it on there, or change --proxy-protocol.")
+      "A trusted proxy did not send a valid PROXY protocol header. Enable the protocol on the proxy, or change --proxy-protocol."
+    )
     client.close()
   }
 }

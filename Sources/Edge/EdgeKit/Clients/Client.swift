@@ -229,7 +229,7 @@ extension ClientCommands {
     guard !allows(action, topic) else { return }
     let detail =
       action == .manage
-      ? "Closing, leasing or deleting a topic, creating a stream and removing a message needs the permission 'manage'."
+      ? "You need the permission 'manage' to close, lease or delete a topic, create a stream or remove a message."
       : "You may not publish to this topic."
     throw accessProblem(detail, topic: Bytes(copying: topic))
   }

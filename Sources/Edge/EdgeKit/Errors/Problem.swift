@@ -58,12 +58,13 @@ extension Problem {
       self.init(
         .preconditionFailed,
         head == .zero
-          ? "If-Match does not match, because the topic has no messages yet. Read the topic and decide again."
-          : "If-Match does not match the topic's newest offset, which is \(head). Read the topic and decide again.")
+          ? "If-Match does not match, because the topic has no messages yet. Read the topic again before you retry."
+          : "If-Match does not match the topic's newest offset, which is \(head). Read the topic again before you retry."
+      )
     case .topicClosed:
       self.init(.conflict, "This topic is closed and accepts no more messages. Publish to another topic.")
     case .incomplete:
-      self.init(.unavailable, "The request has not reached its shard completely. Nothing was stored. Send it again.")
+      self.init(.unavailable, "Only part of the request reached its shard. Nothing was stored. Send it again.")
     case .diskFull:
       self.init(
         .insufficientStorage,
@@ -116,7 +117,7 @@ extension Problem {
       self.init(.unavailable, "Too many reads are waiting for this shard. Slow down and try again.")
     case .notLeader, .electing:
       self.init(.unavailable, "The shard is electing a leader. Try again in a moment.")
-    case .split: self.init(.unavailable, "The shard was split meanwhile. Try again.")
+    case .split: self.init(.unavailable, "The shard was split during the request. Try again.")
     case .noQuorum:
       self.init(
         .unavailable,

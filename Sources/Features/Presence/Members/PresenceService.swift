@@ -78,7 +78,7 @@ public final class PresenceService: TopicHolder {
           .forbidden, "You cannot enter '\(topic)': topics that begin with '$' are reserved for the system.")
       }
     }
-    if !options.topicsToEnter.isEmpty { try client.requireUser("Only users can enter topics.") }
+    if !options.topicsToEnter.isEmpty { try client.requireUser("Only signed-in users can enter topics.") }
     for topic in options.topicsToEnter + options.topicsToWatch where !client.allows(.subscribe, topic.bytes) {
       throw client.accessProblem("You may not subscribe to '\(topic)' or see its members.", topic: topic.bytes)
     }
@@ -86,7 +86,8 @@ public final class PresenceService: TopicHolder {
       guard let name = options.name(of: client) else {
         throw Problem(
           .badRequest,
-          "You have no user name that can be a member's. So enter=TOPIC requires member=NAME, and 'member' an 'id'.")
+          "A member name is required, because you have no usable user name. Add member=NAME to enter=TOPIC, or on a WebSocket, add an 'id' to 'member'."
+        )
       }
       guard mayEnter(topic, as: name, client) else {
         throw client.accessProblem(

@@ -57,7 +57,7 @@ final class RosterPublisher {
         edge.record(error, ofRecordOf: owner)
         let reason = Problem(error).detail
         edge.node.warn(
-          "announcement-refused", "Subscribers and webhooks miss that a client came or went. \(reason)", [:])
+          "announcement-refused", "Subscribers and webhooks were not told that a client joined or left. \(reason)", [:])
       default: attempt.failure = error
       }
     }

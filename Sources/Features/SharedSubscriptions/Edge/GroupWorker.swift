@@ -279,7 +279,8 @@ extension Problem {
     case .noSuchGroup: self.init(.notFound, "There is no group with this name and this filter.", cause: error)
     case .notInProgress:
       self.init(
-        .notFound, "No worker of this group has this message: it was not delivered, or it is done.", cause: error)
+        .notFound, "No worker of this group has this message: it was not delivered, or was already acknowledged.",
+        cause: error)
     case .groupHasMembers: self.init(.conflict, "This group has members. Stop them first.", cause: error)
     case .quotaExceeded:
       self.init(

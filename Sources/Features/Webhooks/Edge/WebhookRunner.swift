@@ -117,7 +117,7 @@ final class WebhookRunner: ClientProtocol {
     guard let last = worst?.last else { return skipped = nil }
     progress.lastFailure = last
     if keepsFailing, !wasFailing {
-      warn("webhook-failing", "A webhook keeps failing, and messages wait. \(last.reason)")
+      warn("webhook-failing", "A webhook keeps failing, so its messages are delayed. \(last.reason)")
     }
   }
 
@@ -334,7 +334,10 @@ final class WebhookRunner: ClientProtocol {
         if problem.kind == .notFound {
           isStale = true
         } else {
-          warn("webhook-failing", "A webhook cannot give up a message, so its topic waits. \(problem.detail)")
+          warn(
+            "webhook-failing",
+            "A webhook cannot move a message to the dead-letter queue, so later messages of that topic are delayed. \(problem.detail)"
+          )
         }
         queue.retry(post.lane, at: retries.retryTime(of: post.lane) ?? client.context.now)
       }

@@ -65,7 +65,8 @@ public final class WebhookService {
     throws(Problem)
   {
     guard repeats < Self.maximumRepeats else {
-      throw Problem(.tooManyRequests, "This node is sending \(repeats) messages again already. Wait for one of them.")
+      throw Problem(
+        .tooManyRequests, "This node is already resending \(repeats) messages. Try again when one has finished.")
     }
     let start = Cursor(cluster: edge.settings.cluster)
     let posts = record.withRecord { WebhookPost.all(of: $0, at: position, after: start, edge, formats[webhook.format]) }

@@ -81,11 +81,11 @@ final class AccessStore: Sendable {
   func refresh(at now: Instant) -> [String] {
     downloads?.refresh(at: now)
     let keys = (downloads?.problems ?? []).map {
-      "The keys for tokens cannot be downloaded, so the node continues with those that it has. \($0)"
+      "The keys for tokens cannot be downloaded, so the node keeps using the previous keys. \($0)"
     }
     return keys
       + (application?.problem.map {
-        ["The application of --access-url does not answer as expected, so some clients cannot sign in: \($0)"]
+        ["The application at --access-url does not answer as expected, so some clients cannot sign in: \($0)"]
       } ?? [])
   }
 

@@ -97,7 +97,7 @@ final class ApplicationClient: Sendable {
     }
     state.withLock { $0.problem = reason }
     return .unavailable(
-      "The application that knows the users has not answered, or not as expected. Try again in a moment. The node's log has the reason."
+      "The authentication service did not answer, or sent an invalid answer. Try again in a moment. The node's log has the reason."
     )
   }
 }

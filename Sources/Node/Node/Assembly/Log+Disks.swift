@@ -9,7 +9,7 @@ extension Log {
   func logRepairedState(_ problem: String) {
     warning(
       "state",
-      "The node has written its state again, because \(problem). Nothing is lost. Check the disk, unless the node has crashed."
+      "The node has rewritten its state files, because \(problem). Nothing is lost. This is normal after a crash; otherwise check the disk."
     )
   }
 
@@ -46,7 +46,7 @@ extension Log {
     case .shortage(let cause):
       warning(
         "shortage",
-        "Writes to the disk wait, because the node cannot open a file; retrying. No data is lost. Raise the limit of open files.",
+        "Disk writes are paused, because the node cannot open a file; retrying. No data is lost. Raise the limit of open files.",
         ["error": LogValue(cause)])
     }
   }

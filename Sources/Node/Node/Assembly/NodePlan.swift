@@ -119,14 +119,16 @@ final class NodePlan: Sendable {
     switch move {
     case .created:
       log.info(
-        "replica-added", "This broker creates a replica of shard \(shard) and copies it from the leader.",
+        "replica-added", "This broker is creating a replica of shard \(shard) by copying it from the leader.",
         ["shard": number])
     case .born:
       log.info(
-        "replica-added", "This broker has split its replica of shard \(shard) off its parent.", ["shard": number])
+        "replica-added", "This broker has created its replica of shard \(shard) by splitting the parent shard.",
+        ["shard": number])
     case .deleted:
       log.info(
-        "replica-removed", "Other brokers store shard \(shard) now. This broker deletes its replica.", ["shard": number]
+        "replica-removed", "Other brokers store shard \(shard) now. This broker is deleting its replica.",
+        ["shard": number]
       )
     case .reopened:
       log.info("reopened", "The disk works again, and this node has opened shard \(shard) from it.", ["shard": number])
@@ -179,7 +181,7 @@ final class NodePlan: Sendable {
     case .journalFailed(let reason):
       log.error(
         "journal-failed",
-        "A disk write failed. This node stores nothing in shard \(shard) until it has opened it again, which it keeps trying. Check the disk.",
+        "A disk write failed. This node cannot store messages in shard \(shard) until it has reopened the shard; retrying. Check the disk.",
         ["shard": number, "error": LogValue(reason)])
     case .damaged(let reason):
       log.error(
@@ -239,7 +241,7 @@ final class NodePlan: Sendable {
     case .membersUnreachable(let nodes):
       log.debug(
         "members-unanswered",
-        "The members of shard \(shard) do not change yet."
+        "The replicas of shard \(shard) cannot be moved yet."
           + " No answer from \(nodes.map { sharedState.name(of: $0) }.joined(separator: ", ")).",
         ["shard": number])
     case .snapshotInstalled(let offset):
@@ -248,10 +250,12 @@ final class NodePlan: Sendable {
         ["shard": number, "offset": LogValue(Int(offset.value))])
     case .rebuilding:
       log.warning(
-        "repairing", "This broker deletes its replica of shard \(shard) and copies it again from the other brokers.",
+        "repairing",
+        "This broker is deleting its replica of shard \(shard), and will copy it again from the other brokers.",
         ["shard": number])
     case .repaired:
-      log.info("repaired", "The replica of shard \(shard) is complete again and votes.", ["shard": number])
+      log.info(
+        "repaired", "The replica of shard \(shard) is complete again and counts toward the quorum.", ["shard": number])
     case .diverged(let divergence):
       log.error(
         "diverged", "Shard \(shard) has \(description(of: divergence, in: shard)).",

@@ -190,9 +190,9 @@ extension NodeReactor: NodeServices {
     }
     if edge.accessControl?.policy.stored.isComplete == false {
       return
-        "The node waits for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
+        "The node is waiting for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
-    if plan.sharedState.awaitsEvidence { return "The node is starting, and tests whether it can publish." }
+    if plan.sharedState.awaitsEvidence { return "The node is starting, and is testing whether it can publish." }
     return plan.sharedState.fitness.notReadyReason
   }
 

@@ -74,7 +74,7 @@ final class FitnessService {
     }
     let wait = peers.runningTime - (probedAt + DiskProbe.interval)
     if wait > hangLimit(atLeast: Self.probeLimit, sharers: 1) {
-      setDisk(.hangs, "hangs: a write does not end")
+      setDisk(.hangs, "hangs: a write does not complete")
     } else if let shardProblem, shardProblem.disk == .hangs || findings.failure == nil {
       // Writes also wait for file descriptors. Only the probe's error tells the operator that the disk is not to blame.
       let cause: String = findings.failure.map { "; \($0)" } ?? ""
@@ -92,7 +92,7 @@ final class FitnessService {
     hasFailedLately = shards.contains(where: \.hasFailedLately)
     let limit = hangLimit(atLeast: Self.shardLimit, sharers: shards.count)
     if shards.contains(where: { $0.diskWait > limit }) {
-      shardProblem = (.hangs, "hangs: reads or writes of a shard do not end")
+      shardProblem = (.hangs, "hangs: reads or writes of a shard do not complete")
     } else if let failing = shards.first(where: {
       $0.readsFailingSince.map { peers.now - $0 >= Self.failingReadsLimit } == true
     }) {
@@ -116,7 +116,7 @@ final class FitnessService {
     for folder in findings.setAsideFolders where !own.setAsideFolders.contains(folder) {
       plan.log.error(
         "set-aside",
-        "The folder shards/\(folder) was set aside, because the node did not expect it or could not read it. It may have messages."
+        "The folder shards/\(folder) was set aside, because the node did not expect it or could not read it. It may contain messages."
           + " See 'Damage' in docs/operate/operations.md.")
     }
     own.setAsideFolders = findings.setAsideFolders
@@ -181,7 +181,7 @@ final class FitnessService {
     guard before.isEmpty, leadsShards else { return }
     let apart = nodes.filter { $0.unreachable.contains(plan.node) || $0.unsteady.contains(plan.node) }.map(\.name)
     let path = apart.isEmpty ? nil : "\(apart.joined(separator: ", ")) cannot reach it; check the network between them"
-    let reason = own.diskProblem ?? path ?? nodes[0].slowDiskReason(among: nodes) ?? "other brokers are fitter"
+    let reason = own.diskProblem ?? path ?? nodes[0].slowDiskReason(among: nodes) ?? "other brokers are healthier"
     plan.log.warning("hands-over", "\(name) hands its shards over to other brokers, because \(reason).")
   }
 
@@ -194,7 +194,7 @@ final class FitnessService {
     guard handicap.keepsPausing, !before.keepsPausing else { return }
     plan.log.warning(
       "pauses",
-      "\(name) stands still again and again, so other brokers are preferred as leaders. Check the processors and memory of its machine."
+      "\(name) stalls repeatedly, so other brokers are preferred as leaders. Check the processors and memory of its machine."
     )
   }
 

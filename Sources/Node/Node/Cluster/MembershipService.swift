@@ -157,7 +157,7 @@ final class MembershipService {
       let choices = matches.map { "\($0.id) (\($0.isLive ? "running" : "not running"))" }.joined(separator: ", ")
       return refuse(
         .conflict,
-        "The name '\(name)' can mean \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices)."
+        "The name '\(name)' matches \(matches.count) nodes, so nothing was changed. Use an identity instead: \(choices)."
       )
     }
     // Placement gives no replica to a broker whose disk does not work.
@@ -220,10 +220,10 @@ final class MembershipService {
     plan.log.info(
       mustDrain ? "draining" : "resumed",
       isLeaving
-        ? "An operator removes this node from the cluster. It hands over its shards and clients, then stops."
+        ? "An operator is removing this node from the cluster. It hands over its shards and clients, then stops."
         : mustDrain
-          ? "An operator drains this node. It hands over its leaderships and asks its clients to reconnect elsewhere. It keeps running."
-          : "This node takes part in the cluster again.")
+          ? "An operator is draining this node. It hands over its leaderships and asks its clients to reconnect elsewhere. It keeps running."
+          : "This node is back in service.")
     plan.sharedState.setDraining(mustDrain)
     peers.announceProfile()
     peers.postToAll(mustDrain ? .handOff(over: plan.configuration.drainWindow) : .resume)

@@ -88,7 +88,7 @@ final class SettingsTransaction {
     guard let next = shards.first else { return try then() }
     // An event loop adopts a split a moment after its node has learned of it.
     guard next.index < request.edge.shardMap.count else {
-      throw Problem(.unavailable, "Nothing was changed: shard \(next) is just being created. Try again.")
+      throw Problem(.unavailable, "Nothing was changed: shard \(next) is still being created. Try again.")
     }
     ask(.preview(new), of: next) { [self] answer throws(Problem) in
       guard let count = answer.deletedMessages else { return try countDeletions(by: new, in: shards, then: then) }
@@ -118,7 +118,8 @@ final class SettingsTransaction {
   }
 
   private static var overtaken: Problem {
-    Problem(.conflict, "Nothing was changed, because another change came first. Look at the settings, and try again.")
+    Problem(
+      .conflict, "Nothing was changed, because another change came first. Check the current settings, and try again.")
   }
 
   func ask(
@@ -138,7 +139,7 @@ final class SettingsTransaction {
     case (.unknownOutcome, .change):
       Problem(
         .unavailable,
-        "A broker failed or is too slow, so it is unknown whether the settings have changed. Look at them, and try again."
+        "A broker failed or is too slow, so it is unknown whether the settings have changed. Check the current settings, and try again."
       )
     case (.unknownOutcome, _), (.noQuorum, _), (.electing, _), (.notLeader, _):
       Problem(

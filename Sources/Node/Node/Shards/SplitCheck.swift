@@ -48,14 +48,14 @@ struct SplitCheck {
     guard replicas <= disk.mostShards else {
       throw Self.refusal(
         .conflict,
-        "\(name) would have \(replicas) shards, but its limit of open files allows \(disk.mostShards). Raise that limit, or plan fewer"
+        "\(name) would have \(replicas) shards, but its limit of open files allows \(disk.mostShards). Raise that limit, or choose fewer shards"
       )
     }
     guard report.memory / UInt64(shards) >= ShardMemory.smallestShare else {
       throw Self.refusal(
         .conflict,
         "\(shards) shards need \(ByteSize.text(shards * ShardMemory.smallestShare)) of memory on each broker, but \(name) has"
-          + " \(ByteSize.rounded(Int(clamping: report.memory))). Give it more, or plan fewer")
+          + " \(ByteSize.rounded(Int(clamping: report.memory))). Give it more memory, or choose fewer shards")
     }
   }
 

@@ -22,7 +22,8 @@ struct SplitPlan {
     for name in applications {
       let topics = try Filter("@\(name)/#")
       guard before.shards(of: topics).count == 1, after.shards(of: topics).count > 1 else { continue }
-      throw TopicError("the application '\(name)' needs one order, so a filter must match all of \(topics) or none")
+      throw TopicError(
+        "the application '\(name)' needs all its topics in one shard, so a filter must match all of \(topics) or none")
     }
   }
 

@@ -23,7 +23,7 @@ struct SplitRequest {
     for field in fields { try read(field.name, field.value) }
     // A request names its result, so that a client can repeat it if it gets no answer.
     let isComplete = topics == nil ? count != nil : fields.count == 1
-    guard isComplete else { throw Self.invalid("give 'to', the number of shards afterwards, or else only 'topics'") }
+    guard isComplete else { throw Self.invalid("give either 'to' (the new number of shards) or 'topics' alone") }
   }
 
   private mutating func read(_ name: String, _ value: JSONValue) throws(Problem) {

@@ -12,8 +12,8 @@ struct BusyShard: Sendable {
   var notice: String {
     let shares = prefixes.map { "\($0.name) has \($0.percent) %" }.joined(separator: ", ")
     return "shard \(shard): its event loop is \(percent) % busy with \(messagesPerSecond) messages a second"
-      + (shares.isEmpty ? "" : ", of which \(shares)") + "; its largest work is \(largestWork)"
-      + "; unless they are of one topic, 'tidings shards split --shard \(shard)' divides them"
+      + (shares.isEmpty ? "" : ", of which \(shares)") + "; most of its time goes to \(largestWork)"
+      + "; unless the messages all have the same topic, 'tidings shards split --shard \(shard)' divides them"
   }
 }
 
@@ -40,7 +40,7 @@ struct LoopLoad: Sendable {
       case (.shards, true): "; more brokers help only if it has several shards"
       case (.node, _): ""
       }
-    return "\(loop) is \(percent) % busy, and its largest work is \(largestWork)\(advice)"
+    return "\(loop) is \(percent) % busy, and most of its time goes to \(largestWork)\(advice)"
   }
 }
 

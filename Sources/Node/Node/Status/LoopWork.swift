@@ -24,9 +24,9 @@ enum LoopWork: CaseIterable, CustomStringConvertible {
     switch self {
     case .clientSockets: "the sockets of clients"
     case .accepting: "accepting clients"
-    case .clientTimers: "the timers and the maintenance of clients"
+    case .clientTimers: "client timers and maintenance"
     case .delivering: "delivering replies and messages"
-    case .output: "writing output, and input that has waited"
+    case .output: "writing output and handling queued input"
     case .accessRules: "new access rules"
     case .links: "the links to other nodes"
     case .shardMaintenance: "the maintenance of shards"
@@ -35,7 +35,7 @@ enum LoopWork: CaseIterable, CustomStringConvertible {
     case .replicas: "the logs and replicas of shards"
     case .membership: "routing, membership and the status"
     case .status: "the status"
-    case .mailbox: "messages of other threads"
+    case .mailbox: "messages from other threads"
     }
   }
 

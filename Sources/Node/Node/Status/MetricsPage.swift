@@ -42,7 +42,7 @@ struct MetricsPage {
       Int(plan.configuration.levels.upperBound.number))
     writer.write(
       .gauge(
-        "tidings_cluster_differences", "What differs between the nodes although it should not; the status names it."),
+        "tidings_cluster_differences", "Configuration differences between nodes; 'tidings status' lists them."),
       differences)
     writer.write(
       .gauge("tidings_cluster_healthy", "1 while this node's status says healthy."), health.state == .healthy ? 1 : 0)
@@ -310,7 +310,9 @@ struct MetricsPage {
     let busy = reports.compactMap(\.load?.busyShard)
     for shard in reports.flatMap(\.shards).map(\.shard).sorted() {
       writer.write(
-        .gauge("tidings_shard_busy", "On the leader: 1 while the shard has most messages of a nearly busy event loop."),
+        .gauge(
+          "tidings_shard_busy",
+          "On the leader: 1 while the shard causes most of the messages on a nearly saturated event loop."),
         busy.count { $0.shard == shard }, ["shard": shard.description])
     }
     // Clients choose the prefixes, so only busy shards show them.
@@ -354,7 +356,8 @@ struct MetricsPage {
     for report in reports {
       writer.write(
         .histogram(
-          "tidings_event_loop_turn_seconds", "The length of a turn of an event loop. Its clients wait that long."),
+          "tidings_event_loop_turn_seconds",
+          "Duration of one iteration of an event loop, which delays its clients by that long."),
         millisecondBounds: report.turnTimes.bounds, counts: report.turnTimes.counts,
         sum: Double(report.loop.busyTime.nanoseconds) / 1e9, ["loop": String(report.index)])
     }
@@ -365,7 +368,7 @@ struct MetricsPage {
   private func cluster(_ writer: inout MetricsWriter) {
     writer.write(
       .gauge(
-        "tidings_reader_wait_seconds", "How long the oldest read of a client has waited for its turn and its page."),
+        "tidings_reader_wait_seconds", "How long the oldest unanswered read of a client has been waiting."),
       Int((reports.map(\.readerWait).max() ?? .zero).milliseconds / 1000))
     guard let report = reports.compactMap(\.clusterPort).first else { return }
     func sum(_ value: (RouterCounters) -> UInt64) -> Int { Int(reports.reduce(0) { $0 + value($1.routing) }) }

@@ -141,7 +141,9 @@ struct NodeReportBuilder {
   /// They contain no figures, because each change of a problem is sent to all nodes at once.
   private var lateDeliveries: [String] {
     let name = plan.configuration.name
-    var late = reports.compactMap(\.clusterPort).flatMap(\.lateNodes).map { ($0, "they wait in its link from \(name)") }
+    var late = reports.compactMap(\.clusterPort).flatMap(\.lateNodes).map {
+      ($0, "they are queued on its link from \(name)")
+    }
     if reports.contains(where: { $0.edge.catchUpTime >= Self.lateDelivery }) {
       late.append((name, "it is catching up from the log"))
     }
@@ -222,7 +224,7 @@ struct NodeReportBuilder {
 
   private var queueNotice: String? {
     guard let wait = reports.map(\.readerWait).max(), wait >= Self.longQueueWait else { return nil }
-    return "\(plan.configuration.name): readers have been waiting for their turn for \(wait.milliseconds / 1000) s;"
+    return "\(plan.configuration.name): reads have been queued for \(wait.milliseconds / 1000) s;"
       + " see 'Slow reads' in docs/operate/operations.md"
   }
 

@@ -20,7 +20,7 @@ enum CertificateCommand {
     operands: 0...maximumHosts,
     notes: [
       "HOST is a host name or an IP address that clients connect to. Without it, the certificate is for localhost and the name of this machine.",
-      "ca.pem is the certificate of the authority: clients must trust it. Keep ca-key.pem secret: whoever has it can pretend to be any server to "
+      "ca.pem is the certificate of the authority: clients must trust it. Keep ca-key.pem secret: anyone who has it can impersonate any server to "
         + "these clients. If the directory has an authority already, it signs the new certificate.",
     ],
     examples: [

@@ -70,7 +70,7 @@ enum ClientsCommand {
       let query: QueryParameters = [("name", arguments.operands.first), ("user", arguments.text("of"))]
       let id = arguments.text("id")
       guard query.contains(where: { $0.value != nil }) == (id == nil) else {
-        throw UsageError("it is unclear which clients you mean", hint: "write NAME, --of USER or both; or only --id ID")
+        throw UsageError("specify which clients to disconnect", hint: "write NAME, --of USER or both; or only --id ID")
       }
       let response = try NodeConnection.client(arguments).send(
         .delete, id.map { RequestTarget.path("/v1/clients", $0) } ?? "/v1/clients", query)

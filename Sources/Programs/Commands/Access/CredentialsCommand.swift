@@ -7,12 +7,12 @@ internal import Terminal
 
 /// `tidings revoke`: the revocations that the cluster stores.
 enum CredentialsCommand {
-  private static let reason = OptionDescription("reason", "TEXT", "a note that the list shows")
+  private static let reason = OptionDescription("reason", "TEXT", "a note to show in the list of revocations")
 
   static var revoke: Command {
     let before = OptionDescription("before", "TIME", "revoke only what was issued before this time, or before 'now'")
     let topic = OptionDescription(
-      "topic", "TOPIC", "revoke only the grants that the user has for this topic; with /#, also for those below")
+      "topic", "TOPIC", "revoke only the grants that the user has for this topic; with /#, also for its subtopics")
     return Command(
       "revoke", "revoke a user or a token on all nodes",
       about: "Revoke a user or a token on all nodes, and disconnect its clients.",

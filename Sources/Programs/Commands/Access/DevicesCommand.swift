@@ -9,10 +9,12 @@ import Terminal
 enum DevicesCommand {
   /// The most devices that a node creates in one request.
   private static let batchSize = 1000
-  static let owner = OptionDescription("owner", "OWNER", "if several use the client identifier, for example user:ann")
+  static let owner = OptionDescription(
+    "owner", "OWNER", "the session's owner, such as user:ann, if several owners use the same client identifier")
 
   static var command: Command {
-    let permissions = OptionDescription("permissions", "PERMISSIONS", "what the devices may do, as in a rule")
+    let permissions = OptionDescription(
+      "permissions", "PERMISSIONS", "what the devices may do, in the syntax of the access rules")
     let grace = OptionDescription("grace", "TIME", default: "none", "how long the old secret stays valid")
     let state = OptionDescription("state", "STATE", "online, offline or revoked")
     let sort = OptionDescription("sort", "ORDER", default: "name", "name, or last seen: newest or oldest")

@@ -35,7 +35,8 @@ enum PasswordCommand {
     }
     if access(path, F_OK) != 0, access(name, F_OK) == 0 {
       throw UsageError(
-        "there is no file '\(path)', but one with the name of the user", hint: "write 'tidings passwd FILE NAME'")
+        "there is no file '\(path)'; the file and the user name seem to be swapped",
+        hint: "write 'tidings passwd FILE NAME'")
     }
     var lines = try readLines(path)
     // The node compares bytes. As strings, the names of two users can be equal.

@@ -176,7 +176,7 @@ enum RestoreCommand {
   private static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {
     guard let encoded = try store.read(BackupManifest.name) else {
       throw BackupError(
-        "\(place) has no file '\(BackupManifest.name)', so it is no backup, or one that was not completed")
+        "\(place) has no file '\(BackupManifest.name)', so it is not a backup, or the backup was not completed")
     }
     let manifest = try BackupManifest(decoding: encoded)
     func read(_ part: BackupManifest.Part) throws -> Bytes {

@@ -94,7 +94,7 @@ struct SurvivingDirectories {
     }
     for (files, _) in directories {
       let times = shards.filter { $0.directory == files.path }.map(\.time)
-      let newest = times.max().map { ", the newest entry is of \($0.timestamp)" } ?? ""
+      let newest = times.max().map { ", the newest entry is from \($0.timestamp)" } ?? ""
       Console.printNotice("\(files.path): \(times.count) of \(shards.count) shards are taken from here\(newest)")
     }
     if directories.contains(where: { $0.state.origin != .standalone }) {
@@ -102,7 +102,7 @@ struct SurvivingDirectories {
         warning:
           "what only the lost brokers had stored is missing: the last moments, or everything since these brokers stopped or fell behind",
         hint:
-          "repeat the publishes, deletions and revocations of that time; messages whose publishers got no answer can be there"
+          "repeat the publishes, deletions and revocations of that time; messages whose publishers got no answer may have been stored"
       )
     }
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)

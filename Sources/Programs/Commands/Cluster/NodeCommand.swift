@@ -15,8 +15,8 @@ enum NodeCommand {
     name: "tidings drain", synopsis: "[OPTION…] NODE",
     summary: "Move shard leaderships and clients away from a node. The node keeps running and keeps its replicas.",
     options: [
-      OptionDescription(switch: "undo", "let the node take part again"),
-      OptionDescription("keep", "COUNT", "even out the nodes: undo the drain when about this many clients are left"),
+      OptionDescription(switch: "undo", "put the node back in service"),
+      OptionDescription("keep", "COUNT", "rebalance clients: undo the drain when about this many clients are left"),
       OptionDescription(switch: "no-wait", "return as soon as the cluster has accepted the command"),
     ] + NodeConnection.options,
     operands: 1...1,
@@ -53,7 +53,7 @@ enum NodeCommand {
       let identity = try admin.request(.resume, for: name)
       guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
       try pollProgress(identity, admin, until: \.hasResumed) { _ in "'\(name)' is still draining" }
-      return report("'\(name)' takes part again", identity, arguments)
+      return report("'\(name)' is back in service", identity, arguments)
     }
     let identity = try admin.request(.drain, for: name)
     guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
@@ -61,7 +61,7 @@ enum NodeCommand {
       "waiting for '\(name)': it leads \(ValueText.counted($0.ledShards, "shard")) and has \(ValueText.counted($0.connections, "client"))"
     }
     return report(
-      "'\(name)' is drained; you can stop it now, or let it take part again with 'tidings drain --undo \(name)'",
+      "'\(name)' is drained; you can stop it now, or put it back in service with 'tidings drain --undo \(name)'",
       identity, arguments)
   }
 
@@ -76,7 +76,7 @@ enum NodeCommand {
     }
     _ = try admin.request(.resume, for: identity)
     try pollProgress(identity, admin, until: \.hasResumed) { _ in "'\(name)' is still draining" }
-    return report("'\(name)' takes part again", identity, arguments)
+    return report("'\(name)' is back in service", identity, arguments)
   }
 
   static func runLeave(_ arguments: Arguments) throws -> Int32 {

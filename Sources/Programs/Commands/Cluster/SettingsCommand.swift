@@ -31,7 +31,7 @@ enum SettingsCommand {
       ],
       notes: [
         "The settings are \(Setting.allCases.map(\.rawValue).joined(separator: ", ")). 'tidings serve --help-all' describes their values.",
-        "'apply' makes the settings equal to a JSON5 file, or to standard input with '-'. Those that it leaves out get their defaults. "
+        "'apply' makes the settings equal to a JSON5 file, or to standard input with '-'. Settings that the file omits are reset to their defaults. "
           + "It can be the configuration file of a node.",
         "If a change deletes messages or lowers replicas below 3, the command says what that costs and asks. Without a terminal, it then needs --yes.",
       ],
@@ -79,7 +79,7 @@ enum SettingsCommand {
     if deleted > 0 { Console.printNotice("this deletes \(ValueText.counted(deleted, "message"))") }
     if let risk { Console.printNotice(risk.printable()) }
     guard !changes.isEmpty else {
-      return Output.done("the settings are like this already", arguments, json: preview.body)
+      return Output.done("the settings already have these values", arguments, json: preview.body)
     }
     guard !arguments.has("dry-run") else {
       return Output.done("nothing was changed, because this is a dry run", arguments, json: preview.body)

@@ -20,7 +20,8 @@ enum ShardsCommand {
       OptionDescription("shard", "NUMBER", "divide only this shard"),
       OptionDescription(
         "together", "PREFIX,…", default: "as in the last split",
-        "leading levels that keep one order: with users/+, all of users/ann/# stays together; or 'none'"),
+        "topic prefixes to keep in one shard, and so in order: with users/+, all of users/ann/# stays together; or 'none'"
+      ),
       OptionDescription("topics", "FILTER", "separate these topics from all others, instead of dividing by hash"),
       OptionDescription(switch: "dry-run", "only print what would happen"),
       Consent.option(before: "the split that --to or --topics describes"),
@@ -34,9 +35,9 @@ enum ShardsCommand {
       ],
       notes: [
         "Each topic keeps its order, and cursors stay valid. Only a restore merges shards again.",
-        "The shards divide the sizes of the retention. If that deletes messages, the command says how many.",
+        "Each retention size limit is divided among the shards. If that deletes messages, the command says how many.",
         "The cluster finishes a split even if you interrupt the command. With --to or --topics, a repeated command only waits for that.",
-        "'cancel' takes back the splits that have not begun.",
+        "'cancel' drops the splits that have not begun.",
       ],
       examples: ["tidings shards split --to 4 --together 'users/+'", "tidings shards split --topics 'telemetry/#'"])
   }

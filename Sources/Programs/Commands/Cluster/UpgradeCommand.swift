@@ -10,13 +10,13 @@ enum UpgradeCommand {
   static var command: Command {
     Command(
       "upgrade", "show or finish an upgrade to a newer release",
-      about: "Show how far an upgrade has come, or finish it.",
+      about: "Show the progress of an upgrade, or finish it.",
       actions: [
         Action("show") { arguments, _ in try run(.get, arguments) },
         Action("finish") { arguments, _ in try run(.post, arguments) },
       ],
       notes: [
-        "A newer program keeps the old formats and refuses features that need new ones, so you can go back with a restart.",
+        "A newer program keeps the old formats and refuses features that need new ones, so you can roll back by restarting with the old program.",
         "'finish' raises the format level. All brokers must be running, and all nodes need the newer program. You cannot undo it.",
       ], examples: ["tidings upgrade", "tidings upgrade finish"])
   }

@@ -18,7 +18,8 @@ struct Listing {
   private static let terminalRows = 100
 
   static let limit = OptionDescription(
-    "limit", "COUNT", letter: "n", default: "\(terminalRows) on a terminal, else all", "the most rows to print")
+    "limit", "COUNT", letter: "n", default: "\(terminalRows) on a terminal, else all", "maximum number of rows to print"
+  )
   static let options = [OptionDescription("search", "TEXT", "only the rows that contain this text"), limit]
 
   let path: String

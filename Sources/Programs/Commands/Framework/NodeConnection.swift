@@ -22,7 +22,9 @@ package struct NodeConnection {
   ]
   /// The options of all commands that connect to a node.
   package static let options =
-    [Output.option] + settings + [OptionDescription("context", "NAME", "use this saved context, and not the variables")]
+    [Output.option] + settings + [
+      OptionDescription("context", "NAME", "use this saved context instead of the environment variables")
+    ]
 
   private(set) var server = ServerURL.defaultURL
   private(set) var credentials: ClientCredentials?

@@ -10,7 +10,7 @@ enum ConsumersCommand {
     "since", "WHERE", "continue at 'latest', 'earliest', a time ago (5m) or a time (2026-01-31T12:00:00Z)")
   static let cursor = OptionDescription("cursor", "CURSOR", "continue after this cursor")
   private static let options =
-    [OptionDescription("owner", "OWNER", "those of this owner, for example user:ann")] + NodeConnection.options
+    [OptionDescription("owner", "OWNER", "only those of this owner, for example user:ann")] + NodeConnection.options
 
   static var consumers: Command {
     Command(
@@ -33,8 +33,8 @@ enum ConsumersCommand {
 
   static var groups: Command {
     Command(
-      "groups", "list, reset and delete groups of workers",
-      about: "Manage groups of workers, which include the shared subscriptions of MQTT.",
+      "groups", "list, reset and delete consumer groups",
+      about: "Manage consumer groups, including MQTT shared subscriptions.",
       actions: [
         list("groups", [.init("topic"), .init("members")]),
         Action("reset", "NAME FILTER", options: [since]) { arguments, words in

@@ -9,8 +9,9 @@ import Terminal
 enum FailuresCommand {
   static var command: Command {
     Command(
-      "failures", "list, resend and discard messages that were given up",
-      about: "Manage the messages that a webhook or a group of workers has given up (dead letters), newest first.",
+      "failures", "list, resend and discard messages in the dead-letter queue",
+      about:
+        "Manage the dead-letter queue: messages that a webhook or a consumer group could not process, newest first.",
       actions: [
         Action("list", options: [Listing.limit]) { arguments, _ in
           let details = ["webhook", "group", "topic", "attempts", "reason"].map { name in
@@ -25,7 +26,9 @@ enum FailuresCommand {
         ) { try send(.post, $1, "sent again", $0) },
         Action("discard", "POSITION…") { try send(.delete, $1, "discarded", $0) },
       ],
-      notes: ["'resend' and 'discard' stop at the first message that fails. With --json, the list has the data."],
+      notes: [
+        "'resend' and 'discard' stop at the first message that fails. With --json, the list includes each message's data."
+      ],
       examples: ["tidings failures", "tidings failures resend 0.1042 --data '{\"celsius\":21}'"])
   }
 

@@ -20,7 +20,7 @@ enum PubCommand {
       OptionDescription("property", "NAME=VALUE", "a property of the message, such as traceparent; can be repeated"),
       OptionDescription("response-topic", "TOPIC", "where the receiver should publish its answer"),
       OptionDescription("correlation-data", "TEXT", "what the receiver should send with its answer"),
-      OptionDescription(switch: "retain", "also make the message the topic's current value"),
+      OptionDescription(switch: "retain", "also make the message the topic's current value (retained message)"),
       OptionDescription(switch: "clear", "clear the topic's current value instead of publishing"),
       OptionDescription(
         switch: "close",

@@ -23,7 +23,7 @@ enum SubCommand {
       OptionDescription(
         "consumer", "NAME",
         "subscribe as this consumer, whose cursor the cluster stores; a new consumer starts at --since"),
-      OptionDescription(switch: "retained", "start with the current value of each topic"),
+      OptionDescription(switch: "retained", "start with the current value (retained message) of each topic"),
       OptionDescription(switch: "newest", "while behind, receive only the newest message of each topic"),
       OptionDescription("count", "COUNT", letter: "n", "stop after this number of messages"),
       OptionDescription(switch: "verbose", letter: "v", "print the topic before each message"),

@@ -12,9 +12,10 @@ enum WebhooksCommand {
       OptionDescription("header", "'NAME: VALUE'", "send this header; can be repeated, and replaces all earlier ones"),
       OptionDescription(
         "format", "FORMAT", default: "standard", "'standard' for events, 'data' for their data alone, or 'pusher'"),
-      OptionDescription("batch", "COUNT", default: "1", "the most messages in a request, one in each line"),
+      OptionDescription("batch", "COUNT", default: "1", "maximum number of messages per request, one per line"),
       OptionDescription(
-        "attempts", "COUNT", default: "10", "give up a message that is refused this often; 0 never does"),
+        "attempts", "COUNT", default: "10",
+        "move a message to the dead-letter queue after this many refusals; 0 retries forever"),
       ConsumersCommand.since, ConsumersCommand.cursor,
     ]
     let changes = [
@@ -44,7 +45,8 @@ enum WebhooksCommand {
         Action("skip", "NAME") { arguments, words in
           let response = try NodeConnection.client(arguments).send(.post, path(words[0]) + "/skip")
           return Output.done(
-            "'\(words[0])' tries its failing message once more, and then gives it up", arguments, json: response.body)
+            "'\(words[0])' tries its failing message once more, and then moves it to the dead-letter queue", arguments,
+            json: response.body)
         },
         Action("delete", "NAME") {
           try Output.deleted($1[0], NodeConnection.client($0).send(.delete, path($1[0])), $0)
@@ -52,7 +54,7 @@ enum WebhooksCommand {
       ],
       notes: [
         "'add' prints the secret with which the posts are signed. You cannot see it again. After 'change', also without options, a failing webhook "
-          + "tries again at once. 'tidings failures' lists the messages that were given up."
+          + "tries again at once. 'tidings failures' lists the dead-letter queue."
       ],
       examples: [
         "tidings webhooks add billing https://billing.example/hook 'orders/#'",

@@ -101,7 +101,7 @@ final class DevicePage {
     let prefersUser = owner == nil || user.row.device != nil || clients.isEmpty
     guard let subject = user.exists && prefersUser ? user : clients.first else {
       let unsure = Problem(
-        .unavailable, "The device was not found, but these have not answered: \(missing.joined(separator: ", ")).")
+        .unavailable, "The device was not found, but there was no answer from: \(missing.joined(separator: ", ")).")
       return request.respond(missing.isEmpty ? Self.notFound : unsure)
     }
     self.missing = Set(missing)

@@ -124,7 +124,9 @@ async function client({ id }) {
       button("Trace", () => startTrace(clientId ? "client" : user ? "user" : "address", search)),
       button("Disconnect", () => disconnect(nameOf(first), path, {}, back)),
       user &&
-        button("Disconnect all of the user", () => disconnect(`all clients of ${user}`, "/v1/clients", { user }, back)),
+        button("Disconnect all of the user's clients", () =>
+          disconnect(`all clients of ${user}`, "/v1/clients", { user }, back),
+        ),
       user && button("Revoke the user", () => revoke(user)),
     ),
     facts(async (signal) => {
@@ -246,7 +248,7 @@ async function trace({ id, search }) {
   return [
     title(
       known ? `Trace of ${subjectOf(known)}` : "Trace",
-      "Its events, oldest first.",
+      "The events of this trace, oldest first.",
       button("Delete", () => removeTrace(id)),
     ),
     list(
@@ -426,7 +428,7 @@ const MEMBERS = {
     return { count, items: members, next: truncated && members.at(-1).id };
   },
   key: ({ id }) => id,
-  empty: "Nobody has entered it.",
+  empty: "Nobody is present in this topic.",
   summary: ({ count }) => count > 0 && many(count, "member"),
   columns: [
     ["Member", ({ id }) => found(id)],
@@ -479,7 +481,7 @@ function topic({ name, since }, leaving) {
   const close = () =>
     ask(
       `Close ${name}?`,
-      "Its messages stay. Subscribers are told that nothing follows, and nobody can publish to it.",
+      "Its messages stay. Subscribers are told that the topic is closed, and nobody can publish to it.",
       {
         verb: "Close the topic",
         isDangerous: true,
@@ -561,7 +563,7 @@ const LAG = [
   ["Last progress", ({ updated }) => when(updated), "number"],
 ];
 const SINCE = {
-  latest: "the newest message: skip all that wait",
+  latest: "the newest message: skip the backlog",
   "5m": "5 minutes ago",
   "1h": "1 hour ago",
   "24h": "24 hours ago",
@@ -573,7 +575,7 @@ function readers(page, noun, columns) {
   const buttons = ({ name, owner, topic }) => {
     const [path, what] = [`/v1/${page}/${segment(name)}`, `the ${noun} ${name}`];
     const reset = () =>
-      ask(`Reset ${what}?`, "It skips messages, or gets them again.", {
+      ask(`Reset ${what}?`, "Moving forward skips messages. Moving back delivers them again.", {
         fields: field("Continue from", "since", { choices: SINCE }),
         verb: "Reset",
         isDangerous: true,
@@ -614,15 +616,12 @@ const byLag = (kind, parameters) =>
 const consumers = (parameters) => [
   title(
     "Consumers",
-    "Subscribers whose position the cluster stores. The lag is the age of the oldest message that waits.",
+    "Subscribers whose position the cluster stores. The lag is the age of the oldest pending message.",
   ),
   byLag(CONSUMERS, parameters),
 ];
 const groups = (parameters) => [
-  title(
-    "Groups",
-    "Worker groups and shared subscriptions of MQTT. The lag is the age of the oldest message that waits.",
-  ),
+  title("Groups", "Consumer groups and MQTT shared subscriptions. The lag is the age of the oldest pending message."),
   byLag(GROUPS, parameters),
 ];
 
@@ -670,7 +669,7 @@ async function editWebhook(name) {
           field(name ? "Continue from" : "Start from", "since", {
             choices: name ? { "": "where it is", ...SINCE } : { ...SINCE, latest: "new messages" },
           }),
-          field("Batch: most messages in a request", "batch", { value: batch, type: "number", required: true }),
+          field("Batch: maximum messages per request", "batch", { value: batch, type: "number", required: true }),
           field("Attempts, or 0 to never give up", "attempts", { value: attempts, type: "number", required: true }),
         ),
         name && field("Secret", "secret", { choices: { "": "keep it", new: "create a new one" } }),
@@ -700,7 +699,7 @@ async function editWebhook(name) {
 }
 
 const retry = (name) =>
-  ask(`Retry ${name} now?`, "It does not wait for the end of its back-off.", {
+  ask(`Retry ${name} now?`, "The webhook retries without waiting for its back-off to end.", {
     verb: "Retry",
     run: () => request("PUT", `/v1/webhooks/${name}`, {}, { json: {} }),
     done: `Retrying ${name}.`,
@@ -709,7 +708,7 @@ const retry = (name) =>
 const skip = (name) =>
   ask(
     `Skip the failing message of ${name}?`,
-    "The webhook tries it once more. If that fails, the message goes to the failures, and its topic continues.",
+    "The webhook tries it once more. If that fails, the message goes to the dead-letter queue, and the webhook continues with the next one.",
     {
       verb: "Skip",
       run: () => request("POST", `/v1/webhooks/${name}/skip`),
@@ -756,7 +755,7 @@ const WEBHOOKS = {
           state === "failing" && [button("Retry", () => retry(name)), button("Skip", () => skip(name))],
           button("Change", () => editWebhook(name)),
           button("Delete", () =>
-            remove(`the webhook ${name}`, "Messages that wait for it are not posted.", `/v1/webhooks/${name}`),
+            remove(`the webhook ${name}`, "Its pending messages will not be posted.", `/v1/webhooks/${name}`),
           ),
         ),
     ],
@@ -766,7 +765,7 @@ const WEBHOOKS = {
 const webhooks = (parameters) => [
   title(
     "Webhooks",
-    "Consumers whose far end is a URL.",
+    "The cluster posts messages to these URLs.",
     button("Create a webhook", () => editWebhook(), ""),
   ),
   list(WEBHOOKS, parameters, { hint: "Search by name" }),
@@ -786,7 +785,7 @@ function resend(failure) {
   const editor =
     webhook &&
     text?.length <= LONGEST_REPAIR &&
-    field("Data, which you can repair", "data", { value: text, rows: 6, required: text !== "" });
+    field("Data (you can edit it)", "data", { value: text, rows: 6, required: text !== "" });
   // The field changes line ends. If the user changes nothing, the node sends the bytes that it has.
   const unchanged = editor ? editor.control.value : undefined;
   ask(
@@ -805,7 +804,7 @@ function resend(failure) {
 const discard = (failure) =>
   ask(
     `Discard the message of ${failed(failure, "topic")}?`,
-    "It can then no longer be sent again. The original stays in its topic.",
+    "You will not be able to resend it. The original stays in its topic.",
     {
       verb: "Discard",
       isDangerous: true,
@@ -856,7 +855,10 @@ const FAILURES = {
 };
 
 const failures = () => [
-  title("Failures", "The messages that webhooks and groups have given up (dead letters), newest first."),
+  title(
+    "Failures",
+    "The dead-letter queue: messages that webhooks and consumer groups could not process, newest first.",
+  ),
   list(FAILURES, {}, { rows: 20 }),
 ];
 
@@ -900,7 +902,7 @@ const changePermissions = ({ name, permissions }) =>
   });
 
 const rotate = (name) =>
-  ask(`Replace the secret of ${name}?`, "When the old secret ends, so do the connections that use it.", {
+  ask(`Replace the secret of ${name}?`, "Connections that use the old secret are closed when it expires.", {
     fields: field("The old secret ends", "grace", {
       choices: { "": "now", "1h": "in 1 hour", "24h": "in 24 hours", "30d": "in 30 days" },
     }),
@@ -979,7 +981,7 @@ function device({ name, owner }) {
   const removeSession = ({ clientId }) =>
     remove(
       `the session of ${clientId}`,
-      "The client loses its subscriptions, and does not get the messages that wait for it.",
+      "The client loses its subscriptions, and does not get its pending messages.",
       "/v1/owned",
       { kind: "sessions", owner: latest.owner, name: clientId },
     );
@@ -1167,7 +1169,7 @@ const revocations = (parameters) => [
 
 const MEANINGS = {
   retention: "How long messages are kept, and how much of them, such as 7d,10GiB.",
-  "topic-retention": "Topics with limits of their own, such as chat/#=365d:10GiB, or none.",
+  "topic-retention": "Retention per topic filter, such as chat/#=365d:10GiB, or none.",
   unstored: "Topics whose messages are not stored, such as chat/+/typing, or none.",
   "max-message": "The size of the largest message.",
   replicas: "How many brokers store each shard.",
@@ -1208,7 +1210,7 @@ const changeSetting = (name, { version, settings }) =>
 function settings() {
   let latest; // A row keeps its button when the value changes.
   return [
-    title("Settings", "They hold for all nodes, and change without a restart."),
+    title("Settings", "Settings apply to all nodes, and change without a restart."),
     list(
       {
         load: async (_, signal) => {
@@ -1300,7 +1302,7 @@ const SHARDS = {
 const shards = () => [
   title(
     "Shards",
-    "One shard is the cheapest. Split when the overview names a busy one.",
+    "A single shard uses the fewest resources. Split when the overview reports a busy shard.",
     button("Separate topics", separate),
     button("Split all", () => halve(), ""),
   ),
@@ -1310,7 +1312,7 @@ const shards = () => [
 // -- Everything about a name, and what stands out
 
 const find = ({ search }) => [
-  title(search, "Everything that has this in its name."),
+  title(search, "Everything whose name contains the search text."),
   Object.entries({
     Devices: DEVICES,
     Clients: CLIENTS,

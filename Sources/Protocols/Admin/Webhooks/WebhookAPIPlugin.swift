@@ -238,7 +238,8 @@ extension Problem {
       self.init(.conflict, "A webhook with this name exists. Change it with PUT, or use another name.")
     case .webhookChanged:
       self.init(
-        .conflict, "Somebody else has just changed this webhook. Nothing was changed. Look at it, and try again.")
+        .conflict,
+        "Somebody else has just changed this webhook. Nothing was changed. Check its current state, and try again.")
     case .webhookWorks: self.init(.conflict, "No message of this webhook is failing, so nothing was skipped.")
     case .quotaExceeded:
       self.init(.forbidden, "A cluster can have at most \(Webhook.maximumCount) webhooks. Delete one first.")

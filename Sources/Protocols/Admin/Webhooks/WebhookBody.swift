@@ -119,7 +119,8 @@ struct WebhookBody {
     parameters.filters = filters
     try parameters.resolveStart(lastEventID: nil, now: time)
     if case .remainingValues = parameters.query.start {
-      throw Problem(.badRequest, "A webhook cannot start among the current values.")
+      throw Problem(
+        .badRequest, "A webhook cannot start at a cursor that was issued while current values were being read.")
     }
     return parameters.query
   }

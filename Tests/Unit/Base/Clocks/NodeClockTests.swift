@@ -323,7 +323,7 @@ private struct ClockScenario {
     #expect(NodeClock.Finding.agrees.message(on: node, isAlone: false) == nil)
     #expect(
       sentence(.isOff(by: hour)).hasPrefix(
-        "The clock of broker-1 is 60 min ahead of the brokers' clocks. The cluster ignores it"))
+        "The clock of broker-1 is 60 min ahead of the brokers' clocks. The cluster ignores this clock"))
     #expect(sentence(.isOff(by: -2 * hour)).contains("is 2 h behind the brokers'"))
     #expect(sentence(.differs(from: "broker-2", ahead: hour)).contains("is 60 min behind the clock of broker-2"))
     #expect(sentence(.jumped(by: -72 * hour), isAlone: true).contains("The clock of broker-1 has jumped 3 days back"))

@@ -31,7 +31,7 @@ struct ApplicationQuestionTests {
       }
     }
     #expect(result(#"{"sub":42}"#) == "accepted as 42")
-    #expect(result(#"{"sub":4.2}"#).contains("neither a text nor an integer"))
+    #expect(result(#"{"sub":4.2}"#).contains("neither a string nor an integer"))
     #expect(result("{}").contains("no 'sub'"))
     #expect(result(#"{"sub":"ann","exp":1}"#) == "Your access has expired.")
   }

@@ -88,12 +88,13 @@ struct TokenTests {
     #expect(
       reason(try token("{\(valid),\"tidings\":{\"publish\":\"a\"}}"), verifier)
         == "permissions must be lists of filters")
-    #expect(reason(try token("{\(valid),\"tidings\":{\"delete\":[\"a\"]}}"), verifier) == "'delete' cannot be allowed")
+    #expect(
+      reason(try token("{\(valid),\"tidings\":{\"delete\":[\"a\"]}}"), verifier) == "'delete' is not a permission")
     let other = try TokenSigner(secret: Bytes("another secret with 32 bytes and more"))
     #expect(
       reason(Bytes(try #require(other.sign(claims: Bytes("{\(valid)}")))), verifier)
         == "the signature of the token is not valid")
-    #expect(reason(Bytes("a.b"), verifier) == "it is not a token")
+    #expect(reason(Bytes("a.b"), verifier) == "it is not a JSON Web Token (JWT)")
     #expect(reason(Bytes(String(repeating: "a", count: 20_000)), verifier).hasPrefix("the token is larger"))
     // Somebody exchanges the claims but keeps the signature.
     let parts = try token("{\(valid)}").text.split(separator: ".")
@@ -110,7 +111,7 @@ struct TokenTests {
     let verifier = TokenVerifier(keys)
     for algorithm in ["none", "HS256", "RS256", "hs256", ""] {
       let header = TokenText.encode(Array("{\"alg\":\"\(algorithm)\"}".utf8))
-      #expect(reason(Bytes("\(header).e30."), verifier).hasPrefix("no key of this node is for the algorithm"))
+      #expect(reason(Bytes("\(header).e30."), verifier).hasPrefix("this node has no key for the algorithm"))
     }
     let unknown = TokenText.encode(Array(#"{"alg":"EdDSA","kid":"k2"}"#.utf8))
     #expect(reason(Bytes("\(unknown).e30.AAAA"), verifier) == "the token was signed with an unknown key")

@@ -95,7 +95,8 @@ public actor Subscription: AsyncSequence {
   /// Returns the next item, or nil if all topics are closed.
   public func next() async throws -> Item? {
     guard !isReading else {
-      throw TidingsError(.invalidRequest, "Another task reads this subscription. Give each task its own.")
+      throw TidingsError(
+        .invalidRequest, "Another task is reading this subscription. Create one subscription per task.")
     }
     isReading = true
     defer { isReading = false }
@@ -131,7 +132,7 @@ public actor Subscription: AsyncSequence {
     reconnectDelay = .zero
     failures += 1
     let description =
-      "The stream has a malformed event of the type '\(malformed.type ?? "message")'. Check the proxies before the node."
+      "The stream has a malformed event of the type '\(malformed.type ?? "message")'. Check the proxies in front of the node."
     try await transport.backOff(after: TidingsError(.unavailable, description), failures: failures)
   }
 

@@ -74,7 +74,7 @@ public struct TidingsClient: Sendable {
   ) async throws -> Subscription {
     guard consumer == nil || onRefused == nil else {
       throw TidingsError(
-        .invalidRequest, "A consumer cannot continue without one of its topics. Pass either consumer or onRefused.")
+        .invalidRequest, "A consumer cannot skip a topic that is refused. Pass either consumer or onRefused.")
     }
     return try await Subscription(
       filters, start: start, consumer: consumer, newest: newest, onRefused: onRefused, transport: transport)

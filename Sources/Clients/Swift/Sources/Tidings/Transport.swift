@@ -180,7 +180,8 @@ actor Transport {
     if let token {
       guard token.utf8.allSatisfy({ (0x20...0x7E).contains($0) }) else {
         throw TidingsError(
-          .authentication, "The token contains a line break or another character that a header cannot have. Check it.")
+          .authentication,
+          "The token contains a line break or another character that is not allowed in an HTTP header. Check it.")
       }
       http.setValue("Bearer \(token)", forHTTPHeaderField: "Authorization")
     }

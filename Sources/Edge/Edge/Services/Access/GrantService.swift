@@ -53,7 +53,7 @@ final class GrantService: EdgeService, GrantCommands {
   func present(_ token: Bytes, for client: Client) throws(Problem) -> TopicGrant? {
     guard let control = edge.access.control else { return nil }
     guard let user = client.access.identity.user, !client.access.isWithdrawn else {
-      throw client.accessProblem("A grant counts only for its user.")
+      throw client.accessProblem("A grant can be used only by the signed-in user it was issued to.")
     }
     guard control.policy.stored.revocations != nil else {
       throw Problem(.unavailable, AccessService.listsAreMissing)

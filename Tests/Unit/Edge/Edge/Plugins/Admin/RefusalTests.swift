@@ -75,7 +75,7 @@ struct RefusalTests {
       ("pump", secrets[1], isGuess, "pump: The secret of the device is wrong"),
       ("pmup", secrets[0], isGuess, ": No device has the name 'pmup'."),
       (secrets[0], secrets[0], isGuess, ": No device has this name."),
-      ("pump", "secret", isGuess, "pump: The password of the device is not a"),
+      ("pump", "secret", isGuess, "pump: The password is not a device secret"),
       ("reader", "guess", isGuess, "reader: The password is wrong."), ("viewer", "secret", isGuess, revoked),
       ("", try fixture.token("viewer"), knows, revoked),
       ("", try fixture.token("root") + "A", knows, ": The token is refused"),

@@ -299,7 +299,7 @@ struct PresenceTests {
   @Test(
     "Invalid presence parameters are rejected with their name",
     arguments: [
-      ("enter=a", "enter=TOPIC requires member=NAME"), ("member=ann", "member=NAME requires enter=TOPIC"),
+      ("enter=a", "Add member=NAME to enter=TOPIC"), ("member=ann", "member=NAME requires enter=TOPIC"),
       ("memberData=1", "memberData requires"), ("enter=a/%23&member=ann", "wildcards"),
       ("enter=&member=ann", "at least one character"),
       ("presence=a/%2B", "wildcards"), ("enter=a/+&member=ann", "wildcards"), ("enter=a&member=", "1 to 128 bytes"),
