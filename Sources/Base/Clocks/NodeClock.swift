@@ -1,11 +1,12 @@
 public import Core
 
-/// The time of one node: monotonic time plus an offset that a majority of the brokers' system clocks confirms.
+/// The wall-clock time of one node: monotonic time plus an offset that a majority of the brokers' system clocks
+/// confirms.
 ///
-/// A time that is ahead does damage that cannot be undone. If a leader's system clock jumps by a day for one second,
-/// it deletes a day of messages, ends sessions, and stamps entries with a time that its shard can never go back from.
-/// A time that is behind only ages what is written meanwhile. So no single clock can move the time, a jump must last
-/// before it is adopted, and in doubt the earliest clock counts.
+/// A time that is too late does permanent damage. If a leader's system clock jumped a day ahead for one second, the
+/// leader would delete a day of messages, end sessions, and write timestamps that its shard can never go back from. A
+/// time that is too early only makes new messages look older than they are. So no single clock can move the time, a
+/// jump must last for 60 s before it is adopted, and the earliest clock wins while there is no majority.
 ///
 /// ```
 ///   monotonic time ──────────────▶ + offset ─▶ time
@@ -13,8 +14,8 @@ public import Core
 ///   the other brokers' clocks ─┴─▶ majority? ─ small difference: adjust slowly ─ jump: wait, then adopt it
 /// ```
 ///
-/// The system clock is never used directly, so nothing changes when it jumps. This is a state machine without a clock
-/// of its own: call `compare` about once a second.
+/// The system clock is never used directly, so nothing changes when it jumps. This state machine reads no clock itself:
+/// call `compare` about once a second.
 public struct NodeClock: Sendable {
   /// Clocks that differ by at most this many milliseconds agree.
   public static let tolerance: Int64 = 5_000
@@ -33,7 +34,7 @@ public struct NodeClock: Sendable {
     public var name: String
     /// The system clock of the broker.
     public var clock: Int64
-    /// The time of its `NodeClock`, or nil while that clock is not settled.
+    /// The time of the broker's `NodeClock`, or nil while that clock is not settled.
     public var time: Int64?
 
     public init(name: String, clock: Int64, time: Int64? = nil) {
@@ -58,12 +59,13 @@ public struct NodeClock: Sendable {
   public private(set) var offset: Int64
   /// Whether the initial time is determined. Until then, the earliest known clock counts.
   public private(set) var isSettled = false
-  /// Whether entries may get this time. It can be ahead until the clocks of half the brokers are known: if a majority
-  /// is correct, one of these is correct as well, and the earliest one counts. If too few brokers can be reached for a
-  /// minute, the time is used anyway.
+  /// Whether this time may be used to timestamp entries. It can be ahead until the clocks of half the brokers are
+  /// known: if a majority is correct, one of the known clocks is correct too, and the earliest clock wins. If too few
+  /// brokers can be reached for 60 s, the time is used anyway.
   public private(set) var isUsable = false
   public private(set) var finding = Finding.agrees
-  /// The times since this one may have been far too early, because the machine has slept. Nil if there is no such doubt.
+  /// Timestamps from this time on may be far too early, because the machine was or may have been suspended. Nil if
+  /// there is no such suspicion.
   public private(set) var doubtedSince: WallTime?
   private var resumedAt: Instant?
   /// Whether a majority has confirmed the time at least once.
@@ -105,13 +107,13 @@ public struct NodeClock: Sendable {
     let before = time(at: now)
     addSuspendedTime(slept, at: now)
     if isSettled {
-      // An edge that reaches no majority would drift away. It follows the time of the brokers that serve it.
+      // An edge that reaches no majority of the brokers would drift, so it follows the brokers that it does reach.
       let middle =
         !isBroker && peers.count * 2 <= brokers
         ? majority(of: peers.compactMap(\.time), among: peers.count)
         : majority(of: peers.map(\.clock) + (isBroker ? [own] : []), among: brokers)
-      // A broker that was restarted after a jump back does not wait for it. A node that stayed ahead of it would take
-      // its new messages for expired.
+      // A broker that restarts after the clocks have jumped back uses the earlier time at once. Follow it without the
+      // usual delay, or this node would treat that broker's new messages as expired.
       if let middle, middle < offset - NodeClock.tolerance,
         peers.contains(where: { abs(($0.time ?? $0.clock) - middle) <= NodeClock.tolerance })
       {
@@ -121,8 +123,8 @@ public struct NodeClock: Sendable {
     } else {
       settle(own, peers, among: brokers, isBroker, at: now)
       let known = peers.map(\.clock) + (isBroker ? [own] : [])
-      // If the first clock that a broker hears of is a day behind, its messages would look a day old to all other
-      // nodes. The link to a broker that can decide is usually only a moment away.
+      // If the first clock that a broker learns of is a day behind, the broker's messages would look a day old to all
+      // other nodes. So wait briefly: a link to a broker that breaks the tie usually opens soon.
       let timeForLinks = TimeSpan.seconds(5)
       let awaitsOthers = now - startedAt < timeForLinks && known.contains { $0 - offset > NodeClock.tolerance }
       let knowsEnough = brokers > 0 && known.count * 2 >= brokers && !awaitsOthers
@@ -132,8 +134,8 @@ public struct NodeClock: Sendable {
     updateDoubt(about: before, at: now)
   }
 
-  /// The sleep of a virtual machine shows only as a jump ahead. NTP makes that jump some time after the machine has
-  /// woken, so the doubt reaches back.
+  /// Updates `doubtedSince`. A suspended virtual machine shows only as a forward jump of its clock. NTP makes that jump
+  /// some time after the machine resumes, so the suspect period starts 60 s earlier.
   private mutating func updateDoubt(about time: WallTime, at now: Instant) {
     let hasResumed = resumedAt.map { now - $0 < NodeClock.doubtAfterSuspension } == true
     guard hasResumed || pendingJump.map({ $0.offset > offset }) == true else { return doubtedSince = nil }
@@ -161,8 +163,8 @@ public struct NodeClock: Sendable {
       isSettled = true
       return adjust(toward: own, at: now)
     }
-    // A time that is ahead of all known clocks is about to be given up. Other brokers may already have written entries
-    // with the earlier one.
+    // Ignore a broker's time if it is ahead of all known system clocks: that broker is about to drop it, and other
+    // brokers may already have written entries with the earlier time.
     let latest = (peers.map(\.clock) + (isBroker ? [own] : [])).max() ?? own
     let times = peers.map { peer in peer.time.flatMap { $0 <= latest + NodeClock.tolerance ? $0 : nil } }
     let clocks = zip(times, peers).map { $0 ?? $1.clock } + (isBroker ? [own] : [])

@@ -18,7 +18,7 @@ public struct ShardClock: Sendable {
     timeSetAt = now
   }
 
-  /// Accounts for an entry of the shard that has this time.
+  /// Advances the clock to the timestamp of one of the shard's entries, if that is later.
   @inlinable public mutating func observe(_ stamp: WallTime, at now: Instant) {
     if stamp > time, stamp > extrapolatedTime(at: now) { set(to: stamp, at: now) }
   }

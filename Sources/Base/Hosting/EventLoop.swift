@@ -11,7 +11,7 @@ public final class EventLoop<Application: EventLoopApplication> {
   public let mailbox: Mailbox<Application.MailboxMessage>
   /// The monotonic time, read once per turn.
   public private(set) var now: Instant
-  /// The same without the pauses of this loop. See `RunningClock`.
+  /// The monotonic time without the pauses of this loop. See `RunningClock`.
   public var runningTime: RunningInstant { runningClock.now }
   public var pausedTime: TimeSpan { runningClock.pausedTime }
   /// The current date and time: the monotonic time plus `timeOffset`. It does not jump when the system clock is
@@ -30,7 +30,7 @@ public final class EventLoop<Application: EventLoopApplication> {
   /// When the loop last woke up or went to sleep.
   private var changedAt: Instant
   private var turnTimer = TurnTimer()
-  /// Is told of each turn that has taken too long.
+  /// Called for each turn that has taken too long.
   public var onLongTurn: (LongTurn) -> Void = { _ in }
 
   /// Creates the loop on the thread of `poller`, which `mailbox` wakes.
@@ -47,8 +47,8 @@ public final class EventLoop<Application: EventLoopApplication> {
     timers = TimerWheel(now: runningClock.now)
   }
 
-  /// Starts the application, and returns the step for the loop's thread. That runs one turn at a time, until `stop` is
-  /// called or another thread requests a stop through the mailbox.
+  /// Starts the application, and returns the step function for the loop's thread. Each step runs one turn, until `stop`
+  /// is called or another thread requests a stop through the mailbox.
   @inlinable
   public func begin(_ application: Application) -> () -> Sleep {
     application.started(on: self)
@@ -70,17 +70,17 @@ public final class EventLoop<Application: EventLoopApplication> {
   /// Requests another turn without sleeping, to continue unfinished work after other events have been handled.
   @inlinable public func requestImmediateTurn() { skipsNextSleep = true }
 
-  /// Requests a turn at this time, instead of the one that was requested before. Unlike a timer, it is not rounded to
+  /// Requests a turn at `deadline`, replacing any earlier request. Unlike a timer, the deadline is not rounded to
   /// milliseconds.
   public func requestTurn(at deadline: Instant) { poller.wake(after: deadline - machine.monotonicTime()) }
 
   /// The monotonic time at this moment. Unlike `now`, it advances within a turn.
   public func readClock() -> Instant { machine.monotonicTime() }
 
-  /// Names what the application does from now on, for `workTimes` and the report of a long turn.
+  /// Labels the work that the application does from now on, for `workTimes` and for reports of long turns.
   public func beginWork(_ name: StaticString) { turnTimer.begin(name, machine) }
 
-  /// A name can occur several times.
+  /// The total time for each label of `beginWork`. A label can appear more than once.
   public var workTimes: [WorkTime] { turnTimer.totals }
 
   /// How long the turns have taken, in milliseconds.

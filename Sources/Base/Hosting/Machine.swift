@@ -10,20 +10,20 @@ public protocol Machine: AnyObject, Sendable {
   func systemTime() -> WallTime
   /// How long the machine has been suspended since it was started. Monotonic time does not include this.
   func suspendedTime() -> TimeSpan
-  /// How long the calling thread has run, for itself and in the kernel.
+  /// The CPU time of the calling thread, in user and kernel mode.
   func processorTime() -> TimeSpan
-  /// A number that reveals nothing about the others.
+  /// An unpredictable random number.
   func randomNumber() -> UInt64
-  /// The size of the process in memory. 0 if it is unknown.
+  /// The resident memory of the process, or 0 if it is unknown.
   func residentBytes() -> Int
-  /// What the container of the process is charged for, without the caches that the kernel can drop. Nil unless it has
-  /// a limit of at most `limit`: a larger one is shared with other programs.
+  /// The memory use of the process's container, without the caches that the kernel can drop. Nil unless the container's
+  /// limit is at most `limit`, because a larger container is shared with other programs.
   func containerBytes(ifLimitedTo limit: Int) -> Int?
   /// Returns freed memory to the kernel. This can take milliseconds.
   func releaseFreeMemory()
   /// How many files and sockets the process may have open.
   func descriptorLimit() -> Int
-  /// How many it has open. Nil if the system cannot count them quickly.
+  /// How many files and sockets the process has open. Nil if the system cannot count them quickly.
   func openDescriptors() -> Int?
 
   /// Linux keeps only 15 bytes of the name.
@@ -55,10 +55,11 @@ public enum Sleep: Hashable, Sendable {
   case ended
 }
 
-/// A thread that works in steps and sleeps only between them. So the simulator can run all threads of all nodes on one
-/// of its own.
+/// A thread that works in steps and sleeps only between them. This lets the simulator run all threads of all nodes on a
+/// single real thread.
 public protocol MachineThread: AnyObject, Sendable {
-  /// Calls `begin` on the new thread, and then the step that it returns, until that has ended.
+  /// Calls `begin` on the new thread. Then calls the step function that `begin` returns, until that function returns
+  /// `ended`.
   func start(_ begin: @escaping @Sendable () -> () -> Sleep) throws(SystemError)
   /// Ends the current sleep, or the next one. A step must expect to be called without new work.
   func wake()
@@ -66,7 +67,7 @@ public protocol MachineThread: AnyObject, Sendable {
   func join()
 }
 
-/// A thread, and how far it has come.
+/// A running thread and its progress, for detecting threads that are stuck.
 public struct RunningThread: Sendable {
   public let thread: any MachineThread
   public let name: String
@@ -83,15 +84,16 @@ public struct RunningThread: Sendable {
 /// A thread that also wakes up when one of its sockets is ready. Except for the functions of `MachineThread`, only its
 /// own steps may use it.
 public protocol Poller: MachineThread {
-  /// What ended the last sleep.
+  /// The socket events that ended the last sleep.
   var events: UnsafeBufferPointer<PollEvent> { get }
   func watch(_ descriptor: FileDescriptor, _ token: PollToken, _ interest: Interest) throws(SystemError)
   func unwatch(_ descriptor: FileDescriptor)
-  /// Ends a sleep after this time, instead of the one that was requested before. `Sleep` may be rounded up to
-  /// milliseconds, but this is not.
+  /// Wakes the thread after `span`, replacing any earlier request. Unlike `Sleep`, the time is not rounded up to
+  /// milliseconds.
   func wake(after span: TimeSpan)
 }
 
+/// An event that a `Poller` reports: which descriptor is ready, and for what.
 public struct PollEvent {
   public let token: PollToken
   public let readiness: Readiness

@@ -1,4 +1,4 @@
-/// What an operator can tell a process.
+/// The process signals that a node handles.
 public enum Signal: Hashable, Sendable {
   case terminate
   case interrupt

@@ -1,32 +1,33 @@
 public import Core
 
-/// A turn during which the other clients of an event loop had to wait.
+/// A report of an event loop turn that took long enough to delay other clients.
 public struct LongTurn: Sendable {
   /// No turn may need more processor time than this.
   public static let limit = TimeSpan.milliseconds(50)
-  /// Turns are reported from this time on, so that a debug log shows the work that comes close.
+  /// Turns are reported from this duration on, so that the debug log also shows work that approaches `limit`.
   static let reported = TimeSpan.milliseconds(10)
 
   public let processorTime: TimeSpan
-  /// The longest stretch of one kind of work, and its time on the clock.
+  /// The label of the longest uninterrupted piece of work in the turn, and its elapsed time.
   public let work: String, workTime: TimeSpan
 }
 
-/// How long an event loop has spent on one kind of work since its start, on the clock.
+/// The total elapsed time that an event loop has spent on one kind of work.
 public struct WorkTime: Sendable {
   public let work: StaticString
   public fileprivate(set) var time: TimeSpan
 }
 
-/// Times every turn of an event loop, so that a long one is found whatever has caused it.
+/// Measures every turn of an event loop, so that long turns are detected whatever their cause.
 ///
-/// The histogram has the time on the clock, which is what clients feel. But that includes the time in which another
-/// process had the core, so a turn is long only by the processor time of its thread. Reading that takes a system call,
-/// and is done at most every `sampleInterval`: a turn can be charged that much too much.
+/// The histogram records elapsed time, which is what clients experience. Elapsed time includes time in which another
+/// process had the core, so only the thread's CPU time decides whether a turn is reported as long. Reading the CPU time
+/// takes a system call, so a turn's start is sampled at most every `sampleInterval`. A turn can be overcharged by that
+/// much.
 struct TurnTimer {
   private static let sampleInterval = TimeSpan.milliseconds(2)
 
-  /// In milliseconds.
+  /// The elapsed time of turns, in milliseconds.
   private(set) var histogram = LatencyHistogram()
   private(set) var totals: [WorkTime] = []
   private var sample: (at: Instant, processorTime: TimeSpan)?
@@ -39,7 +40,7 @@ struct TurnTimer {
     longest = ("", .zero)
   }
 
-  /// Many sockets in a row count as one stretch, and need no look at the clock.
+  /// Starts timing a kind of work. Repeating the current label, as for many sockets in a row, does not read the clock.
   mutating func begin(_ work: StaticString, _ machine: any Machine) {
     guard work.utf8Start != current?.work.utf8Start else { return }
     let now = machine.monotonicTime()

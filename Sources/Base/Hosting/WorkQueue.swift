@@ -10,7 +10,7 @@ public final class WorkQueue<Work: Sendable>: Sendable {
     var size = 0
     /// The size at which the thread wants to be woken; nil while it is awake.
     var wantedSize: Int?
-    /// How many calls have added to `size`.
+    /// How many calls of `add` have contributed to `size`.
     var parts = 0
     var dequeued = (size: 0, parts: 0)
     var isClosed = false
@@ -81,7 +81,7 @@ public final class WorkQueue<Work: Sendable>: Sendable {
   }
 }
 
-/// A thread for work that can block, and therefore must not run on an event loop. It does one job after the other.
+/// A thread that runs jobs one at a time, for work that can block and so must not run on an event loop.
 public final class Worker: Sendable {
   private let queue: WorkQueue<@Sendable () -> Void>
 

@@ -32,7 +32,7 @@ extension ByteBuffer {
         at &+= 1
         continue
       }
-      // Such bytes seldom come alone, and a call for each would make a megabyte of them take many milliseconds.
+      // Bytes that need escaping often come in runs. With a call for each, 1 MiB of them would take many milliseconds.
       append(UnsafeRawBufferPointer(rebasing: text[runStart..<at]))
       runStart = min(count, at &+ 32)
       append(escapingEachByteOf: UnsafeRawBufferPointer(rebasing: text[at..<runStart]))

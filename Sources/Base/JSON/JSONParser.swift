@@ -1,5 +1,6 @@
 internal import Core
 
+/// The syntax that `JSONValue` accepts when it parses a text.
 public enum JSONDialect: Sendable {
   /// Strict RFC 8259, for requests.
   case json

@@ -98,7 +98,7 @@ enum JSONScanner {
       if at < count, bytes.byte(at: at) == UInt8(ascii: "}") { return at + 1 }
       separator = UInt8(ascii: ",")
     }
-    // The value has no members, or a mistake that needs its name.
+    // The value is not an object with members, or it is invalid. The general scanner handles both, and names the error.
     return try skipValue(bytes, from: start, depth: depth)
   }
 

@@ -6,14 +6,15 @@ public struct BackupPage: Coded {
     Self(cluster: .blank, shardMap: .blank, level: .first, start: .zero, end: .zero, hasMore: false, content: Bytes())
   ]
 
-  /// About the size of the content, unless it is one larger record. A broker needs about a millisecond for a page.
+  /// The approximate size of a page's content. Only a single larger record exceeds it. A broker needs about 1 ms to
+  /// produce a page.
   public static let contentBytes = 256 << 10
 
   public var cluster: ClusterID
   public var shardMap: ShardMap
-  /// That of the cluster, after the content was read.
+  /// The format level of the cluster after the content was read.
   public var level: FormatLevel
-  /// Retention has deleted the messages up to this offset. Only the pages of a state say that.
+  /// Retention has deleted the messages up to this offset. Set only in pages of a state.
   public var start: Offset
   /// The offset of the state, or the offset after which the next page of messages begins.
   public var end: Offset
@@ -35,7 +36,8 @@ public struct BackupPage: Coded {
     self.content = content
   }
 
-  /// Only the size of the response limits a page, and an offset can be the one that the client has asked for.
+  /// Only the size of the response limits a page. The offsets are encoded as plain numbers, because they can be the
+  /// ones that the client has sent.
   public func coded(by c: Coder) -> Self {
     Self(
       cluster: c.value(cluster), shardMap: c.value(shardMap), level: c.value(level),

@@ -1,8 +1,8 @@
 public import Core
 
-/// How far a history, or a read of the last messages, has come. Any number of expired messages can lie before those that
-/// it wants, so it can take many pages. Each reply has this, and the router sends it back for the next page. The broker
-/// keeps nothing in between, so another replica can continue.
+/// The continuation state of a read that goes backwards: a history, or the last N messages. Such a read may have to
+/// skip any number of expired messages, so it can take many pages. Each reply carries this state, and the router sends
+/// it back to get the next page. The broker stores nothing in between, so another replica can continue the read.
 ///
 /// Release 0.3.0 skips it in both directions, and reads everything in one page.
 public struct BackwardProgress: Sendable, Equatable {
@@ -17,9 +17,10 @@ public struct BackwardProgress: Sendable, Equatable {
     }
   }
 
-  /// The number of pages so far. A request can be sent twice, and only one of its replies may count.
+  /// The number of pages so far. It identifies duplicates: a request can be sent twice, and only one of its replies may
+  /// count.
   public var pages: UInt32 = 0
-  /// What these pages have returned.
+  /// The number of records that those pages have returned.
   public var records = 0
   public var bytes = 0
   /// Only messages before this offset are wanted.

@@ -1,16 +1,16 @@
 public import Core
 
-/// The time between two splits of a shard, in which it has the same topics. A replica executes only requests of its own
-/// epoch.
+/// The period between two splits of a shard, during which the shard's set of topics is fixed. Each request names an
+/// epoch, and a replica executes only requests for its current epoch.
 public struct Epoch: Comparable, Coded {
-  /// Of a shard that has existed from the start, and was not split since.
+  /// The epoch of a shard that was created with the cluster and has never been split.
   public static let first = Epoch(0)
   public static let blanks = [first]
   public static let canGrow = false
-  /// The longest wait for its `End`, and for the first leader of a child.
+  /// How long a router waits for `End`, and for the first leader of a new shard.
   public static let answerTimeout = TimeSpan.seconds(1)
 
-  /// The number of the shard that the split has created.
+  /// The number of the shard that the epoch's opening split created.
   public let value: UInt16
 
   public init(_ value: UInt16) { self.value = value }
@@ -24,8 +24,8 @@ public struct Epoch: Comparable, Coded {
   public static func < (a: Self, b: Self) -> Bool { a.value < b.value }
   public func coded(by c: Coder) -> Self { Self(c.number(value)) }
 
-  /// From a replica to a router, behind its last results and pushes: the feeds of all earlier epochs have ended. Their
-  /// requests that this replica has not answered have no effect.
+  /// Tells a router that the feeds of all epochs before `next` have ended. A replica sends it after its last results
+  /// and pushes for those epochs. Any request of those epochs that the replica has not answered has had no effect.
   public struct End: Equatable, Coded {
     public static let blanks = [End(before: .first, .blank)]
 

@@ -1,10 +1,11 @@
 public import Core
 
-/// Asks the leader of a shard about messages that no read returns, but that must leave the disks.
+/// Asks a shard's leader to erase expired messages from the disks. Reads no longer return these messages, but their
+/// bytes may still be stored.
 public enum ErasureRequest: FeatureValue {
-  /// One message, which has expired but can still be the current value.
+  /// Erases one expired message, which may still be the topic's retained message.
   case message(Topic, Offset)
-  /// All that the retention has deleted of these topics.
+  /// Erases all expired messages of the matching topics.
   case expired(Filter)
 
   public static let feature = FeatureTag(252)
@@ -34,12 +35,13 @@ public enum ErasureRequest: FeatureValue {
   }
 }
 
+/// The leader's answer to an `ErasureRequest`.
 public enum ErasureAnswer: FeatureValue {
-  /// Nothing of that kind has expired.
+  /// No matching message has expired.
   case nothing
-  /// The replicas will erase it.
+  /// The replicas will erase the messages.
   case accepted
-  /// The state still needs the message, so only a `MessageRemoval` lets it go.
+  /// The shard's state still uses the message, so the caller must publish a `MessageRemoval` for it.
   case needsRemoval(previous: Offset, closesTopic: Bool)
 
   public static let feature = ErasureRequest.feature

@@ -13,8 +13,8 @@ public struct FeatureTag: Hashable, Coded {
   public func coded(by c: Coder) -> FeatureTag { FeatureTag(c.number(value)) }
 }
 
-/// A value that only its feature understands. Within a process it stays a value. It is encoded when it crosses a link
-/// or enters the log, and decoded when its feature asks for it.
+/// An opaque value that only its feature can interpret. Within a process it is passed without encoding. It is encoded
+/// when it crosses a link or enters the log, and decoded when its feature asks for it.
 public enum FeatureMessage: Coded {
   case value(any Coded)
   case encoded(Bytes)
@@ -55,11 +55,12 @@ public protocol FeatureValue: Coded {
   var isBulk: Bool { get }
   /// What a request does to the log. By default it `writes`, so a feature that says nothing is limited.
   var effect: FeatureEffect { get }
-  /// Which clients may send a request. By default none may, so a feature that says nothing is closed.
+  /// Which clients may send a request. The default is none, so a feature is closed to clients unless it opts in.
   var requiredAccess: RequiredAccess { get }
   /// About the size of a push that can be large; see `Attachment.windowBytes`.
   var pushedBytes: Int { get }
-  /// Where a request continues if its shard is split. With nil, the default, its answer is `ShardError.split`.
+  /// Decides which shard gets the request after a split. With nil, the default, the request fails with
+  /// `ShardError.split`.
   var home: RequestHome? { get }
 }
 
@@ -91,9 +92,10 @@ public struct FeatureRequest: Sendable {
     case forClient
     /// The edge repeats the request until it succeeds.
     case repeated
-    /// Like `repeated`, and it does not overtake the unstored messages of its own turn or of earlier ones.
+    /// Like `repeated`, but the request does not overtake unstored messages that were sent in the same turn or earlier.
     case afterUnstored
-    /// Through the `Attachment`. If that ends before the answer, the request is repeated in the next one.
+    /// The request is sent through the `Attachment`. If the attachment ends before the answer, the request is repeated
+    /// in the next attachment.
     case attached
   }
 
@@ -162,8 +164,9 @@ public struct FeatureAnswer<Value: FeatureValue>: Sendable {
     self.result = result
   }
 
-  /// Nil unless the reply is an answer of this feature. If it does not decode, the request may still have had its
-  /// effect. The node has logged the reason when the reply arrived, see `ShardFeature.decode`.
+  /// Returns nil unless `reply` is an answer of this feature. An answer that does not decode becomes `unknownOutcome`,
+  /// because the request may have taken effect. The node logged the reason when the reply arrived; see
+  /// `ShardFeature.decode`.
   public init?(_ reply: ShardReply) {
     guard case .feature(let reply) = reply, reply.feature == Value.feature,
       case .answer(let ticket, let result) = reply.content

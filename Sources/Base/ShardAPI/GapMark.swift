@@ -1,14 +1,15 @@
 public import Core
 
-/// A silent record that gives a gap to every reader of some topics who passes it. Its payload is a filter.
+/// A hidden record that makes readers get a gap notice when they reach it. Its payload is a filter that selects the
+/// affected topics.
 ///
-/// A message could not do that: a topic can refuse it, and nobody knows all topics that readers wait for. The mark has a
-/// system topic, so no client can write one. It goes to each shard of its filter, and not to the shard of that topic.
-/// Release 0.3.0 stores it, and ignores it.
+/// An ordinary message could not do this: a topic can refuse messages, and nobody knows all the topics that readers are
+/// waiting for. The mark has a system topic, so clients cannot write one. It goes to every shard that its filter
+/// covers, and not to the shard of that system topic. Release 0.3.0 stores marks but ignores them.
 public enum GapMark {
   public static let topic = Bytes("$tidings/gap")
 
-  /// Nil unless the record is a mark.
+  /// Returns the filter of a gap mark, or nil for any other record.
   public static func filter(in record: RecordView) -> Filter? {
     guard record.isSilent, topic.withUnsafeBytes({ record.topic.elementsEqual($0) }) else { return nil }
     return try? Filter(Bytes(copying: record.payload))

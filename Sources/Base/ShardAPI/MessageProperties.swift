@@ -1,6 +1,6 @@
 public import Core
 
-/// What a publisher sends beside the payload: pairs of text such as trace context and CloudEvents attributes, a
+/// The metadata that a publisher sends with the payload: text pairs such as trace context and CloudEvents attributes, a
 /// response topic, and correlation data.
 ///
 /// A record stores them as MQTT 5.0 encodes them, whatever the publisher's protocol. So MQTT subscribers get these
@@ -25,7 +25,7 @@ public struct MessageProperties: Sendable {
   /// The most that `size` may be. The rest of the record's field is for the framing and a lease.
   public static var maximumSize: Int { RecordLayout.longestProperties - 16 }
 
-  /// The numbers of MQTT. None of them is the first byte of a `Lease`.
+  /// The MQTT 5.0 property identifiers. None of them equals the first byte of a `Lease`.
   private enum Identifier: UInt8 {
     case payloadFormat = 1, responseTopic = 8, correlationData = 9, pair = 38
   }
@@ -72,7 +72,7 @@ public struct MessageProperties: Sendable {
     }
   }
 
-  /// Whether a record has more than the header. It is all that a message without properties costs.
+  /// Whether the record has properties after the header. For a message without properties, this check is the only cost.
   @inlinable @inline(__always) public static func areIn(_ record: RecordView) -> Bool {
     let field = record.properties
     return field.count > headerSize && field[0] == layout

@@ -1,11 +1,11 @@
 public import Core
 
-/// What decides the shard of a request, so that a router can pass it on after a split.
+/// The routing key of a request. After a split, the router uses it to find the shard that is now responsible.
 public enum RequestHome: Sendable {
   case topic(Bytes)
   /// See `ShardMap.shard(storing:)`.
   case name(Bytes)
-  /// What no split moves, such as the tables that only shard 0 has.
+  /// The request stays with its shard, for example because it is for a table that only shard 0 has.
   case sameShard
 }
 
@@ -21,7 +21,8 @@ extension ShardRequest {
 }
 
 extension ShardMap {
-  /// The shards that now have what `shard` had when there were `count` shards. It is the first of them.
+  /// Returns the shards that now hold what `shard` held when the cluster had `count` shards. `shard` itself comes
+  /// first.
   public func successors(of shard: ShardID, since count: Int) -> [ShardID] {
     var found = [shard]
     for child in count..<self.count where found.contains(splits[child - 1].parent) { found.append(ShardID(child)) }

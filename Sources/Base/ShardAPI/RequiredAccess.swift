@@ -11,10 +11,11 @@ public enum RequiredAccess: Sendable {
   case manage(Bytes)
   /// A client with the permission `server` that may manage this topic.
   case server(managing: Bytes)
-  /// An administrator, or the user whose `Owner` begins this stored name, if it may subscribe to the filters.
+  /// An administrator, or the user who owns this stored name and may subscribe to the filters. A stored name begins
+  /// with its `Owner`.
   case owner(of: Bytes, reading: [Filter], Wording)
 
-  /// How refusals speak of what users own.
+  /// The error messages for a client that is not signed in, and for a user who is not the owner.
   public struct Wording: Sendable {
     public let notUser: String
     public let notOwner: String

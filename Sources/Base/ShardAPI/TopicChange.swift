@@ -1,12 +1,12 @@
 public import Core
 
-/// What a record does to its topic, apart from adding a message.
+/// An effect that a record has on its topic besides adding a message, such as deleting the topic.
 ///
-/// It is encoded in the properties of the record. So one entry of the log contains the message and the change, and a
-/// record that is sent again after a failure has its effect once.
+/// The change is encoded in the record's properties. So a single log entry holds both the message and the change, and a
+/// record that is sent again after a failure takes effect only once.
 ///
-/// A request with several messages has consecutive records. All but the last one are parts. Parts without their last
-/// record have no effect, and nobody can read them.
+/// A request with several messages is stored as consecutive records. All but the last are *parts*. Without the last
+/// record, the parts have no effect and are never delivered.
 ///
 /// ```
 ///  0  u8   2: this layout
@@ -74,10 +74,12 @@ public struct TopicChange: Sendable {
   }
 }
 
-/// Names the message that a record removes. The edge has read that message, so the shard needs no read from its disk.
+/// Identifies the message that a record removes. The edge has already read that message, so the shard need not read it
+/// from disk.
 public struct MessageRemoval: Hashable, Sendable {
   public let offset: Offset
-  /// The message before it in its topic. History goes back from message to message, and must get past an erased one.
+  /// The previous message of the same topic. A history follows these links backwards, and must be able to step over the
+  /// erased message.
   public let previous: Offset
 
   public init?(offset: Offset, previous: Offset) {

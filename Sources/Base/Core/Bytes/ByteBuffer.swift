@@ -103,7 +103,7 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     bytes.withUnsafeBytes { append($0) }
   }
 
-  // Disfavoured, so that a literal is a StaticString.
+  // This overload is disfavoured, so that a string literal selects the one for `StaticString`.
   @_disfavoredOverload
   @inlinable public mutating func append(_ bytes: Bytes) {
     bytes.withUnsafeBytes { append($0) }

@@ -1,5 +1,5 @@
 extension Bytes {
-  /// The entries from this offset on. An `erased` entry that begins earlier is replaced by one that begins there.
+  /// Returns the entries from `offset` on. An `erased` entry that begins before `offset` is shortened to begin there.
   public func entries(from offset: Offset) -> Bytes {
     withUnsafeBytes { memory in
       var at = 0
@@ -18,7 +18,7 @@ extension Bytes {
 }
 
 extension ByteBuffer {
-  /// Appends the entry that stands for erased ones.
+  /// Appends the placeholder entry for a range of erased entries.
   public mutating func append(erased offsets: ClosedRange<Offset>, time: WallTime, term: UInt64) {
     let stamp = RecordStamp(offset: offsets.lowerBound, previous: offsets.upperBound, time: time, term: term)
     ControlEntry.append(.erased, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &self)
@@ -26,7 +26,8 @@ extension ByteBuffer {
 }
 
 extension [Bytes] {
-  /// Where a cursor stays until the first of these records has been delivered. Nil if there are none.
+  /// The offset just before the first record, where a cursor must stay until that record is delivered. Nil if there is
+  /// no record.
   public var offsetBeforeFirstRecord: Offset? {
     first { !$0.isEmpty }?.withUnsafeBytes {
       Offset(RecordView(trusting: $0.baseAddress.unsafelyUnwrapped).offset.value - 1)

@@ -69,8 +69,8 @@ public struct Bytes: @unchecked Sendable {
 
   var isCompact: Bool { (storage?.size ?? 0) <= 2 * count + Self.acceptedWaste }
 
-  /// The same bytes, to be kept for a long time. A small slice is copied, because it would keep all memory of its
-  /// parent.
+  /// The same bytes in a form that is suitable for long-term storage. A small slice is copied, because it would keep
+  /// the whole buffer of its parent alive.
   public var compacted: Bytes { isCompact ? self : Bytes(copying: bytes) }
 
   public init(joining pieces: some Collection<Bytes>) {
@@ -93,7 +93,8 @@ extension Bytes {
 }
 
 extension [Bytes] {
-  /// The same bytes, to be kept for a long time. If a piece is a small slice, all are copied into one.
+  /// The same bytes in a form that is suitable for long-term storage. If any piece is a small slice of a large buffer,
+  /// all pieces are copied into one.
   public var compacted: [Bytes] { allSatisfy(\.isCompact) ? self : [Bytes(joining: self)] }
 }
 
@@ -107,8 +108,8 @@ extension Bytes: Equatable, Hashable {
   }
 }
 
-/// The memory that `Bytes` values share. The header is its address: a block that a buffer has given up, or the end of
-/// this object.
+/// The reference-counted memory behind `Bytes`. The header holds the address of the bytes: either a block that was
+/// taken over from a `ByteBuffer`, or the tail allocation of this object.
 @usableFromInline final class ByteStorage: ManagedBuffer<UnsafeMutableRawPointer?, UInt8> {
   @inlinable var base: UnsafeMutableRawPointer? { header }
   private var ownMemory: UnsafeMutableRawPointer { withUnsafeMutablePointerToElements { UnsafeMutableRawPointer($0) } }

@@ -1,5 +1,5 @@
-/// Immutable bytes that take one word, instead of the three of `Bytes`. It is for names that are stored for each
-/// client, in several places.
+/// Immutable bytes in one machine word, where `Bytes` takes three. It saves memory for names that are stored several
+/// times for each client.
 public struct CompactBytes: Hashable, @unchecked Sendable {
   // This is Sendable because nothing writes to the memory after this value exists.
   /// Begins with the length, and with `flag` in the lowest bit.
@@ -19,7 +19,7 @@ public struct CompactBytes: Hashable, @unchecked Sendable {
   }
 
   @inlinable var flag: Bool { header & 1 == 1 }
-  /// Shares the memory.
+  /// The same bytes, without a copy.
   @inlinable public var bytes: Bytes { Bytes(storage: storage, lower: Self.headerSize, count: Int(header >> 1)) }
 
   public static func == (a: CompactBytes, b: CompactBytes) -> Bool { a.storage === b.storage || a.bytes == b.bytes }

@@ -12,8 +12,8 @@ public enum KeyedHash {
 
   private static func secret(_ number: Int) -> UInt64 { UInt64(truncatingIfNeeded: number.hashValue) }
 
-  /// Both factors of each multiplication are secret. The scope joins at the end, where no bytes of the name can cancel
-  /// it.
+  /// Both factors of each multiplication are secret. `scope` is mixed in last, so that no choice of name can cancel it
+  /// out.
   @inlinable public static func of(_ bytes: UnsafeRawBufferPointer, scope: UInt32 = 0) -> UInt64 {
     let key = KeyedHash.key
     let hash = StableHash.fold(bytes, from: key.start, by: key.factor)

@@ -5,12 +5,13 @@ public struct Offset: Hashable, Comparable, Sendable, CustomStringConvertible {
 
   public static let zero = Offset(0)
   public static func < (a: Offset, b: Offset) -> Bool { a.value < b.value }
-  /// No log reaches the highest offset, but a client can put it into a cursor. It is its own successor.
+  /// The next offset, saturating at the maximum. No log gets that far, but a client can put any offset into a cursor.
   public var next: Offset { value == .max ? self : Offset(value &+ 1) }
   public func advanced(by count: Int) -> Offset { Offset(value + UInt64(count)) }
   public var description: String { String(value) }
 }
 
+/// The number of a shard. Shards are numbered from 0 without gaps.
 public struct ShardID: Hashable, Comparable, Sendable, CustomStringConvertible {
   public var value: UInt16
   public init(_ value: UInt16) { self.value = value }

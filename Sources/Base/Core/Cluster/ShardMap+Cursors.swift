@@ -1,4 +1,5 @@
-/// A position in a cursor also counts for the shards that have inherited it. If shard 1 has left shard 0 at offset 10:
+/// Translates cursors across splits. A new shard inherits the log of its parent up to the split, so a cursor's position
+/// in the parent also applies to that part of the child. For example, if shard 1 was split from shard 0 at offset 10:
 ///
 /// ```
 ///   cursor        0.7    0.50    0.9~1.7    0.50~1.20    1.20
@@ -6,10 +7,11 @@
 ///   in shard 1      7      10          9           20      20
 /// ```
 extension ShardMap {
-  /// Whether a shard has split while the cluster ran.
+  /// Whether any shard was split after the cluster was created.
   public var hasInheritedEntries: Bool { splits.last.map { $0.offset > .zero } ?? false }
 
-  /// The offset of the shard's last split, or of its birth. No other shard has its entries after this one.
+  /// The offset of the latest split that involved the shard, as parent or as child. Later entries belong to this shard
+  /// alone.
   public func lastSharedOffset(of shard: ShardID) -> Offset { inherited(by: ShardID(epoch(of: shard))) }
 
   /// The offset after which a client with this cursor continues in the shard.
@@ -24,8 +26,8 @@ extension ShardMap {
     return offset
   }
 
-  /// The positions of a cursor that skips nothing after these offsets, one for each shard in ascending order. A shard
-  /// that has inherited entries left to read holds its ancestors back.
+  /// Converts one offset for each shard, in ascending order of shard, into cursor positions that skip no message. If a
+  /// shard still has unread inherited entries, the positions of its ancestors are lowered to its offset.
   public func cursorPositions(_ offsets: [Position]) -> [Position] {
     let unfinished = offsets.filter { $0.shard.index < count && $0.offset < inherited(by: $0.shard) }
     guard !unfinished.isEmpty else { return offsets }

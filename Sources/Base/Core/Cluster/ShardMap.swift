@@ -1,4 +1,4 @@
-/// Which shard stores which topic: the list of the splits that a cluster has made since it had only shard 0.
+/// Maps topics to shards. The map is the list of all splits since the cluster consisted of shard 0 alone.
 ///
 /// ```
 ///   0 ──┬── hash ───────┬── audit/# ──▶ 0       A topic starts in shard 0, and tries its splits in order.
@@ -7,13 +7,14 @@
 ///               └─────────────────────▶ 3
 /// ```
 ///
-/// A map never changes. A node replaces it with a newer one, which begins with the same splits.
+/// A map is immutable. A node replaces it with a newer map, which begins with the same splits.
 public final class ShardMap: Sendable {
-  /// Which topics a child takes from its parent. System topics pass no test.
+  /// The rule that decides which topics move from the parent to the child of a split. System topics never move.
   public enum Test: Hashable, Sendable {
     case filter(Filter)
-    /// Half of the keys and names. A topic's key is its first level if that begins with `@`, or else the leading levels
-    /// that the shortest matching prefix names, or else the whole topic.
+    /// Moves half of the topics and names, by hash. A topic is hashed by its key: its first level if that begins with
+    /// `@`, otherwise the leading levels that the shortest matching prefix in `together` covers, otherwise the whole
+    /// topic.
     case hash(together: [Filter])
 
     var filters: [Filter] {
@@ -40,7 +41,7 @@ public final class ShardMap: Sendable {
     }
   }
 
-  /// A shard in the form that a lookup needs. It has no references, which all event loops would count at once.
+  /// One shard in the lookup tree. It holds no references, so that event loops do not contend on a reference count.
   private struct Branch {
     /// The index in `tests` of the test that leads here.
     var test = 0
@@ -48,22 +49,23 @@ public final class ShardMap: Sendable {
     var bit: UInt64 = 0
     /// The bit for the next split of this shard by hash.
     var nextBit: UInt64 = 1
-    /// These three are 0 if there is none, because shard 0 is nobody's child.
+    /// The links of the tree, as shard numbers. 0 means none, because shard 0 is never a child.
     var firstChild = 0
     var lastChild = 0
     var nextSibling = 0
   }
 
   public static let maximumCount = Cursor.maximumPositions
-  /// Of one test.
+  /// The maximum number of prefixes in one test.
   public static let maximumPrefixes = 16
-  /// Of all different tests together. A publish may be compared with each.
+  /// The maximum number of filters and prefixes in all distinct tests together. Routing one publish may compare its
+  /// topic with each of them.
   public static let maximumFilters = 48
   public static let maximumFilterLength = 128
-  /// Of an encoded map.
+  /// The maximum size of an encoded map in bytes.
   public static let maximumLength = 20 << 10
 
-  /// The first one has created shard 1.
+  /// All splits in order: `splits[n]` created shard `n + 1`.
   public let splits: [Split]
   /// Whether the newest shard has committed an entry of its own. Only then can the next split begin.
   public let isComplete: Bool
@@ -105,7 +107,8 @@ public final class ShardMap: Sendable {
     count = branches.count
   }
 
-  /// Shards that exist from the start, each in a slot of its own. They are equal if `count` is a power of two.
+  /// Creates the map of a new cluster with `count` shards, each in its own slot. The shards get equal parts of the hash
+  /// range if `count` is a power of two.
   public convenience init(_ count: Int, together prefixes: [Filter]) throws(TopicError) {
     guard (1...Self.maximumCount).contains(count) else {
       throw TopicError("a cluster has 1 to \(Self.maximumCount) shards")
@@ -117,7 +120,7 @@ public final class ShardMap: Sendable {
       })
   }
 
-  /// For a count that was checked.
+  /// Creates a map without prefixes. Traps if `count` is out of range, so validate it first.
   public convenience init(_ count: Int) {
     do throws(TopicError) { try self.init(count, together: []) } catch { preconditionFailure("\(error)") }
   }
@@ -152,17 +155,18 @@ public final class ShardMap: Sendable {
 
   // MARK: Growing
 
-  /// The map after one more split, which is not complete.
+  /// Returns the map with one more split, marked as not complete.
   public func adding(_ split: Split) throws(TopicError) -> ShardMap {
     try ShardMap(splits: splits + [split], isComplete: false)
   }
 
   public func completed() -> ShardMap { isComplete ? self : ShardMap(completing: self) }
 
-  /// Grows with each split, and with its completion.
+  /// Orders maps by age. It increases when a split is added, and again when that split completes.
   public var version: Int { 2 * count - (isComplete ? 0 : 1) }
 
-  /// Changes whenever the shard gets other topics: it is the number of its newest child, or else its own.
+  /// A number that changes whenever the shard's set of topics does: the number of its newest child, or its own number
+  /// if it has no child.
   public func epoch(of shard: ShardID) -> Int { max(shard.index, branches[shard.index].lastChild) }
 
   // MARK: Looking up
@@ -185,7 +189,7 @@ public final class ShardMap: Sendable {
 
   public func shard(of topic: Bytes) -> ShardID { topic.withUnsafeBytes { shard(of: $0) } }
 
-  /// The shard of what has a name instead of a topic, such as a consumer or a session. Names pass no filter.
+  /// Returns the shard that stores a named object, such as a consumer or a session. Only splits by hash move names.
   public func shard(storing name: Bytes) -> ShardID {
     let hash = name.withUnsafeBytes { StableHash.of($0) }
     return descend { hash & $0.bit != 0 }
@@ -250,10 +254,10 @@ public final class ShardMap: Sendable {
   /// The filters that can match in `shard`. The shard's feed holds no others, so only these may be requested from it.
   public func filters(_ filters: [Filter], in shard: ShardID) -> [Filter] { filters.filter { overlaps($0, shard) } }
 
-  /// Applies tests to all topics of a filter with a wildcard.
+  /// Evaluates the tests of splits for a wildcard filter, that is, for all topics that the filter matches at once.
   private struct Judge {
     private let filter: Filter
-    /// Of the key that all these topics have, if they have one.
+    /// The hash of the key that all matching topics share, or nil if their keys can differ.
     private var hash: UInt64?
     private var hashedFor = -1
 
@@ -304,7 +308,7 @@ public final class ShardMap: Sendable {
 
   public func slot(of shard: ShardID) -> Int { shard.index == 0 ? 0 : splits[shard.index - 1].slot }
 
-  /// Oldest first.
+  /// The shards that were split from this one, oldest first.
   public func children(of shard: ShardID) -> [ShardID] {
     sequence(first: branches[shard.index].firstChild) { self.branches[$0].nextSibling }.prefix { $0 != 0 }
       .map { ShardID($0) }
@@ -329,7 +333,7 @@ public final class ShardMap: Sendable {
 }
 
 extension Filter {
-  /// Whether this matches every topic that the other one matches.
+  /// Whether this filter matches every topic that `other` matches.
   public func covers(_ other: Filter) -> Bool {
     bytes.withUnsafeBytes { own in other.bytes.withUnsafeBytes { FilterCover.covers(own, $0) } }
   }
@@ -359,7 +363,7 @@ extension ShardMap.Test: Coded {
   }
 }
 
-/// Many splits have the same test, so they refer to it by its index.
+/// Many splits use the same test, so the encoding lists each test once, and splits refer to it by index.
 extension ShardMap: Coded {
   public static let blanks = [ShardMap(1)]
   /// A node that ignored a part of the map would send topics to the wrong shard.
@@ -385,10 +389,11 @@ extension ShardMap: Coded {
   }
 }
 
-/// What one shard keeps of the state that it shared with another until a split.
+/// One of the two shards that result from a split. Both start with a copy of the same state, and use this type to
+/// decide which topics and names to keep.
 public struct ShardHalf: Sendable {
   public let shard: ShardID
-  /// It contains the split.
+  /// A map that includes the split.
   public let map: ShardMap
 
   public init(_ shard: ShardID, in map: ShardMap) {

@@ -1,4 +1,5 @@
-/// An offset that a shard has assigned. One from a client can have any value, and is coded as a number.
+/// Encodes offsets that a shard has assigned, which are bounded. An offset from a client can have any value, so encode
+/// it as a plain number instead.
 extension Offset: Coded {
   /// No shard assigns a larger offset, so calculations with offsets cannot overflow.
   public static let largestAssigned = Offset(UInt64.max >> 2)
@@ -75,8 +76,8 @@ extension Filter: Coded {
   }
 }
 
-/// Each shard is within the limit of positions, so the union of any cursors is within it too. `seen` is not
-/// coded, because a stored reader cannot begin at a cursor from a database.
+/// Every shard number is below `maximumPositions`, so merging decoded cursors cannot exceed that limit. `seen` is not
+/// encoded, because a reader whose cursor is stored cannot start at a cursor from a database.
 extension Cursor: Coded {
   public static let blanks = [Cursor(cluster: ClusterID(0))]
 
@@ -101,7 +102,7 @@ extension Coder {
   }
 }
 
-/// For what a type does not have, such as the commands of a feature without a table.
+/// Fills an associated type that is not needed, such as the commands of a feature without a table.
 extension Never: Coded {
   public static var blanks: [Never] { [] }
 

@@ -8,12 +8,12 @@
 ///
 /// The fields of a released type never change. It can gain more with `Coder.added`.
 public protocol Coded: Sendable {
-  /// The values that decoding starts with. Their fields do not matter. A structure has one, and an enumeration has one
-  /// for each case, in the order of the numbers that it passes to `Coder.kind`.
+  /// Placeholder values on which decoding calls `coded(by:)`. Their fields do not matter. A structure has one. An
+  /// enumeration has one for each case, in the order of the numbers that it passes to `Coder.kind`.
   static var blanks: [Self] { get }
 
-  /// Whether a later release can add fields, which costs one byte. It is true unless a type says otherwise, as a plain
-  /// number or name does.
+  /// Whether a later release can add fields, which costs one byte. True by default; plain numbers and names set it to
+  /// false.
   static var canGrow: Bool { get }
 
   /// Passes each field to the coder, and builds a value from what the coder returns.
@@ -55,7 +55,7 @@ public final class Coder {
   private let input: UnsafeRawBufferPointer?
   private var position = 0
   private var failure: CodingError?
-  /// The additions of the current value so far, and where they are.
+  /// The last tag and the byte range of the added fields that the current value has so far.
   private var additions: (lastTag: UInt8, range: Range<Int>)?
   private var missing: Field?
 
@@ -267,8 +267,9 @@ extension Coder {
 
   public func added<T: Coded>(_ tag: UInt8, _ value: T?) -> T? { added(tag, value, blank: .blank, self.value) }
 
-  /// The additions of later releases, for a value that must pass through this node unchanged. It comes last. The limit
-  /// includes the known additions, so a later release cannot write what this one would refuse.
+  /// Preserves the fields that later releases have added, for a value that must pass through this node unchanged. Call
+  /// it last. The limit includes the known additions, so a later release cannot write a value that this release would
+  /// refuse.
   public func unknownAdditions(_ kept: [UInt8], atMost limit: Int) -> [UInt8] {
     let start = leaveAdditions()
     let first = place
@@ -279,7 +280,7 @@ extension Coder {
     return Array(input[first..<position])
   }
 
-  /// Gives room for additions to fields that are not a `Coded` value of their own.
+  /// Lets a group of fields gain additions later, although the group is not a `Coded` value of its own.
   public func growing<T>(_ fields: () -> T) -> T {
     let value = fields()
     _ = leaveAdditions()
@@ -302,8 +303,8 @@ extension Coder {
     return input[position]
   }
 
-  /// Returns where the additions of the current value begin. An older node would take an addition among the other fields
-  /// for one of them, so that mistake fails at once, also while the addition is nil.
+  /// Ends the added fields, and returns where they begin. Additions must come last, because an older node would misread
+  /// one among the regular fields. That mistake fails at once, even while the addition is nil.
   private func leaveAdditions() -> Int {
     guard let range = additions.take()?.range else { return place }
     require(range.upperBound == place, .invalid("a field follows an addition"))
@@ -337,8 +338,8 @@ extension Coder {
     case addition(tag: UInt8)
   }
 
-  /// What must follow these first bytes of a value, or nil if it is complete. With this, the tests build samples of
-  /// every type without knowing any. The bytes of an enumeration must include its kind.
+  /// Returns the kind of field that must follow `bytes`, or nil if they are a complete value. Tests use this to
+  /// generate samples of any type. For an enumeration, `bytes` must include its kind.
   package static func nextField(of type: (some Coded).Type, after bytes: UnsafeRawBufferPointer) throws(CodingError)
     -> Field?
   {
@@ -363,7 +364,7 @@ extension Coded {
     self = try bytes.withUnsafeBytes { memory throws(CodingError) in try Coder.decode(Self.self, from: memory) }
   }
 
-  /// For a value that cannot exceed a limit, because it was checked when it was made or decoded.
+  /// Encodes a value that is known to be within its limits, because it was validated when it was created or decoded.
   public func encodedWithinLimits() -> Bytes {
     do throws(CodingError) { return try encoded() } catch {
       preconditionFailure("\(Self.self) exceeds its own limits: \(error)")

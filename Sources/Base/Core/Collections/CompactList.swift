@@ -1,4 +1,5 @@
-/// A list that needs no memory of its own while it has one element. It is for lists that are stored for each client.
+/// A list that stores a single element inline, without a heap allocation. It saves memory for lists that exist once per
+/// client.
 public struct CompactList<Element>: RandomAccessCollection, MutableCollection, RangeReplaceableCollection {
   @usableFromInline enum Storage {
     case one(Element)
@@ -38,7 +39,7 @@ public struct CompactList<Element>: RandomAccessCollection, MutableCollection, R
       case .one(let element): [element]
       case .array(let elements): elements
       }
-    // A second reference would cause a copy.
+    // Clear the storage first, because a second reference to the array would cause a copy.
     storage = .array([])
     elements.replaceSubrange(range, with: new)
     if !elements.isEmpty { storage = elements.count == 1 ? .one(elements[0]) : .array(elements) }

@@ -1,7 +1,7 @@
-/// State that most of its owners do not need most of the time.
+/// A value that is usually in its initial state, so that `OnDemand` need not store it.
 public protocol UsuallyUnused {
   init()
-  /// Whether `init()` could replace the value.
+  /// Whether the value is equivalent to a new one from `init()`.
   var isUnused: Bool { get }
 }
 
@@ -10,10 +10,10 @@ extension Optional: UsuallyUnused {
   @inlinable public var isUnused: Bool { self == nil }
 }
 
-/// A property that takes one word while it is unused, and has memory of its own otherwise. It is for objects that exist
-/// once per client.
+/// A property wrapper that allocates its value only while the value is in use, and otherwise takes one word. It saves
+/// memory in objects that exist once per client.
 @propertyWrapper public struct OnDemand<Value: UsuallyUnused> {
-  /// Has no element, or one. An array keeps the property a value, which is copied when it is changed.
+  /// Empty, or one element. Unlike a class, an array keeps value semantics through copy-on-write.
   @usableFromInline var storage: [Value] = []
 
   @inlinable public init() {}

@@ -1,12 +1,12 @@
-/// An array for large state, in small pages.
+/// An array that is stored in small copy-on-write pages, for large state.
 ///
-/// A snapshot works on a copy of the state. With a plain array, the next change of the original would copy all
-/// elements in one turn, and so would its growth. Here both copy only one page, and the list of the pages.
+/// A snapshot works on a copy of the state. With a plain array, the next change to the original would copy all elements
+/// in one turn of the event loop, and so would growing it. Here, either copies only one page and the list of pages.
 public struct PagedArray<Element>: RandomAccessCollection, MutableCollection {
   @inlinable static var pageBits: Int { 8 }
   @inlinable static var pageSize: Int { 1 &<< pageBits }
 
-  /// All but the last one are full, and none is empty.
+  /// All pages but the last are full, and none is empty.
   @usableFromInline var pages: [[Element]] = []
   @usableFromInline var used = 0
 

@@ -1,4 +1,4 @@
-/// Finds the rows of a table by the hashes of their keys.
+/// The hash index of a `PagedTable`: finds the index of a row from the hash of its key.
 ///
 /// One large hash table would have to move all its slots when it grows. So there are many small ones, and the growth
 /// divides one of them at a time (linear hashing). Each uses open addressing with linear probing.
@@ -11,7 +11,7 @@
   }
 
   @usableFromInline struct Bucket {
-    /// Their number is a power of two, and at least a quarter of them is empty.
+    /// The number of slots is a power of two, and at least 25 % of them are empty.
     @usableFromInline var slots: [Slot]
     var count = 0
   }
@@ -84,7 +84,7 @@ extension PagedLookup.Slot {
 extension PagedLookup.Bucket {
   fileprivate init(slotCount: Int) { self.init(slots: Array(repeating: .empty, count: slotCount)) }
 
-  /// The first position from that of the hash on which has this slot, or is empty.
+  /// Probes from the slot's home position, and returns the first position that holds this slot or is empty.
   fileprivate func position(of slot: PagedLookup.Slot) -> Int {
     let last = slots.count - 1
     var position = Int(slot.hash) & last

@@ -26,11 +26,11 @@ public struct PagedTable<Value> {
     @inlinable init() {}
   }
 
-  /// Pages are small, because each message of a batch can be for a topic on another one.
+  /// Pages have 128 rows. They are small because each message of a batch can touch, and so copy, a different page.
   @inlinable static var pageBits: Int { 7 }
   @inlinable static var pageSize: Int { 1 &<< pageBits }
 
-  /// All but the last one are full, and none is empty.
+  /// All pages but the last are full, and none is empty.
   @usableFromInline var pages: [Page] = []
   @usableFromInline var lookup = PagedLookup()
   @usableFromInline var used = 0
@@ -120,12 +120,15 @@ public struct PagedTable<Value> {
     return removed
   }
 
-  /// For a copy that is only read by index. The original then copies no page when it gets new rows.
+  /// Drops the hash index from a copy that is only read by position. The original can then add rows without copying any
+  /// page of its hash index.
   public mutating func dropLookup() { lookup = PagedLookup() }
 
-  /// For a table whose keys are topics. Removes those of other shards, and passes each of them to `release`.
+  /// After a split, removes the rows whose topics belong to other shards, and passes each one to `release`. The keys
+  /// must be topics.
   ///
-  /// It builds new pages. The old ones are shared with the other half, so removals would first copy nearly all of them.
+  /// This builds new pages. The old pages are shared with the other shard, so removing rows in place would first copy
+  /// nearly all of them.
   @inlinable public mutating func keep(
     _ half: ShardHalf, release: (_ topic: UnsafeRawBufferPointer, Value) -> Void = { _, _ in }
   ) {

@@ -1,33 +1,33 @@
 /// A position in the message stream: for each shard, the offset up to which a subscriber has seen everything.
 ///
-/// The text form is `v1~CLUSTER~SHARD.OFFSET~SHARD.OFFSET…` on every transport. A shard that is not listed is at
-/// offset 0: nothing of it has been seen.
+/// The text form is `v1~CLUSTER~SHARD.OFFSET~SHARD.OFFSET…` on every transport. A shard that is not listed is at offset
+/// 0: nothing of it has been seen.
 ///
-/// Many positions are packed into one part, `~FIRST-WIDTH` and then a number for each shard from FIRST on. It has WIDTH
-/// digits of base64url, and is the offset plus one, or 0 if the shard is not listed. Positions after this part replace
-/// its own, so a client can advance a cursor without unpacking it.
+/// Five or more positions can be packed into one part: `~FIRST-WIDTH`, followed by one number for each shard from FIRST
+/// on. Each number has WIDTH base64url digits, and is the offset plus one, or 0 if the shard is not listed. Plain
+/// positions after the packed part override it, so a client can advance a cursor without unpacking it.
 ///
-/// A cursor from a database can have a `DatabaseSnapshot` among its positions. A poll that has lost messages ahead of
-/// it adds `~known` with positions, and then the `FilterChecksum` of its filters.
+/// Optional *notes* follow the positions. A cursor from a database can have a `DatabaseSnapshot`. A poll that has lost
+/// messages ahead of it adds `~known` with positions, and then the `FilterChecksum` of its filters.
 public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   /// The largest number of shards in a cluster, and therefore of positions in a cursor.
   public static let maximumPositions = 1024
   /// The length in bytes of the longest possible cursor: every position with the largest numbers.
   public static let maximumLength = 48 + 3 * maximumPositions * (27 + widestPacked)
-  /// Fewer positions stay readable.
+  /// Cursors with fewer positions are not packed, so that people can read them.
   private static let fewestPacked = 5
-  /// The width is one decimal digit.
+  /// The most digits for one packed position. The width must fit into one decimal digit.
   private static let widestPacked = 9
 
   public var cluster: ClusterID
   /// The positions in ascending order of shard, at most one for each shard.
   public private(set) var positions: [Position]
-  /// The reader needs no gap for what the shards had lost up to these positions: it was told, or it began later. This
-  /// only suppresses gaps, so a cursor is still correct without it.
+  /// Messages that were lost up to these positions need no gap notice, because the reader was already told or started
+  /// later. This field only suppresses gap notices, so a cursor is still correct without it.
   public var known: [Position] = []
-  /// The checksum of the filters for which `known` holds. Nil if those are fixed, as they are for a consumer.
+  /// The checksum of the filters that `known` applies to. Nil if the filters cannot change, as for a consumer.
   private var knownFilters: UInt32?
-  /// Only 0.3.0 has set this. Its cursors keep their bytes.
+  /// Only release 0.3.0 set this field. It is kept so that cursors of that release encode to the same bytes again.
   package var due: [Position] = []
   public var seen: DatabaseSnapshot?
 
@@ -51,32 +51,33 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     }
   }
 
-  /// Sets `known`, so that it hides no gap from a client that changes its filters.
+  /// Sets `known` and ties it to `filters`, so that a client that changes its filters still gets all gap notices.
   public mutating func setKnown(_ positions: [Position], for filters: [Filter]?) {
     known = positions
     knownFilters = positions.isEmpty ? nil : filters.map(FilterChecksum.of)
   }
 
-  /// `known`, unless it was made for other filters.
+  /// Returns `known`, or no positions if it was recorded for different filters.
   public func known(for filters: [Filter]) -> [Position] {
     knownFilters == nil || knownFilters == FilterChecksum.of(filters) ? known : []
   }
 
-  /// For the cursor with which a client begins to read. It chooses its filters, so notes without a checksum, which are
-  /// those of a consumer or of 0.3.0, can be for other ones.
+  /// This cursor as the starting point of a client that chooses its own filters. `known` is dropped if it has no
+  /// checksum, as in the cursor of a consumer or of release 0.3.0, because it may apply to different filters.
   public var startOfAnyFilters: Cursor {
     var cursor = self
     if knownFilters == nil { cursor.known = [] }
     return cursor
   }
 
-  /// What a stored cursor can keep of `known`. It has no room for the checksum.
+  /// The part of `known` that can be stored. The stored format has no checksum, so positions that depend on one are
+  /// dropped.
   var storedKnown: [Position] { knownFilters == nil ? known : [] }
 
   /// The last shard in which the cursor has advanced.
   public var newestShard: ShardID { positions.last { $0.offset > .zero }?.shard ?? ShardID(0) }
 
-  /// Only the cluster and the positions.
+  /// The cursor with only its cluster and positions.
   public var withoutNotes: Cursor { Cursor(cluster: cluster, positions: positions) }
 
   /// Moves a stored cursor to one that its reader has acknowledged.
@@ -102,7 +103,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     writeNotes(into: &buffer)
   }
 
-  /// Writes what follows the positions.
+  /// Writes the optional parts after the positions: the database snapshot, `known`, and its checksum.
   public func writeNotes(into buffer: inout ByteBuffer) {
     if let seen { buffer.append(text: "~" + seen.text) }
     guard !known.isEmpty || !due.isEmpty else { return }
@@ -139,7 +140,7 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
     buffer.advance(length)
   }
 
-  /// The digits for each shard, or nil if packing does not pay.
+  /// Returns the number of digits per shard in the packed form, or nil if the plain form should be used.
   private static func packedWidth(of positions: [Position]) -> Int? {
     guard positions.count >= fewestPacked else { return nil }
     var widest = 0
@@ -169,10 +170,11 @@ public struct Cursor: Hashable, Sendable, CustomStringConvertible {
   }
 }
 
-/// Binds `Cursor.known` to filters. Its text is `~due~0-8HHHHHHHH~0.0`, with eight hexadecimal digits.
+/// A checksum that ties `Cursor.known` to a set of filters. Its text is `~due~0-8HHHHHHHH~0.0`, with eight hexadecimal
+/// digits.
 ///
-/// A client can bring any cursor to a node of 0.3.0, which refuses new parts and unknown shards. That node reads the
-/// digits as a packed position, replaces it with `0.0`, and so finds that no gap is due.
+/// The odd syntax keeps cursors valid for release 0.3.0, which refuses new parts and unknown shards. That release reads
+/// the digits as a packed position of shard 0, overrides it with `0.0`, and concludes that no gap notice is due.
 private enum FilterChecksum {
   private static let mark = "0-8"
   private static let digits = 8
@@ -239,7 +241,8 @@ extension Cursor {
     if mark < parts.count { try readNotes(parts[(mark + 1)...]) }
   }
 
-  /// The manual tells clients to advance a cursor by appending positions. These land behind the notes.
+  /// Parses everything after `~known`. That can include positions, because the manual tells clients to advance a cursor
+  /// by appending them.
   private mutating func readNotes(_ parts: ArraySlice<Substring>) throws(CursorError) {
     let checksum = FilterChecksum.find(in: parts)
     let end = checksum?.parts.lowerBound ?? endOfNotes(in: parts)
@@ -256,7 +259,8 @@ extension Cursor {
     }
   }
 
-  /// For notes without a checksum. A note is one packed part, or names shards that the cursor lists, each once.
+  /// Finds the end of notes that have no checksum. A note is either one packed part, or a list that names each of the
+  /// cursor's shards at most once.
   private func endOfNotes(in parts: ArraySlice<Substring>) -> Int {
     var unnamed = Set(positions.map(\.shard))
     for index in parts.indices {

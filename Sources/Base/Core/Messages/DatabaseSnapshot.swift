@@ -1,13 +1,15 @@
-/// Which transactions of a database an application had seen when it loaded its data. `tidings.cursor()` adds it to a cursor.
+/// The database transactions that were visible when an application loaded its data. `tidings.cursor()` adds this
+/// snapshot to a cursor.
 ///
-/// The order of commits is unknown, so no position separates their messages from the later ones. Each message says which
-/// transaction has published it, and the subscriber skips those that its data already contains.
+/// The order of the commits is unknown, so no log position separates the messages of those transactions from later
+/// messages. Instead, each message names the transaction that published it, and the subscriber skips the messages that
+/// its data already reflects.
 ///
-/// Its text is `db-SOURCE-ROW-END`, and then `-DISTANCE` from END for each transaction that was still open.
+/// The text form is `db-SOURCE-ROW-END`, followed by `-DISTANCE` from END for each transaction that was still open.
 public final class DatabaseSnapshot: Hashable, Sendable {
   public static let maximumOpen = 2048
 
-  /// Where a message comes from. Its text is `SOURCE-TRANSACTION-ROW-NONCE`.
+  /// The database, transaction and row that a message comes from. The text form is `SOURCE-TRANSACTION-ROW-NONCE`.
   public struct Stamp: Sendable {
     /// The name of the message's property.
     public static var property: StaticString { "tidings-commit" }
@@ -25,10 +27,10 @@ public final class DatabaseSnapshot: Hashable, Sendable {
 
   public let text: String
   private let source: UInt64
-  /// The last row that it could see. After a crash, the database can use the number of a transaction again, but not that
-  /// of a committed row.
+  /// The last row that the snapshot could see. After a crash, the database can reuse a transaction ID, but not the
+  /// number of a committed row.
   private let lastRow: UInt64
-  /// The first transaction that had not ended, and after which none had.
+  /// The ID from which on no transaction had ended when the snapshot was taken.
   private let end: UInt64
   private let openDistances: Set<UInt64>
 
@@ -52,11 +54,11 @@ public final class DatabaseSnapshot: Hashable, Sendable {
       && !openDistances.contains(end - stamp.transaction)
   }
 
-  /// Whether none of its messages can follow this one in their shard. The row was added after the snapshot, and a node
-  /// publishes the rows that it sees in the order of their numbers.
+  /// Whether no message that the snapshot contains can follow this one in the shard. That holds if the message's row
+  /// was added after the snapshot, because a node publishes the rows that it sees in the order of their numbers.
   public func isPassed(by stamp: Stamp) -> Bool { stamp.source == source && stamp.row > lastRow }
 
-  /// About how much memory it takes.
+  /// The approximate memory use in bytes.
   public var weight: Int { 128 + text.utf8.count + 16 * openDistances.count }
 
   public static func == (a: DatabaseSnapshot, b: DatabaseSnapshot) -> Bool { a.text == b.text }

@@ -107,7 +107,8 @@ public struct FilterTrie {
     }
   }
 
-  /// How far a removal from all filters has come. It goes backwards, because a removal moves the last exact filter.
+  /// The progress of removing one value from all filters. The sweep runs backwards, because a removal moves the last
+  /// exact filter to the freed index.
   public struct Sweep {
     fileprivate var exactFilters = Int.max, nodes = Int.max
 

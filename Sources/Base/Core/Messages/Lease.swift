@@ -4,7 +4,8 @@
 /// It is encoded as the properties of a record: the byte 3, and the milliseconds as u32.
 public struct Lease: Sendable, Hashable {
   public static let bounds = TimeSpan.seconds(1)...TimeSpan.seconds(3600)
-  /// It leaves a producer the time to notice that its node hangs, and to renew the lease on another one.
+  /// The default of 20 s gives a producer time to notice that its node hangs, and to renew the lease through another
+  /// node.
   public static let standard = Lease(milliseconds: 20_000)
   /// The event type of the last message, if the lease runs out. Producers use it too, so readers need to know only one.
   public static let failedType = "failed"
@@ -30,7 +31,7 @@ public struct Lease: Sendable, Hashable {
   }
 
   public var span: TimeSpan { .milliseconds(Int(milliseconds)) }
-  /// With this time between renewals, several of them can fail.
+  /// 25 % of the lease, so that several renewals can fail before the lease expires.
   public var renewalInterval: TimeSpan { .milliseconds(Int(milliseconds) / 4) }
 
   @usableFromInline func encode(at start: UnsafeMutableRawPointer) {

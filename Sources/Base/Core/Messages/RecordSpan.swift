@@ -1,7 +1,8 @@
-/// A record that is lent for one call. It is to `RecordView` what a span is to a pointer.
+/// A record that is borrowed for the duration of one call. It is to `RecordView` what a span is to a pointer.
 ///
-/// A record lies in a batch that is freed after its delivery. An encoder that kept the last topic, to compare the next
-/// one with it, would read freed memory. The compiler refuses to store this type or any of its parts.
+/// A record lives in a batch that is freed after delivery. An encoder that kept the previous topic to compare it with
+/// the next would read freed memory. This type is non-escapable, so the compiler rejects code that stores it or any of
+/// its parts.
 public struct RecordSpan: ~Escapable {
   @usableFromInline package let view: RecordView
 

@@ -1,4 +1,4 @@
-/// Reads an encoded entry in place. It is valid while the memory below it is.
+/// Reads an encoded log entry in place, without copying. The view is valid only as long as the underlying memory.
 public struct RecordView {
   public let start: UnsafeRawPointer
 

@@ -96,7 +96,7 @@ public struct Filter: Hashable, Sendable, CustomStringConvertible {
   /// The filter that matches only this topic.
   public init(_ topic: Topic) { text = CompactBytes(topic.bytes) }
 
-  /// Together they match every topic that can be stored. `#` alone leaves out those of the system.
+  /// Two filters that together match every topic that can be stored. `#` alone does not match system topics.
   public static let allTopics = ["#", "$tidings/#"].map { try! Filter($0) }
 
   public var description: String { bytes.text }

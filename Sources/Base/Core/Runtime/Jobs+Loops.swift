@@ -1,17 +1,18 @@
 extension Jobs {
-  /// Calls `row` until it returns false. For the `owner`, see `start`.
+  /// Starts a job that calls `row` until it returns false. For `owner`, see `start`.
   public func loop(for owner: AnyObject? = nil, _ row: @escaping () -> Bool) {
     start(for: owner) { [slice] in
       for _ in 0..<Self.rowsPerStep {
         guard row() else { return false }
-        // What one client holds can take as long as thousands of others.
+        // Check the time after every row, because one client's row can take as long as thousands of others.
         if slice.isUsedUp { break }
       }
       return true
     }
   }
 
-  /// Passes each item to `body`. By then, other work may have changed what it stands for.
+  /// Starts a job that passes each item to `body`, and then calls `finish`. Other work runs in between, so an item can
+  /// be out of date when `body` gets it.
   public func forEach<Items: Collection>(
     _ items: Items, _ body: @escaping (Items.Element) -> Void, then finish: @escaping () -> Void = {}
   ) {

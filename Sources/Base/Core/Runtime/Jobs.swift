@@ -1,16 +1,19 @@
-/// The long work of an event loop, such as a visit of all clients or a snapshot.
+/// Runs long tasks of an event loop in small steps, for example a pass over all clients or a snapshot.
 ///
-/// A loop over a hundred thousand rows would keep all clients waiting, and cost a leader its office. So it is a job: a
-/// function that does one small step, and returns whether more remain. The jobs take turns with their steps, until the
-/// time of the turn is used up.
+/// A plain loop over 100,000 rows would block all clients, and could make a leader miss its heartbeats and lose its
+/// leadership. A *job* is a function that does one small step, and returns whether more steps remain. In each turn of
+/// the event loop, the jobs run round-robin until their time slice is used up.
 public final class Jobs {
   public typealias Step = () -> Bool
 
-  /// How many rows a step handles, unless a row is costly. A look at the clock then takes no noticeable share.
+  /// How many rows one step handles, unless the rows are expensive. With this many, the cost of reading the clock is
+  /// negligible.
   public static let rowsPerStep = 64
-  /// What the jobs get in a turn of a quiet loop. A message waits for that long, on each loop that it passes.
+  /// The time slice for jobs in one turn of a quiet event loop. A message can be delayed this long on each event loop
+  /// that it passes through.
   public static let shortestSlice = TimeSpan.microseconds(500)
-  /// On a busy loop they would hardly advance with that. There they get as much as all other work, up to this multiple.
+  /// On a busy event loop, jobs would barely advance with `shortestSlice`. There they get as much time as all other
+  /// work took, up to this multiple of it.
   private static let longestSlices: Int64 = 8
 
   /// Not a tuple: Swift wraps a function in a tuple again whenever it passes through a generic collection, so each step
@@ -24,9 +27,9 @@ public final class Jobs {
   private let shortest: TimeSpan
   private let readClock: () -> Instant
   private var waiting = Queue<Job>()
-  /// For lookups only.
+  /// The owners with a running job. Used only for lookups, because the order of a set differs between processes.
   private var owners: Set<ObjectIdentifier> = []
-  /// When the last slice ended, if it has left work.
+  /// When the last time slice ended, or nil if no job was left.
   private var pausedAt: Instant?
 
   public init(slice shortest: TimeSpan = shortestSlice, clock: @escaping () -> Instant) {
@@ -35,10 +38,10 @@ public final class Jobs {
     slice = TimeSlice(shortest, clock: clock)
   }
 
-  /// Until this is true, the loop must not sleep.
+  /// The event loop must not sleep while this is false.
   public var isEmpty: Bool { waiting.isEmpty }
 
-  /// An owner has at most one job: while that runs, this does nothing. The step must keep its owner alive.
+  /// Starts a job, unless `owner` already has a running one. `step` must keep its owner alive.
   public func start(for owner: AnyObject? = nil, _ step: @escaping Step) {
     let owner = owner.map(ObjectIdentifier.init)
     if owner.map({ owners.insert($0).inserted }) ?? true { waiting.append(Job(owner: owner, step: step)) }

@@ -1,4 +1,4 @@
-/// The value of a field, with its type.
+/// The typed value of a field in a log line.
 public enum LogValue: Sendable, Hashable {
   case text(String)
   case number(Int)

@@ -1,14 +1,14 @@
-/// The clock of an event loop that stops while the loop is paused. It is the only place that detects a pause.
+/// A clock that stops while its event loop is paused. No other code detects pauses.
 ///
-/// A process stands still when its machine swaps, its container is throttled, or it gets SIGSTOP. Suppose that this
-/// takes ten seconds. By the monotonic clock, every client, peer and disk has then been silent for ten seconds,
-/// although their answers wait in the sockets. The node would publish wills, declare healthy members dead, and report
-/// that its disk hangs. By this clock, a quarter of a second has passed.
+/// A process is paused when its machine swaps, its container is throttled, or it gets SIGSTOP. Suppose that a pause
+/// lasts 10 s. By the monotonic clock, every client, peer and disk has then been silent for 10 s, although their
+/// answers are waiting in the sockets. The node would publish wills, declare healthy members dead, and report that its
+/// disk hangs. By this clock, only 250 ms have passed.
 ///
-/// The kernel does not report a pause, so the loop looks at the clock often, and a long gap was one. A very long turn
-/// counts too, because the loop hears nobody during it either.
+/// The kernel does not report pauses, so the event loop reads the clock often and treats any long interval as a pause.
+/// A very long turn counts too, because the loop receives nothing during it either.
 public struct RunningClock: Sendable {
-  /// Of a longer time between two looks at the clock, the rest was a pause.
+  /// The most that the clock advances between two readings. The rest of a longer interval counts as a pause.
   public static var longestStep: TimeSpan { .milliseconds(250) }
   /// A loop that waits for a timer wakes up this often, so that its sleep does not look like a pause.
   public static var longestSleep: TimeSpan { .milliseconds(100) }
@@ -30,11 +30,11 @@ public struct RunningClock: Sendable {
   }
 }
 
-/// A point in time on the `RunningClock` of one event loop. Timers use it, and so do timeouts that blame another party
-/// for its silence.
+/// A point in time on the `RunningClock` of one event loop. Use it for timers, and for timeouts that conclude that
+/// another party has gone silent.
 ///
-/// Use an `Instant` for what runs out whether or not this process runs: a leader's lease, a credential, the age of a
-/// report. The two types cannot be compared or subtracted, so mixing them up does not compile.
+/// Use an `Instant` for anything that expires even while this process is paused: a leader's lease, a credential, the
+/// age of a report. The two types cannot be compared or subtracted, so mixing them up does not compile.
 public struct RunningInstant: Hashable, Comparable, Sendable {
   public var nanoseconds: Int64
   @inlinable public init(nanoseconds: Int64) { self.nanoseconds = nanoseconds }

@@ -1,10 +1,10 @@
-/// The time that one kind of work may take in a turn of an event loop.
+/// A time budget for one kind of work in one turn of an event loop.
 ///
-/// It is measured and not counted in steps, so it includes the costs that nobody has thought of.
+/// The budget is measured by the clock instead of counted in steps, so it also covers unexpected costs.
 public final class TimeSlice {
   public var limit: TimeSpan
   private let readClock: () -> Instant
-  /// The time of the work that is complete, since `renew`.
+  /// The time that finished work has used since `renew`.
   private var used = TimeSpan.zero
   /// When the work began that is being measured.
   private var began: Instant?
@@ -14,7 +14,7 @@ public final class TimeSlice {
     readClock = clock
   }
 
-  /// For work that has no event loop to share.
+  /// A budget that is never used up, for work that does not run on an event loop.
   public static var unlimited: TimeSlice { TimeSlice(TimeSpan(nanoseconds: .max)) { .zero } }
 
   public var isMeasuring: Bool { began != nil }
@@ -24,7 +24,7 @@ public final class TimeSlice {
 
   public func renew() { used = .zero }
 
-  /// Calls can be nested. The outermost one counts.
+  /// Runs `work` and charges its time to the budget. Nested calls are charged only once.
   @inlinable @inline(__always) public func measure(_ work: () -> Void) {
     let isOutermost = begin()
     work()
