@@ -6,7 +6,7 @@ public import Raft
 public import Replica
 public import ShardAPI
 
-/// The mailbox messages for a reactor's shards.
+/// The messages that other threads send to the shards of an event loop.
 public enum BrokerMessage: Sendable {
   case request(ShardID, ShardRequest)
   /// A message from another replica of the shard.
@@ -19,15 +19,15 @@ public enum BrokerMessage: Sendable {
   case memory(bytes: Int)
   /// See `FitnessJudge.isReachable`.
   case reachable(Bool)
-  /// The files of a new replica were created, or that failed. There is no replica if it was born meanwhile.
+  /// The result of creating a new replica's files. The replica is nil if a split has created it in the meantime.
   indirect case created(ShardID, Result<CreatedReplica?, BrokerError>)
-  /// The files of a failed replica were opened again, or that failed too.
+  /// The result of reopening the files of a failed replica.
   indirect case reopened(ShardID, Result<CreatedReplica, BrokerError>)
   /// A split has created a replica for this event loop.
   indirect case born(CreatedReplica, campaigns: Bool)
-  /// The files of the parent are no longer in use for this birth.
+  /// The attempt to create a new shard from its parent has ended, and no longer uses the parent's files.
   indirect case birthEnded(ShardID, parent: ShardID, BrokerError?)
-  /// The thread for folders has run this work of a replica.
+  /// The `folders` thread has finished this background work of a replica.
   indirect case computed(ShardID, any BackgroundWork)
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
@@ -35,13 +35,13 @@ public enum BrokerMessage: Sendable {
   case edgesRemoved([EdgeReactorID])
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([DiskBatchResult])
-  /// Each replica has its own handle of the directory, so it shows whether the read belongs to an earlier one.
-  /// There is no result if the read has waited so long that it was dropped.
+  /// A read has finished. Each replica has its own directory handle, which reveals a read that belongs to an earlier
+  /// replica of the shard. The result is nil if the read waited so long that it was dropped.
   indirect case readCompleted(ShardID, DirectoryHandle, ReadTicket, Result<CheckedRead, DiskError>?)
 }
 
-/// A replica on its way from the thread that has created it to its event loop. That thread keeps no reference, which
-/// makes `@unchecked Sendable` correct.
+/// Carries a new replica from the thread that created it to its event loop. The creating thread keeps no reference,
+/// which makes `@unchecked Sendable` correct.
 public struct CreatedReplica: @unchecked Sendable {
   let shard: HostedShard
   let output: ReplicaOutput

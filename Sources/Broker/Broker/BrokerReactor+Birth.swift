@@ -5,18 +5,22 @@ internal import Raft
 internal import Replica
 internal import Synchronization
 
-/// Creates the replica of a new shard from that of its parent. The thread for folders does the work. It also creates
-/// the empty replicas, so only one of the two ways can succeed.
+/// Creates the replica of a new shard from the local replica of its parent, after a split. This is called a *birth*.
+///
+/// The `folders` thread does the work. The same thread creates empty replicas, so the two ways of creating a replica
+/// cannot race, and only one of them succeeds.
 ///
 /// ```
 ///   parent's loop ─▶ link the segments ─▶ write a snapshot ─▶ open ─▶ hold ─▶ child's loop
 /// ```
 extension BrokerReactor {
-  /// How long the replica of a parent may take to catch up, before the child is copied instead.
+  /// How long to wait for the parent's replica to reach the split. After that, the child is copied from its leader
+  /// instead.
   private static let birthPatience = TimeSpan.seconds(10)
 
   func beginBirth(from parent: HostedShard, at now: Instant) {
-    // A loop that is still opening the held shards would open the child a second time.
+    // Wait until the node has started. An event loop that is still opening its shards would open the child a second
+    // time.
     guard !isNodeStarting, let birth = parent.replica.splits.beginBirth(at: now) else { return }
     var settings = settings
     settings.shardMap = birth.map
@@ -26,7 +30,8 @@ extension BrokerReactor {
       do throws(BrokerError) {
         if let newborn = try store.createFiles(for: birth, from: files) {
           let created = try store.addReplica(of: birth.child, settings, seed: seed, newborn: newborn, at: now)
-          // Until the child's loop has it, a shard that was split from the child would not wait for its own birth.
+          // Register the child now, before its event loop gets it. Otherwise a shard that was split from the child
+          // would not wait for its own birth.
           store.share(created.shard.replica.splits.birthProspect, of: created.shard)
           postToSlot(birth.map.slot(of: birth.child), .born(created, campaigns: birth.campaigns))
         }
@@ -52,14 +57,16 @@ extension BrokerReactor {
     onReplicaChange(created.shard.id, .born)
   }
 
-  /// Whether this message for a shard that is not here shows that the broker is a member, and must copy the log.
+  /// Whether to create an empty replica for a shard that this broker lacks. True if the message shows that the broker
+  /// is a member, and no birth is expected to provide the log.
   func needsEmptyReplica(of id: ShardID, for message: RaftMessage, at now: Instant) -> Bool {
     let map = settings.shardMap
     guard id.index < map.count else { return false }
     guard map.inherited(by: id) > .zero, !store.directory.state.shards.hasEverHeld(id) else {
       return message.isFromLeader
     }
-    // A voter that has missed the birth can be needed to elect a leader. It has promised nothing so far.
+    // A voter that missed the birth may be needed to elect a leader. It has never voted in this shard, so starting
+    // empty is safe.
     let isCandidate = if case .preVote = message { true } else { false }
     return (message.isFromLeader || isCandidate) && !awaitsBirth(of: id, at: now)
   }
@@ -84,13 +91,13 @@ extension BrokerStore {
     birthProspects.withLock { [id = shard.id] in $0[id] = prospect }
   }
 
-  /// Returns nil if this broker has had the child before.
+  /// Creates the child's files. Returns nil if this broker has ever held the child.
   fileprivate func createFiles(for birth: Birth, from parent: DirectoryHandle) throws(BrokerError) -> NewbornState? {
     do throws(DataDirectoryError) {
-      // A second birth would forget votes and entries, and bring back the first members.
+      // A second birth would lose votes and entries, and restore the initial membership.
       guard !directory.state.shards.hasEverHeld(birth.child) else { return nil }
       try directory.beginCreating(birth.child)
-      // That can have found a folder, and set it aside.
+      // Check again: `beginCreating` may have found a folder of the child and set it aside.
       guard !directory.state.shards.hasEverHeld(birth.child) else { return nil }
       let newborn = birth.makeState()
       try directory.create(birth.child, from: birth.log, of: parent, state: newborn.encoded(), term: birth.term)
@@ -98,7 +105,7 @@ extension BrokerStore {
     } catch { throw .directory(error) }
   }
 
-  /// Removes the links, which would keep the space that the parent releases. Returns the error to report.
+  /// Removes the child's hard links, which would keep the parent from freeing disk space. Returns the error to report.
   fileprivate func abandonBirth(of child: ShardID, after cause: BrokerError) -> BrokerError {
     guard !directory.state.shards.held.contains(child) else { return cause }
     do throws(DataDirectoryError) { try directory.release(child) } catch { return .directory(error) }

@@ -7,8 +7,8 @@ internal import Raft
 internal import Replica
 internal import ShardAPI
 
-/// Creates and deletes replicas while the node runs. That takes up to a dozen syncs. On a slow disk, an event loop that
-/// waited for them would lose the leadership of its other shards, so another thread does.
+/// Creates and deletes replicas while the node runs. Either takes up to a dozen syncs, so another thread does the work.
+/// On a slow disk, an event loop that waited for the syncs would lose the leadership of its other shards.
 ///
 /// ```
 ///   leader's first message ─▶ create an empty replica; it becomes a member when the log contains the change
@@ -62,7 +62,7 @@ extension BrokerReactor {
       postOrder(node, id, .deleteReplica(term: status.raft.term, last: status.raft.last))
     case .deleteReplica(let term, let last):
       let status = shard.replica.status
-      // No other replica has its diverged messages, so an operator must decide.
+      // No other replica has the messages of a diverged replica, so an operator must decide whether to delete it.
       if case .diverged = status.condition { return }
       guard !shard.replica.splits.isLogNeededForBirth, !shardsWaitingForFiles.contains(id) else { return }
       // If this replica knows of a newer term or entry, it may be a member again.
@@ -79,7 +79,8 @@ extension BrokerReactor {
     onReplicaChange(shard.id, .deleted)
   }
 
-  /// The writes in progress end first, and nobody gets the results of reads. A crash before the list is changed only brings the whole replica back.
+  /// Deletes a replica's files. Writes in progress finish first, and the results of reads are dropped. A crash before
+  /// the list of held shards changes only brings back the intact replica.
   private func deleteFiles(of id: ShardID) {
     guard shardsWaitingForFiles.insert(id).inserted else { return }
     journals.detach(id.index) { [postToSelf, store] problem in
@@ -100,7 +101,7 @@ extension BrokerReactor {
     onReplicaChange(id, .failed("\(problem)"))
   }
 
-  /// The replica is no longer reported, so no leader repeats its order.
+  /// Retries deletions that have failed. The replica is no longer reported, so no leader would repeat the order.
   func repeatFailedDeletions(at now: Instant) {
     for id in deletionRetries.filter({ $0.value.isDue(at: now) }).keys.sorted() { deleteFiles(of: id) }
   }
@@ -129,10 +130,10 @@ public enum ReplicaChange: Hashable, Sendable {
   case born
   /// No longer a member. Its data is deleted.
   case deleted
-  /// It could not be created or deleted.
+  /// The replica could not be created or deleted.
   case failed(String)
-  /// After an error of the disk, it was made again from its files.
+  /// The replica was reopened from its files after a disk error.
   case reopened
-  /// The first attempt to do so has failed.
+  /// The first attempt to reopen the replica has failed.
   case stillFailing(String)
 }

@@ -4,9 +4,10 @@ internal import Hosting
 internal import Journal
 internal import Replica
 
-/// The time during which the disk fails for one shard.
+/// Tracks a disk failure of one shard, and schedules the attempts to reopen its replica.
 struct Outage {
-  /// A disk can fail again right after each opening. So the pauses are reset only after this time without a failure.
+  /// A disk can fail again right after each reopening. So the retry delay is reset only after this long without a
+  /// failure.
   static let probation = TimeSpan.seconds(60)
   /// A file that cannot be read for this long, while the disk works otherwise, has a bad sector.
   static let longestUnreadable = TimeSpan.seconds(60)
@@ -14,12 +15,13 @@ struct Outage {
 
   var retry = RetrySchedule(first: .milliseconds(200), longest: .seconds(4))
   var failedAt: Instant
-  /// The error of the last attempt, and since when the attempts have had it.
+  /// The error of the last attempt, and since when the attempts have failed with that error.
   var obstacle: (error: DiskError, since: Instant)?
-  /// When a leader on another broker last called this replica.
+  /// When this replica last got a message from a leader on another broker.
   var leaderHeardAt: Instant?
 
-  /// Whether only a new copy from the other brokers can help.
+  /// Whether to give up the local files and copy the shard again: reads have failed for 60 s, and a leader is available
+  /// to copy from.
   func needsNewCopy(at now: Instant) -> Bool {
     guard let (error, since) = obstacle, error.kind == .failed, error.operation == "read", let leaderHeardAt else {
       return false
@@ -28,11 +30,12 @@ struct Outage {
   }
 }
 
-/// Brings back a replica whose disk has returned an error.
+/// Reopens a replica after a disk error.
 ///
-/// After a failed write or sync, nobody knows what the files contain, so the replica must not go on from its memory. A
-/// new one is made from the files, as after a crash, which consensus and the journal survive at any moment anyway. Until
-/// that has succeeded, the failed one stays: it reports the error, and a single replica still answers reads.
+/// After a failed write or sync, the content of the files is unknown, so the replica must not continue from its state
+/// in memory. A new replica is opened from the files, as after a crash, which Raft and the journal must survive at any
+/// moment anyway. Until that succeeds, the failed replica stays in place: it reports the error, and still answers reads
+/// if it is the shard's only replica.
 ///
 /// ```
 ///   writer: close the files, replay a failed group log ─▶ thread for folders: open ─▶ this loop: exchange the replicas

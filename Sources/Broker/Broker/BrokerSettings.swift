@@ -7,16 +7,16 @@ public import ShardAPI
 
 /// The settings for all shards of a node.
 public struct BrokerSettings: Sendable {
-  /// The newest that the node knows.
+  /// The newest cluster settings that the node knows.
   public var cluster = ClusterSettings()
   public var shardMap = ShardMap(1)
   /// The memory of this broker.
   public var memoryBytes = Int.max
   public var features: [any ShardFeature.Type] = []
-  /// What the reads and jobs that wait get in a turn. Those that arrive get as much again.
+  /// The time per turn for queued reads and jobs. Reads and jobs that arrive during the turn get the same time again.
   package var jobTime = TimeSpan.milliseconds(1)
-  /// What the committed entries that wait get in a turn. Those that arrive get as much again. Their answers can take
-  /// the edge several times as long.
+  /// The time per turn for applying queued commits. Commits that arrive during the turn get the same time again. The
+  /// edge can need several times as long to process the resulting replies.
   package var commitTime = TimeSpan.milliseconds(2)
   /// With more than one, a slow read does not hold up all others.
   public var readingThreads = 2
@@ -30,15 +30,15 @@ public struct BrokerSettings: Sendable {
   public var ownEdge = EdgeReactorID(0)
 
   public var isClustered = false
-  /// The voters with which a shard of this data directory was created, until they are stored with the shard. A replica
-  /// without any takes its members from its disk, or waits for its leader.
+  /// The initial voters of each shard that was created in this data directory, needed until the shard has stored them.
+  /// If the list is empty, the replica reads its members from disk, or waits for its leader.
   public var firstVoters: @Sendable (ShardID) -> [NodeID] = { _ in [] }
 
   public init() {}
 }
 
-/// Sees what the replicas of a node do, and changes nothing. The simulator checks the guarantees with it. It is called
-/// on their event loops.
+/// A read-only hook into the replicas of a node, with which the simulator checks the guarantees. It is called on the
+/// replicas' event loops.
 package protocol BrokerObserver: AnyObject, Sendable {
   func started(_ broker: BrokerReactor)
   func received(_ request: ShardRequest, for shard: ShardID)

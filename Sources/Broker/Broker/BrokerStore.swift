@@ -6,7 +6,8 @@ package import Hosting
 internal import ShardAPI
 internal import Synchronization
 
-/// The disk access that the reactors of one node share: the locked data directory, and the threads that write and read.
+/// The disk resources that all event loops of a node share: the locked data directory, and the threads that write and
+/// read.
 public final class BrokerStore: Sendable {
   public let directory: DataDirectory
   let journals: JournalThread
@@ -18,7 +19,8 @@ public final class BrokerStore: Sendable {
   private let watch: DiskWatch
   public let probe: DiskProbe
   private let stopping = Atomic(false)
-  /// Those of all replicas, because a child can belong to another event loop than its parent.
+  /// The `BirthProspect` of every replica. They are shared because a child can run on a different event loop than its
+  /// parent.
   let birthProspects = Mutex<[ShardID: BirthProspect]>([:])
   private let divisions = Mutex<[EdgeReactorID: Offset]>([:])
 
@@ -49,10 +51,11 @@ public final class BrokerStore: Sendable {
     self.probe = probe
   }
 
-  /// From now on, replicas that wait to be created are not needed.
+  /// Whether the node is stopping. Replicas that still wait to be created are then skipped.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }
 
-  /// Takes the lowest `MaintenanceAllowance.firstUndivided` of one event loop, and returns that of all.
+  /// Records the lowest `MaintenanceAllowance.firstUndivided` of one event loop, and returns the lowest of all event
+  /// loops.
   func slowestDivision(with own: Offset?, of loop: EdgeReactorID) -> Offset? {
     divisions.withLock {
       $0[loop] = own

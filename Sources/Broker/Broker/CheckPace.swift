@@ -1,10 +1,10 @@
 internal import Core
 internal import Replica
 
-/// Lets the shards of an event loop check their files one after the other, so slowly that the disk has time for
-/// everything else.
+/// Throttles the background check of the shards' files (`DiskCheck`). The shards of an event loop are checked one at a
+/// time, slowly enough to leave the disk free for other work.
 struct CheckPace {
-  /// For all event loops of a broker together.
+  /// The read rate for all event loops of a broker together.
   static let bytesPerSecond = 5 << 20
 
   private var current = 0

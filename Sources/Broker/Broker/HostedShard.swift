@@ -5,8 +5,8 @@ internal import Raft
 internal import Replica
 internal import ShardAPI
 
-/// One shard on its reactor: the replica, and its reads until the end of the turn. It must only be used on
-/// its reactor's thread.
+/// A shard's replica on its event loop, with the reads that it has requested in this turn. Use it only on that event
+/// loop's thread.
 final class HostedShard {
   enum Opening {
     case atStart
@@ -16,7 +16,8 @@ final class HostedShard {
     case again
   }
 
-  /// About a thousand topics. For less, a message to another thread is not worth its delay.
+  /// The largest state that is processed on the event loop itself: about 1,000 topics. For a smaller state, handing the
+  /// work to another thread costs more time than it saves.
   private static let largestStateInTurn = 256 << 10
 
   let id: ShardID
@@ -34,7 +35,7 @@ final class HostedShard {
   var submittedEntries: UInt64 = 0
   var isDirty = false
   var hasClosed = false
-  /// What the other event loops were told last.
+  /// The prospect that was last shared with the other event loops.
   var birthProspect: BirthProspect?
   /// Nil unless the disk has failed for this replica, or recently for the one that it has replaced.
   var outage: Outage?

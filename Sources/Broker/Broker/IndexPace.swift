@@ -1,17 +1,17 @@
 internal import Replica
 
-/// Limits how much of their logs the shards of an event loop index by topic at a time. That bounds the memory, and leaves
-/// the disk and a processor to other work while an old data directory gets its index.
+/// Throttles topic indexing for the shards of one event loop. This bounds the memory, and leaves disk and CPU time for
+/// other work while an existing data directory is being indexed.
 struct IndexPace {
-  /// For all event loops of a broker together. With a tick every 50 ms, that is 80 MiB a second.
+  /// The budget for all event loops of a broker together. With a tick every 50 ms, that is 80 MiB per second.
   private static let bytesPerTick = 4 << 20
-  /// A reader can wait for one such read.
+  /// The largest read of one indexing step. A subscriber's read may have to wait behind it.
   private static let largestStep = 1 << 20
 
   /// The shard that is asked first.
   private var first = 0
   private var allowance = 0
-  /// What is left of it in this tick.
+  /// The bytes that may still be indexed in this tick.
   private var credit = 0
 
   /// `loops` is the number of event loops with shards.

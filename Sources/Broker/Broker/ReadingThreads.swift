@@ -3,7 +3,7 @@ internal import Hosting
 internal import Replica
 internal import Synchronization
 
-/// The reads of one shard that no thread has begun, and that somebody still waits for.
+/// The reads of one shard that are queued for a reading thread and have not been cancelled.
 final class WantedReads: Sendable {
   private let tickets = Mutex<Set<ReadTicket>>([])
 
@@ -15,7 +15,7 @@ final class WantedReads: Sendable {
 
 /// The threads that read for all shards of a broker, so that no event loop waits for the disk.
 final class ReadingThreads: Sendable {
-  /// If the job is not awaited, it must only report that.
+  /// A read to perform. If `isAwaited` is false, the job must skip the read and only report that it was dropped.
   typealias Job = @Sendable (_ isAwaited: Bool) -> Void
 
   private struct State {
@@ -24,7 +24,8 @@ final class ReadingThreads: Sendable {
     var idle: [Int]
   }
 
-  /// A thread that never ends a step looks stuck, and the node would fail its health check while a crowd returns.
+  /// A worker ends its step after this time. A thread that never ends a step looks stuck, so the node would fail its
+  /// health check when many subscribers resume at once.
   private static let longestStep = TimeSpan.milliseconds(100)
 
   private let machine: any Machine

@@ -1,14 +1,14 @@
 public import Core
 public import Journal
 
-/// The folders of shards. The state says that a folder is unfinished before it is created or deleted. So a start can
-/// tell what a crash has left from a folder that may have the only copy of some messages.
+/// Creates and deletes the folders of shards. Before either, the node's state marks the folder as unfinished. So after
+/// a crash, the node can tell a leftover from a folder that may hold the only copy of some messages.
 ///
 /// ```
 ///   none ─ beginCreating ─▶ unfinished ─ hold ─▶ held ─ release ─▶ unfinished ─▶ none
 /// ```
 extension DataDirectory {
-  /// What a directory needs for one name, at most.
+  /// The most space that one name takes in a directory.
   private static let bytesPerLink = 128
   private static let asideSuffix = ".set-aside-"
 
@@ -31,7 +31,8 @@ extension DataDirectory {
     try removeFolder(of: shard)
   }
 
-  /// From now on, each start opens the shard. It needs a map with the shard for that.
+  /// Adds the shard to the list that the node opens at each start. Opening needs a shard map, so `map` must contain the
+  /// shard.
   public func hold(_ shard: ShardID, of map: ShardMap) throws(DataDirectoryError) {
     try change { state in
       state.learn(map)
@@ -53,8 +54,9 @@ extension DataDirectory {
     try change { $0.shards.unfinished.remove(shard) }
   }
 
-  /// Renames the folder of a shard, whose journal must not be open. The broker no longer knows what it has promised in
-  /// that shard: a replica that it opens next is empty and counts as damaged, so it does not vote.
+  /// Renames the folder of a shard so that it is no longer used. The journal must not be open. The broker thereby
+  /// forgets its votes and acknowledgements in that shard, so its next replica starts empty, counts as damaged, and
+  /// does not vote.
   public func setAside(_ shard: ShardID) throws(DataDirectoryError) {
     try change { if !$0.shards.held.contains(shard) { $0.shards.doubted.insert(shard) } }
     let taken = try setAsideFolders()

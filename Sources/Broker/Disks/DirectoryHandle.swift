@@ -12,11 +12,12 @@ public final class DirectoryHandle: Sendable {
   let files: any FileSystem
   let entries: any Directory
   let reserve: DiskReserve?
-  /// Because of these, the writer and the readers of a journal must use the same handle.
+  /// Writes that are durable in the group log but not yet in the files. Readers need them, so the writer and the
+  /// readers of a journal must use the same handle.
   let delayedWrites = Mutex(DelayedWrites())
-  /// The syncs of checkpoints that have begun and not succeeded. After a failure, the page cache has entries that the
-  /// file lacks until the group log is replayed, and an idle replica hears of that only with its next write. If its check
-  /// of the disk dropped those pages meanwhile, it would report damage.
+  /// The number of checkpoint syncs that have started but not succeeded. After a failed sync, the page cache has
+  /// entries that the file lacks until the group log is replayed, and an idle replica learns of the failure only with
+  /// its next write. If the replica's `DiskCheck` dropped those pages in the meantime, it would report damage.
   let unconfirmedSyncs = Atomic(0)
 
   /// The temporary file that `prepare` has written last, and the header that identifies its content.
@@ -51,7 +52,7 @@ public final class DirectoryHandle: Sendable {
     do throws(DiskError) {
       try files.directory(at: parent(of: path) ?? ".").sync()
     } catch {
-      // The next attempt would take the directory for durable.
+      // Remove the directory, or the next attempt would find it and assume that it is durable.
       try files.removeDirectory(at: path)
       throw error
     }
@@ -68,7 +69,7 @@ public final class DirectoryHandle: Sendable {
         try parent.checkAccess()
       } catch {
         if error.kind == .shortage { throw error }
-        // No process of this user has created anything there.
+        // The process may not change this directory, so no earlier process of this user has created anything in it.
         return
       }
       try parent.sync()
@@ -122,8 +123,9 @@ public final class DirectoryHandle: Sendable {
   /// file after the plan was made.
   public func read(_ plan: ReadPlan) -> Result<Bytes, DiskError> {
     let first = readOnce(plan)
-    // A bad sector is damage that a new copy repairs. A disk that fails all reads may recover, and a new copy on it
-    // would be of no use. One that fails some of them looks like both, so the replica waits whether this lasts.
+    // A bad sector is damage, which a new copy of the replica repairs. A disk that fails all reads may recover, and a
+    // new copy on it would not help. A disk that fails some reads could be either, so the replica waits to see whether
+    // the error persists.
     guard case .failure(let error) = first, error.kind == .failed || error.kind == .notPermitted, canReadMark else {
       return first
     }
@@ -159,7 +161,7 @@ public final class DirectoryHandle: Sendable {
     let bypassingCache = bypassingCache && unconfirmedSyncs.load(ordering: .relaxed) == 0
     if bypassingCache { file.dropCache(at: position, count: count) }
     try file.read(at: position, count: count, into: &buffer)
-    // Otherwise old messages would displace those that subscribers need.
+    // Otherwise old messages would evict the pages that subscribers need from the page cache.
     if bypassingCache { file.dropCache(at: position, count: count) }
   }
 
@@ -226,8 +228,9 @@ public final class DirectoryHandle: Sendable {
     if syncing { try file.sync(withMetadata: true) }
   }
 
-  /// Writes the temporary file of a snapshot, so that its `replace` only has to rename it. All commits wait for the
-  /// thread that replaces, and a hundred megabytes take a good part of a second. It first removes an earlier one that was not used.
+  /// Writes a snapshot to its temporary file in advance, so that `replace` only has to rename it. All commits wait for
+  /// the thread that runs `replace`, and writing 100 MB takes a good part of a second. An unused earlier temporary file
+  /// is removed first.
   public func prepare(_ snapshot: Snapshot?) {
     do throws(DiskError) {
       if let unused = prepared.withLock({ $0.take() }) { try entries.remove(unused.name) }
@@ -238,7 +241,7 @@ public final class DirectoryHandle: Sendable {
       }
       prepared.withLock { $0 = (temporary, snapshot.header) }
     } catch {
-      // Then `replace` writes the file from its start, and reports the error if it remains.
+      // Ignore the error. `replace` then writes the file itself, and reports the error if it persists.
       return
     }
   }

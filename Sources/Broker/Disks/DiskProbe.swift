@@ -3,17 +3,17 @@ public import Hosting
 public import Journal
 internal import Synchronization
 
-/// The thread that opens, writes, syncs and reads a small file once a second.
+/// A thread that tests the disk once a second by opening, writing, syncing and reading a small file.
 ///
-/// The journal cannot tell how the disk is: an idle broker writes nothing, and the time of a busy one's round depends
-/// on its work. Now and then, the thread also checks the copies of the node's state.
+/// The journal cannot measure the disk's health: an idle broker writes nothing, and on a busy broker the duration of a
+/// write depends on the load. Every 30 probes, the thread also checks the two copies of the node's state.
 public final class DiskProbe: Sendable {
   public struct Findings: Sendable {
-    /// The number of tries that have ended. It stands still while the disk hangs.
+    /// The number of finished probes. It stops increasing while the disk hangs.
     public var count = 0
-    /// What the last successful tries have taken, the newest last.
+    /// The durations of the last four successful probes, newest last.
     public var times: [TimeSpan] = []
-    /// Why the last two tries have failed. A single error is no reason to give up a broker.
+    /// The latest error, if the last two probes have both failed. A single error is no reason to give up on a broker.
     public var failure: DiskError?
     /// What was wrong with a copy of the state, if the last check has repaired one.
     public var repairedProblem: String?
@@ -86,7 +86,7 @@ public final class DiskProbe: Sendable {
         findings.setAsideFolders = folders
       }
     } catch {
-      // The file of the probe can work while these fail, so nothing else would report it.
+      // The probe's file can work while the state files fail, so nothing else would report this error.
       latest.withLock { $0.checkFailure = error }
     }
   }

@@ -3,19 +3,19 @@ public import Hosting
 public import Journal
 internal import Synchronization
 
-/// Disk space that a broker keeps in a file, so that it can still expire, delete, take snapshots and start when the
-/// disk is full.
+/// Keeps a file of spare disk space, so that a broker with a full disk can still expire and delete messages, take
+/// snapshots and start.
 ///
 /// ```
 ///  │ used │ free │ margin │ reserve: for the logs │ reserve: for snapshots and one segment │
 ///                ▲ messages are refused           ▲ logs stop growing
 /// ```
 ///
-/// Only a file protects the space from other programs. An operation that finds the disk full gets what it needs from
-/// the file, and the file takes back all space that becomes free. It can be used from any thread.
+/// Only a file protects space from other programs. When an operation finds the disk full, the file shrinks by what the
+/// operation needs. The file grows back as space becomes free. This class can be used from any thread.
 public final class DiskReserve: Sendable {
   enum Purpose {
-    /// A log grows. A follower must accept what its leader sends, so this could use any amount.
+    /// Growing a log. A follower must accept whatever its leader sends, so this could use any amount of space.
     case log
     /// A file is replaced by a new version.
     case replacement
@@ -26,8 +26,8 @@ public final class DiskReserve: Sendable {
   private static let overhead = 32 << 10
   /// Stands for the size of a file system that reports none.
   private static let unlimited = 1 << 50
-  /// After this number of checks in a row with enough space, ten seconds, a disk is no longer full however little more
-  /// it has.
+  /// After this many consecutive checks with enough space (10 s), the disk no longer counts as full, even if it is only
+  /// just above the threshold.
   private static let checksUntilAmple = 40
 
   /// The largest segment. Erasing writes a segment again before it deletes the old one, so a small disk needs small
@@ -49,8 +49,9 @@ public final class DiskReserve: Sendable {
   private let users = Atomic(1)
   /// The size that the file had last.
   private let knownBytes = Atomic(0)
-  /// The part of `protectedBytes` that the file has got in addition to `logBytes`. Current values can grow faster than
-  /// the file. The logs must keep their part then, because deleting the values needs it.
+  /// How much of `protectedBytes` the file has actually obtained, in addition to `logBytes`. Retained messages can grow
+  /// faster than the file. The logs must keep their part of the reserve even then, because deleting those messages
+  /// needs log space.
   private let securedBytes = Atomic(0)
 
   init(in directory: DirectoryHandle) {
@@ -82,7 +83,7 @@ public final class DiskReserve: Sendable {
     }
   }
 
-  /// Creates the file if necessary. From now on it takes back free space.
+  /// Creates the file if necessary. From now on, `refresh` grows the file when space is free.
   func start() {
     isStarted.withLock { isStarted in
       isStarted = true
@@ -115,8 +116,8 @@ public final class DiskReserve: Sendable {
 
       let spare = free + held - protected
       if spare < 2 * logBytes { checksWithSpace.store(0, ordering: .relaxed) }
-      // The distance keeps the level from changing with every message. It applies only for a while, because there may
-      // be nothing more to delete.
+      // Hysteresis: leaving the full state takes extra space, so that the level does not flip with every message. It
+      // applies only for 10 s, because there may be nothing more to delete.
       let needsDistance = space.level != .ample && checksWithSpace.load(ordering: .relaxed) < Self.checksUntilAmple
       let wanted = 2 * logBytes + (needsDistance ? logBytes / 4 : 0)
       let found: DiskLevel = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
@@ -189,7 +190,7 @@ public final class DiskReserve: Sendable {
   }
 }
 
-/// The thread that notices when other programs take or release disk space.
+/// A thread that checks the free space every 250 ms, to notice when other programs use or release disk space.
 public final class DiskWatch: Sendable {
   private static let interval = TimeSpan.milliseconds(250)
 

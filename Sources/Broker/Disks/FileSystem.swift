@@ -1,10 +1,10 @@
 public import Core
 public import Journal
 
-/// The files of a machine, as POSIX has them. Linux provides the real ones, and the simulator its own.
+/// The POSIX-like file operations that a node uses. Linux provides the real implementation, and the simulator its own.
 ///
-/// A power cut can undo every change of a file before `File.sync`, and every change of a directory before
-/// `Directory.sync`.
+/// A power failure can undo any change to a file until `File.sync` returns, and any change to a directory until
+/// `Directory.sync` returns.
 ///
 /// Only opening, listing and reading can fail with a `shortage`.
 public protocol FileSystem: Sendable {
@@ -47,6 +47,7 @@ public protocol Directory: AnyObject, Sendable {
   func lacksInodes() -> Bool
 }
 
+/// How a file is opened.
 public enum FileMode: Sendable {
   case read
   /// Reads and writes an existing file. The following modes also read and write.

@@ -3,7 +3,7 @@ package import GroupLogs
 public import Journal
 internal import Synchronization
 
-/// The directory of one shard as its journal sees it. Only one thread may use it at a time.
+/// The `Disk` of one shard's journal, backed by the shard's directory. Only one thread may use it at a time.
 public final class JournalDisk: Disk {
   public let directory: DirectoryHandle
   /// Files that are written repeatedly.

@@ -54,9 +54,9 @@ public final class JournalThread: Sendable {
   }
 }
 
-/// What an operator should know about the writer thread.
+/// An event of the writer thread that is reported to the operator.
 package enum WriterEvent: Sendable {
-  /// It continues without its group log, and tries to create a new one from time to time.
+  /// The group log has failed. The writer continues without it, and regularly tries to create a new one.
   case logFailed(DiskError)
   case logRestarted
   /// The writes of a failed log have reached their files.
@@ -65,6 +65,7 @@ package enum WriterEvent: Sendable {
   case shortage(DiskError)
 }
 
+/// Tells the writer thread whether publishers wait for its syncs. See `JournalThread.setAwaited`.
 final class WriterPace: Sendable {
   let isAwaited = Atomic(true)
 }

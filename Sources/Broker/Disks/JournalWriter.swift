@@ -4,7 +4,7 @@ internal import Hosting
 internal import Journal
 internal import Synchronization
 
-/// The work of the writer thread, in rounds.
+/// The main loop of the writer thread. It collects submitted batches into rounds, and decides when each round starts.
 final class JournalWriter {
   private var commits: GroupCommit<GroupLogDirectory>
   private let pace: WriterPace
@@ -13,7 +13,7 @@ final class JournalWriter {
   private let onEvent: (WriterEvent) -> Void
   /// Whether the disk has room for a group log, beside what the shards need.
   private let hasRoomForLog: () -> Bool
-  /// It is due only while there is no group log.
+  /// Schedules the attempts to create a new group log. It applies only while there is none.
   private var logRestart = RetrySchedule(first: .seconds(2), longest: .seconds(60))
   private var work: [WriterWork] = []
   /// The work that waits for the end of a shortage, in order, and its journals.
@@ -33,7 +33,8 @@ final class JournalWriter {
   private var expected: (size: Int, until: Instant)?
 
   static let shortageReportInterval = TimeSpan.seconds(10)
-  /// After this many rounds with one part each, there is only one publisher.
+  /// After this many consecutive rounds with a single submission each, the writer assumes that there is only one
+  /// publisher.
   static let patientRounds = 4
   /// The maximum delay before the next round.
   static let maximumPause = TimeSpan(nanoseconds: 500_000)
@@ -161,9 +162,9 @@ final class JournalWriter {
     if !isAwaited {
       expected = (.max, machine.monotonicTime() + Self.pauseUnlessAwaited)
     } else if recent.size > 1, roundsAlone < Self.patientRounds {
-      // Publishers that have just got their results usually send their next messages at once. Without waiting for them,
-      // the first one would get a sync of its own, and all others would wait for that. A publisher that is alone does
-      // not wait.
+      // Publishers that have just received their results usually send again at once, so wait briefly for them.
+      // Otherwise the first publisher would get a sync of its own, and all others would wait behind it. A single
+      // publisher is not delayed.
       let end = machine.monotonicTime()
       expected = (recent.size, end + min(TimeSpan(nanoseconds: 2 * (end - start).nanoseconds), Self.maximumPause))
     }
@@ -174,6 +175,7 @@ final class JournalWriter {
   }
 }
 
+/// An item in the queue of the writer thread.
 enum WriterWork: Sendable {
   indirect case attach(JournalKey, DirectoryHandle, JournalListener)
   case batch(JournalKey, DiskBatch)

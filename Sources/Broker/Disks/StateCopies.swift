@@ -1,11 +1,11 @@
 package import Core
 internal import Journal
 
-/// The two files that each contain the whole `NodeState`.
+/// Stores the `NodeState` twice, in two files.
 ///
-/// A checksum only shows that a file is damaged, and not even that if an older version of it has returned. A standalone
-/// node has no peer to ask, and no peer knows what a broker has promised. So each change gets the next number, and is
-/// written twice before the node acts on it. Whatever happens to one file, the other one has the newest state.
+/// A checksum can only detect damage, and misses a file that has reverted to an older version. A standalone node has no
+/// peer to ask, and no peer knows what a broker has promised. So each change gets a sequence number, and is written to
+/// both files before the node acts on it. Whatever happens to one file, the other has the newest state.
 ///
 /// ```
 /// ChecksummedFile "TIDENODE" | FormatLevel | u64 number | NodeState

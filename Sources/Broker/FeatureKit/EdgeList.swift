@@ -1,7 +1,8 @@
 package import Core
 package import ShardAPI
 
-/// The edges that are attached to a shard. It is in the log, so that a new leader knows when it has heard from all.
+/// The edges that are attached to a shard. The list is replicated through the log, so that a new leader knows when all
+/// edges have reported to it.
 package struct EdgeList: FeatureTable {
   package struct Entry: Coded, Equatable {
     package static let blanks = [Entry(.blank, lostFor: [])]
@@ -47,8 +48,8 @@ package struct EdgeList: FeatureTable {
     return .success(())
   }
 
-  /// Both halves keep the whole list. Any edge may hold something of the child's topics, so the child's first leader
-  /// must also hear from all of them before it declares anything gone.
+  /// After a split, both shards keep the whole list. Any edge may have clients that use the child's topics, so the
+  /// child's first leader must also hear from all edges before it declares a client gone.
   package func keep(_ half: ShardHalf) {}
 
   package func snapshot() -> (count: Int, item: (Int) -> Entry) { (entries.count, { entries[$0] }) }

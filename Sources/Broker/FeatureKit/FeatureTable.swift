@@ -8,21 +8,22 @@ public import ShardAPI
 /// keeps its rows in a `PagedTable` or in `Rows`.
 public protocol FeatureTable: SendableMetatype {
   associatedtype Command: Coded
-  /// What the leader learns about a command that it has proposed.
+  /// The result of a command, which the leader that proposed it receives.
   associatedtype Outcome
   /// One part of a snapshot, such as one row.
   associatedtype Item: Coded
-  /// What the leader learns about a removal by an administrator.
+  /// The result of a removal by an administrator, which the leader receives.
   associatedtype Removal
 
   static var feature: FeatureTag { get }
 
-  /// For a command that is newer than its feature. It is refused until the cluster has this level.
+  /// The format level that a command needs, if the command was added after its feature. The command is refused until
+  /// the cluster has this level.
   static func level(of command: Command) -> FormatLevel
 
   init()
 
-  /// Applies a command that is in the log at `offset`. It can refuse, but not fail.
+  /// Applies the command at `offset` in the log. It may refuse the command, but must not fail in any other way.
   mutating func apply(_ command: Command, at offset: Offset, time: WallTime) -> Result<Outcome, ShardError>
 
   /// Sets what later commands may make the table hold. It removes nothing. A table that clients cannot enlarge needs no
@@ -32,7 +33,7 @@ public protocol FeatureTable: SendableMetatype {
   /// is no default, so that no table can be forgotten.
   var memory: Int { get }
 
-  /// The shard has split, and both halves have a copy of the table. Removes what belongs to the other one.
+  /// Called after a split, when both shards have a copy of the table. Removes the rows that belong to the other shard.
   mutating func keep(_ half: ShardHalf)
 
   /// The items, in the same order on all replicas. They are requested a few at a time. Each must be within the limits
@@ -67,13 +68,14 @@ public struct NoTable: FeatureTable {
   public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
 }
 
-/// The tables of one shard, for code that does not know their types.
+/// The feature tables of one shard, type-erased for code that does not know the features.
 public struct FeatureTables {
   /// Sorted by tag.
   private var others: [any FeatureTable]
-  /// Its index is after those of the others. It has no `didSet`, because that would copy the table for each change.
+  /// The topic table, whose index follows those of `others`. It has no `didSet`, because that would copy the table for
+  /// each change.
   package private(set) var ofTopics: (any TopicTable)?
-  /// The number of rows in `ofTopics`. While there are none, a message costs only a look at this.
+  /// The number of rows in `ofTopics`. While it is 0, applying a message costs only this one comparison.
   package private(set) var topicCount = 0
   private let tags: [FeatureTag]
 

@@ -1,6 +1,6 @@
 public import Core
 
-/// What a shard contains after all committed entries, for a feature that looks beyond its own table.
+/// Read access to a shard's committed state, for a feature that needs more than its own table.
 public protocol ShardContents {
   /// Each topic has an index below this number. When a topic is removed, the last one gets its index.
   var topicCount: Int { get }
@@ -18,7 +18,7 @@ public protocol ShardContents {
   func feature<Feature: ShardFeature>(_ type: Feature.Type) -> Feature?
 }
 
-/// The numbers of one topic, or the sums of several.
+/// Statistics of one topic, or their sums for several topics.
 public struct TopicSummary: Sendable, Equatable {
   public var topics: UInt64 = 0
   /// Since the topic began, including messages that have expired.
@@ -28,7 +28,7 @@ public struct TopicSummary: Sendable, Equatable {
   public var rate: UInt64 = 0
   /// The time of the newest message.
   public var updated = WallTime(milliseconds: 0)
-  /// Of several topics: whether it is true for one of them.
+  /// Whether the topic has a retained message. In a sum, whether any of the topics has one.
   public var hasValue = false
   public var isClosed = false
 

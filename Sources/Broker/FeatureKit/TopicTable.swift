@@ -1,11 +1,11 @@
 public import Core
 public import ShardAPI
 
-/// A table with a row for some topics. Records change it instead of commands, and it takes part in deciding whether
-/// they may be appended.
+/// A feature table whose rows belong to topics. Published records change it, instead of commands, and it can refuse a
+/// record before the leader appends it.
 ///
-/// It sees each record with a `TopicChange`, except parts. While it has rows, it also sees all other messages. A shard
-/// has at most one such table, because a `TopicChange` has no `FeatureTag` by which to choose between several.
+/// The table sees each record with a `TopicChange`, except parts. While it has rows, it also sees all other messages. A
+/// shard has at most one such table, because a `TopicChange` has no `FeatureTag` that could select one of several.
 public protocol TopicTable: FeatureTable {
   associatedtype Row
 
@@ -25,7 +25,8 @@ public protocol TopicTable: FeatureTable {
   /// Applies an admitted record on every replica. `newest` is the topic's newest offset before it.
   mutating func apply(_ record: RecordView, newest: @autoclosure () -> Offset)
 
-  /// Not nil if the row keeps its topic: the topic is listed with this offset while it has no messages.
+  /// If the row keeps its topic alive without messages, returns the offset with which the topic is listed. Otherwise
+  /// returns nil.
   func keepsTopic(_ row: Row) -> Offset?
 
   /// Retention has deleted the records of the topic before `first`. Returns whether this has removed the row. `newest` returns the
@@ -33,7 +34,7 @@ public protocol TopicTable: FeatureTable {
   mutating func forget(rowAt index: Int, before first: Offset, _ newest: (UnsafeRawBufferPointer) -> Offset) -> Bool
 }
 
-/// Where a topic ends.
+/// The newest offset of a topic, and whether the topic is closed.
 public struct TopicHead {
   /// 0 if the topic has no messages.
   public let newest: Offset

@@ -1,13 +1,13 @@
 package import Core
 package import Journal
 
-/// The end of a journal's file that is durable in the group log, and not written to the file yet.
+/// Buffers the last bytes of a journal file, which are durable in the group log but not yet written to the file.
 ///
-/// A round has a few bytes for each of many shards. A system call for each would cost more than the sync that they
-/// share. So the writer collects them here, and readers find them here. If the process is killed, the next start takes
-/// them from the group log.
+/// A round often has a few bytes for each of many shards. One system call per shard would cost more than the sync that
+/// they share. So the writer collects the bytes here, where readers can also find them. If the process is killed, the
+/// next start recovers them from the group log.
 package struct DelayedWrites: Sendable {
-  /// More bytes are written to the file.
+  /// The size of the buffer. When more bytes arrive, they are written to the file.
   package static let capacity = 16 << 10
   /// Copying a larger write would save too little.
   static let largestWrite = 4 << 10
@@ -41,8 +41,8 @@ package struct DelayedWrites: Sendable {
 
   mutating func removeAll() { bytes = [] }
 
-  /// What a read of this range would miss in the file. Take it before the read: bytes that are written in between would
-  /// be found in neither place.
+  /// Returns the delayed bytes that a read of this range would not find in the file. Call it before reading the file.
+  /// Otherwise bytes that are flushed in between would be found in neither place.
   package func part(in range: Range<Int>, of name: JournalFileName) -> FileWrite? {
     let common = range.clamped(to: position..<position + bytes.count)
     guard name == file, !common.isEmpty else { return nil }

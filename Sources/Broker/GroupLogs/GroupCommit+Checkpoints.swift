@@ -5,8 +5,9 @@ internal import Journal
 extension GroupCommit {
   /// Syncs all files that the log has writes for, then empties the log. The order matters.
   ///
-  /// An early one, for a single file, ends a short epoch. Overwriting what the long one before has left would hold up
-  /// the commits for 16 MiB of zeroes. So it leaves that to the next checkpoint, and does not put that off.
+  /// An *early* checkpoint is forced by a single file, and ends a short epoch. Clearing the remains of the long epoch
+  /// before it would block commits while 16 MiB of zeroes are written. So an early checkpoint leaves that to the next
+  /// regular checkpoint, and does not postpone it.
   mutating func checkpoint(isEarly: Bool = false) {
     guard let log, log.containsMessages else { return }
     if !isEarly { epochStartedAt = roundStartedAt }
@@ -33,8 +34,8 @@ extension GroupCommit {
     }
   }
 
-  /// All commits wait meanwhile. Seven shards have up to 21 files in the log, so with one sync of 300 ms after the
-  /// other, publishes would time out.
+  /// Syncs the files concurrently, because all commits wait meanwhile. Seven shards have up to 21 files in the log.
+  /// With sequential syncs of 300 ms each, publishes would time out.
   private func syncTogether(_ logged: ArraySlice<(Shard, JournalFileName)>) throws(DiskError) {
     var syncs: [(Shard, PendingSync)] = []
     for (shard, file) in logged {
@@ -103,7 +104,8 @@ extension GroupCommit {
 }
 
 extension DiskError {
-  /// The log passes the error of one shard on to the others, whose status must not blame their own files.
+  /// Names the shard that caused an error. The log passes one shard's error on to the others, whose status must not
+  /// blame their own files.
   func caused(by shard: ShardID?) -> DiskError {
     var error = self
     if let shard { error.operation = "the group log waits for shard \(shard): \(operation)" }

@@ -76,8 +76,8 @@ package struct GroupCommit<Files: GroupLogFiles> {
     performDueReleases()
   }
 
-  /// Does with a failed log what the next start would do: its writes reach the files, and it is removed. Returns nil if
-  /// there is none.
+  /// Replays a failed log as the next start would: applies its writes to the files, and removes it. Returns nil if no
+  /// log has failed.
   package mutating func replayFailedLog() throws(DiskError) -> GroupLogReplayResult? {
     guard needsReplay, let files else { return nil }
     let result: GroupLogReplayResult
@@ -95,8 +95,8 @@ package struct GroupCommit<Files: GroupLogFiles> {
     return result
   }
 
-  /// Returns what a shortage has postponed. Pass that again in a later round, and no other batch of this journal before
-  /// it.
+  /// Executes a batch. If a `shortage` interrupts it, returns the remaining operations. Pass them again in a later
+  /// round, before any other batch of this journal.
   @discardableResult
   package mutating func execute(_ batch: DiskBatch, for key: JournalKey) -> (rest: DiskBatch, cause: DiskError)? {
     guard let shard = journals[key] else { return nil }

@@ -85,8 +85,8 @@ final class GroupLog<File: GroupLogFile> {
     isMarkStale = false
   }
 
-  /// Overwrites what the epoch that has just ended left of the one before, so that messages which are deleted from
-  /// their shards do not stay here. Under load each epoch fills the log, and nothing is left.
+  /// Overwrites the remains of the epoch before the one that has just ended, so that deleted messages do not survive in
+  /// this file. Under load, each epoch fills the whole log and nothing remains.
   private func clearPreviousEpoch() throws(DiskError) {
     guard previousEnd > position else { return }
     let page = 4096

@@ -51,6 +51,7 @@ package enum GroupLogName: Hashable, Sendable {
   }
 }
 
+/// An open group log, or its mark.
 package protocol GroupLogFile {
   func readAll() throws(DiskError) -> Bytes
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError)

@@ -20,7 +20,8 @@ package final class ShardWriter {
   private(set) var loggedFiles: [JournalFileName] = []
   /// Files with writes that are neither logged nor synced. Only a sync makes them durable.
   private var dirtyFiles: [JournalFileName] = []
-  /// The operations `release` whose files are still logged. A replay would take their shorter files for damaged.
+  /// The `release` operations that wait because their files still have writes in the log. A replay would mistake a
+  /// shortened file for a damaged one.
   var waitingReleases: [DiskOperation] = []
   /// Whether the sync of a logged file failed. A second sync could wrongly succeed, so only the log has the correct
   /// data.
@@ -124,8 +125,8 @@ package final class ShardWriter {
     performPending(areLogged: true)
   }
 
-  /// Lets the disk write what is logged in small parts. All commits wait for a checkpoint, which would otherwise find
-  /// the whole log's worth of pages in the cache, and need a tenth of a second for them.
+  /// Starts writing logged data to disk in small portions. All commits wait for a checkpoint, which would otherwise
+  /// find a whole log's worth of dirty pages and need about 100 ms to sync them.
   func startLoggedWriteback(from least: Int) {
     guard loggedBytes >= least else { return }
     loggedBytes = 0

@@ -1,10 +1,10 @@
-/// Work on a large state, which would keep an event loop waiting. The owner of the replica gets it from
-/// `removeBackgroundWork`, runs it on another thread, and then passes it to `finish`.
+/// Work on a large state that would block an event loop. The replica's owner gets it from `removeBackgroundWork`, runs
+/// it on another thread, and then passes it to `finish`.
 public protocol BackgroundWork: AnyObject, Sendable {
   /// Whether it computes the child of a split. Publishers wait for that, so it must not wait for other work.
   var isForChild: Bool { get }
   func run()
-  /// Only for the replica, on its event loop.
+  /// Marks the work as done. Only the replica calls this, on its event loop.
   func markDone()
 }
 
@@ -33,8 +33,8 @@ final class Computation<Value>: BackgroundWork, @unchecked Sendable {
 }
 
 extension ReplicaStore {
-  /// Computes a value at once if the state is small, and otherwise in the background. `bytes` is the size of another
-  /// state than that of the replica.
+  /// Computes a value at once if the state is small, and otherwise in the background. Pass `bytes` if the work is on a
+  /// state other than the replica's own.
   func compute<Value>(bytes: Int? = nil, _ work: @escaping () -> Value) -> Computation<Value> {
     let computation = Computation(work)
     if bytes ?? stateBytes > largestStateInTurn {

@@ -3,7 +3,8 @@ public import Journal
 public import Raft
 public import ShardAPI
 
-/// What a replica wants to be done. Its methods add to this value, and its owner empties and reuses it.
+/// The actions that a replica requests from its owner. The replica's methods add to this value, and the owner empties
+/// and reuses it.
 ///
 /// The replies can be sent immediately. A reply that must wait until data is durable is not added before.
 public struct ReplicaOutput: Sendable {
@@ -16,10 +17,10 @@ public struct ReplicaOutput: Sendable {
   public var unwantedReads: [ReadTicket] = []
   /// In order. Each edge must receive its replies in this order.
   public var replies: [AddressedReply] = []
-  /// For the other replicas of the shard, in this order for each of them.
+  /// Messages for the other replicas of the shard. Each replica must get its messages in this order.
   public var messages: [AddressedReplicaMessage] = []
   public var facts: [ReplicaFact] = []
-  /// For any edge reactor of the same node.
+  /// Replies that can go to any edge event loop of this node.
   public var notices: [ShardReply] = []
   /// The committed entries in order, if the settings request them.
   package var commits: [Bytes] = []
@@ -47,10 +48,11 @@ public struct ReplicaOutput: Sendable {
   }
 }
 
+/// A reply, and the edge that must receive it.
 public struct AddressedReply: Sendable {
   public var edge: EdgeReactorID
   public var reply: ShardReply
-  /// The same for the pushes that a shard has made in one step, from the same records.
+  /// Equal for all pushes that a shard has made in one step from the same records.
   public var pushNumber: UInt32
 
   public init(edge: EdgeReactorID, reply: ShardReply, pushNumber: UInt32 = 0) {
@@ -66,6 +68,7 @@ public struct ReadTicket: Hashable, Sendable {
   public init(_ value: UInt64) { self.value = value }
 }
 
+/// A disk read that a replica requests from its owner.
 public struct ReplicaRead: Sendable {
   public var ticket: ReadTicket
   public var plan: ReadPlan
@@ -122,6 +125,7 @@ public enum ReplicaFact: Sendable, Equatable {
   case closed
   /// The log has newer settings than the node has given to this replica.
   indirect case settingsLearned(ClusterSettings)
-  /// The same for the map: the shard has split, or has completed the split that has created it.
+  /// The log has a newer shard map than the node has given to this replica: the shard has split, or the split that
+  /// created it has completed.
   case mapLearned(ShardMap)
 }

@@ -3,7 +3,7 @@ internal import FeatureKit
 
 /// The command that divides a shard. It is alone in its entry.
 public struct ShardSplit: Sendable {
-  /// Its last split is this one, with the offset of the entry.
+  /// The shard map whose last split is this one, with the offset of this entry.
   public var map: ShardMap
 
   public init(map: ShardMap) { self.map = map }
@@ -38,8 +38,8 @@ extension ShardState {
   /// The shard and the map as of the last split in its log, which may be its own birth. Nil if there was none.
   public var half: ShardHalf? { visibility.half }
 
-  /// Whether the other half of the last split must stay on the disk, because no `eraseDeleted` has reached the split.
-  /// An earlier command, which a replica repeats after a restart, must not erase it.
+  /// Whether the messages that went to the other shard of the last split must stay on disk, because no `eraseDeleted`
+  /// has reached the split yet. An earlier command, which a replica repeats after a restart, must not erase them.
   public var keepsOtherHalf: Bool { deletions.erasable?.upperBound ?? .zero < visibility.sharedUpTo }
 
   /// The state of the child after the next entry, which contains a split. `apply` results in that of the parent.
@@ -67,7 +67,8 @@ extension ShardState {
     expiry.keep(ShardHalf(shard, in: split.map), after: split.map.splits[split.child.index - 1].test)
   }
 
-  /// What has no topic's name stays in both halves: retry keys, the ends of deleted topics, and abandoned requests.
+  /// Keeps this shard's part of the state after a split. State without a topic name stays in both shards: retry keys,
+  /// the ends of deleted topics, and abandoned requests.
   mutating func keep(_ half: ShardHalf, upTo offset: Offset) {
     keys.keep(half, of: topics)
     leases.keep(half, &topics)

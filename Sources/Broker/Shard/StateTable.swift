@@ -1,8 +1,9 @@
 internal import FeatureKit
 
-/// A part of the state of a shard that grows. A test fails if the state has a collection in any other kind of part.
+/// A part of a shard's state that can grow, and so must report its memory. A test fails if the state has a collection
+/// outside such a part.
 protocol StateTable {
-  /// About how many bytes it takes, with the tables in it. This must not take long.
+  /// The approximate size in bytes, including nested tables. It must be cheap to compute.
   var memory: Int { get }
 }
 

@@ -13,7 +13,7 @@ public protocol Disk: ~Copyable {
   mutating func perform(_ operation: DiskOperation) throws(DiskError)
 }
 
-/// A sync that runs beside its caller.
+/// A sync that runs in the background.
 public struct PendingSync {
   /// When this returns, all that was written before the sync began is durable. Call it at most once.
   public let wait: () throws(DiskError) -> Void
@@ -21,6 +21,7 @@ public struct PendingSync {
   public init(wait: @escaping () throws(DiskError) -> Void) { self.wait = wait }
 }
 
+/// The name and size of a file in a journal's directory.
 public struct DiskFile: Hashable, Sendable {
   public var name: JournalFileName
   public var size: Int

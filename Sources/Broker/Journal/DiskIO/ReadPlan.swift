@@ -133,8 +133,8 @@ public enum TimeSearch: Hashable, Sendable {
   case read(ReadPlan)
 }
 
-/// The bytes of a plan, with the entries in them. The thread that has read them creates this, so that no event loop
-/// computes their checksums.
+/// The result of a read, with its entries already verified. The reading thread creates it, so that no event loop has to
+/// compute the checksums.
 public struct CheckedRead: Sendable {
   public let bytes: Bytes
   private let checked: Result<ReadEntries, JournalDamage>?

@@ -1,6 +1,7 @@
 internal import Core
 
-/// Records outside of the log what was durable, and which files must therefore exist.
+/// A small file beside the log that records how far the log was durable, and which files must therefore exist. Recovery
+/// uses it to detect a truncated or missing log.
 ///
 /// The file has two slots that are written alternately, so that one of them is always intact.
 struct DurableMark: Equatable {

@@ -1,6 +1,7 @@
 internal import Core
 
-/// The size of entries, by their use. Memberships and the small entries that stand for erased ones are neither kind.
+/// The total size of entries, divided into messages and bookkeeping. Membership entries and the placeholders of erased
+/// entries count as neither.
 struct EntrySizes: Equatable, Sendable {
   /// What was published, including the renewals of leases.
   var messages = 0

@@ -1,9 +1,10 @@
 public import Core
 
-/// A new version of a closed segment, or of several in a row, from which entries are erased. The owner passes it all their
-/// entries in order.
+/// Builds a new version of one or more consecutive closed segments, without their erased entries. The owner passes in
+/// all entries in order.
 ///
-/// Consecutive erased entries of the same term become one small entry, which keeps their offsets.
+/// Consecutive erased entries of the same term become one small placeholder entry, so all other entries keep their
+/// offsets.
 public struct SegmentReplacement: ~Copyable {
   private struct ErasedRun {
     var first: Offset
@@ -20,7 +21,8 @@ public struct SegmentReplacement: ~Copyable {
   let replacedBytes: Int
   private let indexSpacing: Int
   private(set) var segment: Segment
-  /// It has room for the whole segment, because growing would copy megabytes in one turn. Unused room takes no memory.
+  /// The new entries. The buffer has capacity for the whole segment, because growing would copy megabytes in one turn.
+  /// Unused capacity takes no memory.
   private(set) var entries: ByteBuffer
   private var run: ErasedRun?
 

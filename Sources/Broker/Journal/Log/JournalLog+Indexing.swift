@@ -1,8 +1,9 @@
 public import Core
 
-/// What a segment has of its index by topic.
+/// The state of one segment's topic index.
 struct SegmentTopics: Sendable {
-  /// They cover the segment from its start, without holes: in memory, or as one part that is the file.
+  /// The parts of the index. They cover the segment from its start without holes, and are either in memory or a single
+  /// part in a file.
   var parts: [TopicIndexPart] = []
   /// Whether a file exists or is being written. It may be of no use, but it must be deleted with the segment.
   var mayHaveFile = false
@@ -16,8 +17,8 @@ extension Segment {
   var topicsFile: JournalFileName { .topics(first, version: version) }
   var files: [JournalFileName] { [file, indexFile] + (topics.mayHaveFile ? [topicsFile] : []) }
 
-  /// The identity of a closed segment. A file with the same name can have had other entries: release 0.3.0 knows nothing
-  /// of the index, and leaves it in place when it replaces a log.
+  /// Identifies the content of a closed segment, because its file name does not: release 0.3.0 does not know the topic
+  /// index, and leaves a stale one in place when it replaces a log.
   var identity: UInt64 {
     let times = [firstTime, latestTime].map { UInt64(truncatingIfNeeded: $0.milliseconds) }
     return ([identity(of: 0..<end), last.value] + times).map(\.littleEndian).withUnsafeBytes { StableHash.of($0) }

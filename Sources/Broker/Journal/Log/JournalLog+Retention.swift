@@ -1,6 +1,6 @@
 public import Core
 
-/// What the owner of a journal needs to know about a segment, to decide when it is closed or written again.
+/// The facts about a segment from which the journal's owner decides when to close or rewrite it.
 public struct SegmentSummary: Sendable {
   public let first: Offset
   public let last: Offset

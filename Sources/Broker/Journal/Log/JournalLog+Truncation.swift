@@ -39,8 +39,8 @@ extension JournalLog {
     submitHeldWrites(into: &output)
   }
 
-  /// Only committed entries are indexed by topic. But a replica that does not wait for its disk can have lost a commit
-  /// with its last start.
+  /// Deletes the topic index of truncated entries. Only committed entries are indexed, but a replica that does not wait
+  /// for its disk can have lost a commit in its last restart.
   private mutating func discardTopics(from number: Int, at position: Int, into output: inout JournalOutput) {
     let files = segments[number...].filter(\.topics.mayHaveFile).map(\.topicsFile)
     if !files.isEmpty { emit(.cleanup, files.map { .delete($0) }, into: &output) }

@@ -41,11 +41,11 @@ public struct JournalLog: ~Copyable, Sendable {
   var mark = DurableMark()
   /// See `DurableMark.promise`.
   var promise: UInt64 = 0
-  /// What the owner has noted. A reset forgets it.
+  /// The progress that the owner has last saved with `note`. A reset clears it.
   public internal(set) var progress = UpkeepProgress()
   /// Whether an intact mark file exists. It is false until a missing or damaged file is created again.
   var hasMark = true
-  /// The same for the file with the term and vote.
+  /// Whether an intact file with the term and vote exists.
   var hasHardState = true
   /// The number of pending batches that write the mark.
   ///

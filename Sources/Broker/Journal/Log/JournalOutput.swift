@@ -17,6 +17,7 @@ public struct JournalOutput: Sendable {
   }
 }
 
+/// An event that a journal reports to its owner.
 public enum JournalFact: Hashable, Sendable {
   /// Everything up to this offset is durable. It is the same value as `durable`.
   case durable(Offset)

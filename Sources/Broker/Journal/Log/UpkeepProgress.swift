@@ -1,15 +1,17 @@
 public import Core
 
-/// How far a replica has come with the work that goes through its whole log. Losing it costs only time.
+/// How far a replica has got with erasing and checking its log, saved so that this work resumes after a restart. Losing
+/// it only costs time.
 ///
-/// It follows the `DurableMark` in its slot, and names the checksum of that mark. Release 0.3.0 reads and writes only
-/// the mark. So whatever that release does to the log, its first mark makes the progress invalid.
+/// It is stored after the `DurableMark` in the same slot, and includes that mark's checksum. Release 0.3.0 reads and
+/// writes only the mark. So if that release changes the log, its first mark invalidates the saved progress.
 public struct UpkeepProgress: Equatable, Sendable {
   private static var size: Int { ChecksummedFile.headerSize + 40 }
 
-  /// The number of commands for erasing that the next two fields cover.
+  /// The number of `eraseDeleted` commands that the next two fields reflect.
   public var erasures: UInt64 = 0
-  /// What was deleted up to this offset has left the snapshots, and the segments before `nextToErase`.
+  /// Messages that were deleted up to this offset are gone from the snapshots, and from the segments before
+  /// `nextToErase`.
   public var erasableUpTo = Offset.zero
   public var nextToErase = Offset.zero
   /// Where the check of the files continues after a start.

@@ -1,6 +1,7 @@
 public import Core
 
-/// The files from which a split makes a second journal. Closed segments never change, so both journals can share them.
+/// The files that a new shard inherits from its parent's journal in a split. Closed segments never change, so both
+/// journals can share them.
 public struct InheritedLog: Sendable {
   public let segments: [JournalFileName]
   /// Some of these may not exist. The new journal creates them again.
@@ -8,8 +9,8 @@ public struct InheritedLog: Sendable {
   fileprivate let last: Offset
   fileprivate let reservedBytes: Int
 
-  /// Makes a journal of a directory that has the shared files. `state` is the body of its snapshot, and `term` is that
-  /// of the last entry. All names in the directory are durable on return.
+  /// Turns a directory that contains the shared files into a complete journal. `state` is the body of its snapshot, and
+  /// `term` is the term of the last entry. All directory entries are durable on return.
   public func complete(in disk: inout some Disk & ~Copyable, state: Bytes, term: UInt64) throws(DiskError) {
     let header = SnapshotFile.header(of: state, at: last)
     let vote = HardStateFile.encode(HardState(term: term), committed: last)
@@ -40,8 +41,9 @@ extension JournalLog {
       reservedBytes: Self.rounded(min(settings.firstReserveBytes, growthBytes)))
   }
 
-  /// Whether a segment may not be ready for sharing. Until closing has truncated the last one, writes may be only in the
-  /// group log. After a crash, that replays them into this journal's directory, and knows nothing of the child's.
+  /// Whether a segment is still being closed, and so cannot be shared yet. Until closing has truncated the file, some
+  /// of its writes may exist only in the group log. After a crash, they would be replayed into this journal's directory
+  /// but not into the child's.
   private var isClosingSegment: Bool {
     for index in 0..<pendingBatches.count { if case .close = pendingBatches[index].purpose { return true } }
     return false

@@ -48,6 +48,7 @@ public struct JournalReplay: Sendable {
   }
 }
 
+/// Why the entries after the snapshot cannot be replayed.
 public enum ReplayError: Error, Hashable, Sendable {
   case disk(DiskError)
   case damage(JournalDamage)

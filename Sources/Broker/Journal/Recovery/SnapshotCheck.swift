@@ -33,7 +33,7 @@ public struct SnapshotCheck: Sendable {
   }
 }
 
-/// What a check of the files needs to know.
+/// The queries that the background check of the files uses.
 extension JournalLog {
   /// One check for each durable snapshot, oldest first.
   public var snapshotChecks: [SnapshotCheck] { snapshots.map { SnapshotCheck($0) } }

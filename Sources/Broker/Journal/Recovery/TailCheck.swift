@@ -1,6 +1,6 @@
 internal import Core
 
-/// The end of the log after the last intact entry: clean, an incomplete write, or damage.
+/// Classifies the bytes after the last intact entry of a log: a clean end, a torn write, or damage.
 ///
 /// A write that a crash cut off leaves *holes*. These are whole sectors with their previous content, which is zeroes,
 /// because only the footer is ever overwritten. Wrong bytes without a hole were therefore changed later. The end is
@@ -37,7 +37,7 @@ enum TailCheck: Equatable {
   }
 }
 
-/// The bytes of an end that is not clean.
+/// Examines the unexpected bytes after the last intact entry.
 private struct UncleanTail {
   let bytes: UnsafeRawBufferPointer
   let position: Int

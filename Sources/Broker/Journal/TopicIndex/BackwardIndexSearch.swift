@@ -1,9 +1,9 @@
 internal import Core
 
-/// Finds the newest rows of one topic up to an offset, in the parts of one segment's index.
+/// Searches one segment's topic index for the newest rows of a topic up to an offset.
 ///
-/// Its reader follows the links between the records, and asks again for one that it lacks. So a mistake here would cost
-/// only time.
+/// The result is only a hint. The reader follows the links between the records, and asks again for any record that is
+/// missing, so a mistake here would only cost time.
 struct BackwardIndexSearch {
   private let selection: Selection
   private let topic: Filter

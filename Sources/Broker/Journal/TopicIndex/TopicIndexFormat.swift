@@ -11,7 +11,7 @@ struct IndexRow {
 
 /// An index by topic cannot be used: it is damaged, belongs to another file, or cannot be read.
 struct TopicIndexError: Error {
-  /// The machine lacks something at the moment. The index may be intact.
+  /// Whether the cause is a temporary shortage of resources, so that the index may be intact.
   var isPassing = false
 }
 

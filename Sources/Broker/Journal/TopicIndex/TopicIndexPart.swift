@@ -31,7 +31,7 @@ public struct IndexingStep: Sendable {
 
   public struct Result: Sendable {
     let step: IndexingStep
-    /// They replace the parts of the segment.
+    /// The new parts of the segment's index, which replace the old ones.
     let parts: [TopicIndexPart]
   }
 
@@ -43,7 +43,8 @@ public struct IndexingStep: Sendable {
       return Result(step: self, parts: parts)
     }
     parts.append(new)
-    // Each part is more than twice as large as the next one, so there are few, and a row is rarely written again.
+    // Merge until each part is more than twice as large as the next. That keeps the parts few, and a row is rarely
+    // rewritten.
     var first = parts.count - 1
     while first > 0,
       parts[first - 1].positions.count <= 2 * (new.positions.upperBound - parts[first].positions.lowerBound)

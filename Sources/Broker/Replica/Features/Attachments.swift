@@ -2,7 +2,7 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// What a leader knows about one edge. All times are by `ShardContext.listeningTime`.
+/// The leader's state for one attached edge. All times are measured by `ShardContext.listeningTime`.
 final class AttachedEdge {
   private static let secondGrace = TimeSpan.milliseconds(400)
 
@@ -10,18 +10,19 @@ final class AttachedEdge {
   var address: EdgeReactorID?
   var nextRequest: Attachment.Stamp
   var nextPush: Attachment.Stamp
-  /// The size of the pushes that the edge has not confirmed, and of those that it was not asked to confirm yet.
+  /// The bytes of pushes that the edge has not acknowledged, and the bytes that it has not yet been asked to
+  /// acknowledge.
   var unconfirmedBytes = 0
   var unaskedBytes = 0
   var hasReported = false
-  /// When its next heartbeat is due, or when its link has closed. The grace of each feature counts from here.
+  /// When the edge's next heartbeat is due, or when its link closed. Each feature's grace period starts at this time.
   var missedAt: RunningInstant
   var lostFor: [FeatureTag] = []
-  /// It was attached to an earlier leader, and has not reported to this one.
+  /// Whether the edge was attached to an earlier leader and has not reported to this one yet.
   var isAwaited = false
-  /// The features for which an earlier leader had lost it.
+  /// The features for which an earlier leader had already declared the edge lost.
   var lostBefore: [FeatureTag] = []
-  /// What is in the `EdgeList`, or on its way there.
+  /// The edge's entry in the `EdgeList`, whether committed or only proposed.
   var listed: EdgeList.Entry?
 
   init(_ identity: EdgeIdentity, missedAt: RunningInstant) {
@@ -35,15 +36,17 @@ final class AttachedEdge {
     EdgeList.Entry(identity, lostFor: lostFor.count > lostBefore.count ? lostFor : lostBefore)
   }
 
-  /// Whether the feature should give the edge up. If an earlier leader has already lost it, it is probably stopped, and
-  /// each transfer of a rolling restart would wait the whole grace for it again. But that leader may have been the only
-  /// broker that the edge could not reach, so it gets a short grace.
+  /// Whether the feature should now declare the edge lost.
+  ///
+  /// If an earlier leader has already done so, the edge has probably stopped, and each leadership transfer of a rolling
+  /// restart would wait out the full grace period again. But that leader may have been the only broker that the edge
+  /// could not reach, so the edge still gets 400 ms.
   func isOverdue(for feature: FeatureTag, grace: TimeSpan, at now: RunningInstant) -> Bool {
     !lostFor.contains(feature) && now - missedAt >= (lostBefore.contains(feature) ? Self.secondGrace : grace)
   }
 }
 
-/// The leader's ends of all attachments; see `Attachment`.
+/// The leader's side of the attachments of all edges. See `Attachment`.
 struct Attachments {
   var leadsSince = RunningInstant.zero
   /// The features that still wait for edges.
@@ -96,7 +99,8 @@ extension ReplicaFeatureHost {
 
   // MARK: Requests
 
-  /// Returns whether the request is for a feature, and the next one of its attachment.
+  /// Checks the request's stamp, and handles the attachment's own signals. Returns true if the request is next in
+  /// sequence and should go to its feature.
   func admit(_ request: FeatureRequest, _ stamp: Attachment.Stamp, from address: EdgeReactorID) -> Bool {
     let known = features.attachments[stamp.edge]
     known?.missedAt = listeningTime + Attachment.heartbeatInterval

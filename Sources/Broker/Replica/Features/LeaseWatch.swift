@@ -1,14 +1,16 @@
 internal import Core
 
-/// Measures how long a leader has accepted messages without a break. Only this time counts against a lease: an
-/// election, a full disk, a paused process or an unreachable leader is not the producer's fault. An interruption of the
-/// checks of up to `longestBreak` is not noticed, so a short pause does count.
+/// Schedules the leader's checks for expired topic leases, and measures how long the leader has accepted messages
+/// without interruption.
+///
+/// Only that time counts against a lease, because an election, a full disk, a paused process or an unreachable leader
+/// is not the producer's fault. An interruption of up to 3 s (`longestBreak`) goes unnoticed, and so does count.
 struct LeaseWatch {
   static let checkInterval = TimeSpan.milliseconds(250)
   /// After a longer time without a check, all leases start again.
   static let longestBreak = TimeSpan.seconds(3)
-  /// How many leases one tick examines. A check of more continues in the next ticks. It is a number and not a time,
-  /// because the expired ones are closed by one batch, which every replica must apply.
+  /// How many leases one tick examines. The following ticks examine the rest. The limit is a count instead of a time,
+  /// because the expired leases are closed in one batch that every replica must apply.
   static let leasesPerTick = 2500
 
   /// How long no topic is closed after the link of an edge has ended. Its producers move to another edge in this time,
@@ -34,7 +36,8 @@ struct LeaseWatch {
     return remaining..<end
   }
 
-  /// Returns the time without a break, or nil after one and during a grace.
+  /// Returns how long the checks have run without interruption. Returns nil right after an interruption, and during
+  /// `edgeGrace`.
   mutating func beginCheck(at now: Instant) -> TimeSpan? {
     guard let (first, last) = checks, now - last <= LeaseWatch.longestBreak else {
       checks = (now, now)

@@ -67,8 +67,8 @@ final class FeedService {
 
   func endBatch(_ batch: Bytes) { table.endBatch(batch) }
 
-  /// A push cannot carry a gap, so no feed may pass a mark for its filters. The edge opens it again and reads what it
-  /// has missed, which begins with the gap.
+  /// Ends the feeds whose filters match a `GapMark`, because a push cannot carry a gap notice. The edge reopens its
+  /// feed and reads what it has missed, which begins with the gap.
   private func endMarkedFeeds(into output: inout ReplicaOutput) {
     for filter in exchange(&marked, with: []) {
       for edge in table.edges(thatMayWant: filter) {

@@ -20,14 +20,15 @@ struct FeedTable {
   /// ms, and then for its next tick.
   static let openingTime = TimeSpan.milliseconds(200)
 
-  /// Until then, feeds can be missing. An edge reads the stored messages of that time later, but unstored ones would be
-  /// lost.
+  /// Until this time, some edges may not have opened their feeds. They can read stored messages later, but would lose
+  /// unstored ones.
   var completeAt = Instant.zero
   private var trie = FilterTrie()
-  /// An entry without filters is free, or dead.
+  /// The feeds by number. An entry without filters is unused, or belongs to a feed in `dead`.
   private var feeds: [Feed] = []
   private var free: [Int] = []
-  /// The feeds whose filters are still in the trie. An edge can have a hundred thousand.
+  /// Ended feeds whose filters have yet to be removed from the trie. That is done in steps, because an edge can have
+  /// 100,000 filters.
   private var dead = Queue<(index: Int, sweep: FilterTrie.Sweep)>()
   /// For lookups only.
   private var byEdge: [EdgeReactorID: Int] = [:]

@@ -3,8 +3,8 @@ package import Journal
 internal import Raft
 package import Shard
 
-/// Writes the files of a new replica, which is the only member of its shard, from messages and the state after them. It
-/// waits for the disk.
+/// Writes the files of a new single-member replica during a restore, from messages and the state that results from
+/// them. All calls block on the disk.
 package final class ReplicaBuilder<Storage: Disk> {
   /// The term of all entries. The new cluster has nothing to do with the elections of the old one.
   package static var term: UInt64 { 1 }

@@ -105,8 +105,8 @@ public enum ReplicaOpener {
     let store = ReplicaStore(settings, log: log, state: history.state, tail: history.tail, at: now)
     for index in 0..<history.queue.count { store.enqueue(history.queue[index]) }
     store.births.children = history.children
-    // The last run may have copied entries from a leader that had erased the messages of a child. No file records that,
-    // so assume it.
+    // The previous run may have copied entries from a leader that had already erased a child shard's messages. No file
+    // records whether it did, so assume the worst.
     store.births.mapWhileCopying = store.map
     // The last run can have ended before it created the next segment.
     if history.endsWithSplit, history.damage == nil { store.log.endSegment(forInheritance: true, into: &output.disk) }
@@ -143,10 +143,10 @@ private struct LogReplay {
   /// Entries that are not known to be committed.
   var queue = Queue<PendingAppend>()
   var damage: String?
-  /// Those of the applied splits. The broker knows which of them were born.
+  /// The children of the splits that were replayed. The broker knows which of them already have files.
   private(set) var children: [UnbornChild] = []
   private(set) var endsWithSplit = false
-  /// What was applied, if the settings ask for it.
+  /// The applied entries, if `reportsCommits` is set.
   private(set) var commits: [Bytes] = []
   private let reportsCommits: Bool
   private let node: NodeID

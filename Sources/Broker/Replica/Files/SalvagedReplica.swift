@@ -4,11 +4,11 @@ package import Journal
 internal import Raft
 package import Shard
 
-/// What the files of a stopped replica still have: its state after the whole log, and where the entries are. It changes
-/// nothing.
+/// Reads what can be recovered from the files of a stopped replica: the state after its whole log, and the location of
+/// each entry. It changes no file.
 ///
-/// A replica learns only later that an entry was committed, and writes that down later still. So the entries after its
-/// committed offset can have been acknowledged, and they count like all others.
+/// A replica learns of a commit with some delay, and saves that knowledge later still. So entries beyond its committed
+/// offset may have been acknowledged to publishers, and are recovered like all others.
 package struct SalvagedReplica {
   package enum Piece {
     /// Complete, checked, consecutive entries.
@@ -26,7 +26,7 @@ package struct SalvagedReplica {
   /// The offset up to which the entries are known to be committed.
   package private(set) var committed = Offset.zero
   package private(set) var hasDiverged = false
-  /// What is known to be missing, for the operator.
+  /// Descriptions of the known losses, for the operator.
   package private(set) var losses: [String] = []
   /// The entries that cannot be read.
   package private(set) var lostEntries: UInt64 = 0
@@ -154,7 +154,8 @@ package struct SalvagedReplica {
   }
 }
 
-/// Opening a journal prepares its files for writing. This disk leaves that out.
+/// A disk that ignores all changes. Opening a journal normally prepares its files for writing, which salvaging must not
+/// do.
 private struct UnchangedDisk<Files: Disk>: Disk {
   var files: Files
 

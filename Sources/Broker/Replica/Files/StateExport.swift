@@ -12,7 +12,7 @@ final class StateExport {
 
   private var encoder: SnapshotEncoder
   private var isEncoded = false
-  /// What is encoded and not sent. One item of a snapshot can be much larger than a page.
+  /// Encoded bytes that have not been sent yet. One item of a snapshot can be much larger than a page.
   private var rest = Bytes()
   private(set) var position: UInt64 = 0
   var usedAt = Instant.zero

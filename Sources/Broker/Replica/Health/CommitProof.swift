@@ -4,13 +4,15 @@ internal import Journal
 internal import Raft
 internal import ShardAPI
 
-/// The evidence for "publishing works".
+/// Confirms that a shard can commit, as evidence for the status "publishing works".
 ///
-/// A leader can send heartbeats, and look well in every report, while nothing commits. So each node keeps asking, along
-/// the way that its publishes take, and the leader confirms only after a commit. If nobody publishes, it makes an empty
-/// one: a majority that has the whole log writes and syncs the log's mark, with the threads and the group log that
-/// entries use. A real entry would prove little more. But the log of an idle shard would grow for ever, and retention
-/// would delete those entries, so that an old cursor got a gap where no message is missing.
+/// A leader can send heartbeats and look healthy in every report while nothing commits. So each node regularly sends a
+/// `ProofRequest` along the same path as its publishes, and the leader confirms it only after a recent commit.
+///
+/// If nobody publishes, the leader runs a test round instead: a majority of up-to-date voters each write and sync the
+/// log's mark, through the same threads and group log as real entries. Appending a real entry would prove little more.
+/// It would also make the log of an idle shard grow for ever, and once retention deleted those entries, an old cursor
+/// would get a gap notice although no message is missing.
 ///
 /// ```
 ///   node ── ProofRequest ─▶ leader ── prove ─▶ each voter writes its mark ── proven ─▶ majority ─▶ answer
@@ -32,7 +34,7 @@ final class CommitProof {
   private var last: (at: Instant, committed: Offset)?
   private var round: Round?
   private var roundCount: UInt64 = 0
-  /// At most one for each edge.
+  /// The requests that wait for an answer, at most one for each edge.
   private var waiting: [Requester] = []
   /// The round for which this replica writes its mark, as a follower or as the leader.
   private var owed: (leader: NodeID, term: Term, round: UInt64)?
@@ -83,7 +85,8 @@ final class CommitProof {
       }
     }
     answerRequests()
-    // If entries wait, their commit is the proof. A round could succeed while they are stuck, and hide that.
+    // If entries are pending, wait for their commit. A test round could succeed while they are stuck, and hide the
+    // problem.
     guard !waiting.isEmpty, store.queue.isEmpty, let round = roundToAsk(at: role.now) else { return }
     owe(round: round, to: role.node, in: role.group.term)
     for member in role.group.status.members where member.isVoter {
@@ -102,7 +105,8 @@ final class CommitProof {
     return roundCount
   }
 
-  /// Counts a voter that has written its mark, unless it lacks entries: then it could not store the next one.
+  /// Counts a voter that has written its mark. A voter that lacks committed entries does not count, because it could
+  /// not store the next entry.
   func noteProven(by node: NodeID, term: Term, round number: UInt64) {
     guard role.isServing, term == role.group.term else { return }
     guard round?.number == number, round?.proven.contains(node) == false else { return }
@@ -113,7 +117,8 @@ final class CommitProof {
     if role.group.membership.isQuorum(proven.contains) { noteCommit(last?.committed ?? .zero) }
   }
 
-  /// A repeated request does not begin again, because a slow disk would never finish.
+  /// Starts writing the mark for a round. A repeated request does not restart the write, because a slow disk would then
+  /// never finish.
   func owe(round: UInt64, to leader: NodeID, in term: Term) {
     if owed == nil { store.log.requestMark() }
     owed = (leader, term, round)

@@ -2,7 +2,8 @@ internal import Core
 internal import Placement
 internal import Raft
 
-/// The members of a shard that have found damage in their committed entries, and still take part.
+/// Tracks the members of a shard that have found damage in their committed entries but still vote, and moves them
+/// towards a repair.
 ///
 /// ```
 ///  damaged ── damageFound ──▶ all members   a damaged leader hands over
@@ -10,8 +11,8 @@ internal import Raft
 ///  without a vote, the replica requests its repair, see `RepairMessage`
 /// ```
 ///
-/// Such a replica still has its term, its vote and the end of its log. It is no less safe than before it knew of the
-/// damage. If it stopped at once, a shard that is just replacing another replica would have no majority.
+/// Such a replica still has its term, its vote and the end of its log, so it is as safe as before it found the damage.
+/// If it stopped at once, a shard that is in the middle of replacing another replica would lose its majority.
 struct DamagedMembers {
   private static var reportInterval: TimeSpan { .milliseconds(500) }
   private static var validity: TimeSpan { .seconds(3) }
@@ -19,13 +20,13 @@ struct DamagedMembers {
   /// How long a stored entry counts as proof that a member's disk works.
   private static var proofValidity: TimeSpan { .seconds(5) }
 
-  /// The entry that the remaining voters must store before a vote is removed. On a quiet shard, a member whose disk
-  /// hangs looks like any other.
+  /// The entry that the remaining voters must store before a vote is removed. Without this test, a member of an idle
+  /// shard would look healthy even if its disk hangs.
   private var proof: (offset: Offset, at: Instant)?
   private var reports: [(node: NodeID, at: Instant)] = []
   private var nextReportAt = Instant.zero
   private var handOver = RetrySchedule(first: .seconds(1), longest: .seconds(8))
-  /// A subscriber or a follower has needed what is damaged here.
+  /// Whether a subscriber or a follower has asked for the damaged entries.
   var isDataNeeded = false
 
   var isEmpty: Bool { reports.isEmpty }
@@ -49,8 +50,8 @@ struct DamagedMembers {
     for member in group.membership.members where member != own { output.send(.damageFound, to: member) }
   }
 
-  /// As a damaged leader: hands over to an intact voter. If there is none and the data is needed, the damage of another
-  /// voter may be elsewhere.
+  /// As a damaged leader: transfers the leadership to an intact voter. If there is none and the damaged entries are
+  /// needed, it tries another damaged voter, whose damage may be in other entries.
   mutating func handOverLeadership(
     of group: inout RaftGroup, avoiding unfit: [UnfitMember], at now: Instant, _ consensus: inout RaftOutput
   ) {
@@ -90,12 +91,12 @@ struct DamagedMembers {
     return false
   }
 
-  /// A damaged voter without which the `working` ones are a majority.
+  /// Returns a damaged voter that can be spared, because the `working` voters form a majority without it.
   private func spareVoter(of membership: Membership, given working: [NodeID]) -> NodeID? {
     membership.voters.first { voter in contains(voter) && membership.isQuorum { $0 != voter && working.contains($0) } }
   }
 
-  /// Those that store new entries, whether their old ones are damaged or not.
+  /// The other voters that can store new entries, even if some of their old entries are damaged.
   private static func workingVoters(of group: borrowing RaftGroup, avoiding unfit: [UnfitMember]) -> [RaftStatus.Member]
   {
     group.status.members.filter { member in

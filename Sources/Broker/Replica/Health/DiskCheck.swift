@@ -1,26 +1,27 @@
 internal import Core
 internal import Journal
 
-/// Reads the snapshots and the committed entries of a replica again and again, and keeps what all reads have shown
-/// about its disk.
+/// Scrubs a replica's files: rereads its snapshots and committed entries continuously in the background, and tracks the
+/// errors and damage that any read finds.
 ///
-/// Old messages are rarely read. Without this, damage to them would be found when another replica is lost, and needs
-/// them.
+/// Old messages are rarely read. Without scrubbing, damage to them would be found only when another replica is lost and
+/// they are needed for its replacement.
 final class DiskCheck {
-  /// The part of the log that a pass has still to read. Later entries belong to the next pass, so that it ends however
-  /// fast the log grows.
+  /// The part of the log that the current pass has yet to read. Newer entries belong to the next pass, so that a pass
+  /// ends however fast the log grows.
   private struct Pass {
     var next: Offset
     var position: ReadPosition?
     let last: Offset
-    /// The first pass after a start begins where the check has stopped. It reads the entries up to there at its end.
+    /// After a restart, the first pass resumes where the check had stopped. It reads the entries up to this offset
+    /// last.
     var postponedUpTo = Offset.zero
   }
 
-  /// A read that has failed. The check repeats it, and forgets it when it succeeds.
+  /// A failed read, which is retried until it succeeds.
   ///
-  /// A wrong checksum is damage at once. An error is not: a disk or a cable that fails most reads for a while looks like
-  /// a bad sector in each single attempt, and all brokers would delete their intact replicas.
+  /// A wrong checksum counts as damage at once, but an I/O error does not. A disk or cable that fails most reads for a
+  /// while looks like a bad sector in each single attempt, and brokers would delete their intact replicas.
   private struct Suspect {
     var plan: ReadPlan
     /// The plan is only valid until the log is truncated.
@@ -139,7 +140,7 @@ final class DiskCheck {
     snapshots += store.log.snapshotChecks.filter { $0.offset == offset }
   }
 
-  /// Learns from any read of the replica. Returns true if the read was its own.
+  /// Records the outcome of any read of the replica. Returns true if the check itself had requested the read.
   func note(_ read: inout FinishedRead, at now: Instant, into output: inout ReplicaOutput) -> Bool {
     if read.isUnreadable, case .unavailable(let reason) = read.outcome, hasLasted(read.plan, reason, at: now) {
       read.outcome = .damaged(reason, offset: read.plan.from)

@@ -36,7 +36,7 @@ final class HealthMonitor {
     set { handOver.fitterBrokers = newValue }
   }
 
-  /// What a leader knows against the members, see `Unfitness`.
+  /// The members that the leader considers unhealthy, with the reasons. See `Unfitness`.
   var unfitMembers: [UnfitMember] {
     let others = role.group.status.members.compactMap { member in
       unfitness(of: member).map { UnfitMember(member.node, $0) }

@@ -11,7 +11,7 @@ public struct ProofRequest: FeatureValue {
 
   public func coded(by c: Coder) -> Self { self }
 
-  /// For how long a commit counts as recent. An idle shard proves itself this often, which costs a sync on each of its
-  /// brokers. So the time grows with the number of shards.
+  /// How long a commit counts as recent. An idle shard runs a test round this often, which costs a sync on each of its
+  /// brokers, so the time grows with the number of shards.
   public static func validity(shards: Int) -> TimeSpan { max(.seconds(2), .milliseconds(250 * shards)) }
 }

@@ -13,8 +13,8 @@ enum RepairCause {
   case diverged(Divergence)
 }
 
-/// The repair of this replica, if it may lack what it acknowledged, or may have forgotten its vote. It does not vote,
-/// acknowledge or serve. The other replicas remove its vote, and it copies the whole log from them.
+/// Repairs this replica when it may have lost acknowledged entries or its vote. During the repair, the replica does not
+/// vote, acknowledge or serve. The leader removes its vote, and the replica copies the whole log again.
 ///
 /// A replica has diverged if its leader lacks entries which are committed here. This happens only if at least half of a
 /// shard's replicas have lost what they acknowledged, and have elected a leader without the others. This replica would
@@ -68,7 +68,8 @@ final class ReplicaRepair {
   /// the log.
   func isNew(_ cause: RepairCause) -> Bool { if case .diverged = cause { !isDiverged } else { !isActive } }
 
-  /// What follows from a contradiction between this replica's log and that of a leader.
+  /// Decides what a conflict with the leader's log means: a divergence if only this replica has some messages, and
+  /// otherwise ordinary damage.
   func cause(of divergence: Divergence) -> RepairCause {
     if store.hasUniqueData(from: divergence.offset) { return .diverged(divergence) }
     return .damaged("the other replicas have lost election entries that this replica has; no messages are lost")

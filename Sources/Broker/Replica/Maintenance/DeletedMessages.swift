@@ -3,8 +3,8 @@ public import Journal
 internal import Shard
 internal import ShardAPI
 
-/// Which messages in a shard's log were deleted, have expired, never became valid, or belong to another shard, for programs that
-/// read the log without a replica.
+/// Decides which messages in a shard's log must be skipped, for tools that read the log without a running replica.
+/// Those are the messages that were deleted, have expired, never became valid, or belong to another shard.
 public struct DeletedMessages {
   private var visibility = RecordVisibility()
   private var state = ShardState()

@@ -1,10 +1,10 @@
 internal import Core
 internal import Journal
 
-/// Builds the index by topic, one step at a time: it reads a part of the log, and another thread sorts it.
+/// Builds the topic index one step at a time. Each step reads a part of the log, which another thread sorts.
 ///
-/// Nothing depends on it but the speed of reads. So if a step fails, its segment just waits. Finding damage is left to
-/// `DiskCheck` and to the readers.
+/// The index only speeds up reads, so after a failed step the segment is simply tried again later. Reporting damage is
+/// left to `DiskCheck` and to the readers.
 final class Indexer {
   /// A damaged segment or a full disk would otherwise cause the same work again and again.
   private static var pauseAfterFailure: TimeSpan { .seconds(30) }

@@ -4,18 +4,19 @@ internal import Journal
 internal import Shard
 internal import ShardAPI
 
-/// Appends the entries that no client asks for: those that expire, erase and forget data, and close abandoned topics.
+/// The leader's housekeeping: appends the entries that expire, erase and forget data, and that close topics whose lease
+/// has expired.
 ///
-/// If each replica did this by its own clock, their states would differ. So the leader decides, and the log carries the
-/// decision.
+/// If each replica did this by its own clock, their states would diverge. So the leader decides, and replicates the
+/// decision through the log.
 final class LeaderUpkeep {
   /// The minimum time between two passes over the topics for expired current values.
   private static var expiryInterval: TimeSpan { .seconds(5) }
   /// The time before a leader repeats a command that was lost.
   private static var repetition: TimeSpan { .seconds(5) }
-  /// A pass over the topics waits one second for this many of them.
+  /// Limits how often all topics are swept: the pause between two passes is 1 s for this many topics.
   private static var topicsPerSecond: Int { 2000 }
-  /// So few idempotency keys fit into any memory, and the log needs no entry for the limit.
+  /// Below this number, idempotency keys fit into any memory, so the log needs no entry that sets a memory limit.
   private static var fewKeys: Int { 1000 }
 
   private let store: ReplicaStore
@@ -28,7 +29,7 @@ final class LeaderUpkeep {
   private var leaseWatch = LeaseWatch()
   /// Whether a command that visits whole tables is not applied yet.
   private var hasProposedSweep = false
-  /// When it last asked for erasing.
+  /// When the leader last proposed to erase deleted messages.
   private var requestedAt: Instant?
   /// When the last pass over the topics began.
   private var sweptAt = Instant.zero

@@ -3,7 +3,8 @@ internal import Journal
 internal import Raft
 internal import Shard
 
-/// The work that a replica may begin in its next ticks. The shards of an event loop take turns at it.
+/// Which maintenance a replica may start in its next ticks. The shards of an event loop take turns, so that they do not
+/// all do expensive work at once.
 public struct MaintenanceAllowance: Sendable {
   /// A snapshot needs memory for all of it. One at a time is enough for an event loop.
   public var mayBeginSnapshot: Bool
@@ -11,8 +12,9 @@ public struct MaintenanceAllowance: Sendable {
   public var mayTrim: Bool
   /// Writing a segment again needs memory for all of it. One at a time is enough for an event loop.
   public var mayErase: Bool
-  /// The heirs of a split share their files, and a file is freed when the last one has written its own part. So they go
-  /// through the log side by side. That needs little space, and all but the first find the file in the page cache.
+  /// The first offset that the slowest shard of a split has yet to rewrite. The shards of a split share their segment
+  /// files, and a file is freed only when every shard has rewritten its own part. So the shards move through the log in
+  /// step. That needs little extra space, and all but the first shard find the file in the page cache.
   public var firstUndivided: Offset?
 
   public init(mayBeginSnapshot: Bool = true, mayTrim: Bool = true, mayErase: Bool = true) {
@@ -24,9 +26,10 @@ public struct MaintenanceAllowance: Sendable {
 
 /// The regular work on the log of one replica: snapshots, erasing, retention, and the shutdown.
 final class ReplicaMaintenance {
-  /// How long a replica waits for an entry that allows a snapshot, or for the other heirs of a split.
+  /// How long a replica waits for a new entry that allows another snapshot, or for the other shards of a split to catch
+  /// up.
   private static var patience: TimeSpan { .seconds(30) }
-  /// A log has at least this many segments for its size, and for its longest age. So it frees its space in small steps.
+  /// A segment is closed at 1/8 of the log's size limit or age limit, so that retention frees space in small steps.
   private static var segmentsPerLimit: Int { 8 }
 
   private let settings: ReplicaSettings
@@ -37,7 +40,8 @@ final class ReplicaMaintenance {
   var allowance = MaintenanceAllowance()
   /// The disk had no space for the term and vote. The next tick writes them again.
   var needsHardStateSave = false
-  /// Whether the commands of clients must wait.
+  /// Whether the commands of clients must wait, because erasing is far behind and bookkeeping entries fill at least 75
+  /// % of the log.
   private(set) var isOverwhelmed = false
   private var hasClosed = false
   private var lastTrimAt: Instant
@@ -45,7 +49,7 @@ final class ReplicaMaintenance {
   private var diskLevel = DiskLevel.ample
   /// The offset that both snapshots must reach, so that space can be freed.
   private var awaitedSnapshot: Offset?
-  /// Since when that has waited for an entry, and the newest one then.
+  /// Since when `awaitedSnapshot` has waited for a new entry, and the committed offset at that time.
   private var idle: (since: Instant, committed: Offset)?
   private var waitsForHeirsSince: Instant?
 
@@ -101,14 +105,15 @@ final class ReplicaMaintenance {
     (store.log.isAccepting || (store.log.isFull && !store.isClosing)) && !transfers.isInstalling && !store.isBackfilling
   }
 
-  /// Call this also when a read or a new segment is done. A flood is faster than one step in each tick.
+  /// Continues erasing. Also call this when a read or a new segment completes: one step per tick cannot keep up with a
+  /// flood of writes.
   func continueErasing(at now: Instant, into output: inout ReplicaOutput) {
     guard mayChangeFiles, !store.isClosing, store.births.isEmpty else { return }
     let mayBegin = allowance.mayErase && !eraser.isErasing && !waitsForOtherHeirs(at: now)
     eraser.readNext(from: transfers, mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output)
   }
 
-  /// An unborn child needs the files as they are.
+  /// Whether indexing may change files. It may not while a split waits to create its child from them.
   private var mayIndex: Bool { mayChangeFiles && !store.isClosing && store.births.isEmpty }
 
   func continueIndexing(maximumBytes: Int, at now: Instant, into output: inout ReplicaOutput) -> Bool {
@@ -145,8 +150,9 @@ final class ReplicaMaintenance {
     store.log.trim(before: min(keepFrom, store.snapshots.lastOffset.next), into: &output)
 
     if awaitedSnapshot.map({ $0 <= store.snapshots.olderOffset }) == true { awaitedSnapshot = nil }
-    // Expired segments can go only when both snapshots have passed them. With a large state, writing those early can
-    // cost far more than it frees. So they are hastened only if the segments are as large as one snapshot.
+    // Expired segments can be deleted only when both snapshots are past them. With a large state, writing snapshots
+    // early can cost far more than it frees. So they are written early only if the expired segments are at least as
+    // large as a snapshot.
     let snapshotBytes =
       store.log.snapshotBytes > settings.smallestErasure && diskLevel == .ample ? store.log.snapshotBytes : 0
     let expired = store.log.closedSegments(before: keepFrom)
@@ -176,7 +182,8 @@ final class ReplicaMaintenance {
     let awaited = max(eraser.awaitedSnapshot ?? .zero, awaitedSnapshot ?? .zero)
     guard awaited > store.snapshots.olderOffset, store.snapshots.isIdle else { return idle = nil }
     guard !store.snapshots.canBegin else {
-      // After a plan, all shards erase at once. On a slow disk, their snapshots together would hold up every publish.
+      // After planned splits, all shards erase at once. They take turns, because on a slow disk their snapshots
+      // together would delay every publish.
       if allowance.mayErase { store.snapshots.isWanted = true }
       return idle = nil
     }
@@ -195,7 +202,7 @@ final class ReplicaMaintenance {
     store.queue.isEmpty && idle.map { $0.committed == store.committed && now - $0.since >= settings.trimEvery } == true
   }
 
-  /// The log was replaced, or the state.
+  /// Restarts erasing after the log or the state was replaced.
   func restart() {
     eraser = Eraser(store, settings)
     awaitedSnapshot = nil

@@ -1,15 +1,16 @@
 internal import Core
 internal import Shard
 
-/// How much of a closed segment belongs to each rule. With it, a replica knows how much the segment would shrink,
-/// without reading it again as its messages expire.
+/// Records how many bytes of a closed segment fall under each retention rule. As messages expire, the replica can tell
+/// how much rewriting the segment would free, without reading it again.
 struct SegmentSurvey {
   private var rules: [Int: (last: Offset, bytes: Int)] = [:]
-  /// What no erasing frees.
+  /// The bytes that remain whatever expires.
   private var fixedBytes = 0
   private var previous: (rule: Int?, term: UInt64?) = (nil, nil)
 
-  /// The rules are named by their order, so all entries must have been added under the same ones.
+  /// The versions of the retention rules that were seen. Rules are identified by index, so the survey is valid only if
+  /// all entries were added under the same version.
   private var versions: Set<UInt64> = []
 
   /// Call this before each run of entries.
@@ -33,7 +34,8 @@ struct SegmentSurvey {
     return isNeeded
   }
 
-  /// The most that the segment would have after erasing, if the rules have expired up to these offsets.
+  /// An upper bound of the segment's size after erasing, if each rule has expired its messages up to its offset in
+  /// `starts`.
   func keptBytes(starts: [Offset]) -> Int {
     rules.reduce(fixedBytes) { $0 + ($1.key < starts.count && $1.value.last <= starts[$1.key] ? 0 : $1.value.bytes) }
   }

@@ -3,9 +3,10 @@ internal import Journal
 
 /// Decides when a snapshot is due, and follows it until it is on the disk.
 struct SnapshotScheduler: ~Copyable {
-  /// A larger snapshot waits until the log has grown by as much, so that snapshots at most double the writes.
+  /// A snapshot above this size waits until the log has grown by the snapshot's size, so that snapshots at most double
+  /// the writes.
   private static var smallSize: Int { 16 << 20 }
-  /// In a quiet shard, such a snapshot waits one usual interval for this much of its size, up to the longest wait.
+  /// In a quiet shard, a large snapshot waits one regular interval for each 1 MiB of its size, up to `mostIntervals`.
   private static var quietBytesPerInterval: Int { 1 << 20 }
   private static var mostIntervals: Int { 144 }
 
@@ -49,8 +50,8 @@ struct SnapshotScheduler: ~Copyable {
 
   var canBegin: Bool { (entriesSince > 0 || isReplacementNeeded) && isIdle }
 
-  /// A new snapshot deletes an old one, and its transfer begins again. In a busy shard it might never end, so meanwhile
-  /// the growth of the log is no reason for a snapshot.
+  /// Whether to start a snapshot now. While a snapshot is being sent to a follower, log growth alone does not trigger
+  /// one: the new snapshot would delete the old one and restart the transfer, which in a busy shard might never finish.
   func isDue(at now: Instant, isSending: @autoclosure () -> Bool) -> Bool {
     guard canBegin, retry.isDue(at: now) else { return false }
     let isWorthItsSize = lastSize <= max(bytesSince, Self.smallSize)

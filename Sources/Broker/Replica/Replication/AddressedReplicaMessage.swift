@@ -1,6 +1,7 @@
 public import Core
 public import Raft
 
+/// A message for another replica of the shard, and the node that must receive it.
 public struct AddressedReplicaMessage: Hashable, Sendable {
   public var to: NodeID
   public var message: ReplicaMessage

@@ -2,16 +2,17 @@ internal import Core
 internal import Placement
 internal import Raft
 
-/// Passes the leadership of a shard to a broker that can do the work better. Heartbeats only prove that a leader runs.
+/// Transfers the leadership of a shard to a healthier broker. Raft alone would keep the leader, because heartbeats only
+/// prove that it is running.
 struct HandOver {
-  /// How long a successor may take to store the rest of the log. The shard accepts nothing meanwhile. It doubles with
-  /// each failed attempt.
+  /// How long a successor may take to catch up. The shard accepts no writes meanwhile. The time doubles with each
+  /// failed attempt.
   private static var firstPatience: TimeSpan { .milliseconds(500) }
   private static var longestPatience: TimeSpan { .seconds(4) }
   /// The time from one attempt to the next, in multiples of the patience, so that the shard serves most of the time.
   private static var attemptSpacing: Int64 { 4 }
-  /// A leader resigns if it has not committed its first entry in this time. It may be unable to read what the others
-  /// lack.
+  /// A leader that has a healthier alternative resigns if it has not committed its first entry within this time. It may
+  /// be unable to read the entries that its followers lack.
   private static var longestOpening: TimeSpan { .seconds(5) }
 
   var fitterBrokers: [[NodeID]] = []
@@ -39,7 +40,7 @@ struct HandOver {
     patience = min(TimeSpan(nanoseconds: 2 * patience.nanoseconds), Self.longestPatience)
   }
 
-  /// Of the fit voters on the fittest brokers, the one with the longest log.
+  /// Returns the healthy voter with the longest log, among the brokers with the smallest handicap.
   private func successor(in status: RaftStatus, excluding unfit: [UnfitMember]) -> NodeID? {
     let able = status.members.filter { member in member.isVoter && !unfit.contains { $0.node == member.node } }
     return fitterBrokers.lazy.compactMap { equals in

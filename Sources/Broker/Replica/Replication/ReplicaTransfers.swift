@@ -14,7 +14,8 @@ enum Transfer {
   case erasure
 }
 
-/// The reads that do not come from an edge, and the snapshot that arrives when this replica is far behind.
+/// Manages the disk reads that do not come from an edge, and receives the leader's snapshot when this replica is far
+/// behind.
 final class ReplicaTransfers {
   private let store: ReplicaStore
   private var reads: [(ticket: ReadTicket, transfer: Transfer)] = []

@@ -17,7 +17,7 @@ final class Replicator {
   private let committer: Committer
   private var comparer: EntryComparer
   private var memberRepairs = MemberRepairs()
-  /// Takes turns with `ReplicaRole.consensus`, so that no step allocates.
+  /// Swapped with `ReplicaRole.consensus` in each step, so that no step allocates.
   private var spareConsensus: RaftOutput?
 
   init(

@@ -5,8 +5,8 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// Reads and changes the settings of the cluster. The log of shard 0 decides each change. The leader of each shard acts
-/// on the newest ones that it knows.
+/// Reads and changes the cluster settings. A change takes effect when it is committed in the log of shard 0. The leader
+/// of each shard uses the newest settings that it knows.
 final class SettingsController {
   private let store: ReplicaStore
   private let role: ReplicaRole

@@ -6,10 +6,11 @@ public enum SettingsRequest: FeatureValue {
   case read
   /// Counts the messages of the shard that these settings and their planned splits would delete.
   case preview(ClusterSettings)
-  /// Only for `shard`. It has no effect if this version is taken; the answer then has other settings.
+  /// Changes the settings. Send it only to `shard`. If another change already has this version, nothing changes, and
+  /// the answer contains the other settings.
   case change(ClusterSettings)
 
-  /// The shard whose log decides. Every cluster has it.
+  /// The shard whose log orders all changes of the settings. Every cluster has shard 0.
   public static let shard = ShardID(0)
   public static let feature = FeatureTag(254)
   public static let blanks: [Self] = [.read, .preview(.blank), .change(.blank)]
@@ -26,13 +27,14 @@ public enum SettingsRequest: FeatureValue {
   }
 }
 
+/// The leader's answer to a `SettingsRequest`.
 public struct SettingsAnswer: FeatureValue {
   public static let feature = SettingsRequest.feature
   public static let blanks = [SettingsAnswer(settings: .blank)]
 
-  /// Those in force after the request.
+  /// The settings in force after the request.
   public let settings: ClusterSettings
-  /// For `preview`. Nil means that the count continues, if the request is repeated.
+  /// The result of `preview`. Nil means that counting has not finished; repeat the request to continue.
   public var deletedMessages: UInt64?
 
   public func coded(by c: Coder) -> Self {

@@ -3,13 +3,13 @@ public import Journal
 public import Raft
 internal import Shard
 
-/// A committed split, with the parent's state from before. That is a copy which nothing changes, so another
-/// thread can divide it.
+/// A committed split whose child has no files on this broker yet. It holds an immutable copy of the parent's state from
+/// before the split, so that another thread can divide that state.
 struct UnbornChild: @unchecked Sendable {
   let split: ShardSplit
   private let entry: Bytes
   private let parent: ShardState
-  /// The half of a large state is computed while the parent's is. Only the event loop may use this.
+  /// Computes the child's part of a large state, in parallel with the parent's part. Only the event loop may use this.
   private var computation: Computation<ShardState?>?
   private var computed: ShardState?
 
@@ -62,33 +62,33 @@ struct UnbornChild: @unchecked Sendable {
   }
 }
 
-/// The children whose files may not exist yet. While there are any, the parent erases nothing and begins no snapshot. So
-/// it keeps their messages, and finds the splits again after a crash.
+/// The splits of this replica whose children may have no files yet. While there are any, the parent erases nothing and
+/// starts no snapshot. So the parent keeps the children's messages, and replays the splits after a crash.
 struct PendingBirths {
   /// The committed split for which the parent's half of the state is being computed. Until that is done, the replica
   /// applies nothing, as if it had not learned of the commit.
   var division: (child: UnbornChild, half: Computation<ShardState?>)?
   /// Oldest first.
   var children: [UnbornChild] = []
-  /// Whether another thread is creating the files of the first one.
+  /// Whether another thread is creating the files of the oldest child.
   var isInProgress = false
   var retry = RetrySchedule(first: .milliseconds(100), longest: .seconds(2))
-  /// The newest map while old entries were copied from a leader. That leader may have erased the messages of the
-  /// children that were complete then.
+  /// The newest shard map at the time when this replica copied old entries from a leader. That leader may already have
+  /// erased the messages of the children that are complete in this map.
   var mapWhileCopying: ShardMap?
 
   var isEmpty: Bool { children.isEmpty }
 }
 
-/// What a broker needs to create its replica of a new shard from that of the parent.
+/// Everything that a broker needs to create its replica of a new shard from its replica of the parent.
 public struct Birth: Sendable {
   let unborn: UnbornChild
   let outline: LogMetadata
   public let log: InheritedLog
-  /// The newest that the parent knows.
+  /// The newest shard map that the parent knows.
   public let map: ShardMap
   public let settings: ClusterSettings
-  /// Whether this broker leads the parent, and so begins the first election.
+  /// Whether this broker leads the parent, and so starts the child's first election.
   public let campaigns: Bool
 
   public var child: ShardID { unborn.split.child }
@@ -109,11 +109,12 @@ public struct NewbornState {
   public func encoded() -> Bytes { ReplicaSnapshot.encode(snapshot.outline, snapshot.state) }
 }
 
-/// Which children can still be born from a replica.
+/// Tells which new shards a replica can still create through a split. The broker uses it to decide between waiting for
+/// that split and copying the shard from its leader.
 public struct BirthProspect: Equatable, Sendable {
-  /// It has passed the splits of all shards with a lower number.
+  /// The lowest shard number that can still be created. The replica is past the splits of all lower numbers.
   public var firstChild: Int
-  /// Whether its log contains the next split already.
+  /// Whether the replica's log already contains the next split.
   public var hasSplit: Bool
 }
 

@@ -1,16 +1,17 @@
 internal import Core
 
-/// Finds the leading levels that most of a shard's recent messages have, from a sample of one in 256.
+/// Finds the topic prefixes that get most of a shard's recent messages, by sampling one message in 256.
 struct BusiestPrefixes {
   private static var rememberedSamples: Int { 512 }
-  /// A smaller share can be chance.
+  /// Smaller percentages can be sampling noise.
   private static var smallestPercent: Int { 10 }
   private static var reportedCount: Int { 3 }
 
   private var oneLevel = LargestShares()
   private var twoLevels = LargestShares()
 
-  /// The offset is scrambled, or a publisher that takes its topics in turn would always show the same one.
+  /// Samples by a hash of the offset. Otherwise a publisher that cycles through its topics could always be sampled on
+  /// the same one.
   @inline(__always) mutating func add(_ topic: @autoclosure () -> UnsafeRawBufferPointer, at offset: Offset) {
     if (offset.value &* 0x9e37_79b9_7f4a_7c15) >> 56 == 0 { count(topic()) }
   }

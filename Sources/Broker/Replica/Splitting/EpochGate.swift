@@ -4,13 +4,14 @@ internal import ShardAPI
 
 /// Holds the requests that arrive during a split, and sends the new map to edges that still use the old one. See `Epoch`.
 struct EpochGate {
-  /// How long requests wait for a split to be applied. It is less than a router waits before it repeats them, so the
-  /// limits of the routers also limit what is held.
+  /// How long requests are held for a split. This is shorter than a router's retry timeout, so the routers' limits also
+  /// bound the number of held requests.
   private static let longestHold = TimeSpan.seconds(2)
 
   private let store: ReplicaStore
   private(set) var current = Epoch.first
-  /// Requests that wait for the split. A refusal would make a router unsure about its other publishes in transit.
+  /// The requests that wait for the split. Refusing them would leave a router unsure about its other publishes in
+  /// flight.
   private var held: [ShardRequest] = []
   private var holdsSince: Instant?
   /// The edges that have got the map since the last tick. For lookups only.
@@ -20,7 +21,7 @@ struct EpochGate {
 
   var isHolding: Bool { !held.isEmpty }
 
-  /// Whether an edge in this epoch sends only topics that the shard has, and will still have at the next offset.
+  /// Whether a request of this epoch can run now: the epoch is current, and no split is waiting to be applied.
   func admits(_ epoch: Epoch) -> Bool { epoch == current && !store.hasUnappliedSplit }
 
   mutating func hold(_ request: ShardRequest) { held.append(request) }
@@ -34,7 +35,7 @@ struct EpochGate {
 
   mutating func removeEdge(_ edge: EdgeReactorID) { held.removeAll { $0.edge == edge } }
 
-  /// Moves to the epoch of the state. Returns whether that is another one.
+  /// Moves to the epoch of the committed state. Returns whether the epoch has changed.
   mutating func advance() -> Bool {
     let next = Epoch(of: store.shard, in: newestMap, applied: store.committed)
     guard next != current else { return false }

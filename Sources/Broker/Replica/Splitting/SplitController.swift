@@ -4,21 +4,22 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// One replica's part in splitting its shard. docs/internals/splitting.md has the whole design.
+/// Carries out the split of a shard on one replica. docs/internals/splitting.md describes the whole design.
 ///
 /// Moving topics to another log would give their messages new offsets, and break every cursor that a client has stored.
-/// It would also need two Raft groups to agree on the moment of the move. So a split is one entry in the parent's log.
-/// All replicas have the same log and state at that entry, so each creates its replica of the child from its own files,
-/// and nothing crosses the network. Both shards continue at the next offset.
+/// Two Raft groups would also have to agree on the moment of the move. So a split is a single entry in the parent's
+/// log. All replicas have the same log and state at that entry, so each one creates its replica of the child from its
+/// own files, and nothing crosses the network. This step is called the *birth*. Both shards continue at the next
+/// offset.
 ///
 /// ```
 ///   the leader appends the split ─▶ committed: each replica keeps its half, and continues
 ///                                     └─▶ beginBirth ─▶ the broker creates the child's files ─▶ endBirth
 /// ```
 ///
-/// The parent does not wait for the birth, because a slow disk would then stop both halves. Until the birth, the child's
-/// messages exist only in the parent's log. So the parent keeps that log as it is, and takes no snapshot: after a crash,
-/// it replays the split, and the birth starts over.
+/// The parent does not wait for the birth, because a slow disk would then stop both shards. Until the birth, the
+/// child's messages exist only in the parent's log. So the parent leaves that log unchanged and takes no snapshot.
+/// After a crash, it replays the split and starts the birth again.
 public final class SplitController {
   private let store: ReplicaStore
   private let role: ReplicaRole

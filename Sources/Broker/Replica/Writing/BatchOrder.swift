@@ -5,10 +5,10 @@ internal import ShardAPI
 /// An edge sends a refused batch again. Its later batches, which are already in transit, must not be stored before that
 /// one.
 struct BatchOrder {
-  /// The edges that will start again with their oldest batch.
+  /// The edges that had a batch refused, and will resend from their oldest batch.
   private var repeating: Set<EdgeReactorID> = []
 
-  /// Why a batch is refused, or nil. `other` is the reason that applies to all batches now.
+  /// Returns why a batch is refused, or nil to accept it. `other` is a reason that currently applies to all batches.
   @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeReactorID, followsUnanswered: Bool)
     -> ShardError?
   {

@@ -9,9 +9,9 @@ typealias CommandCompletion = (CommandOutcome) -> Void
 struct CommandBatch {
   private(set) var commands: [ShardCommand] = []
   private var completions: [[CommandCompletion]] = []
-  /// They are called after these commands are applied.
+  /// Callbacks that run after these commands are applied.
   var barriers: [(ShardError?) -> Void] = []
-  /// Changes when the commands so far can no longer be amended.
+  /// Identifies the batch in a `Proposal`. It changes when the commands so far can no longer be amended.
   private var number: UInt64 = 0
 
   var isEmpty: Bool { commands.isEmpty }

@@ -5,12 +5,13 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// Applies committed entries. Before this, an appended entry has no visible effect.
+/// Applies committed entries to the shard's state. An appended entry has no visible effect before that.
 ///
-/// One commit can cover a second of work: a replica catches up, or thousands of clients have waited for one sync. So it
-/// pauses when the time of the turn is used up, and the owner lets it continue in the next.
+/// One commit can amount to a second of work, for example when a replica catches up or thousands of clients have waited
+/// for one sync. So the committer pauses when its time slice is used up, and the owner resumes it in the next turn.
 final class Committer {
-  /// With more, it does not pause. A follower acknowledges what it has not applied, so nothing else would slow its leader.
+  /// With a larger backlog, the committer does not pause. A follower acknowledges entries before it applies them, so
+  /// nothing else would slow its leader down.
   private static var largestBacklogBytes: Int { 16 << 20 }
 
   private let store: ReplicaStore
@@ -29,7 +30,7 @@ final class Committer {
   private var feeds: FeedService { service.feeds }
 
   /// Commits everything up to `offset`: applies it to the state, answers the waiting requests, and pushes to the feeds.
-  /// In its own turn, it `hasTime` for one append, so it advances however short the slice is.
+  /// With `hasTime`, at least one append is applied, so that the replica advances however short its time slice is.
   func commit(upTo offset: Offset, hasTime: Bool = false, into output: inout ReplicaOutput) {
     precondition(offset <= role.group.committed, "subscribers would see entries that a new leader can replace")
     store.hasCommitBacklog = false
@@ -92,8 +93,8 @@ final class Committer {
       precondition(computed.applied == before.next, "entries were applied while the state was divided")
       store.state = computed
     }
-    // A child that replayed the entries from before its split would get its parent's state. It needs a snapshot, as if
-    // they were erased.
+    // A child that replayed the entries from before its split would end up with its parent's state. So treat those
+    // entries as erased, which makes the child fetch a snapshot.
     var appended = appended
     let problem = before < role.settings.inherited ? .erased(before.next) : applyEntries(of: &appended)
     if let problem {
@@ -111,8 +112,8 @@ final class Committer {
     return true
   }
 
-  /// The appends of a follower can have many commands, each with milliseconds of work. If it pauses after one, `appended`
-  /// ends there, and the rest is in the queue again.
+  /// Applies the entries of one append. On a follower, an append can hold many commands that take milliseconds each. If
+  /// the time runs out after a command, `appended` is cut there and the rest goes back into the queue.
   private func applyEntries(of appended: inout PendingAppend) -> ShardStateError? {
     let bytes = appended.bytes
     let isDivisible = if case .noReply = appended.pendingReplies { true } else { false }

@@ -1,8 +1,8 @@
 internal import Core
 
-/// Finds the names with the largest shares of a total, without a counter for each name (the summary of Misra and Gries).
+/// Finds the heavy hitters of a total, without a counter for each name (the Misra-Gries summary).
 ///
-/// A name with more than a ninth of the total always has a counter. Its count is too low by at most that ninth.
+/// A name with more than 1/9 of the total always has a counter. Its count is too low by at most 1/9 of the total.
 struct LargestShares {
   private static var counterCount: Int { 8 }
 

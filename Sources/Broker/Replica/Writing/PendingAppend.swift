@@ -2,12 +2,13 @@ internal import Core
 internal import Shard
 internal import ShardAPI
 
-/// The entries of one append, stored until they are committed. Nobody may learn about them before.
+/// The entries of one append, with the replies that wait for them. Neither may become visible before the entries are
+/// committed.
 struct PendingAppend {
   enum PendingReplies {
     /// The results for the publishers, which are valid once this is committed.
     case results(EdgeReactorID, [PublishResult])
-    /// For each command of the entry, those that wait for its outcome.
+    /// For each command of the entry, the callbacks that wait for its outcome.
     case commands([[CommandCompletion]])
     /// Nothing to answer: the entries come from the leader, or from consensus itself.
     case noReply

@@ -4,12 +4,14 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// What a replica knows about the disks of its shard, and what the shard refuses when they are full.
+/// Tracks the free disk space of a shard's replicas, and decides which writes to refuse when disks are full.
 ///
-/// A shard accepts messages while a majority has space. It stops before that majority has used its reserves, so
-/// deletions can always be committed. A minority can fall behind with logs that cannot grow. Such a replica cannot
-/// receive the deletions that would make space. So the others erase without it, and it copies their log when that has
-/// become smaller than its own.
+/// A shard accepts messages while a majority of its replicas has space. It stops before that majority has used up its
+/// reserves, so that deletions can always be committed.
+///
+/// A replica in the minority can get stuck with a log that cannot grow, and then cannot receive the deletions that
+/// would free space. The other replicas erase without it. Once their log is smaller than its own, the stuck replica
+/// discards its log and copies theirs.
 struct ShardSpace {
   private struct Report {
     var node: NodeID
@@ -31,7 +33,7 @@ struct ShardSpace {
   /// As the leader with a full disk: a voter that can lead instead, and accept messages.
   private(set) var successor: NodeID?
   private var reportedAt: Instant?
-  /// The state that the last fact has announced.
+  /// Whether the disk was full when its state was last reported as a `ReplicaFact`.
   private var isFull = false
 
   /// Whether any member waits for disk space, so that deleted messages are erased at once.
@@ -65,8 +67,8 @@ struct ShardSpace {
     return isFull || !reports.isEmpty
   }
 
-  /// Reports a full disk to the others. A leader that has others also finds out what the majority can store, and
-  /// returns whether another replica should lead, because it may have space.
+  /// Reports a full disk to the other members. With `leadsOthers`, it also works out what a majority can still store,
+  /// and returns whether to transfer the leadership to a replica that may have space.
   mutating func assess(
     _ store: ReplicaStore, _ group: borrowing RaftGroup, leadsOthers: Bool, at now: Instant,
     into output: inout ReplicaOutput

@@ -1,10 +1,10 @@
 internal import Core
 
-/// The keys with which edges can send messages again, see `EdgeKey`.
+/// Deduplicates the messages that an edge sends again after a failure, by remembering their `EdgeKey`s.
 ///
-/// An edge numbers its messages in ascending order. So a new message is recognized by one comparison with the highest
-/// number of its edge, and only a repeated one needs a search. Nothing is hashed. The messages of a batch usually share
-/// one entry.
+/// An edge numbers its messages in ascending order. So one comparison with the edge's highest number identifies a new
+/// message, and only a repeated message needs a search. Nothing is hashed. The keys of one batch usually share a single
+/// `Run`.
 struct RetryKeys {
   typealias Key = (edge: UInt64, number: UInt64)
   typealias Use = IdempotencyKeys.Use
@@ -84,8 +84,8 @@ struct RetryKeys {
   private var newest: (edge: UInt64, run: Run, isHighest: Bool)?
   /// Sorted by edge.
   private var sources: [Source] = []
-  /// The edge of each run, in the order of their use. When it is the turn of an edge to lose a run, it loses its
-  /// lowest.
+  /// The edge of each run, oldest run first. Eviction takes the next edge from this queue and removes that edge's
+  /// lowest run.
   private var order = Queue<UInt64>()
   private(set) var count = 0
 
@@ -115,8 +115,8 @@ struct RetryKeys {
     return isAboveSources(key) ? nil : search(key)
   }
 
-  /// Whether a key that is not found may have been removed. Its message must then not be stored: other publishers could
-  /// otherwise cause duplicates, by sending many messages between two attempts of an edge.
+  /// Whether the key may have been evicted. Such a message must not be stored. Otherwise other publishers could cause
+  /// duplicates by sending many messages between two attempts of an edge.
   @inline(__always) func isForgotten(_ key: Key) -> Bool {
     guard !isAboveSources(key), let forgotten = sources[index(of: key.edge)].forgotten else { return false }
     return key.number <= forgotten.number
@@ -147,7 +147,7 @@ struct RetryKeys {
     return nil
   }
 
-  /// A known key keeps its first use. Returns whether the key has only made the newest run longer.
+  /// Inserts a key. A known key keeps its first use. Returns true if the key only extended the newest run.
   @discardableResult @inline(__always) mutating func insert(_ key: Key, _ use: Use) -> Bool {
     guard self.use(key) == nil else { return false }
     count += 1

@@ -1,6 +1,6 @@
 public import Core
 
-/// Deleted messages that may still be on the disk. Nobody can read them.
+/// Tracks deleted messages that may still be on disk, although no read returns them.
 ///
 /// ```
 /// messages are deleted ─▶ `waiting` ─▶ large or old enough: command `eraseDeleted` ─▶ `erasable`

@@ -1,13 +1,13 @@
 internal import Core
 
-/// Where the topics ended that the shard has forgotten, because all their messages are gone.
+/// Remembers the last offset of topics that the shard has dropped because all their messages are gone.
 ///
-/// Without it, the loss of any topic would be a gap for every reader of the same rule: nothing would show that a quiet
-/// inbox was not among them. A name can be personal data, so the table has only hashes: one for the topic, and one for
-/// each of its first prefixes, which answers for wildcards.
+/// Without this table, dropping any topic would cause a gap notice for every reader under the same retention rule:
+/// nothing would prove that a reader's quiet inbox was not the dropped topic. A topic name can be personal data, so the
+/// table stores only hashes: one of the topic, and one of each of its first prefixes, for wildcard filters.
 ///
-/// Every answer is an upper bound. A collision or a full table causes a needless gap, and never hides one. No command
-/// depends on the table, so a replica of 0.3.0, which lacks it, stays equal to the others.
+/// Every answer is an upper bound. A collision or a full table can cause a needless gap notice, but never hides one. No
+/// command depends on the table, so a replica of release 0.3.0, which lacks it, stays consistent with the others.
 struct ForgottenTopics {
   struct Entry {
     let hash: UInt64
@@ -60,7 +60,7 @@ struct ForgottenTopics {
 
   private func last(for hash: UInt64) -> Offset {
     let entry = buckets.isEmpty ? nil : buckets[Self.bucket(of: hash)].first { $0.hash == hash }
-    // An entry can have been displaced, and added again for a topic that had ended earlier.
+    // The entry may have been evicted, and then added again for a topic that ended earlier.
     return max(unknownUpTo, entry?.last ?? .zero)
   }
 

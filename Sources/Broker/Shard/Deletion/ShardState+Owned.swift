@@ -2,7 +2,7 @@ public import Core
 internal import FeatureKit
 public import ShardAPI
 
-/// What an administrator has removed.
+/// The result of a removal by an administrator.
 public struct OwnedRemoval {
   public let count: Int
   /// The `Removal` of the feature's table, with which the leader informs the edges. Nil for keys.

@@ -1,10 +1,10 @@
 internal import Core
 internal import FeatureKit
 
-/// How far a command has come that must visit whole tables.
+/// The progress of a command that must visit whole tables.
 ///
-/// All replicas must change the same rows at the same offset, so this loop cannot be a job that measures its time. Each
-/// command does a fixed amount of work, and the leader repeats it until the loop has ended.
+/// All replicas must change the same rows at the same offset, so this loop cannot be a job with a time limit. Instead,
+/// each command does a fixed amount of work, and the leader repeats the command until the sweep is complete.
 struct Sweep {
   enum Part: UInt8 {
     /// The parts of `forgetTopics`, in their order. The rows of a feature come before their topics: without its topic,
@@ -17,7 +17,7 @@ struct Sweep {
   }
 
   var part: Part
-  /// The arguments of the command that has begun it. They stay the same under a new leader.
+  /// The arguments of the command that started the sweep. A new leader continues with the same arguments.
   let offset: Offset
   var bytes: UInt64 = 0
   /// The rows of the part below this index were not visited yet.
@@ -25,7 +25,7 @@ struct Sweep {
 }
 
 extension ShardState {
-  /// What a row counts in `ShardCommand.workPerSweep`.
+  /// The cost of visiting a row, in the units of `ShardCommand.workPerSweep`.
   private enum Work: Int {
     case look = 1, lookup = 4, removal = 10
   }
@@ -141,7 +141,7 @@ extension ShardState {
     let start = topics.withTopic(at: index, expiry.formerStart)
     guard start > topics.head(at: index).floor else { return }
     topics.setFloor(at: index, to: start)
-    // The raised floor looks like the beginning of the topic, so its earlier messages count as a forgotten one.
+    // A raised floor looks like the start of the topic, so record the earlier messages as a forgotten topic.
     let last = min(start, topics.head(at: index).newest)
     let topic = topics.withTopic(at: index) { Bytes(copying: $0) }
     topic.withUnsafeBytes { forgottenTopics.add($0, endingAt: last) }

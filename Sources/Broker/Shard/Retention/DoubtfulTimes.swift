@@ -1,12 +1,13 @@
 internal import Core
 
-/// The periods in which a shard may have stamped its messages with too early a time.
+/// The periods in which a shard may have given its messages timestamps that are too early.
 ///
-/// A virtual machine that wakes after a weekend finds its clock 60 hours ahead. That may be a wrong clock, so the node
-/// keeps its old time for a minute. The messages of that minute would then be 60 hours old, and expire. Their stamps
-/// cannot change any more, so their age counts from the end of the doubt instead.
+/// A virtual machine that resumes after a weekend finds its clock 60 hours ahead. The clock may be wrong, so the node
+/// keeps its old time for 60 s. When it adopts the new time, the messages of that minute would be 60 hours old, and
+/// expire. Their timestamps cannot be changed, so their age counts from the end of the period instead.
 ///
-/// The beginning is in the log too, because a node that restarts takes the new time at once and knows of no jump.
+/// The start of a period is also recorded in the log, because a node that restarts adopts the new time at once and
+/// never sees the jump.
 public struct DoubtfulTimes: Equatable, Sendable {
   private struct Period: Equatable {
     var start: WallTime

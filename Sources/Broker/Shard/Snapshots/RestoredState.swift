@@ -14,18 +14,19 @@ package struct RestoredState {
 
   package init(tables: FeatureTables) { state = ShardState(tables: tables) }
 
-  /// Call this before the first message, so that it counts for its rule and its owner.
+  /// Sets the retention rules. Call this before the first message, so that each message is counted under its rule and
+  /// its owner.
   package mutating func use(_ rules: RetentionRules) { state.expiry.use(rules, after: .zero, at: state.time) }
 
-  /// The messages keep their stamps, also those that are too early.
+  /// Copies the periods of doubtful timestamps, because restored messages keep their timestamps.
   package mutating func keepDoubts(of source: ShardState) { state.expiry.doubts = source.expiry.doubts }
 
-  /// Readers with an older cursor get a gap, whatever their topics.
+  /// Marks all messages up to `last` as lost, so that readers with an older cursor get a gap notice for any topic.
   package mutating func loseEverything(upTo last: Offset) {
     state.expiry.restore(Expiry.Loss(topics: RetentionRules.Topics(), last: last, cause: last))
   }
 
-  /// For a shard that keeps its offsets.
+  /// Copies the records of lost and deleted messages, for a shard that keeps its offsets.
   package mutating func keepLosses(of source: ShardState) {
     for loss in source.expiry.losses {
       let (last, cause) = (min(loss.last, source.applied), min(loss.cause, source.applied))

@@ -7,7 +7,8 @@ internal import ShardAPI
 public struct TopicHeads {
   public struct Head {
     public internal(set) var newest: Offset
-    /// The records up to this offset are of an earlier topic with this name, or have expired under an earlier rule.
+    /// Records up to this offset belong to an earlier topic with the same name, or expired under an earlier retention
+    /// rule.
     var floor = Offset.zero
     var time: WallTime
     /// The size of all its records, including those that retention has deleted.
@@ -71,12 +72,12 @@ public struct TopicHeads {
   }
 
   private var table = PagedTable<Head>()
-  /// In the order of `table`.
+  /// The signature of each topic, in the order of `table`.
   private(set) var signatures = PagedArray<TopicSignature>()
   private var byPrefix = TopicsByPrefix()
   /// Changes whenever topics get other indices.
   private(set) var moves: UInt64 = 0
-  /// Complete records. An empty one marks a free index.
+  /// The retained messages, as complete records. An empty element marks a free index.
   private var retained = PagedArray<Bytes>()
   private var freeRetained: [UInt32] = []
   public private(set) var retainedBytes = 0
@@ -357,7 +358,8 @@ extension Filter {
 }
 
 extension TopicHeads {
-  /// Finding and sorting more would make a turn long. Beside so many matches, passing all signatures costs little.
+  /// The maximum number of candidates. Finding and sorting more would make a turn too long, and with so many matches, a
+  /// scan of all signatures adds little.
   static let mostCandidates = 1 << 13
 
   /// The indices of the topics that these filters may match, in ascending order; nil if they are too many. An index can

@@ -1,8 +1,8 @@
 public import Core
 internal import FeatureKit
 
-/// Finds one page of the topics that match some filters. Clients choose the filters and create the topics, so it works
-/// in steps.
+/// Finds one page of the topics that match some filters. Clients control both the filters and the number of topics, so
+/// the search runs in bounded steps.
 ///
 /// The topics may change between two steps. The search goes from the last index to the first, and a removal moves the
 /// last topic to a lower index. So a topic can be visited twice, but it cannot be missed.
@@ -30,13 +30,13 @@ public struct TopicSearch {
   private let patterns: [TopicSignature.Pattern]
   /// The topics below this index have not been visited. With exact filters, it is an index of the filters.
   private var remaining = Int.max
-  /// The same for the rows of the `TopicTable`.
+  /// Like `remaining`, for the rows of the `TopicTable`.
   private var remainingRows = Int.max
   private var ownSteps = 0
   /// The only topics that can match, and `TopicHeads.moves` at that time. Without indices, all topics are visited.
   private var candidates: (indices: [Int]?, moves: UInt64)?
 
-  /// Only for values or newest messages after one offset and up to another.
+  /// Creates a search. `after` and `upTo` limit it to the retained or newest messages in that range of offsets.
   public init(for goal: Goal, matching filters: [Filter], after: Offset = .zero, upTo: Offset = Offset(.max)) {
     self.goal = goal
     self.filters = FilterSet(filters)

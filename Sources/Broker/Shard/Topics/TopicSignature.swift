@@ -1,9 +1,9 @@
 internal import Core
 
-/// Ten bits of the hash of each of a topic's first six levels.
+/// A 60-bit summary of a topic for fast filtering: 10 bits of the hash of each of its first six levels.
 ///
-/// Where `TopicsByPrefix` leaves many topics, as for a filter that begins with `+`, a search compares these numbers. They
-/// are next to each other in memory, and it examines only the few topics that can match.
+/// When `TopicsByPrefix` cannot narrow a search, as for a filter that begins with `+`, the search scans the signatures.
+/// They are contiguous in memory, and only the few topics whose signature matches are compared with the filter.
 struct TopicSignature {
   private static var bitsPerLevel: Int { 10 }
   private static var levelCount: Int { 6 }
