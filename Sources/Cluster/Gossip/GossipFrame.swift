@@ -15,6 +15,7 @@ struct FrameHeader: Hashable {
   var sender: NodeID
 }
 
+/// Encodes and decodes the frames of the gossip protocol.
 enum GossipFrame {
   static let version: UInt8 = 1
   static let headerLength = 20

@@ -1,6 +1,6 @@
 public import Core
 
-/// What the caller of `GossipNode` has to do. The actions are independent of each other.
+/// The actions that the caller of `GossipNode` must carry out. They are independent of each other.
 public struct GossipOutput: Sendable {
   /// Datagrams to encrypt and send.
   public var packets: [GossipPacket] = []
@@ -26,6 +26,7 @@ public struct GossipOutput: Sendable {
   }
 }
 
+/// A datagram to encrypt and send.
 public struct GossipPacket: Sendable {
   public let to: GossipAddress
   public let bytes: Bytes

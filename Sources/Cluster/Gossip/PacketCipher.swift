@@ -16,6 +16,7 @@ public struct SealNonce: Hashable, Sendable {
   static let encodedLength = 12
 }
 
+/// Why a packet cannot be decrypted.
 public enum SealError: Error, Hashable, Sendable {
   /// Too short, too long, or an unknown format: not an encrypted packet of this protocol.
   case malformed

@@ -43,11 +43,12 @@ final class LinkConnection {
   /// Frames. The bytes from `sent` on were not passed to the stream yet.
   var outgoing = ByteBuffer()
   var sent = 0
-  /// Its part of `LinkPort.usedBudget`.
+  /// This connection's part of `LinkPort.usedBudget`.
   var budgetedBytes = 0
-  /// What the live lane had after the last push. Other answers have their limit on top of that.
+  /// The size of the live lane after the last push. The limit for other answers applies on top of this size.
   var queuedAfterPush = 0
-  /// Where the live lane has ended at earlier times. They show how old its first byte is, without a time for each message.
+  /// Samples of where the live lane ended at earlier times. They give the age of the lane's first byte without a
+  /// timestamp for each message.
   var liveMarks: [(end: Int, time: RunningInstant)] = []
   /// Sent after everything that waits.
   var pendingDisconnect: NodeDisconnect?
@@ -59,8 +60,8 @@ final class LinkConnection {
   /// The stream may have more data than was read in this turn.
   var isReadDeferred = false
   var isClosed = false
-  /// The connection no longer serves its purpose: the host knows that the link is gone, and a new connection may be
-  /// opened.
+  /// Whether the host has been told that the link is gone, so that a new connection may be opened while this one is
+  /// still closing.
   var isDetached = false
   /// All data was sent, and the sending side is closed.
   var hasFinishedSending = false
@@ -100,7 +101,7 @@ final class LinkConnection {
   var unsent: Int { outgoing.count - sent }
 }
 
-/// A node that this node wants a link to.
+/// An outgoing link that this node keeps open: the target node, the current connection, and the state of the retries.
 final class Dial {
   let node: NodeID
   /// The node's name, for reported problems. Empty if it is unknown.

@@ -62,7 +62,7 @@ public struct LinkStatus: Sendable {
   public let problem: String?
 }
 
-/// What a port has done since the node started.
+/// The counters of a `LinkPort` since the node started.
 public struct LinkCounters: Sendable {
   public var dials = 0
   /// Outgoing links that were opened again after a disconnect.

@@ -89,7 +89,8 @@ extension LinkPort {
     }
   }
 
-  /// Call this before each message. Most reads bring only a few, and need no look at the clock.
+  /// Whether the turn has time for another message. Call it before each one. Most reads bring only a few messages, and
+  /// then the clock is not read.
   private func hasTimeForMessage() -> Bool {
     reading.messages += 1
     guard reading.messages % LinkBounds.messagesPerLook == 0 else { return true }

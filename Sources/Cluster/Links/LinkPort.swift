@@ -146,10 +146,12 @@ public final class LinkPort {
 
   /// Sends an answer on the connection of the request. Returns false if it was not queued.
   ///
-  /// Readers can ask for more than any lane holds, so a page that finds no room becomes a refusal, and the peer asks
-  /// again. If other answers find no room, the peer does not read, and the connection is closed; the peer resumes when
-  /// it reconnects. That includes a link that this node has opened: if new settings were dropped there, entries of their
-  /// format level could arrive without them. The next hello has them.
+  /// Readers can request more than any lane holds, so a page that does not fit is replaced by a refusal, and the peer
+  /// asks again. If any other answer does not fit, the peer is not reading, and the connection is closed. The peer
+  /// resumes when it reconnects.
+  ///
+  /// That also applies to a link that this node opened. If new settings were dropped there, entries of their format
+  /// level could arrive without them. The next hello carries the settings.
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
@@ -167,7 +169,7 @@ public final class LinkPort {
   public func push(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }
     let queued = connection.channel!.queued(.live)
-    // Unstored messages must not displace stored ones.
+    // Unstored messages get a lower limit, so that they cannot crowd out stored ones.
     guard queued < (message.isUnstored ? min(settings.liveBytes / 4, share / 2) : min(settings.liveBytes, share)) else {
       counts.overflows += 1
       report(
@@ -183,8 +185,9 @@ public final class LinkPort {
     return true
   }
 
-  /// A lane takes pushes or pages while it has less than is left of the budget. So the longest queue is refused first,
-  /// and some room remains for the others: one slow edge gets half of the budget, two get a third each, and so on.
+  /// How many bytes a lane may queue: as many as remain of the budget of all links. So the longest queue is refused
+  /// first, and some room always remains for the others. One slow edge gets 1/2 of the budget, two get 1/3 each, and so
+  /// on.
   private var share: Int { max(settings.reservedBytes, settings.budgetBytes - usedBudget) }
 
   func updateBudget(of connection: LinkConnection) {
@@ -200,9 +203,8 @@ public final class LinkPort {
     return queued < limit / 4 || (queued < limit && !message.isUnstored)
   }
 
-  /// Sends a message with about this many bytes, unless it would take the last quarter of its lane. It is for what the
-  /// peer can do without, such as a page of the status, which must not close the connection. Returns whether it was
-  /// queued.
+  /// Sends an optional message of about `bytes`, such as a page of the status, unless its lane would be more than 75 %
+  /// full. Unlike `answer`, this never closes the connection. Returns whether the message was queued.
   @discardableResult
   public func offer(_ message: NodeMessage, bytes: Int, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }

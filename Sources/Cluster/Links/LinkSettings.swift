@@ -35,9 +35,10 @@ public struct LinkSettings: Sendable {
   public var pageBytes = 16 << 20
   /// The limit of the bulk lane for answers. The others have room even after the longest page.
   var bulkAnswerBytes: Int { pageBytes + frameLimit + bulkBytes }
-  /// For what waits in all links together. See `LinkPort.share`.
+  /// The limit for the queued bytes of all links together. See `LinkPort.share`.
   public var budgetBytes = 1 << 30
-  /// What may wait in a lane however little is left of the budget, so that a link that keeps up always works.
+  /// A lane may always queue this many bytes, even when the budget is used up, so that a link that keeps up always
+  /// works.
   public var reservedBytes = 256 << 10
 
   /// The maximum number of connections that have not identified themselves. If there are more, the oldest one is
@@ -79,7 +80,7 @@ enum LinkBounds {
   /// How long the messages of a connection may take in a turn. After an election, a single call can bring thousands of
   /// small ones, which need 50 ms.
   static let readTimePerTurn = TimeSpan.milliseconds(4)
-  /// How many messages are handled between two looks at the clock.
+  /// How many messages are handled between two readings of the clock.
   static let messagesPerLook = 16
   /// How much is sent per connection and turn.
   static let writeBytesPerTurn = 4 << 20

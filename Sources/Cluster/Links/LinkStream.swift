@@ -12,7 +12,7 @@ public protocol LinkNetwork: AnyObject {
 /// A stream of plain bytes to another node. It authenticates the peer and protects the bytes, so only members of the
 /// cluster can read or write them.
 public protocol LinkStream: AnyObject {
-  /// It can change in `handle` and in `receive`.
+  /// The state of the stream. It can change in `handle` and in `receive`.
   var state: LinkStreamState { get }
   /// Starts to report the events of the stream with this token. Each change is reported once.
   func watch(_ token: PollToken) throws(LinkStreamError)

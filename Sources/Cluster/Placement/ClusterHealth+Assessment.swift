@@ -17,9 +17,9 @@ struct HealthAssessment {
   private(set) var progress: [ShardID: (committed: Offset, replicated: Offset)] = [:]
   /// Shards for which no broker that stores them reports a status.
   private(set) var unreported: [Int] = []
-  /// Shards whose leader the viewer cannot reach, or no edge.
+  /// Shards whose leader is unreachable for the viewer (the node that asks), or for all edges.
   private(set) var outOfReach: [Int] = []
-  /// Those of them whose leader the viewer cannot reach.
+  /// How many of those leaders the viewer itself cannot reach.
   private(set) var outOfViewersReach = 0
   /// Shards that have a leader, but too few replicas that can write.
   private var stalled: [Int] = []
@@ -125,7 +125,7 @@ struct HealthAssessment {
     return !liveEdges.isEmpty && liveEdges.allSatisfy { $0.unreachable.contains(leader) }
   }
 
-  /// A voter that the viewer does not hear can still work for its leader.
+  /// Whether the voter can store entries. A voter that the viewer cannot reach may still be working for its leader.
   private func canWrite(_ voter: NodeID, _ shard: ShardStatus) -> Bool {
     guard isResponding(voter) else { return shard.unfitness(of: voter) == nil }
     return !hangs(voter) && byShard[shard.shard.index].allSatisfy { $0.node != voter || $0.condition == .ok }

@@ -17,14 +17,14 @@ public struct ClusterHealth: Sendable {
   public private(set) var state: State
   /// The problems, as sentences without a full stop. Empty if `state` is `healthy`.
   public private(set) var reasons: [String] = []
-  /// The number of shards that accept no publishes for a known reason, or that have not proved the opposite.
+  /// The number of shards that refuse publishes for a known reason, or that have not confirmed a recent commit.
   public private(set) var refusingPublishes = 0
   /// Shards without a leader.
   public private(set) var leaderless: [ShardID] = []
   /// Whether clients of the node that asks are refused by a shard because that node cannot reach its leader, or knows
   /// of none.
   public private(set) var lacksLeaders = false
-  /// Whether that is so for every shard.
+  /// Whether `lacksLeaders` applies to every shard.
   public private(set) var lacksAllLeaders = false
   /// The number of shards for which no broker reports a status.
   public private(set) var unreported = 0
@@ -131,11 +131,11 @@ public struct ReplicaView: Sendable, Hashable {
   public var shard: ShardID
   public var term: UInt64
   public var condition: Condition
-  /// What it reports as the shard's leader; nil if it is not the leader.
+  /// The status of the shard if this replica is the leader, otherwise nil.
   public var leaderStatus: ShardStatus?
-  /// The leader that it follows.
+  /// The leader that this replica follows.
   public var leader: NodeID?
-  /// The voters, as far as it knows.
+  /// The voters, as far as this replica knows.
   public var voters: [NodeID]
 
   public init(

@@ -1,16 +1,16 @@
 public import Core
 
-/// What a broker reports about its ability to lead shards.
+/// A broker's report on its own health, which decides whether it should lead shards.
 public struct BrokerFitness: Hashable, Sendable {
   public enum Disk: UInt8, CaseIterable, Sendable {
     case works
     /// Reads or writes end with errors.
     case fails
-    /// Reads or writes do not end.
+    /// Reads or writes never complete.
     case hangs
   }
 
-  /// What the last few syncs have taken.
+  /// The shortest and the longest duration of the last few syncs.
   public struct SyncTimes: Hashable, Sendable {
     public var shortest: TimeSpan
     public var longest: TimeSpan
@@ -22,37 +22,38 @@ public struct BrokerFitness: Hashable, Sendable {
   }
 
   public var disk = Disk.works
-  /// If the disk counts as full, this is why.
+  /// Whether the file system is out of inodes, which makes the disk count as full.
   public var lacksInodes = false
   /// Nil until enough syncs were measured.
   public var syncTimes: SyncTimes?
-  /// The present handicap, or a larger one that has recently cost the broker its shards.
+  /// The current handicap, or a larger recent one that is still reported as a penalty. See `FitnessJudge.firstPenalty`.
   public var handicap = Handicap()
 
   public init() {}
 }
 
-/// How badly a broker would lead. A leader hands over only to a smaller handicap, so equally bad brokers keep their
-/// shards.
+/// The problems that make a broker a worse leader, ordered by severity. A leader transfers its shards only to a broker
+/// with a smaller handicap, so equally affected brokers keep their shards.
 public struct Handicap: Hashable, Comparable, Sendable {
   public var hasBadDisk = false
   /// The number of nodes that cannot reach the broker reliably, without those that are at fault themselves.
   public var unreachedBy = 0
   /// The disk is far slower than that of another broker.
   public var hasSlowDisk = false
-  /// See `PauseWatch`. This keeps shards away, but causes no hand-over: elections take the shards from a broker whose
-  /// pauses matter.
+  /// See `PauseWatch`. This keeps balancing from giving the broker leaderships, but triggers no transfer: if the pauses
+  /// are long enough to matter, elections move the shards away.
   public var keepsPausing = false
-  /// The disk has recently failed for a replica. If it only cannot create files, for example, the probe passes and the
-  /// replica opens again. Balancing would then return the shard to it, and each new segment would cost an election.
-  /// This too only keeps shards away.
+  /// Whether a replica has recently had a disk error. If the disk only fails to create files, for example, the probe
+  /// passes and the replica reopens. Balancing would then return the shard, and each new segment would cause an
+  /// election. Like `keepsPausing`, this triggers no transfer.
   public var hasFailedLately = false
 
   public init() {}
 
   public static func < (a: Handicap, b: Handicap) -> Bool { a.rank < b.rank }
 
-  /// The worst comes first: a bad disk cannot even save a vote, and a slow one still serves everybody.
+  /// The sort key, most severe problem first: a failing disk cannot even save a vote, while a slow disk still serves
+  /// all clients.
   private var rank: (Int, Int, Int, Int) {
     (hasBadDisk ? 1 : 0, unreachedBy, hasSlowDisk ? 1 : 0, keepsPausing || hasFailedLately ? 1 : 0)
   }
@@ -65,8 +66,9 @@ extension Handicap {
     let brokers = alive.count(where: \.isBroker)
     hasBadDisk = broker.fitness.disk != .works
     func accusers(of node: NodeView) -> [NodeView] { alive.filter { $0.blames(node.id, brokers: brokers) } }
-    // A broker with narrow links misses whichever leader sends it most. If that counted, it would drive the shards from
-    // one healthy broker to the next. So between two brokers, the fault is with the one that more nodes blame.
+    // A broker with little bandwidth loses contact with whichever leader sends it the most. If its complaint counted,
+    // it would chase the shards from one healthy broker to the next. So between two brokers, the fault lies with the
+    // one that more nodes blame.
     let all = accusers(of: broker)
     unreachedBy = all.count { !$0.isBroker || accusers(of: $0).count <= all.count }
     hasSlowDisk = broker.slowDiskReason(among: alive) != nil
@@ -80,16 +82,18 @@ extension NodeView {
 
   /// Whether this node's trouble in reaching `broker` counts against that broker.
   ///
-  /// A node that misses most brokers probably has a bad network itself. If it counted, all shards would move to the few
-  /// brokers that it reaches. For a broker to which it has no link at all, only missing links are counted: the node is
-  /// better off with a leader on an unsteady path than with one that it cannot reach.
+  /// A node that cannot reach most brokers probably has a bad network itself. If its complaints counted, all shards
+  /// would move to the few brokers that it does reach. When the link to `broker` is down completely, only other missing
+  /// links count towards that majority: the node is better off with a leader on an unsteady path than with an
+  /// unreachable leader.
   fileprivate func blames(_ broker: NodeID, brokers: Int) -> Bool {
     if unreachable.contains(broker) { return 2 * unreachable.count <= brokers }
     return unsteady.contains(broker) && 2 * (unreachable.count + unsteady.count) <= brokers
   }
 
-  /// Says that this broker's disk is far slower than another one, or nil. Its best sync is compared with the other's
-  /// worst. So neither one slow sync counts, nor the moment in which all disks become slow.
+  /// Returns a message if this broker's disk is at least 8 times slower than another broker's, and otherwise nil. This
+  /// broker's fastest sync is compared with the other's slowest. So a single slow sync does not count, and neither does
+  /// the moment when all disks become slow.
   public func slowDiskReason(among nodes: [NodeView]) -> String? {
     guard let own = fitness.syncTimes?.shortest, own >= Self.slowSync else { return nil }
     let working = nodes.filter { $0.state == .alive && $0.fitness.disk == .works }
@@ -101,34 +105,35 @@ extension NodeView {
   }
 }
 
-/// Decides for one broker which others should take its shards.
+/// Decides whether a broker should transfer its leaderships, and to which brokers.
 ///
-/// Each broker decides for itself, from the reports of all nodes. A central decision could not reach a broker that is
-/// half cut off.
+/// Each broker decides for itself, from the reports of all nodes, because a central decision might not reach a broker
+/// that is partly cut off.
 public struct FitnessJudge: Sendable {
-  /// How long others must be fitter before the broker hands over. Links reopen in this time, and brokers that suffer
-  /// alike have all noticed it.
+  /// How long another broker must be healthier before this one transfers its leaderships. In this time, links can
+  /// reconnect, and other brokers with the same problem can report it.
   public static let confirmationTime = TimeSpan.milliseconds(1250)
-  /// How long a handicap that has cost shards is still reported after its end. It doubles if the handicap returns, so a
-  /// flapping disk or link causes fewer and fewer elections. It is forgotten after `longestPenalty` without a handicap.
+  /// How long a broker keeps reporting a handicap that made it give up shards, after the problem has ended. The penalty
+  /// doubles each time the problem returns, so a flapping disk or link causes fewer and fewer elections. It is reset
+  /// after `longestPenalty` without a handicap.
   static let firstPenalty = TimeSpan.seconds(10)
   static let longestPenalty = TimeSpan.seconds(640)
 
-  /// A broker that has recovered still reports its old handicap as a penalty. If the leader's disk fails meanwhile, it
-  /// may find no fitter broker, although one works. So after this time with a bad disk or with nodes that cannot reach
-  /// it, it compares itself with the present state of the others.
+  /// After this long with a bad disk or with nodes that cannot reach it, a broker ignores the penalties of the others
+  /// and compares their current state. Otherwise a leader whose disk fails might find no successor, because a broker
+  /// that has recovered still reports its old handicap.
   static let longestSuffering = TimeSpan.seconds(4)
-  /// A broker that still leads after it has suffered for this time has found no successor.
+  /// If a broker still leads after it has had its problem for this long, it has found no successor.
   static let longestHandOver = TimeSpan(nanoseconds: longestSuffering.nanoseconds + 2 * confirmationTime.nanoseconds)
 
-  /// What the broker reports.
+  /// The handicap that the broker reports, including any penalty.
   public private(set) var handicap = Handicap()
-  /// The brokers to hand over to, the best first. Those in one list are equally good.
+  /// The brokers to transfer leaderships to, grouped by handicap, the smallest first.
   public private(set) var fitterBrokers: [[NodeID]] = []
   /// When the next `update` can confirm a hand-over.
   public private(set) var confirmsAt: Instant?
-  /// False while nodes cannot reach the broker and it may be about to hand over. Its shards then do not count silent
-  /// edges as lost: their clients are still there, and the next leader will hear them.
+  /// False while some nodes cannot reach the broker and it may be about to transfer its shards. The shards then do not
+  /// declare silent edges lost: the edges' clients are still there, and the next leader will hear from them.
   public private(set) var isReachable = true
   private var suffersSince: Instant?
   private var held: (handicap: Handicap, until: Instant)?

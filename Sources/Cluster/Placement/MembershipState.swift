@@ -1,7 +1,7 @@
 public import Core
 
-/// The state of the cluster's nodes that the cluster agrees on: which of them are draining, leaving or removed, as
-/// operators requested. The placement of shards is not included; each shard's own Raft group agrees on that.
+/// The replicated record of which nodes operators have drained, told to leave, or removed. The placement of shards is
+/// not included, because each shard's own Raft group agrees on that.
 ///
 /// It is stored as the current value of a topic of shard 0 and changed by conditional publishes: read it, apply a
 /// command, and publish the result on condition that nobody else has changed it since.
@@ -72,6 +72,7 @@ public enum MembershipCommand: Sendable, Hashable {
   case remove(NodeID)
 }
 
+/// Why a `MembershipCommand` is refused.
 public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible {
   case wasRemoved(NodeID)
   case isLeaving(NodeID)

@@ -1,13 +1,13 @@
 public import Core
 
-/// Judges the path from this node to one broker by the answers to its pings.
+/// Detects an unreliable network path from this node to one broker, from the answers to pings.
 ///
-/// A path that flaps or loses most packets has an open link nearly all the time, so its failures must add up, as in
+/// On a path that flaps or loses most packets, the link is open nearly all the time. So failures must accumulate, as in
 /// route flap damping. A single failure counts only while it lasts.
 public struct PathWatch: Sendable {
   /// A path fails if it has had no answer for this time. A link pings every second.
   static let longestSilence = TimeSpan.milliseconds(2500)
-  /// An answer after this time has needed a second attempt, for which TCP waits at least 200 ms.
+  /// An answer that takes this long indicates a retransmission, for which TCP waits at least 200 ms.
   static let longestDelay = TimeSpan.milliseconds(1200)
   /// If a path fails again within this time, it stays unsteady until it has worked for this time.
   static let probation = TimeSpan.seconds(20)
@@ -15,8 +15,8 @@ public struct PathWatch: Sendable {
 
   private var now: RunningInstant
   private var silentSince: RunningInstant
-  /// By how much a tick was late during this silence, at most. The running clock counts the first 250 ms of a pause,
-  /// which would look like a lost packet on every path.
+  /// The longest delay of this node's own ticks since the last answer. The running clock counts the first 250 ms of a
+  /// pause, which would otherwise look like a lost packet on every path.
   private var ownDelay = TimeSpan.zero
   private var probationEndsAt = RunningInstant.zero
   private var hasFailedAgain = false
@@ -45,8 +45,9 @@ public struct PathWatch: Sendable {
     if answeredAt != nil, now >= silentSince + Self.longestDelay + ownDelay { lossyUntil = now + Self.probation }
   }
 
-  /// The brokers that a node reports as unsteady. If its own network loses packets, one of its paths fails first by
-  /// chance. The node then names all of them, so that this broker is not blamed and keeps its shards.
+  /// Returns the brokers to report as unsteady. If this node's own network loses packets, one path fails first by
+  /// chance. So if most paths lose packets, all brokers are reported, and that first broker is not blamed and keeps its
+  /// shards.
   public static func unsteady(among paths: [(broker: NodeID, watch: PathWatch)]) -> [NodeID] {
     let unsteady = paths.filter(\.watch.isUnsteady)
     let isOwnFault = !unsteady.isEmpty && 2 * paths.count { $0.watch.isLossy || $0.watch.isUnsteady } > paths.count

@@ -1,10 +1,11 @@
 public import Core
 
-/// Notices that this node stands still again and again, for example because its machine swaps or lacks processor time.
+/// Detects that this process is paused repeatedly, for example because its machine swaps or is short of CPU time.
 ///
-/// Each pause costs a leader its shards. Between two pauses it looks well, so balancing would return them each time.
+/// Each pause makes a leader lose its shards. Between pauses the broker looks healthy, so balancing would give the
+/// shards back every time.
 public struct PauseWatch: Sendable {
-  /// Followers can begin an election after this time.
+  /// Shorter pauses are ignored, because followers do not start an election before this time.
   static let shortestPause = TimeSpan.milliseconds(500)
   /// Pauses add up until the node has run for this time without one.
   static let probation = TimeSpan.seconds(20)

@@ -13,7 +13,8 @@ public struct BrokerObservation: Sendable, Hashable {
   /// The room for new replicas on its disk.
   public var freeBytes = UInt64.max
 
-  /// The replicas on a bad disk protect no new message, so they are replaced like those of a dead broker.
+  /// Whether the broker is alive and its disk works. Replicas on a failing disk protect no new message, so they are
+  /// replaced like those of a dead broker.
   var works: Bool { isAlive && fitness.disk == .works }
 
   public init(
@@ -43,8 +44,8 @@ public struct PlacementController: Sendable {
   private var deadSince: [NodeID: Instant] = [:]
   /// Since when a voter on a running broker has stored nothing.
   private var stoppedSince: [Replica: Instant] = [:]
-  /// When a broker whose disk was filled by a copy may get the next one. Removing the copy frees the space, so the same
-  /// copy would begin again at once.
+  /// When a broker whose disk filled up during a copy may get its next replica. Removing the copy frees the space, so
+  /// without a delay the same copy would start again at once.
   private var overfilled: [NodeID: RetrySchedule] = [:]
   /// Since when a leaving broker holds no replicas.
   private var emptySince: [NodeID: Instant] = [:]

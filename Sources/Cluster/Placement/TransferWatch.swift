@@ -1,10 +1,10 @@
 public import Core
 
-/// Pauses the balancing of leaders after a transfer has failed.
+/// Pauses leader balancing after a leadership transfer has failed.
 ///
-/// If all disks are slow, the target's election can time out while the votes are saved. The shard then has no leader
-/// for seconds, another broker wins, and the planner wants the same transfer again. No broker is worse than the others,
-/// so none has a `Handicap`, and the pause applies to all shards and targets.
+/// If all disks are slow, the target's election can time out while the votes are being saved. The shard then has no
+/// leader for seconds, another broker wins, and the planner orders the same transfer again. No broker is worse than the
+/// others, so none has a `Handicap`. That is why the pause applies to all shards and all targets.
 public struct TransferWatch: Sendable {
   private static let longestPause = TimeSpan.seconds(600)
   /// A leader that still reports its term this long after an order has refused it. A later election has another cause.
@@ -19,7 +19,8 @@ public struct TransferWatch: Sendable {
 
   /// Finds out how the ordered transfers have ended.
   public mutating func observe(_ reports: [ReplicaView], at now: Instant) {
-    // Only time resets the pause. If a success did, a cluster in which every other transfer fails would never rest.
+    // Only time resets the backoff. If a success did, a cluster in which every second transfer fails would keep having
+    // outages.
     if let dueAt = retry.dueAt, now - dueAt >= Self.longestPause { retry.succeeded() }
     for (shard, leader) in PlacementController.newestLeaders(reports) {
       guard let order = ordered[shard] else { continue }
@@ -29,9 +30,11 @@ public struct TransferWatch: Sendable {
     }
   }
 
-  /// Whether `leader` may be ordered to hand over for balance. If so, the outcome is awaited.
+  /// Whether `leader` may be ordered to transfer its leadership for balance. If so, the order is recorded so that
+  /// `observe` can check its outcome.
   mutating func admitTransfer(from leader: ReplicaView, to target: BrokerObservation, at now: Instant) -> Bool {
-    // While the likely cause lasts, another attempt would be another outage. It waits until the failure is forgotten.
+    // While the target's disk is still slow, another attempt would cause another outage. Wait until the backoff is
+    // reset.
     if retry.dueAt != nil, let syncs = target.fitness.syncTimes, syncs.shortest >= NodeView.slowSync { return false }
     guard retry.isDue(at: now) else { return false }
     ordered[leader.shard] = (target.id, leader.term, now)

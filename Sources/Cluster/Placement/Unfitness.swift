@@ -1,10 +1,10 @@
 public import Core
 
-/// Why a shard cannot count on one of its replicas. A replica without such a reason is *fit*.
+/// Why a shard cannot rely on one of its replicas. A replica without such a reason is healthy, or *fit*.
 ///
-/// This is the one definition. A leader hands over only to a fit replica, the planner gives up unfit ones first, the
-/// status names them, and it is safe to stop a broker only while there are none. If each had its own list of reasons,
-/// one of them would keep a full replica that another one knows to be useless.
+/// All decisions share this definition. A leader transfers only to a fit replica, the planner removes unfit replicas
+/// first, the status names them, and stopping a broker is safe only while there are none. With separate definitions,
+/// one component could keep a full replica that another knows to be useless.
 public enum Unfitness: UInt8, CaseIterable, Sendable {
   /// Its broker does not run, or does not answer anybody.
   case absent
@@ -13,13 +13,13 @@ public enum Unfitness: UInt8, CaseIterable, Sendable {
   case full
   /// It does not answer its leader.
   case silent
-  /// It lacks more of the log than is in transit.
+  /// It lags further behind than the entries in flight can explain.
   case behind
   /// Some of its old entries are damaged. It still stores new ones.
   case damaged
 }
 
-/// A member of a shard that is not fit.
+/// An unhealthy member of a shard, and the reason.
 public struct UnfitMember: Hashable, Sendable {
   public var node: NodeID
   public var reason: Unfitness
@@ -33,7 +33,7 @@ public struct UnfitMember: Hashable, Sendable {
 extension ShardStatus {
   public func unfitness(of member: NodeID) -> Unfitness? { unfit.first { $0.node == member }?.reason }
 
-  /// Adds what the members say about themselves to what their leader has seen. `disk` is nil for an absent broker.
+  /// Merges the members' own reports into what their leader has observed. `disk` returns nil for an absent broker.
   func completed(with replicas: some Collection<ReplicaView>, disk: (NodeID) -> BrokerFitness.Disk?) -> ShardStatus {
     func reason(_ member: NodeID) -> Unfitness? {
       guard let disk = disk(member) else { return .absent }

@@ -36,15 +36,15 @@ struct FollowerProgress {
   /// Whether the member has received a snapshot from this leader.
   var hasSnapshot = false
 
-  /// When the member was added again, after this leader had removed it. Replies of its deleted replica may still be on
-  /// their way, and have the same term. Replies arrive in order, so they count from the first one to a later heartbeat.
-  /// Then this becomes nil.
+  /// When this leader added the member again after removing it. Replies from the member's deleted replica may still be
+  /// in flight, with the same term. Replies arrive in order, so they are ignored until the first reply to a later
+  /// heartbeat, which resets this to nil.
   var returnedAt: Instant?
   /// When the last message of this term was received from the member.
   var heardAt: Instant
   /// When the newest answered heartbeat was sent. For an election timeout after that, the member votes for no one else.
   var leasedAt: Instant?
-  /// The same for heartbeats that were sent after a membership change was requested.
+  /// Like `leasedAt`, but only for heartbeats that were sent after a membership change was requested.
   var answeredAt: Instant?
   /// Detects lost appends: when a heartbeat was sent, and the last entry that was sent before it.
   ///
@@ -54,10 +54,11 @@ struct FollowerProgress {
   private(set) var isBehind = false
   /// For how long the member has lacked a committed entry, or how long it took to store the last one that was measured.
   private(set) var lag = TimeSpan.zero
-  /// Whether the member has stored a `goal` in time, and has not fallen behind since. A new one is not `isBehind` either,
-  /// but nothing is known about it.
+  /// Whether the member has stored a `goal` in time, and has not fallen behind since. This differs from `!isBehind` for
+  /// a new member, about which nothing is known yet.
   private(set) var keepsUp = false
-  /// What was committed at a heartbeat. It is replaced when the member has it.
+  /// The committed offset at some heartbeat, used to measure the member's lag. It is replaced when the member has
+  /// stored that offset.
   private var goal: (offset: Offset, since: Instant)
 
   init(node: NodeID, next: Offset, heardAt: Instant) {

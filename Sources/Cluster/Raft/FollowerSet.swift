@@ -1,16 +1,16 @@
 internal import Core
 
-/// The other members, as the leader of one term sees them. It sends each of them the log as fast as that member can
-/// receive it.
+/// The leader's replication state for all other members, during one term. It sends each member the log as fast as that
+/// member can receive it.
 ///
-/// It changes no entry. `RaftGroup` decides what is committed and who leads. On other replicas than the leader, the set
-/// is empty.
+/// It never changes the log: `RaftGroup` decides what is committed and who leads. On a replica that is not the leader,
+/// the set is empty.
 struct FollowerSet: ~Copyable {
   let settings: RaftSettings
   let term: Term
   /// In ascending order of the nodes.
   var progress: [FollowerProgress] = []
-  /// Those that were members earlier in this term.
+  /// The nodes that were removed from the group during this term.
   var removed: Set<NodeID> = []
 
   var isEmpty: Bool { progress.isEmpty }
@@ -102,9 +102,9 @@ struct FollowerSet: ~Copyable {
     }
   }
 
-  /// Whether the log may name this learner as a voter, from before it lost its data. While it copies the log, it would
-  /// take such a membership for the current one, and could elect itself. So it starts with a newer snapshot, which
-  /// shows it that its log is incomplete.
+  /// Whether the log may list this learner as a voter, from before it lost its data. While copying the log, the learner
+  /// would mistake that old membership for the current one, and could elect itself. So it first gets a newer snapshot,
+  /// from which it can tell that its log is incomplete.
   private func mayHaveVoted(_ node: NodeID, in log: borrowing RaftLog) -> Bool {
     // A leader that has restarted does not know the memberships before its snapshot. Any of them may name the learner.
     !log.memberships.current.isVoter(node) && max(log.snapshot ?? .zero, log.memberships.endOfVote(of: node)) > .zero

@@ -33,6 +33,7 @@ public enum RaftFact: Hashable, Sendable {
   case leaderContradictsItself(at: Offset, from: NodeID)
 }
 
+/// Why a replica has stopped being the leader.
 public enum StepDownReason: Hashable, Sendable {
   /// Another replica has a newer term.
   case newerTerm
@@ -42,10 +43,11 @@ public enum StepDownReason: Hashable, Sendable {
   case transferFailed
   /// The committed membership does not include this replica as a voter.
   case removed
-  /// Its owner has found that it cannot do the work of a leader.
+  /// The group's owner has found that this replica cannot do the work of a leader.
   case resigned
 }
 
+/// Whether proposed entries were appended, and if not, why.
 public enum ProposalResult: Hashable, Sendable {
   /// The entries are appended. They are committed when `committed` reaches `last`.
   case accepted(last: Offset)
@@ -58,6 +60,7 @@ public enum ProposalResult: Hashable, Sendable {
   case overloaded
 }
 
+/// The result of a request to change the members of a group.
 public enum MembershipChangeResult: Hashable, Sendable {
   case accepted(Offset)
   case notLeader(NodeID?)
@@ -75,6 +78,7 @@ public enum MembershipChangeResult: Hashable, Sendable {
   case unanswered([NodeID])
 }
 
+/// Whether a leadership transfer has started, and if not, why.
 public enum TransferResult: Hashable, Sendable {
   case started
   case notLeader(NodeID?)

@@ -44,9 +44,10 @@ extension RaftGroup {
     acknowledge(atOnce: append.isProbe || !isNew, into: &output)
   }
 
-  /// The leader has erased entries that this replica has not applied, for example while it was down. Starting over
-  /// would copy a year of messages for a minute of absence, and would forget entries that it has acknowledged. So it
-  /// keeps what it shares with the leader, takes a newer state, and then continues its log.
+  /// Asks the leader for its state, because the leader has erased entries that this replica has not applied, for
+  /// example during a downtime. Starting over could copy a year of messages after a minute of absence, and would forget
+  /// acknowledged entries. So the replica keeps the entries that it shares with the leader, installs the newer state,
+  /// and then continues its log.
   private mutating func requestState(cutting cut: Offset?, from node: NodeID, into output: inout RaftOutput) {
     if cut != nil { appendToLog(Bytes(), cut: cut, into: &output) }
     received = log.last

@@ -61,7 +61,7 @@ public struct RaftGroup: ~Copyable {
   /// The time of the current event.
   var clock: Instant
   var electionDeadline: Instant
-  /// Until then, this replica asks for the first votes of a new group in every tick.
+  /// Until this time, the replica that starts the first election after a split asks for votes in every tick.
   var hurriesUntil: Instant?
   /// The elections in which this replica has voted since it last knew a leader.
   var electionsWithoutLeader = 0

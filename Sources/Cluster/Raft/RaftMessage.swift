@@ -18,6 +18,7 @@ public enum RaftMessage: Hashable, Sendable {
   case timeoutNow(term: Term)
 }
 
+/// Asks for a vote or a pre-vote (RequestVote in the dissertation).
 public struct VoteRequest: Hashable, Sendable {
   /// The term in which the sender wants to lead.
   public var term: Term
@@ -44,6 +45,7 @@ public struct VoteReply: Hashable, Sendable {
   }
 }
 
+/// Replicates entries from the leader to a follower (§3.5).
 public struct AppendEntries: Hashable, Sendable {
   public var term: Term
   /// The entry before the first one in `entries`.
@@ -64,6 +66,7 @@ public struct AppendEntries: Hashable, Sendable {
   }
 }
 
+/// A follower's report of how far its log matches the leader's.
 public struct AppendReply: Hashable, Sendable {
   public var term: Term
   /// The offset up to which the follower's log is known to match the leader's.
@@ -78,6 +81,7 @@ public struct AppendReply: Hashable, Sendable {
   }
 }
 
+/// A follower's refusal of an `AppendEntries` that does not continue its log, with a hint where to resume.
 public struct AppendRejection: Hashable, Sendable {
   public var term: Term
   /// The offset of `previous`, which the follower does not have.
@@ -148,6 +152,7 @@ public struct SnapshotMark: Hashable, Sendable {
   }
 }
 
+/// A part of a snapshot that the leader sends to a follower (§5.3).
 public struct SnapshotChunk: Hashable, Sendable {
   public var term: Term
   public var mark: SnapshotMark
@@ -165,6 +170,7 @@ public struct SnapshotChunk: Hashable, Sendable {
   }
 }
 
+/// A follower's acknowledgement of the snapshot bytes that it has received.
 public struct SnapshotReply: Hashable, Sendable {
   public var term: Term
   public var state: Offset

@@ -10,7 +10,7 @@ public struct RaftStatus: Hashable, Sendable {
     public var heardAt: Instant
     /// Whether the member takes longer to store committed entries than a leadership transfer may take.
     public var isBehind: Bool
-    /// How long it takes.
+    /// How long the member takes to store committed entries.
     public var lag: TimeSpan
   }
 

@@ -10,7 +10,8 @@ public enum ReplicaMessage: Hashable, Sendable {
   case repair(RepairMessage)
 }
 
-/// What replicas tell each other about their disks, and how one that cannot trust its disk starts again.
+/// The messages with which replicas report on their disks, and with which a replica that cannot trust its disk gets
+/// repaired.
 ///
 /// ```
 ///  damaged ── request ──▶ leader   removes the replica's vote

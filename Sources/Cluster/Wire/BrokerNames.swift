@@ -1,7 +1,7 @@
 public import Core
 
-/// The names of the brokers of a cluster. Shards know their voters only by identity, and gossip knows no broker that
-/// was lost before all others restarted. So each broker stores this list, and each hello carries it.
+/// The names of a cluster's brokers. Shards know their voters only by ID, and gossip does not know a broker that was
+/// lost before all others restarted. So each broker stores this list, and each hello carries it.
 public struct BrokerNames: Hashable, Sendable {
   public static let maximumCount = 512
 

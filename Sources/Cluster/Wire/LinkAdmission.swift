@@ -16,8 +16,8 @@ public struct LinkAdmission: Sendable {
   public var isDraining = false
   public private(set) var counters = WireCounters()
 
-  /// The process that is linked under each identity. It is forgotten with its last link: otherwise a copy of a node
-  /// would keep its original out for good, because it has started later.
+  /// The process that is linked under each node ID. An entry is removed when its last link closes. Otherwise a clone of
+  /// a node would lock the original out for ever, because the clone started later.
   private var linked: [NodeID: (incarnation: UInt64, links: Int)] = [:]
   /// Sorted.
   private var removed: [NodeID] = []

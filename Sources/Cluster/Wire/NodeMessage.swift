@@ -126,7 +126,8 @@ public enum NodeMessage: Sendable {
     }
   }
 
-  /// Whether it contains unstored messages. A link that is busy drops them, so that they cannot displace anything else.
+  /// Whether the message contains unstored messages. A busy link drops those, so that they cannot crowd out other
+  /// traffic.
   public var isUnstored: Bool {
     switch self {
     case .request(_, let request):

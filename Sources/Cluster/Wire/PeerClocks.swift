@@ -1,6 +1,6 @@
 public import Core
 
-/// What the clocks of a node show when it answers a ping.
+/// The readings of a node's clocks at the moment when it answers a ping.
 public struct PeerClocks: Hashable, Sendable {
   public var system: WallTime
   /// The time of the cluster, if the node knows it.

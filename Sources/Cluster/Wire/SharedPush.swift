@@ -1,7 +1,8 @@
 internal import Core
 public import ShardAPI
 
-/// One push of a shard for several event loops of an edge. It has each record once, and says which loops get it.
+/// One push from a shard to several event loops of the same edge node. Each record crosses the link only once, with a
+/// list of the event loops that get it.
 public struct SharedPush: Sendable {
   /// Event loops that get the same records.
   struct Share: Sendable {
@@ -10,8 +11,8 @@ public struct SharedPush: Sendable {
     var ranges: [Range<Int>]
   }
 
-  /// The ranges come on top of the records. With this size they fit into a frame, also if each of 256 loops wants every
-  /// second record.
+  /// The size of the records in one part. It leaves room in a frame for the ranges, even if each of 256 event loops
+  /// wants every second record.
   public static let partBytes = 1 << 20
 
   /// The records of all loops.
@@ -19,8 +20,9 @@ public struct SharedPush: Sendable {
   let isUnstored: Bool
   private(set) var shares: [Share] = []
 
-  /// Combines the pushes that a shard has made in one step, at least one. They differ only in their pieces, and a record
-  /// that several have is the same memory. So no record is compared or copied.
+  /// Combines the pushes that a shard has made in one step. There must be at least one. They differ only in their
+  /// pieces, and a record that appears in several pushes has the same address in each. So no record is compared or
+  /// copied.
   public init(_ pushes: [(loop: EdgeReactorID, push: FeedPush)], isUnstored: Bool) {
     self.isUnstored = isUnstored
     whole = pushes[0].push

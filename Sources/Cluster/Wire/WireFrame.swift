@@ -71,6 +71,7 @@ public enum WireLane: UInt8, Hashable, Sendable, CaseIterable {
   case bulk = 2
 }
 
+/// The kind of message in a frame, as its header encodes it.
 public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case hello = 1
   case disconnect = 2
