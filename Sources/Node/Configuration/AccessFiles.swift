@@ -1,5 +1,5 @@
-/// What decides who may do what: the files of `--access`, `--password-file`, `--applications`, `--jwt-secret-file` and
-/// `--jwt-keys`, and the application of `--access-url`. Keys can also be at a URL.
+/// The sources of authentication and authorization: the files of `--access`, `--password-file`, `--applications`,
+/// `--jwt-secret-file` and `--jwt-keys`, and the application of `--access-url`. Keys can also come from a URL.
 package struct AccessFiles: Sendable {
   package var rules: String?
   package var passwords: String?

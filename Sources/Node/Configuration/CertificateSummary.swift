@@ -1,6 +1,6 @@
 public import Core
 
-/// What operators need to know about a certificate.
+/// The facts about a TLS certificate that are shown to operators.
 public struct CertificateSummary: Hashable, Sendable {
   public let file: String
   public let names: [String]

@@ -6,7 +6,7 @@ package struct ClientAddress {
   package let speaks: ListenerProtocol
   package let isEncrypted: Bool
   package var endpoint: Endpoint
-  /// Nobody has asked for this address. If it is taken, the node starts without it.
+  /// True for a default address that the operator did not request. If it is in use, the node starts without it.
   package var isOptional = false
 
   package var option: String { isEncrypted ? speaks.tlsOption : speaks.option }

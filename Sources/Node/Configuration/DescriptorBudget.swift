@@ -17,7 +17,8 @@ package enum DescriptorBudget {
   private static let perPeer = 3
   /// A socket, and two with which libcurl can be woken.
   private static let perOutgoingRequest = 3
-  /// With a limit so low that the reserve leaves less, an operator can still connect.
+  /// The minimum number of client connections, so that an operator can connect even if the reserve takes nearly the
+  /// whole limit.
   private static let fewestConnections = 8
 
   /// How many requests a broker's webhooks may make at once.

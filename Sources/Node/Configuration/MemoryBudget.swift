@@ -1,5 +1,5 @@
-/// Divides a node's memory. Without that, the limits of a large machine would apply in a small container, and the
-/// kernel would end the node.
+/// Derives the sizes of a node's buffers and limits from its memory. Otherwise limits that suit a large machine would
+/// apply in a small container, and the kernel would kill the node.
 package struct MemoryBudget {
   /// The memory of a node that cannot find out how much it has.
   static let assumedBytes = 4 << 30
@@ -8,8 +8,8 @@ package struct MemoryBudget {
 
   package init(bytes: Int) { self.bytes = bytes }
 
-  /// The size that the process must not reach. The program alone needs half of the smallest one, so a node that kept to
-  /// less would refuse everybody.
+  /// The size that the process must stay below, at least 64 MiB. The program alone needs about half of that, so a node
+  /// with a lower limit would refuse all clients.
   package var process: Int { max(bytes, 64 << 20) }
   /// The default of `--user-memory`.
   package var user: Int { part(16, within: 8 << 20...128 << 20) }
@@ -32,9 +32,9 @@ package struct MemoryBudget {
 
   /// Erasing holds a whole segment in memory.
   package func segment(atMost most: Int) -> Int { part(32, within: 4 << 20...most) }
-  /// What waits in the link to one node.
+  /// The limit for the queued bytes of the link to one node.
   package func link(atMost most: Int) -> Int { part(16, within: min(most, 16 << 20)...most) }
-  /// What waits in all links together.
+  /// The limit for the queued bytes of all links together.
   package func links(atMost most: Int) -> Int { part(8, within: min(most, 32 << 20)...most) }
 
   private func part(_ divisor: Int, within range: ClosedRange<Int>) -> Int {

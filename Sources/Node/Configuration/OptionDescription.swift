@@ -11,7 +11,7 @@ public struct OptionDescription: Sendable {
   public let help: String
   /// The help text lists the options with the same heading together.
   var heading = "Options"
-  /// Otherwise only `--help-all` shows it.
+  /// Whether `--help` shows the option. Otherwise only `--help-all` does.
   var isCommon = true
 
   public init(

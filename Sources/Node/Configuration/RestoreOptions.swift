@@ -1,6 +1,6 @@
 public import Core
 
-/// The options of `tidings restore` that replace what a backup has, as far as they are set.
+/// The options of `tidings restore` that override the settings and the shards of a backup.
 public struct RestoreOptions: Sendable {
   package let count: Int?
   private let rules: [ClusterSettings.Rule]?

@@ -1,8 +1,8 @@
 package import Core
 internal import JSON
 
-/// One of the `ClusterSettings`, as operators write it. Each is also an option of `tidings serve`, which gives its
-/// first value.
+/// One of the `ClusterSettings`, in the text form that operators write. Each is also an option of `tidings serve`,
+/// which sets its initial value.
 package enum Setting: String, CaseIterable, Sendable {
   case retention
   case topicRetention = "topic-retention"
@@ -79,7 +79,7 @@ package enum Setting: String, CaseIterable, Sendable {
 
   package func differs(_ one: ClusterSettings, _ other: ClusterSettings) -> Bool { text(in: one) != text(in: other) }
 
-  /// For the log and for audit events.
+  /// Describes the changed settings, for the log and for audit events.
   package static func describeChanges(from old: ClusterSettings, to new: ClusterSettings) -> String {
     allCases.filter { $0.differs(old, new) }.map { "\($0.rawValue) from \($0.text(in: old)) to \($0.text(in: new))" }
       .joined(separator: "; ")

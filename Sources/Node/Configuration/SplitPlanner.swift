@@ -1,13 +1,13 @@
 package import Core
 
-/// Turns what an operator asks for into the splits that follow those of a map. What is done already needs no split.
+/// Turns an operator's request into the splits to add to a shard map. A request that is already fulfilled adds none.
 package struct SplitPlanner {
-  /// What the splits so far have left to a shard.
+  /// The part of all topics that a shard has after the splits so far.
   private struct Share {
     var halvings = 0
-    /// Those of the last halving.
+    /// The prefixes of the shard's last split by hash.
     var prefixes: [Filter] = []
-    /// All topics of the shard match each of them.
+    /// Filters that every topic of the shard matches.
     var filters: [Filter] = []
   }
 
@@ -22,8 +22,8 @@ package struct SplitPlanner {
   /// The leading levels that stay together when the shard is halved, unless the operator names others.
   package func prefixes(of shard: ShardID) -> [Filter] { shares[shard.index].prefixes }
 
-  /// Halves the shards with the most keys, until the cluster has `count` shards. With `only`, these are that shard and
-  /// its new parts.
+  /// Halves the shards with the largest hash ranges until the cluster has `count` shards. With `only`, just that shard
+  /// and its new children are halved.
   package mutating func halve(_ only: ShardID? = nil, until count: Int, together: [Filter]?) throws(TopicError) {
     guard count <= ShardMap.maximumCount else {
       throw TopicError("a cluster can have at most \(ShardMap.maximumCount) shards")
@@ -33,7 +33,8 @@ package struct SplitPlanner {
     guard count >= shares.count else {
       throw TopicError("the cluster has \(shares.count) shards already, and only a restore can merge them")
     }
-    // The same request again has nothing to do, but other levels would be forgotten.
+    // Repeating a request is fine. But different prefixes would be silently ignored, because no split is left to use
+    // them.
     if count == shares.count, let wanted, splits.last?.test ?? .hash(together: []) != .hash(together: wanted) {
       throw TopicError(
         "the cluster has \(count) shards already, and the prefixes that stay together can change only in a split")
@@ -52,7 +53,8 @@ package struct SplitPlanner {
     }
   }
 
-  /// Moves these topics out of each shard in which they can be beside others.
+  /// Gives the matching topics shards of their own, by splitting each shard in which they can be mixed with other
+  /// topics.
   package mutating func separate(_ filter: Filter) throws(TopicError) {
     for shard in try map().shards(mixing: filter) { add(ShardMap.Split(shard, by: .filter(filter), slot: freeSlot)) }
   }
@@ -80,7 +82,8 @@ extension ShardMap {
 }
 
 extension ClusterSettings {
-  /// The map after all planned splits. Settings that were lost and given again do not know those that were made.
+  /// The shard map after all planned splits. `map` wins if it is further along, because settings that were lost and
+  /// entered again do not include the splits already made.
   package func finalMap(after map: ShardMap) -> ShardMap { plannedMap.count > map.count ? plannedMap : map }
 
   /// Plans the splits that `extend` adds, if any.
@@ -96,7 +99,7 @@ extension ClusterSettings {
     if before.count == map.count { allowedShards = map.count + 1 }
   }
 
-  /// Takes back the splits that may not begin yet.
+  /// Cancels the planned splits that have not been allowed to start yet.
   package mutating func cancelSplits(after map: ShardMap) throws(TopicError) {
     let kept = max(map.count, allowedShards)
     if plannedMap.count > kept { plannedMap = try ShardMap(splits: Array(plannedMap.splits.prefix(kept - 1))) }

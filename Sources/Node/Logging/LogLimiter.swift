@@ -24,8 +24,9 @@ struct LogLimiter {
   private var budgets: [String: Budget] = [:]
   private var nextSweep = Instant.zero
 
-  /// Whether a line of `event` can be written now. One of a greater `magnitude` than all before it in the window
-  /// always can, so that ten mild cases do not hide a grave one. The caller must know a bound for such a series.
+  /// Whether a line of `event` may be written now. A line with a greater `magnitude` than all earlier ones in the
+  /// window is always allowed, so that ten mild cases do not hide a severe one. The caller must make sure that the
+  /// magnitude cannot keep growing.
   mutating func admits(_ event: String, magnitude: Int = 0, at now: Instant) -> Bool {
     let name = budgets[event] != nil || budgets.count < LogLimiter.maximumEvents ? event : LogLimiter.others
     var budget = budgets[name] ?? Budget(began: now)

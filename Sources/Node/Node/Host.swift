@@ -8,7 +8,8 @@ public import Links
 public import Logging
 public import Sealing
 
-/// Everything outside a node. `LinuxHost` is the real world, and the simulator provides another one for the same node.
+/// A node's interface to the outside world. `LinuxHost` is the real implementation, and the simulator provides another
+/// for the same node code.
 public protocol Host: Sendable {
   var machine: any Machine { get }
   var files: any FileSystem { get }
@@ -22,7 +23,7 @@ public protocol Host: Sendable {
   func connectToDatabase(at url: String) throws(Problem) -> any DatabaseConnection
 }
 
-/// Waits for each result, so only one thread may use it, and no event loop. See `Database`.
+/// A blocking connection to a database. Only one thread may use it, and never an event loop. See `Database`.
 public protocol DatabaseConnection: AnyObject {
   func run(_ statement: String, with parameter: Bytes) throws(Problem) -> Bytes
 }
@@ -80,7 +81,7 @@ public protocol WebServer: Sendable {
   func makeClient(timeout: TimeSpan, maximumResponse: Int) -> any WebClient
 }
 
-/// Waits for each response, so only one thread may use it, and no event loop.
+/// A blocking HTTP client. Only one thread may use it, and never an event loop.
 public protocol WebClient {
   /// Sends a GET, or a POST if there is a body. The request may arrive twice.
   func request(json body: Bytes?, headers: [(name: String, value: String)]) throws(WebError) -> WebResponse

@@ -6,7 +6,8 @@ internal import Hosting
 internal import Logging
 internal import Wire
 
-/// What a data directory demands of the options, so that neither a copy nor a forgotten option does harm.
+/// Checks the command-line options against the data directory, so that neither a copied directory nor a forgotten
+/// option does harm.
 extension NodeState {
   /// Why a node with this state would not start, for `tidings check-config`.
   package func objection(to configuration: NodeConfiguration) -> String? {
@@ -14,10 +15,10 @@ extension NodeState {
     return nil
   }
 
-  /// The settings before and after a start with these options, if they can keep less.
+  /// Returns the old and the new settings if a start with these options could lower the retention.
   ///
-  /// 0.3.0 has promised that an option does not ask, so that holds until its upgrade is finished. A restored directory
-  /// refuses such options altogether.
+  /// Release 0.3.0 promised that an option takes effect without confirmation, so that holds until the upgrade from
+  /// 0.3.0 is finished. A restored directory refuses such options altogether.
   package func lowerRetention(by configuration: NodeConfiguration) -> (old: ClusterSettings, new: ClusterSettings)? {
     guard cluster != nil, origin != .cluster else { return nil }
     guard var stored = StoredSettings(self) else {
@@ -56,9 +57,9 @@ extension NodeState {
     }
   }
 
-  /// Forgets where the other brokers were if this one is somewhere else now. It may be a copy, and would call the
-  /// original cluster. The own address counts too, because the same name in `--join` means other brokers in another
-  /// namespace or project.
+  /// Forgets the addresses of the other brokers if this broker has moved. It may be a copy, which would otherwise
+  /// contact the original cluster. A change of the broker's own address counts too, because the same name in `--join`
+  /// means different brokers in another namespace or project.
   mutating func move(to address: SocketAddress, joining join: [Endpoint]) {
     let digest = StableHash.of(text: ([address.description] + join.map(\.description).sorted()).joined(separator: " "))
     if exchange(&placeDigest, with: digest) != digest { brokerAddresses = [] }

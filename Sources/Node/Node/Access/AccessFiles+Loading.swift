@@ -33,7 +33,7 @@ extension AccessFiles {
     ]
   }
 
-  /// For commands, which need everything once.
+  /// Loads all files and keys once, for command-line tools.
   package func loadOnce(on host: any Host) throws(UsageError) -> AccessControl {
     _ = try applicationServer(on: host)
     return try load(from: host.files) { url throws(UsageError) in try KeyDownloads.download(url, on: host) }

@@ -5,12 +5,12 @@ internal import Disks
 internal import Hosting
 internal import Synchronization
 
-/// Who may do what on this node. The files are loaded again when they change.
+/// Holds the node's current access rules and credentials, and reloads them when their files change.
 final class AccessStore: Sendable {
   private struct State {
     var control: AccessControl
     var fingerprints: [Fingerprint]
-    /// Of the files and keys that were loaded last, successfully or not.
+    /// The version of the files and keys at the last attempt to load them, whether it succeeded or not.
     var version: Version
   }
 

@@ -3,8 +3,8 @@ internal import Core
 internal import Hosting
 internal import Synchronization
 
-/// Asks the operator's application who clients are (`--access-url`). Each thread waits for one answer at a time, over
-/// its own connection.
+/// Authenticates clients by asking the operator's application (`--access-url`). Each thread has its own connection, and
+/// makes one request at a time.
 final class ApplicationClient: Sendable {
   private static let threadCount = 16
   /// The longest time for one answer.

@@ -97,7 +97,7 @@ final class KeyDownloads: Sendable {
     }
   }
 
-  /// For commands, which need the keys once.
+  /// Downloads the keys once, for command-line tools.
   static func download(_ url: String, on host: any Host) throws(UsageError) -> TokenKeys {
     let server = try server(at: url, on: host)
     do throws(UsageError) { return try keys(text(at: server)) } catch {

@@ -3,7 +3,8 @@ internal import Disks
 internal import EdgeKit
 internal import Hosting
 
-/// The thread starts with the first statement, and lasts as long as its event loop.
+/// Runs database statements on a thread of its own. The thread starts with the first statement, and lives as long as
+/// its event loop.
 final class DatabaseThread: Database {
   private static let longestURL = 16 << 10
 

@@ -4,7 +4,7 @@ internal import GroupLogs
 internal import Journal
 internal import Logging
 
-/// What an operator reads about the files that all shards of a broker share.
+/// The log messages about the files that all shards of a broker share.
 extension Log {
   func logRepairedState(_ problem: String) {
     warning(

@@ -8,7 +8,7 @@ internal import Routing
 internal import ShardAPI
 internal import Wire
 
-/// The way from this event loop to all shards, and back.
+/// Carries requests from this event loop to any shard, and the replies back.
 ///
 /// ```
 ///   send ─▶ EdgeRouting ─┬─ a shard of this event loop: a direct call
@@ -61,7 +61,8 @@ extension NodeReactor: ShardTransport {
     edge.deliverPushes()
   }
 
-  /// Router and edge change their map together, when no request and no reply is between them.
+  /// Switches the router and the edge to a new shard map together, at a moment when no request or reply is in flight
+  /// between them.
   func adoptSplits() {
     while let parent = routing.leaveParent(at: loop.now) {
       deliverReplies()
@@ -77,7 +78,7 @@ extension NodeReactor: ShardTransport {
     var settings = plan.configuration.router
     settings.reads.pages = plan.configuration.memory.pages(
       routes: shards * plan.configuration.reactors, atMost: settings.reads.pages)
-    // Publishers are slowed down well before they are refused.
+    // Publishers are throttled well before they are refused.
     settings.sharedHeldBytes = min(4 * plan.edge.unansweredBytes, 16 * settings.maximumHeldBytes)
     settings.sharedRequests = 4 * settings.maximumRequests
     return settings

@@ -61,8 +61,8 @@ final class PostingThread: WebPoster {
     return queue
   }
 
-  /// Only the beginning of an error is passed on, and only administrators see it. So a post is of little use for reading
-  /// from servers that only the node can reach.
+  /// Sends one request. Only the start of an error response is passed on, and only administrators see it. So a post is
+  /// of little use for reading from servers that only the node can reach.
   private static func send(_ post: Post, with client: any WebClient) -> Result<Bytes, Problem> {
     let response: WebResponse
     do throws(WebError) { response = try client.request(json: post.body, headers: post.headers) } catch {

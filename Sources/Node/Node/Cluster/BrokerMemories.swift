@@ -1,8 +1,8 @@
 internal import Core
 internal import Placement
 
-/// The memory of the cluster's brokers. A broker that has gone down since this node started still counts: when it
-/// returns, it must load what the others have accepted.
+/// The memory size of each broker in the cluster. A broker that has gone down since this node started still counts:
+/// when it returns, it must be able to load the state that the others have accepted.
 struct BrokerMemories {
   private var bytes: [NodeID: Int] = [:]
 

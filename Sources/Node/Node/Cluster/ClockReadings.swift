@@ -2,17 +2,18 @@ internal import Clocks
 internal import Core
 internal import Wire
 
-/// The clocks of the other brokers, read by round trip (Cristian's method).
+/// Reads the clocks of the other brokers by round trip (Cristian's algorithm).
 ///
-/// A message can wait in a socket for any time, behind a slow link or for a paused node. If brokers simply sent their
-/// times, a node that was paused for a minute would find that all their clocks had gone back by a minute, and follow
-/// them. So the node asks. The broker has read its clocks between the ping and the pong: the middle is wrong by at
-/// most half the round trip, whatever has delayed it.
+/// A message can wait in a socket for any length of time, behind a slow link or while a node is paused. If brokers
+/// simply sent their times, a node that was paused for a minute would conclude that all their clocks had gone back by a
+/// minute, and follow them. So the node asks instead. The broker reads its clocks between the ping and the pong, so the
+/// midpoint is off by at most half the round trip, whatever caused the delay.
 ///
-/// All instants here are by `LinkHost.uptime`. By the monotonic clock, a pong that has waited for a suspended machine
-/// would look prompt.
+/// All instants here come from `LinkHost.uptime`, which includes suspended time. By the monotonic clock, a pong that
+/// waited for a suspended machine would look prompt.
 struct ClockReadings {
-  /// Two readings of correct clocks then differ by at most half of what still counts as agreement.
+  /// Slower answers are ignored, so that two readings of correct clocks differ by at most half of
+  /// `NodeClock.tolerance`.
   static let longestRoundTrip = TimeSpan.milliseconds(Int(NodeClock.tolerance) / 2)
   /// A link pings every second. A reading outlasts a few slow answers, or a link that is opened again.
   static let maximumAge = TimeSpan.seconds(5)

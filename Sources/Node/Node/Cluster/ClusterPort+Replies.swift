@@ -6,11 +6,12 @@ internal import Wire
 
 /// Sends the replies of this node's shards to the event loops of other nodes.
 ///
-/// The pushes that a shard has made in one step are adjacent, and each loop has at most one of them. They become one
-/// message for each link, in their place. So each loop gets its replies in the order in which they were made.
+/// The pushes that a shard makes in one step are adjacent, with at most one for each event loop. They are merged into
+/// one message per link, at the same place in the sequence, so each event loop gets its replies in their original
+/// order.
 ///
-/// If a link has no room for a push, the end of the feed takes its place. The loop then ignores all that follows until it
-/// has opened the feed again, and reads what it has missed.
+/// If a link has no room for a push, the end of the feed is sent instead. The event loop then ignores later pushes
+/// until it has reopened the feed, and reads what it has missed.
 extension ClusterPort {
   /// The pushes of one step for one link.
   private struct LinkPushes {

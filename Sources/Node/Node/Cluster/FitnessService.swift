@@ -7,7 +7,7 @@ internal import Logging
 internal import Placement
 internal import Replica
 
-/// What a node has found out about itself. All its event loops show it.
+/// A node's assessment of its own health, shared with all its event loops.
 struct OwnFitness: Sendable {
   var reported = BrokerFitness()
   /// What is wrong with the disk, as a sentence without a full stop.
@@ -17,25 +17,26 @@ struct OwnFitness: Sendable {
   var notReadyReason: String?
 }
 
-/// Finds out whether this node can do its work, tells its shards to hand over if other brokers can do it better, and
-/// logs why.
+/// Monitors this node's health. It decides whether the node is ready for clients, tells the node's shards to transfer
+/// their leadership if other brokers are healthier, and logs why.
 ///
 /// ```
 ///   disk probe, pending reads and writes ─▶ disk ─┐
 ///   reports of all nodes ─────────────────────────┴─▶ FitnessJudge ─▶ this node's report; the fitter brokers, for its shards
 /// ```
 final class FitnessService {
-  /// A disk hangs if a try of the probe takes longer than this, and longer than `syncsPerHang` recent syncs.
+  /// The disk counts as hanging if a probe takes longer than this, and also longer than `syncsPerHang` times a recent
+  /// sync.
   private static let probeLimit = TimeSpan.milliseconds(2500)
   /// The same for a shard's own reads and writes, which can wait for those of all other shards.
   private static let shardLimit = TimeSpan.seconds(6)
-  /// A disk fails if a shard has repeated its reads in vain for this time.
+  /// The disk counts as failing if a shard's reads have kept failing for this long.
   private static let failingReadsLimit = TimeSpan.seconds(1)
   private static let syncsPerHang: Int64 = 8
   /// A node is not ready after it has lacked leaders for this time. Elections and hand-overs are over by then.
   private static let readinessDelay = TimeSpan.seconds(3)
-  /// For this time after a node was not ready, a lack of evidence counts at once. Otherwise, a node whose publishes get
-  /// through now and then would be ready for most of the time.
+  /// For this long after a node was not ready, an unconfirmed shard makes it not ready again at once. Otherwise a node
+  /// whose publishes only get through now and then would be ready most of the time.
   private static let probation = TimeSpan.seconds(20)
 
   private let peers: Peers
@@ -43,9 +44,9 @@ final class FitnessService {
   private var judge = FitnessJudge()
   private var pauses = PauseWatch()
   private var probeCount = 0
-  /// When the probe last ended a try.
+  /// When the last probe finished.
   private var probedAt: RunningInstant
-  /// What the shards have found, although the probe may work.
+  /// A disk problem that the shards have found, even if the probe succeeds.
   private var shardProblem: (disk: BrokerFitness.Disk, text: String)?
   private var hasFailedLately = false
   private var isSlow = false
@@ -208,8 +209,11 @@ final class FitnessService {
     own.notReadyReason = lasting
   }
 
-  /// If no node could serve more, an edge stays ready: its clients can still read, and a balancer would hide the status
-  /// that explains the outage. A broker without any leader cannot know whether the others have a majority without it.
+  /// Returns why this node should report that it is not ready, or nil.
+  ///
+  /// If no other node could do better, an edge stays ready: its clients can still read, and a load balancer would
+  /// otherwise hide the status that explains the outage. A broker that reaches no leader at all is never ready, because
+  /// it cannot know whether the others have a majority without it.
   private func reasonToUseAnotherNode(_ status: StatusPage, _ health: ClusterHealth) -> String? {
     if plan.store != nil, health.lacksAllLeaders {
       return
@@ -222,7 +226,8 @@ final class FitnessService {
       return
         "This node cannot reach \(brokers), but other nodes can. Use another node, and check the network of this one."
     }
-    // Links that are too narrow for publishes are also too narrow for the reports of the nodes that do better.
+    // A link that is too congested for publishes also loses the reports of healthier nodes, so a missing report counts
+    // as a possible alternative.
     let missesReports = status.peers.members.contains { member in
       member.servesClients && [.alive, .suspect].contains(member.status) && !others.contains { $0.node == member.node }
     }

@@ -8,8 +8,8 @@ internal import Logging
 internal import Placement
 internal import ShardAPI
 
-/// Operators' commands for nodes. They change the cluster's membership state, which shard 0 stores. Every node reads
-/// this state, and the node concerned executes the command.
+/// Carries out operators' commands to drain, resume or remove a node. A command changes the cluster's membership state,
+/// which shard 0 stores. Every node reads that state, and the affected node acts on it.
 final class MembershipService {
   static let shard = ShardID(0)
   /// The current value of this topic is the cluster's membership state. Clients cannot publish to system topics.

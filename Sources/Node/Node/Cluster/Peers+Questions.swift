@@ -20,11 +20,12 @@ extension Peers {
     var message = message
     if message.isQuestion, message.asker == plan.node { message.relay = relay(for: message.number) }
     if let relay = message.relay, relay != plan.node, offer(message, to: relay) { return }
-    // The asker need not wait for its timeout.
+    // Report the failure at once, so that the asker need not wait for its timeout.
     if message.isQuestion { route(message.reply(.failure)) }
   }
 
-  /// One broker after the other, so that one that is cut off from an edge does not hide it from every question.
+  /// Picks a broker to relay a question. Brokers are used in rotation, so that a broker that is cut off from an edge
+  /// does not hide that edge from every question.
   private func relay(for number: UInt64) -> NodeID? {
     let brokers = members.filter {
       $0.profile.role.ownsShards && $0.status == .alive && port?.links.isLinked(to: $0.id) == true

@@ -7,13 +7,14 @@ internal import Placement
 internal import Replica
 internal import Wire
 
-/// The broker that leads shard 0 controls placement: it gives every shard its replicas, and every broker its share.
+/// Runs the `PlacementController` while this broker leads shard 0. The controller gives every shard its replicas, and
+/// balances them across the brokers.
 final class PlacementService {
   private let peers: Peers
   private let membership: MembershipService
   /// nil while another broker controls placement. If this one takes over again, all its timers must start from zero.
   private var control: (since: Instant, controller: PlacementController)?
-  /// Outlives `control`, because a transfer of shard 0 ends that even if it fails.
+  /// Kept outside `control`, because even a failed transfer of shard 0 resets `control`.
   private var transfers = TransferWatch()
 
   init(_ peers: Peers, _ membership: MembershipService) {

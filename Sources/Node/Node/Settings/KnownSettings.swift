@@ -21,7 +21,8 @@ final class KnownSettings: Sendable {
   var file: StoredSettings { state.withLock { $0.file } }
   var current: ClusterSettings { file.settings }
 
-  /// Returns whether they are newer. All event loops must then get `ReactorMessage.settingsChanged`.
+  /// Adopts the settings if they are newer, and returns whether they were. If so, send `ReactorMessage.settingsChanged`
+  /// to all event loops.
   func learn(_ new: ClusterSettings) -> Bool {
     state.withLock { state in
       guard new.version > state.file.settings.version else { return false }
@@ -31,8 +32,8 @@ final class KnownSettings: Sendable {
     }
   }
 
-  /// The options that have differed from the settings ever since the start. One that an operator has overruled since
-  /// then is no mistake.
+  /// The command-line options that have differed from the cluster settings ever since the node started. An option that
+  /// an operator has overridden later is not a mistake, and is not listed.
   var ignoredOptions: [String] {
     state.withLock { state in
       state.ignored.map {

@@ -2,8 +2,8 @@ internal import Configuration
 internal import Core
 internal import EdgeKit
 
-/// What stays on each node but should be equal on all, such as its access rules. Reports carry only a digest, and only
-/// to other nodes.
+/// A digest of a per-node configuration value that should be equal on all nodes, such as the access rules. Reports
+/// carry only the digest, and only to other nodes.
 struct Fingerprint: Coded, Equatable {
   static let blanks = [Fingerprint("", of: "")]
   private static let maximumNameLength = 64
@@ -32,8 +32,8 @@ extension StatusPage {
   /// How many nodes a sentence names for each value.
   private static let namedNodes = 10
 
-  /// How the nodes differ from each other, and from the settings. This does not affect the health, or no rolling change
-  /// could be completed.
+  /// Describes how the nodes differ from each other and from the cluster settings. Differences do not affect the
+  /// health, because a rolling change could then never complete.
   var differences: [String] {
     var ignoring: [String: [NodeReport]] = [:]
     var holders: [String: [UInt64: [NodeReport]]] = [:]

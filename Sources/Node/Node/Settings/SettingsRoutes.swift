@@ -68,7 +68,7 @@ private final class SettingsChange {
   private var wanted: ClusterSettings
   private var affected: [Setting] = []
   private var new = ClusterSettings.unknown
-  /// What the operator may not have meant.
+  /// Warnings about effects that the operator may not have intended.
   private var remarks: [String] = []
 
   private var plan: NodePlan { transaction.plan }

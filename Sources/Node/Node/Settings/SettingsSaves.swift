@@ -2,23 +2,25 @@ internal import Clocks
 internal import Core
 internal import EdgeKit
 
-/// Delays the answer to a change until this broker has saved its copy. If it is the only one, it starts with that copy
-/// after a crash, and could delete by the old retention before it has read the log of shard 0.
+/// Delays the response to a settings change until this broker has saved the new settings. After a crash, a single
+/// broker starts with its saved copy, and could delete messages under the old retention before it has read the log of
+/// shard 0.
 final class SettingsSaves {
   private struct Waiter {
     let version: UInt64
-    /// Nil once it has been called.
+    /// The callback, or nil once it has been called.
     var then: (() -> Void)?
   }
 
-  /// The change is in force even if the disk takes no copy. `KnowledgeSaver` reports that.
+  /// The response is sent after this time even if saving fails, because the change is already in force.
+  /// `KnowledgeSaver` reports the failure.
   private static let longestWait = TimeSpan.seconds(3)
 
   private unowned let registry: Registry
   private let savesCopy: Bool
   private var savedVersion: UInt64 = 0
   private var timeout: TimerKey!
-  /// One for each scheduled timeout, in their order.
+  /// One waiter for each scheduled timeout, in the same order.
   private var waiters: [Waiter] = []
 
   init(_ registry: Registry, _ plan: NodePlan) {

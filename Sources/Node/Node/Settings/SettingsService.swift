@@ -6,15 +6,15 @@ internal import Links
 internal import Logging
 internal import Wire
 
-/// Passes new settings and new maps of the shards on to the other nodes. It runs on the first event loop.
+/// Spreads new settings and shard maps to the other nodes. It runs on the first event loop.
 ///
-/// Every hello has both, and every node sends newer ones once on each of its links. So they need no leader to
-/// spread.
+/// Every hello carries both, and a node that learns a newer version sends it once on each of its links. So they spread
+/// without a leader.
 final class SettingsService {
   private let peers: Peers
   private(set) var announced: ClusterSettings
-  /// Entries from other nodes can be of this level. That includes what this node has announced, because a leader that
-  /// finds the new settings in its hello does not send them.
+  /// The highest format level that entries from other nodes can have. It includes the level that this node has
+  /// announced, because a leader does not send new settings to a node whose hello already has them.
   private(set) var levelOfPeers = FormatLevel.first
   /// The links that this node has opened.
   private var dialledLinks: [ConnectionID] = []
@@ -29,7 +29,7 @@ final class SettingsService {
   func linked(_ hello: NodeHello, dialled: Bool, connection: ConnectionID) {
     guard plan.hasCluster, let theirs = hello.settings, let map = hello.shards else { return }
     if dialled { dialledLinks.append(connection) }
-    // They can have changed since this node has sent its hello.
+    // The settings and the map may have changed since this node sent its hello.
     if theirs.version < announced.version { peers.port?.links.answer(.settings(announced), on: connection) }
     if map.version < peers.shardMap.version { peers.port?.links.answer(.shardMap(peers.shardMap), on: connection) }
     received(theirs)

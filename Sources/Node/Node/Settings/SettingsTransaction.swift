@@ -6,7 +6,8 @@ internal import HTTPServer
 internal import Replica
 internal import ShardAPI
 
-/// Reads the settings from shard 0 for one request, and replaces them unless another change has come first.
+/// A compare-and-swap on the cluster settings, for one request: reads them from shard 0, and replaces them unless
+/// another change came first.
 final class SettingsTransaction {
   let request: Request
   let plan: NodePlan
@@ -14,7 +15,7 @@ final class SettingsTransaction {
   private var isConfirmed = false
   /// The result of `countDeletions`.
   private(set) var deletedMessages: UInt64 = 0
-  /// These two are valid after `read`.
+  /// The current settings and shard map. Both are valid after `read`.
   private(set) var old = ClusterSettings.unknown
   private(set) var map = ShardMap(1)
   private let saves: SettingsSaves
@@ -150,7 +151,8 @@ final class SettingsTransaction {
   }
 }
 
-/// Gives the routes of an event loop the status. Plug-ins are shared between threads, so they cannot bring it along.
+/// Gives the routes of an event loop access to the status. Plug-ins are shared between threads, so they cannot hold it
+/// themselves.
 final class StatusSource {
   var collect: ((@escaping (StatusPage) -> Void) -> Void)!
 }

@@ -23,8 +23,9 @@ struct StoredSettings: Equatable {
     state.optionDigests = options
   }
 
-  /// A broker that has the only copy of the data obeys the options that have changed since its last start. So a restart
-  /// with another option works, and one with the same options does not undo `tidings settings`.
+  /// Applies the options that have changed since the last start, on a broker that has the only copy of the data. So a
+  /// restart with a different option takes effect, and a restart with the same options does not undo
+  /// `tidings settings`.
   mutating func obey(_ configuration: NodeConfiguration) {
     let old = settings
     for (index, setting) in Setting.allCases.enumerated() {
@@ -32,8 +33,8 @@ struct StoredSettings: Equatable {
       let digest = isGiven ? StableHash.of(text: setting.text(in: configuration.settings)) : 0
       let earlier = exchange(&options[index], with: digest)
       guard earlier != digest else { continue }
-      // A forgotten option must not delete what it has kept. The brokers of a cluster need no options, so there a
-      // missing one means nothing.
+      // Leaving out an option must not delete the messages that it was keeping. In a cluster, brokers need no options,
+      // so a missing option means nothing there.
       let canBeRemoved =
         !configuration.isClustered && !Self.mayDelete(setting, of: configuration.settings, replacing: old)
       let wasInForce = earlier == StableHash.of(text: setting.text(in: old))

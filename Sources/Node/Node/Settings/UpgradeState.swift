@@ -4,9 +4,9 @@ internal import HTTPServer
 internal import JSON
 internal import Placement
 
-/// How far an upgrade has come, according to the reports of the nodes.
+/// The progress of a rolling upgrade, computed from the reports of the nodes.
 struct UpgradeState {
-  /// That of the cluster.
+  /// The current format level of the cluster.
   private(set) var level: FormatLevel
   /// The newest level that any node supports.
   let target: FormatLevel
@@ -21,8 +21,9 @@ struct UpgradeState {
     if !isFinished { obstacles = Self.obstacles(to: target, in: status) }
   }
 
-  /// A broker that is down could return with the old program, and its shards would then lack a replica. An edge that is
-  /// down never returns under its identity, so there is nothing to wait for.
+  /// Lists what prevents the upgrade. A broker that is down blocks it, because it could return with the old release,
+  /// and its shards would then lack a replica. An edge that is down does not, because an edge never returns with the
+  /// same ID.
   private static func obstacles(to target: FormatLevel, in status: StatusPage) -> [String] {
     let nodes = status.nodes
     let replicas = status.reports.flatMap(\.shards)
@@ -64,8 +65,8 @@ struct UpgradeState {
     json.array("obstacles", of: obstacles)
   }
 
-  /// A node can still go back between its report and the commit. It then stops when it hears of the new level, before it
-  /// stores anything of it: see `NodePlan.adopt`.
+  /// Raises the cluster's format level. A node can still be downgraded between its report and the commit. That node
+  /// stops when it learns of the new level, before it stores any data of that level: see `NodePlan.adopt`.
   func finish(in transaction: SettingsTransaction) throws(Problem) {
     guard obstacles.isEmpty else {
       throw Problem(.conflict, "Nothing was changed: \(obstacles.joined(separator: "; ")).")

@@ -16,7 +16,7 @@ final class KnownShardMap: Sendable {
   /// Usually takes no lock, so event loops can call it in every turn.
   func newer(than other: ShardMap) -> ShardMap? { version.load(ordering: .acquiring) > other.version ? current : nil }
 
-  /// Returns whether it is newer.
+  /// Adopts the map if it is newer, and returns whether it was.
   func learn(_ new: ShardMap) -> Bool {
     map.withLock { map in
       guard new.version > map.version else { return false }

@@ -7,7 +7,7 @@ internal import ShardAPI
 struct SplitCheck {
   let reports: [NodeReport]
   var names: [NodeID: String] = [:]
-  /// Of the running nodes, and of the brokers that may return.
+  /// The releases of the running nodes, and of the brokers that may return.
   var releases: Set<String> = []
 
   func check(_ splits: SplitPlan) throws(Problem) {

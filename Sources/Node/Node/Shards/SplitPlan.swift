@@ -27,7 +27,7 @@ struct SplitPlan {
     }
   }
 
-  /// Which order subscribers can no longer rely on, as sentences.
+  /// Sentences that describe which ordering guarantees subscribers lose through these splits.
   var lostOrder: [String] {
     var tests: [ShardMap.Test] = []
     for split in after.splits[before.splits.count...] where !tests.contains(split.test) { tests.append(split.test) }

@@ -1,14 +1,14 @@
 internal import Core
 internal import Hosting
 
-/// What an event loop can be doing. The status and the report of a long turn name it.
+/// The kinds of work that an event loop does, as named in the status and in reports of long turns.
 enum LoopWork: CaseIterable, CustomStringConvertible {
   case clientSockets, accepting, clientTimers, delivering, output, accessRules
   case shardRequests, shardJobs, shardMaintenance, replicas
   case links
   case membership, status, mailbox
 
-  /// What makes the work grow, and so decides what helps.
+  /// The load that drives a kind of work, which decides the remedy.
   enum Cause: CaseIterable { case clients, shards, links, node }
 
   var cause: Cause {

@@ -24,10 +24,11 @@ struct PeerReports {
   /// On an edge: the other live edges, whose reports arrive in turns.
   var otherEdges: Set<NodeID> = []
 
-  /// How many requests it takes to get the reports of all other edges.
+  /// How many requests it takes to get the reports of all other edges, 16 at a time.
   var turns: Int { max(1, (otherEdges.count + Self.edgesPerRequest - 1) / Self.edgesPerRequest) }
 
-  /// A report that arrives in turns can miss one of them.
+  /// Whether a report is recent enough to use. The reports of other edges are fetched in rotation, so they may be
+  /// older, and may miss one round.
   private func isFresh(_ entry: Entry, at now: Instant) -> Bool {
     now.before(.seconds(otherEdges.contains(entry.report.node) ? 2 * (turns - 1) : 0)) - entry.receivedAt
       < Self.maximumAge

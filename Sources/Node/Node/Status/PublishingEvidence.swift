@@ -2,20 +2,21 @@ internal import Core
 internal import Replica
 internal import ShardAPI
 
-/// Knows which shards have recently confirmed a commit to this node.
+/// Tracks which shards have recently confirmed a commit to this node.
 ///
-/// The reports of the nodes name the faults that somebody has thought of. After any other one, the status would say
-/// that publishing works. So it says that only with this evidence, which the node gets as its publishers get theirs:
-/// through a router, a link and the shard's leader. See `CommitProof`.
+/// Node reports cover only the faults that somebody anticipated, so after any other fault the status would still claim
+/// that publishing works. The status therefore makes that claim only with end-to-end evidence, which takes the same
+/// path as a publish: through a router and a link to the shard's leader. See `CommitProof`.
 ///
-/// A narrow link lets a small request through now and then, while publishes time out. So each event loop also reports
-/// the shards as unproven for which a publish has waited beyond `patience`.
+/// A congested link can let a small request through now and then while publishes time out. So each event loop also
+/// reports a shard as unproven if a publish has waited for it longer than `patience`.
 struct PublishingEvidence {
   private struct Shard {
-    /// When the request after the last confirmed one has run out of patience.
+    /// When the last confirmation expires, which is `patience` after the next request is due.
     var provenUntil = Instant.zero
     var askedAt = Instant.zero
-    /// Nil while the router has a request. It answers each one, at the latest when a publish would time out.
+    /// When to send the next request. Nil while one is pending: the router answers every request, at the latest when a
+    /// publish would time out.
     var askAt: Instant? = .zero
     var hasAnswered = false
   }
@@ -56,8 +57,8 @@ struct PublishingEvidence {
     guard shards.indices.contains(index) else { return true }
     if case .success = answer.result {
       let askedAt = shards[index].askedAt
-      // The next request cannot be made before this answer, and needs its whole patience on a slow disk. But an answer
-      // that is late can have spent that time in a link, and proves nothing about the present.
+      // The next request cannot be sent before this answer, and needs its full timeout on a slow disk. But a late
+      // answer may have spent that time in a link, so it proves nothing about the present.
       let nextAt = now - askedAt < Self.patience ? max(now, askedAt + interval) : askedAt + interval
       shards[index] = Shard(provenUntil: nextAt + Self.patience, askAt: nextAt)
     } else {
@@ -67,8 +68,8 @@ struct PublishingEvidence {
     return true
   }
 
-  /// Whether a node that has run for this time should still wait. If it were ready before its first answers, its status
-  /// would tell a script that has waited for it that publishing is stopped.
+  /// Whether a starting node should still wait for its first answers before it reports that it is ready. Otherwise a
+  /// script that waits for readiness could get a status that says publishing is stopped.
   func isAwaited(after uptime: TimeSpan) -> Bool {
     uptime < Self.patienceAtStart && (shards.isEmpty || !shards.allSatisfy(\.hasAnswered))
   }

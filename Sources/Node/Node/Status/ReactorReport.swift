@@ -25,7 +25,7 @@ struct ReactorReport: Sendable {
   var clusterPort: ClusterPortReport?
   /// Nil in the first seconds.
   var load: LoopLoad?
-  /// Of the newest map whose shards the reactor's clients can use.
+  /// The version of the newest shard map that this event loop's clients can use.
   var mapVersion = 0
   /// See `PublishingEvidence`.
   var unproven: [ShardID] = []
@@ -62,7 +62,7 @@ struct ResponseTicket: Sendable {
   var number: UInt64
 }
 
-/// What waits for an answer on one reactor, by number.
+/// The requests of one event loop that wait for an answer, by number.
 struct Waiting<Entry> {
   private var entries: [UInt64: Entry] = [:]
   private var lastNumber: UInt64 = 0

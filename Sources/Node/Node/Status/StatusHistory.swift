@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
 
-/// The figures of the last hour, as this node has seen them.
+/// Samples of the status over the last hour, as this node has seen it.
 struct StatusHistory: Sendable {
   static let maximumSamples = 360
   /// Logs grow in large steps, so a shorter time says little about a disk.

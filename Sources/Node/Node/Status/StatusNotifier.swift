@@ -36,7 +36,7 @@ struct StatusNotifier {
 }
 
 extension ReplicaFact {
-  /// Whether it changes more in the status than numbers.
+  /// Whether this changes more in the status than its numbers.
   var changesStatus: Bool {
     switch self {
     case .becameLeader, .steppedDown, .leaderChanged, .membershipChanged, .journalFailed, .damaged, .unreadable,

@@ -1,18 +1,19 @@
 internal import Hosting
 
-/// Finds threads that are stuck, for `/healthz`. Each event loop has one, because any loop can get the request, and any
-/// other one can be the stuck one.
+/// Detects stuck threads, for `/healthz`. Each event loop has its own watch, because any loop can get the request while
+/// any other loop is stuck.
 ///
-/// It watches every thread of the process, unless its name is among the exceptions. A thread that sleeps looks like one
-/// that is stuck, so it is woken, and must then complete a step.
+/// All threads of the process are watched, except those in `mayBlock`. A sleeping thread looks the same as a stuck one,
+/// so a thread without progress is woken, and must then complete a step.
 struct ThreadWatch {
-  /// These wait for other servers, or hash passwords. Clients are served meanwhile.
+  /// These threads wait for other servers or hash passwords. Clients are still served while they block.
   private static let mayBlock = ["resolver", "post", "access-", "token-keys", "passwords"]
-  /// Counted in checks, one a second. Unlike a clock, they stop while the whole process is paused.
+  /// The limits are counted in checks, one per second. Unlike a clock, the count stops while the whole process is
+  /// paused.
   private static let checksUntilWaking = 3
   private static let checksUntilStuck = 10
-  /// The thread that reopens replicas also encodes states of gigabytes, without a step. It can take hours for the files of
-  /// a large log, but each read, write and sync counts as a step. The other one divides such states.
+  /// These threads get 120 s. `journal-folders` encodes states of gigabytes in a single step, and `journal-splits`
+  /// divides such states. Reopening a large log can take hours, but there each read, write and sync counts as a step.
   private static let slowThreads = (names: ["journal-folders", "journal-splits"], checksUntilStuck: 120)
 
   private var progress: [ObjectIdentifier: (steps: Int, idleChecks: Int)] = [:]
