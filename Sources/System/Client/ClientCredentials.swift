@@ -1,6 +1,6 @@
 internal import Core
 
-/// How a command says who it is.
+/// The credentials with which a command authenticates.
 public enum ClientCredentials: Sendable, Equatable {
   case token(String)
   case password(user: String, password: String)

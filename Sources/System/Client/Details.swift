@@ -1,9 +1,10 @@
 public import Core
 public import JSON
 
-/// Formats one object of the API for people: a field on each line, with words as its label and a unit on its value.
+/// Formats one API object for people: one field per line, with a readable label and a unit.
 ///
-/// It goes by the names of the fields, so it needs no list of them, and shows those of a newer node too.
+/// Labels and units are derived from the field names, so no list of fields is needed, and the fields of a newer node
+/// are shown too.
 public struct Details {
   /// Fields in seconds, besides those whose names end in `Seconds`.
   private static let durations: Set<String> = ["seconds", "keepAlive", "expiry", "delay"]

@@ -5,7 +5,7 @@ public import JSON
 /// The parameters of a query. Those without a value are left out.
 public typealias QueryParameters = [(name: String, value: String?)]
 
-/// The names that the pages of a list use.
+/// The JSON field names and query parameters of a paginated list.
 public struct ListShape: Sendable {
   let items: String
   /// The field that says where the next page begins, and the parameter that takes it.
@@ -15,7 +15,7 @@ public struct ListShape: Sendable {
   public static let history = ListShape(items: "events", next: ("before", "before"))
 }
 
-/// How a list ended.
+/// Whether a paginated list is complete.
 public struct ListEnd: Hashable, Sendable {
   /// Whether the limit ended the list, so that there may be more items.
   public var isCut = false

@@ -257,11 +257,11 @@ private final class BackgroundSync {
 
 private func isShortage(_ code: Int32) -> Bool { [EMFILE, ENFILE, ENOMEM, ENOBUFS, EAGAIN, ENOLCK].contains(code) }
 
-/// Makes a call on an open file or directory, and repeats it while the kernel lacks memory. Returns its result, or the
-/// negative error number.
+/// Makes a system call on an open file or directory, and retries it while the kernel is out of memory. Returns its
+/// result, or the negative error number.
 ///
-/// Such a call is one step of an operation that cannot be undone or begun again, so the thread waits here. To the node,
-/// the disk hangs meanwhile.
+/// Such a call is one step of an operation that can be neither undone nor restarted, so the thread waits here.
+/// Meanwhile, the node sees a disk that hangs.
 private func outlastingShortage(_ call: () -> Int) -> Int {
   StepCounter.noteProgress()
   var retry = RetrySchedule(first: .milliseconds(1), longest: .milliseconds(500))

@@ -5,7 +5,7 @@ internal import Synchronization
 /// Counts the steps of one thread, so that other threads can see whether it is stuck.
 final class StepCounter: Sendable {
   private static let running = Mutex<[StepCounter]>([])
-  /// For the counter of the calling thread, which `running` keeps alive.
+  /// The thread-local key for the calling thread's counter, which `running` keeps alive.
   private static let key: pthread_key_t = {
     var key = pthread_key_t()
     let failure = pthread_key_create(&key, nil)
@@ -37,7 +37,7 @@ final class StepCounter: Sendable {
     }
   }
 
-  /// Shows that the calling thread gets on within a long step.
+  /// Records that the calling thread is making progress within a long step.
   static func noteProgress() {
     guard let counter = pthread_getspecific(key) else { return }
     Unmanaged<StepCounter>.fromOpaque(counter).takeUnretainedValue().steps.add(1, ordering: .relaxed)

@@ -5,7 +5,7 @@ internal import Disks
 internal import Linux
 internal import Node
 
-/// What commands read from the files of a node's access options.
+/// Reads the files of a node's access options, for command-line tools.
 public enum AccessOptions {
   /// The first secret of the file, with which new tokens are signed.
   public static func secret(in file: String) throws(UsageError) -> Bytes {

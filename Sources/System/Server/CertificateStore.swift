@@ -13,7 +13,7 @@ final class CertificateStore: Certificates {
     var contexts: [ListenerProtocol: TLSServerContext]
     var links: TLSLinkContext?
     var summaries: [CertificateSummary]
-    /// Of the files that were loaded last, successfully or not.
+    /// The version of the files at the last attempt to load them, whether it succeeded or not.
     var version: [[Int]?]
   }
 

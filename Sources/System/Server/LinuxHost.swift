@@ -14,7 +14,7 @@ public import Sealing
 internal import SecureLinks
 internal import TLS
 
-/// The real world of a node: this process, its files and its network.
+/// The `Host` of a real node: this process, its files and its network.
 public struct LinuxHost: Host {
   /// How long the main thread waits for a signal before it looks at the node again.
   private static let stepInterval = TimeSpan.milliseconds(20)

@@ -10,8 +10,9 @@ final class PostgresConnection: DatabaseConnection {
   private static let timeoutSeconds: Int32 = 30
   /// The server gives up before the node does. Otherwise the session would go on waiting after the node has left it.
   private static let serverTimeoutSeconds = 20
-  /// What precedes each statement, because the database or the role can have any defaults. At a stricter level of isolation,
-  /// a node would conflict with the application's transactions. `tcp_user_timeout` ends the session of a frozen node.
+  /// Settings that precede each statement, because the database or the role can have any defaults. At a stricter
+  /// isolation level, a node would conflict with the application's transactions. `tcp_user_timeout` ends the session of
+  /// a frozen node.
   private static let preamble = """
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '\(serverTimeoutSeconds)s'; \
     SET LOCAL tcp_user_timeout = '\(serverTimeoutSeconds)s';

@@ -14,12 +14,13 @@ internal import TLS
 final class SecureSockets {
   /// The most plain bytes that are encrypted before the socket is asked again.
   static let bytesPerSend = 64 << 10
-  /// What one call can leave in `unsent`, twice.
+  /// Twice the most that one call can leave in `unsent`.
   private static let maximumUnsent = 2 * (bytesPerSend + 4096)
   /// How often one call reads from a socket.
   private static let readsPerCall = 4
   private static let receiveSize = 64 << 10
-  /// What OpenSSL holds during a handshake. It allocates a whole hello, of up to 128 KiB, when nine bytes announce one.
+  /// The memory that OpenSSL holds during a handshake. It allocates a whole hello, up to 128 KiB, as soon as nine bytes
+  /// announce one.
   private static let handshakeBytes = (usual: 32 << 10, withinHello: 160 << 10)
   /// How long the last bytes of a closed connection can wait for a slow client.
   static let lingerTime = TimeSpan.seconds(30)
@@ -113,7 +114,7 @@ final class SecureSockets {
         let plain = UnsafeMutableRawBufferPointer(rebasing: target[count...])
         let input = receive(UnsafeRawBufferPointer(rebasing: received[..<size]), into: plain, session, socket)
         count += input.count
-        // The client can cause answers that it does not read.
+        // A client can trigger TLS responses without ever reading them, so limit what is buffered.
         guard session.unsent.count <= SecureSockets.maximumUnsent else {
           session.hasFailed = true
           return result(.failed)

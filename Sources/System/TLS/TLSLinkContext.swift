@@ -133,7 +133,7 @@ public final class TLSLinkConnection {
   {
     session?.pointee = nil
     let digits = name.dropFirst(TLSLinkConnection.keyPrefix.utf8.count)
-    // The identifier appears in the log, so it must not be any text that a stranger likes.
+    // The identifier appears in the log, so an unauthenticated peer must not be able to put arbitrary text into it.
     guard name.starts(with: TLSLinkConnection.keyPrefix.utf8), digits.count == 8,
       digits.allSatisfy({ "0123456789abcdef".utf8.contains($0) })
     else { return 1 }

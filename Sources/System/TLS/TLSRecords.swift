@@ -1,8 +1,8 @@
 internal import COpenSSL
 public import Core
 
-/// The encrypted bytes of the current call. All connections of one event loop use the same object, so an idle
-/// connection has no buffers.
+/// The buffers for the encrypted bytes of the current call. All connections of one event loop share this object, so an
+/// idle connection needs no buffers.
 public final class TLSRecords {
   /// Received bytes that OpenSSL has not taken yet. Empty between calls.
   private(set) var input = UnsafeRawBufferPointer(start: nil, count: 0)
