@@ -1,10 +1,10 @@
 public import Core
 internal import Security
 
-/// The sender of a message that is published after the sender has gone, such as an MQTT will. It is stored with the
-/// message, so that the node that publishes it can apply the rules of that moment.
+/// The sender of a message that is published after the sender has disconnected, such as an MQTT will. This value is
+/// stored with the message, so that the publishing node can check the sender against the access rules that apply then.
 public struct AbsentSender: Sendable {
-  /// Without its permissions.
+  /// The sender's identity, with its permissions removed.
   private var identity: Identity
   private var isAllowedByToken: Bool
   private var isServerByToken: Bool
@@ -26,8 +26,8 @@ public struct AbsentSender: Sendable {
     isServerByToken || control.policy.permissions(of: identity).allows(.server)
   }
 
-  /// Whether the client could still publish to the topic. A token that has only expired counts: its expiry is a usual
-  /// reason to be gone.
+  /// Whether the sender may still publish to the topic. An expired token is accepted unless it was also revoked,
+  /// because expiry is a common reason for a client to be disconnected.
   public func mayPublish(to topic: UnsafeRawBufferPointer, by control: AccessControl, at now: WallTime) -> Bool {
     if identity.isDevice {
       return control.policy.stored.current(identity).map { control.policy.permissions(of: $0).allows(.publish, topic) }

@@ -26,7 +26,7 @@ public struct SignInRefusal: Sendable {
   public let answer: String
   /// The true reason, for administrators.
   public let detail: String
-  /// Only a user that exists: people also type passwords into the field for the name.
+  /// The user name, only if that user exists. People sometimes type their password into the name field.
   public let user: String?
 
   public init(_ answer: String, because detail: String? = nil, user: String? = nil) {
@@ -42,7 +42,8 @@ public struct SignInRefusal: Sendable {
   }
 }
 
-/// Everything that decides who a client is and what it may do. After a change of the files, nodes use a new one.
+/// The rules, passwords and keys that authenticate clients and decide what they may do. When the files change, the node
+/// replaces the whole value.
 public struct AccessControl: Sendable {
   /// The result of looking at a client's credentials.
   public enum Finding: Sendable {
@@ -62,7 +63,7 @@ public struct AccessControl: Sendable {
   /// Whether the operator's application knows who some clients are.
   public let asksApplication: Bool
 
-  /// `isWaitingForKeys` is whether some keys for tokens are not there yet. A token with an unknown key can then be
+  /// While `isWaitingForKeys`, some token keys have not been loaded yet, so a token with an unknown key may still be
   /// valid. With `asksApplication`, the operator's application decides about passwords and tokens that the node does
   /// not know.
   public init(
@@ -80,8 +81,8 @@ public struct AccessControl: Sendable {
   /// Whether clients can sign in with a name and a password.
   public var hasPasswords: Bool { passwords.firstHash != nil || asksApplication }
 
-  /// Returns the token if the password is one: many clients can send only a name and a password. The name plays no
-  /// part, so that the answer does not reveal whether it exists.
+  /// Treats a password that has the form of a token as a token, because many clients can send only a name and a
+  /// password. The name is ignored, so that the answer does not reveal whether the user exists.
   public func recognize(_ credentials: Credentials) -> Credentials {
     guard case .password(_, let password) = credentials, tokens != nil || isWaitingForKeys,
       TokenVerifier.isToken(password)
@@ -91,7 +92,7 @@ public struct AccessControl: Sendable {
     return .token(password)
   }
 
-  /// Finds out who has these credentials, which come from `recognize`.
+  /// Authenticates credentials that have passed through `recognize`, or returns the slow check that must run first.
   public func examine(_ credentials: Credentials, at now: WallTime) -> Finding {
     switch credentials {
     case .token(let token): return examine(token, at: now)
@@ -126,7 +127,7 @@ public struct AccessControl: Sendable {
 
   private func examine(_ secret: DeviceSecret, of name: String, at now: WallTime) -> Finding {
     guard let device = policy.stored.devices?[Bytes(name)] else {
-      // The secret is in its own field, so the name is no password.
+      // The client put its secret into the password field, so the name is unlikely to be a password and can be logged.
       let isShown = Device.isName(name) && !Credentials.resembles(name.utf8)
       return .refused(
         SignInRefusal(
@@ -150,7 +151,7 @@ public struct AccessControl: Sendable {
     }
     do throws(TokenError) {
       let identity = try tokens.identity(from: token, at: now)
-      // A new token would be refused as well, so the application must learn what is wrong with it.
+      // Without `iat`, a newly issued token would be refused as well, so the error must name the missing claim.
       guard identity.issuedAt == nil, policy.revocation(of: identity)?.dependsOnAge == true else {
         return accept(identity, unlessRevoked: "The token was revoked.")
       }
@@ -177,15 +178,15 @@ public struct AccessControl: Sendable {
   public func accepts(_ check: PasswordCheck) -> Bool { check.user.flatMap { passwords.hash(of: $0) } == check.hash }
 }
 
-/// A password that must be checked, which takes long.
+/// A password and the hash to compare it with. Hashing is slow on purpose, so the check runs on another thread.
 public struct PasswordCheck: Sendable {
   /// What a client is told. It does not reveal whether the user exists.
   public static let wrong = "The name or the password is wrong."
 
   /// nil if neither a user nor a device has the name.
   public let user: String?
-  /// If the password file lacks the name, the check takes as long as another one, so that the time does not reveal
-  /// which users exist.
+  /// Whether the password file has this name. An unknown name is still hashed, so that the response time does not
+  /// reveal which users exist.
   private let isInFile: Bool
   private let password: Bytes
   let hash: PasswordHash
@@ -207,7 +208,7 @@ public struct PasswordCheck: Sendable {
   }
 }
 
-/// Identifies credentials that were accepted before, without storing them.
+/// A keyed hash (HMAC-SHA256) of credentials. Caches use it to recognize credentials without storing them.
 public struct CredentialDigest: Hashable, Sendable {
   private let words: InlineWords
 

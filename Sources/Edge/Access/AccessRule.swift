@@ -28,7 +28,8 @@ public struct AccessRule: Hashable, Sendable {
   public let permissions: [Permission]
 }
 
-/// What the access file or a `StoredRevocation` withdraws. It is stronger than every rule.
+/// Revokes tokens, certificates or a user. It comes from the access file or from a `StoredRevocation`, and overrides
+/// every rule.
 public struct Revocation: Hashable, Sendable {
   enum Target: Hashable, Sendable {
     /// The token with this identifier.
@@ -64,16 +65,17 @@ public struct Revocation: Hashable, Sendable {
 }
 
 extension String {
-  /// `==` also accepts different bytes that Unicode treats as the same text. Whoever creates the tokens could mean two
-  /// users.
+  /// Compares the UTF-8 bytes. `==` also accepts different bytes that Unicode treats as the same text, but the issuer
+  /// of the tokens may mean two different users.
   func hasSameBytes(as other: String) -> Bool { utf8.elementsEqual(other.utf8) }
 }
 
 extension Identity {
-  /// Whether the token or certificate is older. A token that does not say when it was issued could be.
+  /// Whether the token or certificate was issued before `time`. A token without `iat` is assumed to be older.
   func wasIssued(before time: WallTime) -> Bool {
     guard let issuedAt else { return isFromToken && application == nil }
-    // Most tokens name only the second. They may be from its end, and a revocation must not hit what was made after it.
+    // Most tokens give `iat` in whole seconds. Assume the end of that second, so that a revocation never applies to a
+    // token that was issued after it.
     let isWholeSecond = issuedAt.milliseconds % 1000 == 0
     return issuedAt.milliseconds < time.milliseconds - (isWholeSecond ? 999 : 0)
   }

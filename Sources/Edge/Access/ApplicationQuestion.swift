@@ -8,7 +8,7 @@ internal import JSON
 ///   POST {"token":"…"}                   ─▶   401 or 403
 /// ```
 public enum ApplicationQuestion {
-  /// How long an answer is valid that does not say it.
+  /// How long an answer is cached if it has no `max-age`.
   static let defaultAge = TimeSpan.seconds(60)
   /// Shorter times would ask the application about every request.
   static let minimumAge = TimeSpan.seconds(1)
@@ -16,7 +16,8 @@ public enum ApplicationQuestion {
   /// Larger passwords and tokens are refused without asking.
   static let maximumBytes = TokenVerifier.maximumBytes
 
-  /// The body of the request. nil: the application must not be asked, because nobody can have these credentials.
+  /// The body of the request, or nil if the application need not be asked: the credentials are too large, are not
+  /// UTF-8, or are neither a password nor a token.
   public static func body(for credentials: Credentials) -> Bytes? {
     switch credentials {
     case .password(let user, let password):

@@ -9,9 +9,10 @@ public enum CredentialCheck: Sendable {
 
 /// The result of a `CredentialCheck`.
 public enum CredentialResult: Sendable {
-  /// `validFor` is when the credentials must be checked again; nil: only when the client sends them again.
+  /// After `validFor`, the credentials must be checked again. If it is nil, they are checked only when the client sends
+  /// them again.
   case accepted(Identity, validFor: TimeSpan?)
   case refused(String)
-  /// Nobody can tell at the moment whether the credentials are right.
+  /// The credentials cannot be checked at the moment, for example because the application does not answer.
   case unavailable(String)
 }

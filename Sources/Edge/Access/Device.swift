@@ -1,7 +1,7 @@
 internal import COpenSSL
 public import Core
 
-/// A user whose password the cluster has generated.
+/// A device in the cluster's registry: a user with its own permissions and a generated secret as its password.
 public struct Device: NamedRow, Coded {
   public static let maximumNameLength = 128
   public static let maximumPermissionsLength = 1024
@@ -9,7 +9,7 @@ public struct Device: NamedRow, Coded {
 
   public let name: Bytes
   public private(set) var secret: DeviceSecret
-  /// As in a rule of the access file, after the user.
+  /// The permissions, written as in a rule of the access file, such as `publish sensors/7/#`.
   public var permissions: Bytes { didSet { revision &+= 1 } }
   public let created: WallTime
   public private(set) var rotated: WallTime?
@@ -25,7 +25,8 @@ public struct Device: NamedRow, Coded {
     self.created = created
   }
 
-  /// Such a name fits into a path, a topic level and the header `Authorization` unchanged.
+  /// Whether the text is a valid device name. Valid names need no escaping in a path, a topic level or the
+  /// `Authorization` header.
   public static func isName(_ text: String) -> Bool {
     func isLetterOrDigit(_ byte: UInt8) -> Bool { (0x30...0x39).contains(byte) || (0x61...0x7a).contains(byte | 0x20) }
     return text.utf8.count <= maximumNameLength && text.utf8.first.map(isLetterOrDigit) == true
@@ -40,7 +41,7 @@ public struct Device: NamedRow, Coded {
     revision &+= 1
   }
 
-  /// Who a client is that has sent a secret with this `DeviceSecret.key`; nil if it is the wrong one.
+  /// The identity of a client whose secret has this `DeviceSecret.key`, or nil if the secret is wrong.
   func identity(proving key: Bytes) -> Identity? {
     var identity = Identity(user: name.text)
     if key == secret.key {
@@ -57,11 +58,11 @@ public struct Device: NamedRow, Coded {
     return identity
   }
 
-  /// Whether `identity(proving:)` would return this identity again. That is much faster to find out.
+  /// Whether `identity(proving:)` would return the same identity again. This is much faster than calling it.
   func isUnchanged(for identity: Identity) -> Bool { identity.revision == revision && identity.key == secret.key }
 
-  /// The node that stored the text has parsed it. An older node may not know one of its permissions, and then allows none of
-  /// them.
+  /// The node that stored the permissions has validated them. If an older node cannot parse one of them, it grants
+  /// none.
   var parsedPermissions: [Permission] { (try? AccessFile.permissions(parsing: permissions.text)) ?? [] }
 
   public func coded(by c: Coder) -> Self {

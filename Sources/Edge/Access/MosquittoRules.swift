@@ -8,7 +8,7 @@ internal import Core
 ///   pattern write devices/%u/#        users publish devices/{user}/#
 /// ```
 public enum MosquittoRules {
-  /// The beginning of such a comment.
+  /// The start of the comment that replaces a line without an equivalent rule.
   public static let notConverted = "# not converted"
 
   /// Returns the text of the rules. What has no equivalent becomes a comment that says so, because leaving it out could

@@ -1,10 +1,10 @@
 public import Core
 
-/// Where a client connects from.
+/// A client's IP address, grouped in the two ways by which wrong passwords are counted.
 public struct ClientSource: Sendable {
   /// One machine or household: an IPv4 address, or an IPv6 /64, within which a machine can choose any address.
   let address: (high: UInt64, low: UInt64)
-  /// What one customer of a provider can have: an IPv4 address, or an IPv6 /48.
+  /// The largest range that one customer of an internet provider usually has: an IPv4 address, or an IPv6 /48.
   let network: (high: UInt64, low: UInt64)
   /// The address, for the log.
   public let text: String
@@ -21,8 +21,8 @@ public struct ClientSource: Sendable {
   }
 }
 
-/// One try of a name and a password, as `PasswordGate` needs it. It contains neither, and has the same form whether or
-/// not the user exists.
+/// One attempt to sign in with a name and a password, as `PasswordGate` sees it. It holds keyed hashes instead of the
+/// name and the password, and looks the same whether or not the user exists.
 public struct PasswordAttempt: Sendable {
   public let source: ClientSource
   let password: CredentialDigest

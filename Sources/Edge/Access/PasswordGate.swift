@@ -1,18 +1,19 @@
 public import Core
 
-/// Decides when a password may be tried. All event loops of a node share one gate, and ask it before they look at a
-/// password in any way.
+/// Rate-limits password guessing. All event loops of a node share one gate, and must get a `Turn` from it before they
+/// examine a password in any way.
 ///
-/// ```
-///   attempt ─┬─ the password with which this name last signed in from this address ─▶ its turn
-///            └─ waits until all four rates allow another wrong password ────────────▶ its turn, counted as wrong until it `succeeded`
-/// ```
+/// A *familiar* password, the one with which this name last signed in from this address, gets its turn immediately. Any
+/// other attempt waits until four rates of wrong passwords allow it: per name and address, per name, per network, and
+/// per node.
 ///
-/// An attempt beyond a rate waits instead of being refused, because a refusal would lock out the user whose password is
-/// being guessed. The gate comes before the remembered credentials, whose fast answer would tell a guesser which guess
-/// is right. An attempt counts as wrong from its start, because a guesser need not wait for the answer.
+/// - An attempt over a limit is delayed instead of refused, because refusing would lock out the user whose password is
+///   being guessed.
+/// - The gate comes before the credential cache, whose fast answer would tell an attacker which guess is right.
+/// - An attempt counts as wrong from its start until `succeeded` is called, because an attacker need not wait for the
+///   answer.
 public struct PasswordGate: Sendable {
-  /// The end of an attempt's wait.
+  /// Tells a waiting attempt that its password may now be checked, or that the attempt is refused.
   public struct Turn: Sendable {
     /// The event loop of the client.
     public let loop: UInt32
@@ -22,7 +23,8 @@ public struct PasswordGate: Sendable {
     fileprivate let isCounted: Bool
   }
 
-  /// How often a password may be wrong. A counter is the time at which its wrong passwords no longer count.
+  /// A rate limit for wrong passwords. Its state is a single `Instant`, the counter: the time at which all wrong
+  /// passwords so far will have been forgotten.
   private struct Rate {
     let perSecond: Int
     let burst: Int
@@ -42,21 +44,21 @@ public struct PasswordGate: Sendable {
     }
   }
 
-  // Each rate is below the next, so that one guesser never uses up what it shares with others.
+  // Each rate is lower than the next, so that one attacker cannot use up a limit that other clients share.
   private static let perNameAtAddress = Rate(perSecond: 1, burst: 5)
   private static let perName = Rate(perSecond: 2, burst: 20)
   private static let perNetwork = Rate(perSecond: 4, burst: 30)
-  /// A check takes 70 ms, so wrong passwords leave half of the thread to right ones.
+  /// A check takes 70 ms, so wrong passwords use about half of the checking thread and leave the rest to right ones.
   private static let perNode = Rate(perSecond: 8, burst: 40)
-  /// Comparisons with a familiar password. It is above `perNameAtAddress`, so that a guesser who waits for its answers
-  /// cannot use it up.
+  /// Limits the failed comparisons with a familiar password. The rate is above `perNameAtAddress`, so that an attacker
+  /// who waits for each answer cannot use it up.
   private static let perFamiliar = Rate(perSecond: 2, burst: 10)
 
   public static let maximumWaiting = 1000
-  /// Of each of the two generations of familiar passwords.
+  /// The size limit of `familiar`. When it is reached, `familiar` replaces `olderFamiliar`.
   private static let maximumFamiliar = 50_000
-  /// Names and networks share these counters by their keyed hash, so invented names take no memory and displace
-  /// nothing. `perNode` ensures that only a few dozen counters are in use at a time.
+  /// Names and networks are mapped to a fixed number of counters by a keyed hash, so invented names take no memory and
+  /// evict nothing. Collisions are rare: `perNode` ensures that only a few dozen counters are in use at a time.
   private static let countersPerRate = 1 << 14
 
   private struct Counter {
@@ -95,7 +97,7 @@ public struct PasswordGate: Sendable {
   /// The password with which a name has last signed in from an address.
   private struct Familiar {
     var password: CredentialDigest
-    /// Devices repeat an outdated password. That is no new guess.
+    /// The last wrong password. Devices often repeat an outdated password, which does not count as a new guess.
     var lastWrong: CredentialDigest?
     var wrongUntil = Instant.zero
   }
@@ -110,7 +112,7 @@ public struct PasswordGate: Sendable {
 
   public init() {}
 
-  /// Adds an attempt. Returns its number, and the turns that begin now, which usually are only its own.
+  /// Adds an attempt. Returns its number, and the attempts that may proceed now: usually just this one.
   public mutating func add(_ attempt: PasswordAttempt, on loop: UInt32, at now: Instant) -> (
     number: UInt64, turns: [Turn]
   ) {
@@ -124,7 +126,8 @@ public struct PasswordGate: Sendable {
     countWaiting(waiter.places, by: 1)
     var turns = advance(at: now)
     if waiters.count > Self.maximumWaiting {
-      // The newest attempt of the largest crowd goes, so that a guesser cannot keep others from waiting.
+      // Refuse the newest attempt of the network with the most waiting attempts, so that an attacker cannot push other
+      // clients out of the queue.
       var index = 0
       for other in waiters.indices where crowd(other) >= crowd(index) { index = other }
       turns.append(removeWaiter(at: index).turn(isGranted: false))
@@ -157,7 +160,7 @@ public struct PasswordGate: Sendable {
     var entry = familiarEntry(attempt.nameAtAddress) ?? Familiar(password: attempt.password)
     entry.password = attempt.password
     store(entry, attempt.nameAtAddress)
-    // A client often opens many connections at once.
+    // A client often opens many connections at once. Their password is now familiar, so they need not wait.
     var turns: [Turn] = []
     var remaining: [Waiter] = []
     for var waiter in waiters {
@@ -172,7 +175,7 @@ public struct PasswordGate: Sendable {
     return turns + advance(at: now)
   }
 
-  /// The password was wrong. If it was right earlier, it now counts like every other wrong one.
+  /// Records that the password was wrong. If it was the familiar password, it loses that status.
   public mutating func failed(_ attempt: PasswordAttempt) {
     guard familiarEntry(attempt.nameAtAddress)?.password == attempt.password else { return }
     familiar[attempt.nameAtAddress] = nil
@@ -187,8 +190,8 @@ public struct PasswordGate: Sendable {
 
   // MARK: Waiting
 
-  /// Chooses among the attempts that the rates allow. Those whose network, and then whose name there, was wrong longest
-  /// ago come first.
+  /// Chooses the next attempt among those that the rates allow. The network with the fewest recent wrong passwords goes
+  /// first, and within a network the name and address with the fewest.
   private func nextWaiter(at now: Instant) -> Int? {
     var best: (index: Int, rank: (Instant, Instant))?
     for index in waiters.indices {
@@ -244,9 +247,9 @@ public struct PasswordGate: Sendable {
   }
 }
 
-/// The gate of a node, for all its event loops.
+/// Gives all event loops of a node exclusive access, one at a time, to the node's `PasswordGate`.
 public protocol SharedPasswordGate: AnyObject {
-  /// For `PasswordAttempt`.
+  /// The secret key for the hashes in `PasswordAttempt`.
   var key: Bytes { get }
   func update<Result: Sendable>(_ change: (inout PasswordGate) -> Result) -> Result
 }

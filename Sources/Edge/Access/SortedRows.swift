@@ -5,12 +5,13 @@ public protocol NamedRow: Sendable {
   var name: Bytes { get }
 }
 
-/// Rows in the order of their names. Copies share memory, and a change copies only one small part. So all event loops
-/// of a node read the same rows without a lock, while one of them prepares the next version.
+/// A collection of rows sorted by name that is cheap to copy and change. The rows are stored in parts of at most 512,
+/// and a change copies only the rows of one part. All event loops of a node can therefore read one version without a
+/// lock while another version is being prepared.
 public struct SortedRows<Row: NamedRow>: Sendable {
   private static var longestPart: Int { 512 }
 
-  /// None is empty.
+  /// The rows in order. No part is empty.
   private var parts: [[Row]] = []
   public private(set) var count = 0
 

@@ -1,7 +1,7 @@
 public import Core
 
-/// What administrators have stored in the cluster, in addition to the files of each node. A list is nil until the node
-/// has received it.
+/// The revocations and devices that administrators have stored in the cluster. They apply in addition to each node's
+/// access files. A list is nil until the node has received it.
 public struct StoredAccess: Sendable {
   public var revocations: SortedRows<StoredRevocation>?
   public var devices: SortedRows<Device>?
@@ -21,26 +21,27 @@ public struct StoredAccess: Sendable {
     return names.compactMap { $0.flatMap { revocations[$0]?.rule } }.first { $0.applies(to: identity) }
   }
 
-  /// Whether these lists say nothing new about a client that has signed in earlier.
+  /// Whether a client that signed in earlier is unaffected by these lists: it is not revoked, and its device, if it is
+  /// one, has not changed.
   public func leavesUnchanged(_ identity: Identity) -> Bool {
     guard revocation(of: identity) == nil else { return false }
     return !identity.isDevice || identity.user.flatMap { devices?[Bytes($0)] }?.isUnchanged(for: identity) == true
   }
 
-  /// Who a device that has signed in is now; nil if its secret is no longer known.
+  /// The current identity of a device that signed in earlier, or nil if its secret is no longer known.
   public func current(_ device: Identity) -> Identity? {
     guard let user = device.user, let key = device.key else { return nil }
     return devices?[Bytes(user)]?.identity(proving: key)
   }
 }
 
-/// A user, a token, or the `TopicGrant`s of a user for one topic, which an administrator has revoked.
+/// An administrator's revocation of a user, of a token, or of one user's `TopicGrant`s for a topic.
 public struct StoredRevocation: NamedRow, Coded {
   public enum Kind: String, Sendable, CaseIterable {
     case user, token, topic
   }
 
-  /// Of the name of a user, and of the identifier of a token.
+  /// The maximum length of a user name or a token identifier.
   public static let maximumSubjectLength = 1024
   public static let maximumNameLength = "topic:".utf8.count + maximumSubjectLength + 1 + Topic.maximumLength
   public static let maximumReasonLength = 256
@@ -50,8 +51,8 @@ public struct StoredRevocation: NamedRow, Coded {
 
   /// `user:NAME`, `token:ID` or `topic:USER#TOPIC`.
   public let name: Bytes
-  /// The user's newer tokens, grants, certificates and secrets, and its password, remain valid. A topic always has this
-  /// time, and a token never.
+  /// If set, only tokens, grants, certificates and secrets issued before this time are revoked, and the user's password
+  /// remains valid. It is always set for a topic, and never for a token.
   public let issuedBefore: WallTime?
   public let reason: Bytes
   /// The administrator; empty if it has no `publicName`.
@@ -68,7 +69,8 @@ public struct StoredRevocation: NamedRow, Coded {
 
   public static func name(_ kind: Kind, _ subject: String) -> Bytes { Bytes("\(kind.rawValue):\(subject)") }
 
-  /// The topic can end with `/#`. It contains no other `#`, so the one before that ends the name of the user.
+  /// The name of a topic's revocation. A topic contains `#` only in a final `/#`, so the last other `#` separates the
+  /// user from the topic.
   public static func name(ofTopic topic: Bytes, user: String) -> Bytes {
     Bytes(joining: [Bytes("topic:\(user)#"), topic])
   }

@@ -25,7 +25,7 @@ public struct TokenVerifier: Sendable {
       throw try error.naming(userOf: verified.claims)
     }
     identity.isFromToken = true
-    // Without the signature: a client can derive a second valid one from an ECDSA signature.
+    // Hash the token without its signature, because a client can derive a second valid ECDSA signature from the first.
     if identity.user == nil { identity.tokenDigest = Identity.digest(of: verified.signed) }
     identity.key = verified.key
     return identity

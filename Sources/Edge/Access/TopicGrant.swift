@@ -1,20 +1,20 @@
 public import Core
 internal import JSON
 
-/// Allows one user to subscribe to one topic, in addition to what its rules and its token allow. Connections hold
-/// these, so a user can have more topics than a token has room for, and lose one of them alone.
+/// Allows one user to subscribe to one topic, in addition to what the rules and the user's token allow. A connection
+/// can hold many grants, so a user can have more topics than fit into a token, and each can be revoked separately.
 ///
-/// The proof is a token with other claims. It is worth nothing without the user's own credentials, and nobody can sign
-/// in with it.
+/// A client proves a grant with a signed token that has the claims below. That token is useless without the user's own
+/// credentials, and cannot be used to sign in.
 ///
 /// ```
 ///   {"sub": "ann", "iat": 1800000000, "exp": 1800003600, "tidings": {"topic": "rooms/7", "publish": true}}
 /// ```
 public struct TopicGrant: Sendable {
-  /// No grant is valid for longer. So the cluster can forget that it has taken a topic from a user.
+  /// The maximum lifetime of a grant. Because all grants expire, the cluster can delete old revocations of topics.
   public static let longestLife = TimeSpan.seconds(24 * 3600)
-  /// How far the clock of the application can be ahead. A removal misses the grants from the future, so a wrong clock
-  /// must show as a refusal.
+  /// How far the application's clock may be ahead of the node's. A revocation does not cover grants dated after it, so
+  /// grants from further in the future are refused.
   private static let clockTolerance = TimeSpan.seconds(3)
 
   public let topic: Bytes
@@ -24,8 +24,8 @@ public struct TopicGrant: Sendable {
   /// Identifies the key with which the proof was signed.
   let key: Bytes
 
-  /// What a revocation can name to take this grant: for `a/b`, these are `a/b`, `a/b/#` and `a/#`. A room often
-  /// consists of several topics.
+  /// The filters by which this grant can be revoked: for `a/b`, they are `a/b`, `a/b/#` and `a/#`. Wildcards are
+  /// allowed because a room often consists of several topics.
   fileprivate var revocableFilters: [Bytes] { [topic] + stems.map { Bytes(joining: [$0, Bytes("/#")]) } }
 
   /// For `a/b`, these are `a` and `a/b`.
@@ -94,8 +94,8 @@ extension AccessControl {
     }
   }
 
-  /// The grants that `accepts` refuses. A connection can have very many, so those that no revocation names are checked
-  /// once for each time and key.
+  /// Returns the grants that `accepts` refuses. A connection can hold very many, so grants whose topics appear in no
+  /// revocation are checked only once for each combination of issue time and key.
   public func refused(among grants: some Sequence<TopicGrant>, of user: String) -> [TopicGrant] {
     let revokedStems = policy.stored.revokedStems(of: user)
     var acceptedKeys: [Int64: Bytes] = [:]
@@ -110,8 +110,7 @@ extension AccessControl {
 }
 
 extension StoredAccess {
-  /// Changes with the revocations that can concern the grants of this user. It is nil if there are none, as for most
-  /// users.
+  /// A hash of the revocations that can affect this user's grants, or nil if there are none, as for most users.
   public func revocationDigest(of user: String) -> Int? {
     var hasher: Hasher?
     func add(_ row: StoredRevocation) {
@@ -125,7 +124,7 @@ extension StoredAccess {
     return hasher?.finalize()
   }
 
-  /// The topics that were taken from the user, without a final `/#`.
+  /// The topics that were revoked for the user, without a final `/#`.
   fileprivate func revokedStems(of user: String) -> Set<Bytes> {
     var stems: Set<Bytes> = []
     for row in topicRevocations(of: user) {
@@ -136,7 +135,7 @@ extension StoredAccess {
     return stems
   }
 
-  /// It can also have those of a user whose name continues with `#`.
+  /// The user's topic revocations. For the user `ann`, the result also includes those of a user named `ann#2`.
   fileprivate func topicRevocations(of user: String) -> some Sequence<StoredRevocation> {
     let start = StoredRevocation.name(ofTopic: Bytes(), user: user)
     return (revocations ?? SortedRows()).rows(after: start).lazy.prefix {

@@ -3,9 +3,9 @@ internal import Core
 public import EdgeKit
 public import ShardAPI
 
-/// What the edge needs from the whole node to find out who its clients are.
+/// The node-wide services that an event loop uses to authenticate clients and to log refusals.
 public protocol NodeServices: NodeControl {
-  /// Checks credentials on another thread. Returned through `EdgeReactor.credentialsChecked`.
+  /// Checks credentials on another thread, and passes the result to `EdgeReactor.credentialsChecked`.
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID)
   /// nil on a node without access control.
   var passwordGate: (any SharedPasswordGate)? { get }

@@ -1,14 +1,14 @@
 internal import Core
 
-/// When each slot of a connection or an audience needs its next visit, in whole seconds. An idle client is left alone
-/// until its heartbeat is due, or its credentials expire.
+/// Records, to the second, when each connection or audience must next be checked (*visited*). An idle client costs
+/// nothing until its heartbeat is due or its credentials expire.
 ///
-/// Finding the due slots reads four bytes for each. A timer for each would take several times that memory, and wake the
-/// event loop far more often. TCP's keep-alive would need no visit at all, but proxies and browsers do not see it.
+/// Finding the due slots scans four bytes per slot. A timer per slot would need several times that memory, and wake the
+/// event loop far more often. TCP keep-alive would need no visits at all, but proxies and browsers do not see it.
 struct VisitSchedule {
   private var seconds: [UInt32] = []
 
-  /// An earlier request remains. Without a time, the slot is visited in the next second.
+  /// Schedules a visit, unless an earlier one is scheduled. Without a time, the slot is visited within a second.
   mutating func request(_ slot: Int, at time: Instant = .zero) {
     while seconds.count <= slot { seconds.append(.max) }
     seconds[slot] = min(seconds[slot], Self.second(of: time))
@@ -16,7 +16,7 @@ struct VisitSchedule {
 
   mutating func requestAll() { seconds = seconds.map { _ in 0 } }
 
-  /// A slot can be up to a second early. Each visit must request the next one.
+  /// Returns the slots that are due, up to a second early, and clears their times. Each visit must request the next.
   mutating func removeDue(at now: Instant) -> [Int] {
     let second = Self.second(of: now)
     let due = seconds.indices.filter { seconds[$0] <= second }

@@ -1,8 +1,8 @@
 public import Core
 
-/// A question to all event loops of all nodes, about what only they know, such as their clients.
+/// A request that is broadcast to all event loops of all nodes, for state that only they have, such as their clients.
 ///
-/// It is sent once, and nothing is stored. What must also reach a node that is away belongs in a shard.
+/// The question is sent once and is not stored. Anything that must also reach a node that is down belongs in a shard.
 public protocol ClusterQuestion: Coded {
   associatedtype Answer: Coded
 
@@ -10,16 +10,18 @@ public protocol ClusterQuestion: Coded {
   static var tag: UInt8 { get }
 }
 
+/// The limits for a `ClusterQuestion` and its answers.
 public enum QuestionLimits {
   /// A node that has not answered completely after this time is missing.
   public static let timeout = TimeSpan.seconds(3)
   /// The questions of one event loop that wait for answers. Further ones are refused.
   public static let pending = 64
   public static let questionBytes = 64 << 10
-  /// The answer of one event loop. With a larger one, its node is missing.
+  /// The size limit for one event loop's answer. A larger answer is dropped, and its node is reported as missing.
   public static let answerBytes = 4 << 20
 }
 
+/// The answers to a `ClusterQuestion`. They are incomplete unless `missing` is empty.
 public struct ClusterAnswers<Answer> {
   /// One for each event loop that has answered, with the name of its node.
   public var all: [(node: String, value: Answer)] = []

@@ -2,10 +2,10 @@ public import Core
 public import ShardAPI
 
 extension EdgeCommands {
-  /// Asks the selected shards at once, and passes their results in ascending order of shard.
+  /// Asks the selected shards in parallel, and passes their results in ascending order of shard.
   ///
-  /// A shard that splits before it answers is replaced by its halves, as far as the new map selects them. So each topic
-  /// and each name is covered by one result, and none is `ShardError.split`.
+  /// If a shard splits before it answers, the halves that `select` picks from the new map are asked instead. Each topic
+  /// and each name is thus covered by exactly one result, and no result is `ShardError.split`.
   public func gather<Answer>(
     from select: @escaping (ShardMap) -> [ShardID],
     asking ask: @escaping (ShardID, _ reply: @escaping (Result<Answer, ShardError>) -> Void) -> Void,

@@ -1,13 +1,14 @@
 public import Core
 public import ShardAPI
 
-/// A service that holds something which the leaders of shards must know. It sends that with `Routing.attached`.
+/// An edge service whose state, such as presence, is mirrored by shard leaders. The service sends that state with
+/// `Routing.attached`, and must send it again for each new `Attachment`.
 public protocol AttachedService: AnyObject {
-  /// The leader may soon count this edge as lost.
+  /// The attachment has ended, so the leader may soon consider this edge lost.
   func detached(from shard: ShardID)
   /// A new attachment has begun. The leader drops what the service does not send again.
   func reportAgain(to shard: ShardID)
-  /// Whether a part of that is still to be sent. Asked at the end of each turn.
+  /// Whether the service has yet to send some of its state after `reportAgain`. Called at the end of each turn.
   func isReporting(to shard: ShardID) -> Bool
 }
 
@@ -16,7 +17,8 @@ extension AttachedService {
   public func isReporting(to shard: ShardID) -> Bool { false }
 }
 
-/// Tells the services of an edge when an `Attachment` begins and ends, and the leader when they have all reported.
+/// Tells each `AttachedService` when an `Attachment` to a shard's leader begins or ends. Once all services have sent
+/// their state again, it tells the leader that the report is complete.
 public final class Leaders {
   public var services: [any AttachedService] = []
   public private(set) lazy var identity = EdgeIdentity(edge.randomNumber())

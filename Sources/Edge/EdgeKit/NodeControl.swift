@@ -1,7 +1,8 @@
 public import Access
 public import Core
 
-/// What only the whole node knows and can do. Each closure is called once, on the event loop that has passed it.
+/// The node-wide state and operations that plug-ins can use from an event loop. Each callback is called once, on the
+/// event loop that made the call.
 public protocol NodeControl: AnyObject {
   /// Why the node is not ready; nil if it is.
   var notReadyReason: String? { get }
@@ -18,26 +19,26 @@ public protocol NodeControl: AnyObject {
     tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
     then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void)
 
-  /// The result is a JSON object. The command is then being carried out.
+  /// Starts a command on a node. The result, a JSON object, does not wait for the command to finish.
   func run(_ command: AdminCommand, on node: String, then: @escaping (Result<Bytes, Problem>) -> Void)
   /// Waits until a broker can be stopped safely. `then` gets a line that says so, or the reason if that takes longer
   /// than `wait`.
   func awaitMaintenance(
     within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void)
 
-  /// Passes a new token to the client that has got this number from `expectToken`, on any event loop.
+  /// Passes a new token to the stream that got `number` from `expectToken`, whichever event loop serves it.
   func replaceToken(ofStream number: UInt64, by token: Bytes)
   /// Makes all event loops use these lists. With `restricts`, they check their connected clients again.
   func share(_ stored: StoredAccess, restricts: Bool)
   /// Writes a warning to the node's log.
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>)
-  /// Costs nothing until the first post.
+  /// Returns a client that posts to the URL. It uses no resources until the first post.
   func webPoster(to url: String) -> any WebPoster
   /// The file has the URL of a PostgreSQL database. It is read for each new connection.
   func database(urlFile: String) -> any Database
 }
 
-/// Runs one statement after the other, on a thread of its own, and connects whenever that is needed.
+/// A database connection that runs one statement at a time on its own thread, and reconnects when necessary.
 public protocol Database: AnyObject {
   /// The statement has one parameter, is a transaction of its own, and selects one text. `then` is called in a later turn.
   /// The problem is a `notFound` if the statement names something that does not exist.
@@ -48,8 +49,8 @@ public protocol Database: AnyObject {
 public protocol WebPoster: AnyObject {
   /// Throws unless the URL is valid.
   func checkURL() throws(Problem)
-  /// `then` is called in a later turn, with success if the status is 2xx. The request may arrive twice. No redirect is
-  /// followed. The problem is a `badRequest` if the server has said that the content is wrong.
+  /// Posts the body, without following redirects. The request may arrive twice. `then` is called in a later turn, with
+  /// success if the status is 2xx. The problem is a `badRequest` if the server has rejected the content.
   func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Result<Void, Problem>) -> Void)
   /// Releases the connection when the last post has ended.
   func close()
@@ -118,16 +119,16 @@ public struct PluginReport: Sendable {
   }
 
   public private(set) var counters: [Counter] = []
-  /// How long a notice about something that has happened should stay.
+  /// How long a notice about a past event should stay in the status.
   public static var noticeTime: TimeSpan { .seconds(600) }
 
   /// Numbers that are added up over the whole cluster.
   public var totals: [String: Int] = [:]
-  /// What the status tells the operator about this node. Equal ones of several event loops appear once.
+  /// Notices about this node for the status page. Identical notices from several event loops appear once.
   public var notices: [String] = []
-  /// The same for what keeps clients from being served at the moment. With one of these, the cluster is not healthy.
+  /// Like `notices`, for faults that keep clients from being served now. Any problem makes the cluster unhealthy.
   public var problems: [String] = []
-  /// For the plug-in that has added them.
+  /// Arbitrary values, which only the plug-in that added them reads.
   public var values: [any Sendable] = []
 
   public init() {}

@@ -24,7 +24,7 @@ public struct Option: Sendable {
   public let help: String
   /// Whether clients notice if two nodes have different values. The status reports that.
   public let mustAgree: Bool
-  /// Throws how to correct a value that its kind allows, but its plug-in does not.
+  /// The plug-in's own validation, beyond what `kind` checks. The error says how to correct the value.
   public let check: @Sendable (String) throws(TextParseError) -> Void
 
   public init(

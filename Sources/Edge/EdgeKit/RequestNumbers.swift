@@ -1,9 +1,9 @@
 public import Core
 
 /// Numbers the requests of an event loop, so that a reply reaches the connection that sent the request, and never a
-/// later one in its slot.
+/// later connection that reuses its slot.
 ///
-/// A ticket has the connection's slot and the last 32 bits of the number. The number is complete again once the reply
+/// A ticket holds the slot and the low 32 bits of the number. The full number can be reconstructed when the reply
 /// arrives, because no request stays unanswered while four billion others are sent.
 public struct RequestNumbers {
   package private(set) var last: UInt64 = 0

@@ -1,11 +1,11 @@
 internal import Core
 internal import ShardAPI
 
-/// The batches of a route that have unanswered publishes, oldest first.
+/// The batches that a route has queued or sent and that still have unanswered publishes, oldest first.
 ///
-/// Most results come in order, and need no table. But a shard can refuse a batch before it has stored the earlier ones,
-/// and late results belong to no publish any more. Both happen just when many publishes wait, so a search for each
-/// result would stop the event loop for seconds.
+/// Most results arrive in order and match the first batch. For the others there is a table by ticket, built on demand:
+/// a shard can refuse a batch before it has stored earlier ones, and a late result may match no publish at all. Both
+/// happen just when many publishes are waiting, so a linear search per result would block the event loop for seconds.
 struct PublishQueue {
   private var batches = Queue<RoutedBatch>()
   private var lastNumber = 0
@@ -59,7 +59,8 @@ struct PublishQueue {
     return answer
   }
 
-  /// Handles the usual results at once: those that accept the oldest batches completely. Returns their number.
+  /// The fast path: removes the oldest batches that these results accept completely. Returns the number of results
+  /// used.
   mutating func dropAccepted(by results: [PublishResult]) -> Int {
     var count = 0
     while !isEmpty, batches[0].isAccepted(by: results, from: count) {

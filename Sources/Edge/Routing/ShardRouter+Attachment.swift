@@ -1,10 +1,10 @@
 internal import Core
 internal import ShardAPI
 
-/// The edge's end of an `Attachment`. It exists from the first request that needs it.
+/// The edge's side of an `Attachment` to one shard's leader. It is created by the first request that needs it.
 struct RouteAttachment {
   let address: EdgeReactorID
-  /// Nil between two attachments.
+  /// The broker that the edge is attached to, or nil between two attachments.
   var broker: NodeID?
   /// Whether the leader has confirmed it. Requests wait until then.
   var isOpen = false

@@ -1,10 +1,10 @@
 public import Core
 internal import ShardAPI
 
-/// Follows the splits of shards, one at a time; see `Epoch`.
+/// Adopts shard splits, one at a time. See `Epoch`.
 ///
-/// The router first waits for the last replies of the parent. Without them, pushes would be lost, and the outcome of
-/// publishes would be unknown.
+/// Before adopting a split, the router waits for the parent shard's last replies. Otherwise pushes would be lost, and
+/// the outcome of publishes would be unknown.
 extension ShardRouter {
   public mutating func learn(_ newer: ShardMap, at now: Instant, into output: inout RouterOutput) {
     guard newer.version > newestMap.version, newer.splits.starts(with: newestMap.splits) else { return }
@@ -26,14 +26,16 @@ extension ShardRouter {
     return isOverdue || !brokers.contains(where: route.awaits) ? route.shard : nil
   }
 
-  /// Ends what the edge still has at the parent. It must receive the replies before `adoptSplit`.
+  /// Requeues the requests to the parent, and ends its feed and attachment. The edge must handle the resulting replies
+  /// before it calls `adoptSplit`.
   public mutating func leave(_ parent: ShardID, into output: inout RouterOutput) {
     for broker in brokers { routes[parent.index].requeueAll(from: broker) }
     routes[parent.index].feedBroker = nil
     detach(parent.index, into: &output)
   }
 
-  /// Divides what waits for the parent, and returns the map with its child. The edge opens both feeds.
+  /// Divides the parent's waiting requests between the two halves, and returns the map that includes the child. The
+  /// edge must then open both feeds.
   public mutating func adoptSplit(at now: Instant, into output: inout RouterOutput) -> ShardMap {
     assert(routes.count == map.count && isFollowingSplit, "splits are adopted one at a time, after they are known")
     let child = map.count

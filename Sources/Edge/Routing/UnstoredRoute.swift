@@ -1,14 +1,13 @@
 internal import Core
 internal import ShardAPI
 
-/// Sends the unstored messages of one edge to the leader of one shard. Each is sent once, and the leader does not
-/// answer it.
+/// Sends one edge's unstored messages to the leader of one shard, at most once and without a reply for each. They go
+/// through the leader because it already knows the filters of all edges; sending from edge to edge would need a second
+/// routing table.
 ///
-/// The leader already knows the filters of all edges; sending from edge to edge would need a second table.
-///
-/// The route asks for an answer only in two cases: before it trusts a broker to be the leader, and when a part of its
-/// window is used. So a publisher that is faster than the leader waits for its results, and no queue between them
-/// grows.
+/// For flow control, the route asks the broker for a confirmation before the first message, and whenever 25% of
+/// `window` is unconfirmed. A publisher that is faster than the leader therefore waits for its results, and no queue
+/// between them grows.
 struct UnstoredRoute {
   /// Messages wait while this many bytes are not known to have arrived.
   static let window = 1 << 20
@@ -18,12 +17,12 @@ struct UnstoredRoute {
   /// The broker that has confirmed that it leads.
   private var leader: NodeID?
   private var unconfirmedBytes = 0
-  /// The open question, with the bytes that were sent before it.
+  /// The unanswered request for a confirmation, with the number of bytes that were sent before it.
   private var question: (broker: NodeID, at: Instant, bytes: Int)?
 
   var isWaiting: Bool { !waiting.isEmpty }
 
-  /// Whether the request must wait for messages. Later messages do not delay it.
+  /// Whether the request must wait until the unstored messages that were published before it have been sent.
   func delays(_ routed: RoutedRequest) -> Bool {
     guard let first = waiting.first, case .feature(let request) = routed.request.operation else { return false }
     return request.routing == .afterUnstored && first.since <= routed.requestedAt
@@ -78,7 +77,8 @@ struct UnstoredRoute {
     return true
   }
 
-  /// The broker has refused messages or does not confirm yet, or its link was lost.
+  /// Stops sending to the broker until it confirms again that it leads. Call it when the broker has refused messages,
+  /// cannot confirm yet, or has lost its link.
   mutating func distrust(_ broker: NodeID) {
     if leader == broker { leader = nil }
     if question?.broker == broker { question = nil }

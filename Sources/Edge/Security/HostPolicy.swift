@@ -1,9 +1,9 @@
 public import Core
 
-/// Decides under which names clients may address the node, from the header `Host`.
+/// Checks the `Host` header against the names that the node may be reached by, to prevent DNS rebinding.
 ///
-/// The owner of a domain can let it resolve to the node's address (DNS rebinding). A browser then treats the node as a
-/// part of that owner's page, and sends no foreign origin. Only the name shows it.
+/// An attacker can make their own domain resolve to the node's address. A browser then treats the node as part of the
+/// attacker's site, so the origin check passes. Only the host name gives the attack away.
 public struct HostPolicy: Sendable, Hashable {
   /// In lower case. A pattern that begins with `*` matches all names that end with its rest.
   private var patterns: [[UInt8]]
@@ -26,8 +26,8 @@ public struct HostPolicy: Sendable, Hashable {
   /// Allows only what is always allowed: IP addresses, and names that are added with `including`.
   public init() { patterns = [] }
 
-  /// Adds `localhost` and the node's own names. With `privateNames`, also names that nobody can register on the
-  /// internet, as containers have them.
+  /// Adds `localhost` and the node's own names. With `privateNames`, it also allows names that cannot be registered on
+  /// the internet, such as those of containers.
   public func including(_ ownNames: [String], privateNames: Bool) -> HostPolicy {
     var policy = self
     let names =
@@ -41,7 +41,7 @@ public struct HostPolicy: Sendable, Hashable {
   /// Whether the node answers to this valid value of `Host`. It allocates nothing.
   public func allows(_ header: UnsafeRawBufferPointer, isFromBrowser: () -> Bool) -> Bool {
     let name = header.prefix { $0 != UInt8(ascii: ":") }
-    // Browsers do not resolve these, but connect to the address.
+    // An IP address involves no DNS lookup, so it cannot be rebound.
     if name.first == UInt8(ascii: "[") || name.allSatisfy({ $0 == UInt8(ascii: ".") || $0 &- UInt8(ascii: "0") < 10 }) {
       return true
     }

@@ -48,8 +48,7 @@ public struct OriginPolicy: Sendable, Hashable {
     return rules.contains(.any) ? .allowed("*") : .refused
   }
 
-  /// Whether the page may act as the browser's user, with what browsers send by themselves. `*` alone does not allow
-  /// that.
+  /// Whether the page may use the credentials that browsers send automatically. The rule `*` alone does not allow that.
   public func allowsUserCredentials(origin: String, host: String?) -> Bool {
     if case .allowed(let value) = decide(origin: origin, host: host) { value != "*" } else { false }
   }

@@ -5,7 +5,7 @@ public struct Permissions: Sendable, Hashable {
   public enum Action: Sendable {
     /// Add messages to a topic, and set or clear its current value.
     case publish
-    /// Whatever takes something from the other users of a topic: close it, lease it, delete it, remove a message.
+    /// Do what affects the other users of a topic: close it, lease it, delete it, or remove a message.
     case manage
     /// Subscribe to a filter, or read its history or current values.
     case subscribe
@@ -31,7 +31,7 @@ public struct Permissions: Sendable, Hashable {
     init(_ filters: [String]) { self = .filters(filters.map { Bytes($0) }) }
   }
 
-  /// Behind one reference, because the permissions are copied for each check.
+  /// The scopes are kept in one object, so that copying the permissions for each check retains only one reference.
   private final class Scopes: Sendable, Hashable {
     let publishing, managing, subscribing, enteringAsAnyone, stamped: Scope
 
@@ -59,10 +59,11 @@ public struct Permissions: Sendable, Hashable {
   }
 
   private let scopes: Scopes
-  /// Spares most publishes the look at `scopes`.
+  /// A shortcut, so that most publishes need not read `scopes`.
   @usableFromInline let mayPublishAnywhere: Bool
   private let mayReadStatus, isServer, isAdmin: Bool
-  /// Whether this equals `nothing`. The comparison allocates, and some protocols ask for each message.
+  /// Whether this equals `nothing`. It is precomputed because comparing allocates, and some protocols ask for each
+  /// message.
   public let isEmpty: Bool
 
   /// Full access, for nodes without authentication.

@@ -1,11 +1,12 @@
 internal import Core
 internal import JSON
 
-/// The fields of one application in its file. Errors never contain a value, because it can be a secret.
+/// Reads the fields of one application in the `--applications` file. Errors never quote a value, because the value may
+/// be a secret.
 public struct ApplicationFields {
-  /// Those that Pusher and Reverb create have 20.
+  /// The secrets that Pusher and Reverb generate have 20 bytes.
   private static let minimumSecretBytes = 16
-  /// A wrong signature is compared with each of them.
+  /// Limits the cost of a wrong signature, which is compared with every key.
   private static let maximumKeys = 8
 
   public let application: Application
@@ -43,7 +44,8 @@ public struct ApplicationFields {
     return flag
   }
 
-  /// Secrets, and public keys as PEM or as a key set. All of them are valid, so that they can be replaced one after the other.
+  /// Reads secrets, and public keys as PEM or as a key set. All listed keys are valid at once, so that an operator can
+  /// rotate them without downtime.
   public mutating func keys(_ name: String) throws(AccessFileError) -> ApplicationKeys {
     var keys = TokenKeys()
     for text in try texts(name) {

@@ -1,7 +1,7 @@
 public import Core
 public import JSON
 
-/// The keys that an application has for one purpose. A plug-in never sees them.
+/// An application's keys for one purpose. A plug-in can verify and sign with the keys, but cannot read them.
 public struct ApplicationKeys: Sendable {
   let keys: TokenKeys
   /// By the fingerprint of the key.

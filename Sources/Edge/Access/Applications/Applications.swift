@@ -1,14 +1,14 @@
 internal import Core
 internal import JSON
 
-/// What a protocol with keys of its own needs to know about an application.
+/// The settings of one application, for a protocol that has its own keys, such as Pusher.
 public protocol ApplicationSettings: Sendable {
   /// The value of the field `protocol`.
   static var protocolName: String { get }
   /// Whether all topics of an application must be in one shard. They then begin with `@`.
   static var needsCommonOrder: Bool { get }
 
-  /// A field that this does not read is a mistake in the file.
+  /// Reads the settings. Any field that this initializer does not read is reported as an error in the file.
   init(_ fields: inout ApplicationFields) throws(AccessFileError)
 
   /// What requests can name to find the application, such as `key 7f3a`. No two applications of a protocol share one.
@@ -70,7 +70,7 @@ public struct Applications: Sendable {
     keys.formUnion(fields.fingerprints)
   }
 
-  /// The names of those whose topics must be in one shard, sorted.
+  /// The sorted names of the applications whose topics must all be in one shard.
   public var withCommonOrder: [String] { byName.filter { type(of: $0.value).needsCommonOrder }.keys.sorted() }
 
   public func named<Settings: ApplicationSettings>(_ name: String) -> Settings? { byName[name] as? Settings }

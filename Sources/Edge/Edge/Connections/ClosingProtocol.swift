@@ -1,7 +1,7 @@
 internal import Core
 internal import EdgeKit
 
-/// Accepts nothing more. The connection closes as soon as its output is sent.
+/// The protocol of a connection that is being closed. It discards all input while the remaining output is sent.
 final class ClosingProtocol: ClientProtocol {
   let profile: ClientProfile
 

@@ -12,7 +12,7 @@ internal import ShardAPI
 final class Connection: ClientState {
   /// Whether the client was told when its credentials expire.
   var isExpiryAnnounced = false
-  /// Whether the connection is in `readersToAdvance` because of its own progress.
+  /// Whether the connection's own progress has put it into `readersToAdvance`.
   var isReaderScheduled = false
   /// The socket may contain more input than was read in this turn.
   var mayReadMore = false
@@ -20,7 +20,7 @@ final class Connection: ClientState {
   var wantsNewest = false
   /// The client is too far behind for unstored messages, until it has caught up.
   var dropsUnstored = false
-  /// From the profile of the session, so that reading and writing need no call for them.
+  /// A copy of the session's `profile.traits`, so that reading and writing need not call the session.
   private(set) var traits: ClientTraits
   private var transportNumber: UInt8
 
@@ -36,7 +36,7 @@ final class Connection: ClientState {
   var reader: Reader?
 
   var extras: ConnectionExtras?
-  /// How many requests the event loop had sent to the shards before this connection.
+  /// The number of requests that the event loop had sent before this connection opened. See `RequestNumbers`.
   let earlierRequests: UInt64
   var timer = TimerID.none
 
@@ -54,10 +54,10 @@ final class Connection: ClientState {
 
   func markAsOfNode() { traits.insert(.isOfNode) }
 
-  /// The edge looks at this client within a second, see `VisitSchedule`.
+  /// Asks the edge to check this connection within a second. See `VisitSchedule`.
   func requestVisit() { edge.visits.request(Int(key.index)) }
 
-  /// The credentials or the protocol have changed.
+  /// Restarts the watch for expiring credentials. Call it when the credentials or the protocol have changed.
   func watchExpiry() {
     isExpiryAnnounced = false
     if access.identity.expiresAt != nil { requestVisit() }
@@ -76,7 +76,7 @@ final class Connection: ClientState {
 }
 
 extension ClientCommands {
-  /// The edge has no other kind of client.
+  /// The client as a `Connection`. The cast is safe because the edge creates no other kind of client.
   var connection: Connection { unsafeDowncast(self, to: Connection.self) }
 }
 

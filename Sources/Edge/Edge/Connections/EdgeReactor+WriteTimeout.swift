@@ -6,7 +6,7 @@ internal import EdgeKit
 /// The poller reports a full socket as writable only when much of its buffer is free, which can take minutes with a
 /// slow client. This checks instead whether the number of bytes that the client has not received changes.
 extension EdgeReactor {
-  /// The socket is full. The poller reports when it is writable again.
+  /// Records that the socket's send buffer is full. The poller reports when the socket is writable again.
   func markBlocked(_ connection: Connection) {
     connection.isBlocked = true
     connection.requestVisit()
@@ -34,7 +34,7 @@ extension EdgeReactor {
     }
     blockedConnections.append(connection.key)
     memory.count(connection, withSharedOutput: true)
-    // The stream grows while this member stalls.
+    // The audience's stream keeps growing while this member is stalled, so the audience must be checked too.
     reading.requestVisit(of: connection.audience)
   }
 

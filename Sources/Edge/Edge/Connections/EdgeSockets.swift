@@ -3,11 +3,12 @@ internal import Clocks
 internal import Core
 internal import EdgeKit
 
-/// The sockets of the event loop, and the carried ones, which have negative numbers.
+/// One interface to both kinds of client socket: real sockets, and `CarriedSocket`s, which are streams inside another
+/// connection. Carried sockets have negative numbers.
 final class EdgeSockets {
   private let host: any SocketHost
   private var carried = SlotTable<(socket: any CarriedSocket, carrier: Connection)>()
-  /// By the slot of the connection: what was sent since it was last added to `written`.
+  /// For each connection slot, the bytes sent since the connection was last added to `written`.
   private var sentBytes: [UInt16] = []
   /// The connections whose sockets `SocketMemory` must measure.
   var written: [SlotKey] = []
@@ -26,7 +27,7 @@ final class EdgeSockets {
     return key(of: socket).flatMap { carried[$0]?.carrier }
   }
 
-  /// The socket of the event loop that the client uses; nil if it is closed.
+  /// The real socket that carries the client's bytes, or nil if its carrier is closed.
   private func outer(_ socket: ClientSocket) -> ClientSocket? {
     guard socket.isCarried else { return socket }
     return carrier(of: socket).flatMap { $0.isClosed ? nil : $0.socket }

@@ -1,17 +1,17 @@
 internal import Core
 internal import EdgeKit
 
-/// How much of one thing the connections of each network hold, and which connection gives way next: one of the network
-/// that has most.
+/// Tracks how much of one resource the connections of each network hold, to choose the connection to close when the
+/// resource runs out: the oldest or newest connection (see `Order`) of the network that holds most.
 ///
-/// A flood changes this with each of its sockets, so no operation looks at all networks or all connections.
+/// A flood of connections updates this structure for every socket, so no operation scans all networks or connections.
 struct Holdings {
   enum Order { case oldestFirst, newestFirst }
 
   private struct Entry {
     let network: RemoteAddress
     let amount: Int
-    /// The lowest one gives way first.
+    /// The connection's place in line. The lowest is closed first.
     let turn: Int
     var previous: UInt32?
     var next: UInt32?

@@ -1,9 +1,10 @@
 internal import Core
 internal import EdgeKit
 
-/// What the first bytes of a connection mean in the PROXY protocol, versions 1 and 2.
-/// Where the header is expected, it is never optional. Otherwise a client could send one through the proxy, and choose
-/// its own address.
+/// The result of parsing the start of a connection as a header of the PROXY protocol, version 1 or 2.
+///
+/// Where the header is expected, it is mandatory. If it were optional, a client could send its own header through the
+/// proxy and forge its address.
 enum ProxyHeader: Equatable {
   /// At least this many more bytes belong to the header.
   case needs(Int)
@@ -17,10 +18,10 @@ enum ProxyHeader: Equatable {
   private static let shortestText = 15
   private static let longestText = 107
   private static let binaryHead = 16
-  /// With the further fields that some load balancers add.
+  /// Leaves room for the extra fields that some load balancers add.
   private static let longestBinary = 4096
 
-  /// `bytes` must not be more than earlier results have asked for.
+  /// Parses the bytes so far. The caller must not read more bytes than earlier `needs` results have asked for.
   init(_ bytes: [UInt8]) {
     func begins(with start: [UInt8]) -> Bool { zip(bytes, start).allSatisfy(==) }
     self =
@@ -44,7 +45,7 @@ enum ProxyHeader: Equatable {
     return .complete(address)
   }
 
-  /// The start, version and command, family, length; then both addresses, both ports, and further fields.
+  /// Parses version 2: signature, version and command, family, length, both addresses, both ports, and extra fields.
   private static func binary(_ bytes: [UInt8]) -> ProxyHeader {
     func number(at start: Int, count: Int) -> UInt64 { bytes[start..<start + count].reduce(0) { $0 << 8 | UInt64($1) } }
     guard bytes.count >= binaryHead else { return .needs(binaryHead - bytes.count) }
@@ -66,8 +67,8 @@ enum ProxyHeader: Equatable {
   }
 }
 
-/// Serves a connection from a proxy until its header has arrived. It reads no byte too many, because what follows may
-/// be for TLS.
+/// Reads the PROXY header of a new connection, then hands the connection to the `next` protocol. It never reads past
+/// the header, because the following bytes may be a TLS handshake.
 final class ProxyHeaderReader: ClientProtocol {
   static let timeout = TimeSpan.seconds(10)
 

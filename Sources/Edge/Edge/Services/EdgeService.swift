@@ -2,8 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// A part of an `EdgeReactor` that owns its state. It reaches the connections, the shards and the other parts through
-/// the reactor.
+/// A component of an `EdgeReactor` with state of its own. It reaches the connections, the shards and the other services
+/// through the reactor.
 protocol EdgeService: AnyObject {
   var edge: EdgeReactor { get }
 }

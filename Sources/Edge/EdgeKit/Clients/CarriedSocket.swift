@@ -1,9 +1,9 @@
 public import Core
 
-/// A socket that exists only within the connection of another client. To the edge, it is a client of its own, so a slow
-/// one is handled like a slow connection.
+/// A virtual socket inside another connection (its *carrier*), such as an HTTP/2 stream. The edge treats each one as a
+/// separate client, so a slow stream is handled like a slow connection.
 public protocol CarriedSocket: AnyObject {
-  /// The edge sets it before any other call. Report events for it with `socketReady`.
+  /// The client that uses this socket. The edge sets it before any other call. Report its events with `socketReady`.
   var client: SlotKey? { get set }
   var unsentBytes: Int { get }
 
@@ -16,7 +16,7 @@ public protocol CarriedSocket: AnyObject {
 
 /// The result of reading from a client's socket.
 public enum ClientInput: Hashable, Sendable {
-  /// The number of bytes. Unless more input may be there, the poller reports the next.
+  /// The number of bytes read. If `mayHaveMore`, read again; otherwise the poller reports the next input.
   case bytes(Int, mayHaveMore: Bool)
   case wouldBlock
   /// The client sends nothing more.

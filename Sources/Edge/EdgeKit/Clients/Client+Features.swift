@@ -4,7 +4,8 @@ public import ShardAPI
 
 /// Requests of a client to features.
 extension ClientCommands {
-  /// `ask` checks this itself. Call it only to refuse a client before other work for its request begins.
+  /// Throws unless the client has the required access. `ask` checks this too, so call it only to refuse a request
+  /// before doing other work for it.
   public func require(_ required: RequiredAccess) throws(Problem) {
     switch required {
     case .node:
@@ -46,7 +47,7 @@ extension ClientCommands {
     explaining explain: @escaping (ShardError) -> Problem = { Problem($0) },
     then: @escaping (Result<[Answer], Problem>) -> Void
   ) {
-    // Asking ends at the first refusal, so that the operator sees one and not one for each shard.
+    // Stop asking after the first refusal, so that the operator sees one refusal instead of one per shard.
     var refusal: Problem?
     context.gather(from: select) { [self] (shard, reply: @escaping (Result<Answer?, ShardError>) -> Void) in
       guard refusal == nil, let operation = operation(shard) else { return reply(.success(nil)) }

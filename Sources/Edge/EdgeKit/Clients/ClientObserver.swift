@@ -1,6 +1,7 @@
 public import Core
 
-/// Is told what all clients of an event loop do, see `EdgeState.setObserver`. It must not call their commands.
+/// Observes what all clients of an event loop do. An observer must not call the clients' commands. See
+/// `EdgeState.setObserver`.
 public protocol ClientObserver: AnyObject {
   func subscribed(_ client: Client, to filters: [Filter])
   func unsubscribed(_ client: Client, from filters: [Filter])

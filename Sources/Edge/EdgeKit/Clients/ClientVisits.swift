@@ -1,9 +1,9 @@
 internal import Core
 
-/// Visits the clients of an event loop for a `ClusterQuestion`. Visits run one after the other, so that many of them
-/// take no more time from the other jobs than one.
+/// Iterates over the clients of an event loop in the background, to answer a `ClusterQuestion`. Only one visit runs at
+/// a time, so that many questions take no more time from other jobs than one question does.
 public final class ClientVisits {
-  /// A further visit is dropped. Its question gets no answer, so the node is reported as missing.
+  /// Visits beyond this limit are dropped. Their questions get no answer, so the node is reported as missing.
   private static let maximumWaiting = 256
 
   private struct Visit {

@@ -1,7 +1,8 @@
 public import Core
 public import JSON
 
-/// Something that a client is told besides its messages. Each protocol sends the name and the object in its own way.
+/// A control event for a client, such as "your token expires soon". It has a name and a JSON object, which each
+/// protocol frames in its own way.
 public struct Notice {
   public let name: StaticString
   /// A JSON object.

@@ -13,7 +13,8 @@ public final class EventRenderer {
   private var lastTime: WallTime?
   private var lastTimestamp = ByteBuffer()
   package var shardMap: ShardMap { didSet { inherited = shardMap.all.map(shardMap.inherited) } }
-  /// By shard. New messages need only this, and not the map, whose references all event loops would count at once.
+  /// A copy of `shardMap.inherited` for each shard. With it, rendering a new message does not touch the map, whose
+  /// reference counts all event loops would contend for.
   private var inherited: [Offset]
 
   package init(cluster: ClusterID, shardMap: ShardMap) {

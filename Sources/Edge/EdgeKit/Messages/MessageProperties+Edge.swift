@@ -6,8 +6,8 @@ public import ShardAPI
 extension MessageProperties {
   /// The names of W3C Trace Context and Baggage. They are also the names of their HTTP headers.
   public static var traceNames: [StaticString] { ["traceparent", "tracestate", "baggage"] }
-  /// MQTT subscribers get the fields of a message under these names, and rely on them. A grant is a secret of its
-  /// client.
+  /// Property names that publishers cannot use. MQTT subscribers receive a message's own fields under these names and
+  /// must be able to trust them. `tidings-grant` holds a client's secret, which must not be passed on.
   private static let reservedNames = Set(
     ["event", "key", "close", "stored", "position", "sender", "grant", "commit"].map { Bytes("tidings-" + $0) })
 
@@ -39,8 +39,8 @@ extension MessageProperties {
     for value in values { pairs.append((name, value)) }
   }
 
-  /// MQTT clients may take other text for a malformed packet (section 1.5.4), and would fail on the message after each
-  /// reconnect.
+  /// Whether the bytes are UTF-8 that MQTT allows (section 1.5.4). A client may treat other text as a malformed packet,
+  /// and would then fail on the same message after every reconnect.
   private static func isText(_ bytes: Bytes) -> Bool {
     bytes.withUnsafeBytes { bytes in
       if bytes.allSatisfy({ $0 >= 0x20 && $0 < 0x7f }) { return true }
@@ -54,8 +54,8 @@ extension MessageProperties {
     scalar.properties.generalCategory != .control && !scalar.properties.isNoncharacterCodePoint && scalar != "\u{feff}"
   }
 
-  /// Adds what the message does not have itself. A trace context is taken as a whole, because its parts belong to one
-  /// span.
+  /// Adds the defaults that the message does not set itself. Trace headers describe one span, so a message with its own
+  /// `traceparent` takes none of them from the defaults.
   public mutating func add(defaults: MessageProperties) throws(Problem) {
     guard !defaults.isEmpty else { return }
     let own = Set(pairs.map(\.name))

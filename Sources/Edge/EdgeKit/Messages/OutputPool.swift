@@ -1,15 +1,15 @@
 package import Core
 
-/// The output queues of an event loop. A client has one only while it has something to send, so an idle client needs no
-/// memory for it, and a busy one allocates none.
+/// The output queues of an event loop. A client borrows a queue only while it has something to send, so an idle client
+/// needs no buffer and a busy client allocates none.
 package struct OutputPool: ~Copyable {
   /// Memory for the next client that receives a page of old messages. New memory of this size would come from the
   /// kernel each time.
   package var largeBuffer = ByteBuffer()
-  /// What a client without a queue reads. It never changes.
+  /// The empty queue that all clients without a queue share. It is never modified.
   let empty = UnsafeMutablePointer<OutputQueue>.create()
   private var spare: [UnsafeMutablePointer<OutputQueue>] = []
-  /// The fewest spare queues since `freeUnused`.
+  /// The lowest number of spare queues since the last `freeUnused`.
   private var unused = 0
   private var borrowersOfTurn: [ClientState] = []
 
@@ -41,7 +41,7 @@ package struct OutputPool: ~Copyable {
     spare.append(queue)
   }
 
-  /// Some clients have borrowed a queue and then written nothing.
+  /// Takes back the empty queues that were borrowed in this turn. Some clients borrow a queue and write nothing.
   package mutating func finishTurn() { while let client = borrowersOfTurn.popLast() { takeBack(from: client) } }
 
   /// Frees the queues that nobody has needed since the last call.

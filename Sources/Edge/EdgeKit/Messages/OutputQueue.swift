@@ -1,9 +1,9 @@
 public import Core
 
-/// Output that belongs to one connection: responses, and messages that a reader sends while it catches up.
+/// The unsent output of one connection: responses, and the messages that a reader sends while it catches up.
 ///
-/// Bytes that several clients receive come first. They are references, not copies: the rest of a message of the
-/// audience's stream that the socket accepted only partly, or a current value.
+/// `sharedSegments` are sent first, then `own`. Shared segments refer to bytes that several clients receive, without
+/// copying them: a retained message, or the rest of a message that the socket accepted only partly.
 public struct OutputQueue: ~Copyable {
   /// The memory that a buffer keeps for its next use.
   public static let keptCapacity = 4096
@@ -19,7 +19,7 @@ public struct OutputQueue: ~Copyable {
     package enum Owner {
       case arena(EventFormat, chunk: Int)
       case body(SharedBody)
-      /// The connection's own output, which a shared body follows.
+      /// Output of this connection alone that was queued before a shared body, and must be sent before it.
       case own(Bytes)
     }
 
@@ -54,8 +54,8 @@ public struct OutputQueue: ~Copyable {
     return total
   }
 
-  /// The memory that no other client shares. A buffer of the size of the event loop's spare one counts only as far as
-  /// it is used.
+  /// The memory that no other client shares. A buffer up to `largestSpare` may be the event loop's recycled one, so it
+  /// counts by its contents instead of its capacity.
   package var ownBytes: Int {
     var total = own.capacity > Self.largestSpare ? own.capacity : own.count
     for segment in sharedSegments { if case .own(let bytes) = segment.owner { total += bytes.count } }

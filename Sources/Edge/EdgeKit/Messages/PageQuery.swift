@@ -1,13 +1,13 @@
 public import Core
 
-/// What a plug-in can look up in one page of one shard.
+/// A plug-in's query for one page of one shard's log.
 ///
-/// None of these says where a subscription starts, or which losses its client has been told of. Only the reader knows
-/// that, so ask `findStart`, or subscribe.
+/// A page does not tell where a subscription would start, or which gaps its client already knows about. Only the reader
+/// knows that, so use `findStart` or subscribe.
 public enum PageQuery {
   /// The messages after an offset. The page begins with a gap if any may be gone.
   case messages([Filter], after: Offset, maximumBytes: Int)
-  /// The same for a caller that wants no gap for what has expired or was deleted.
+  /// Like `messages`, but without a gap for messages that have expired or were deleted.
   case keptMessages([Filter], after: Offset, maximumBytes: Int)
   /// No messages, only the end of the log.
   case end([Filter])

@@ -3,7 +3,7 @@ public import Core
 public import Security
 internal import ShardAPI
 
-/// Turns credentials into a `ClientAccess`, and remembers them for all clients of the event loop.
+/// Authenticates clients: turns credentials into a `ClientAccess`, which is cached for all clients of the event loop.
 public protocol SignInCommands: AnyObject {
   /// Finds out who the client is. If the result is nil, the event `signedIn` follows.
   func signIn(_ client: Client, with credentials: Credentials) -> SignInResult?
@@ -12,8 +12,7 @@ public protocol SignInCommands: AnyObject {
   func signOut(_ client: Client)
   /// Continues with new credentials of the same user.
   func renew(_ client: Client, with result: SignInResult) throws(Problem)
-  /// Ends what the client may no longer receive. Call it when a client with subscriptions has been told about its new
-  /// access.
+  /// Ends the subscriptions that the client may no longer have. Call it after telling the client about its new access.
   func enforceAccess(of client: Client)
   /// Whether `signIn` would immediately give the same result for the same credentials.
   func isCurrent(_ access: ClientAccess) -> Bool
@@ -23,11 +22,12 @@ public protocol SignInCommands: AnyObject {
 public protocol RenewalCommands: AnyObject {
   /// Returns the secret number with which another client can pass on a new token, see `NodeControl.replaceToken`.
   func expectToken(for client: Client) -> UInt64
-  /// That token was refused. Another one can follow.
+  /// Discards the stream's new token because it was refused. The client can send another.
   func discardToken(of client: Client)
 }
 
-/// Grants for single topics. A protocol only passes on the proofs, and all commands of the client then honour them.
+/// Manages a client's `TopicGrant`s. A protocol only passes on the signed grants; all of the client's commands then
+/// honour them.
 public protocol GrantCommands: AnyObject {
   /// Verifies the proof of a `TopicGrant`. The client holds the grant until it expires or is revoked, or the client
   /// becomes another user. Another grant for the same topic replaces it. Without access control, the result is nil.
@@ -43,8 +43,8 @@ public protocol GrantCommands: AnyObject {
 }
 
 extension GrantCommands {
-  /// Presents the grants of one request. Throws the first problem; the other grants count nevertheless, unless many
-  /// are refused. The problem lists those of the request's `filters` that the client may then not read.
+  /// Presents the grants of one request, and throws the first problem. The other grants still take effect, until
+  /// `RequestLimits.refusedGrants` have been refused. The problem lists the `filters` that the client may not read.
   public func present(_ tokens: [Bytes], for client: Client, requesting filters: [Filter] = []) throws(Problem) {
     guard tokens.count <= RequestLimits.filters else {
       throw Problem(.badRequest, "A request can have at most \(RequestLimits.filters) grants.")
@@ -54,7 +54,7 @@ extension GrantCommands {
       do { try present(token, for: client) } catch { problems.append(error) }
     }
     guard var problem = problems.first else { return }
-    // A client drops the filters in the list, so it must have none whose grant was not examined or could not be.
+    // The client gives up the listed filters, so list them only if every grant was examined and got a definite answer.
     if problems.count < RequestLimits.refusedGrants, problems.allSatisfy(\.isAboutAccess) {
       problem.refusedFilters = filters.filter { !client.allows(.subscribe, $0.bytes) }
     }

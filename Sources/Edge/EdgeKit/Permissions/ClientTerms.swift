@@ -1,6 +1,6 @@
 public import Core
 
-/// What a client has agreed with the node when it connected, in a protocol that has sessions.
+/// The session parameters that a client negotiated when it connected, such as MQTT's keep-alive and will.
 public struct ClientTerms: Coded {
   /// The message that is published when the client is lost.
   public struct Will: Coded {
@@ -32,7 +32,7 @@ public struct ClientTerms: Coded {
   public static let shownBytes = 256
   public static let blanks = [Self(version: "", keepAlive: 0, sessionExpiry: 0, will: nil)]
 
-  /// Of the protocol.
+  /// The version of the protocol.
   public let version: String
   /// In seconds. With 0, the client may stay silent for ever.
   public let keepAlive: UInt16

@@ -1,18 +1,18 @@
 public import Access
 internal import Synchronization
 
-/// The rules and stored lists of a node, which change for all its event loops at the same moment.
+/// The access rules and stored lists of a node. A change takes effect on all event loops at the same moment.
 ///
-/// Each loop works with a copy, and compares `changeCount` before it handles input. A message to each loop would not be
-/// enough: a client that one loop has disconnected could sign in at another before that one has read its messages. On a
-/// busy machine, that happened in 3% of the attempts.
+/// Each loop works with a copy, and compares `changeCount` before it handles input. Sending a message to each loop
+/// would leave a race: a client that one loop has disconnected could sign in at another loop that has not read the
+/// message yet. On a busy machine, that happened in 3% of the attempts.
 public final class SharedAccess: Sendable {
   package struct State {
     package var control: AccessControl?
     /// Nil until a plug-in has provided the lists.
     package var stored: StoredAccess?
-    /// `newest` counts the changes that can take something away from a client. `ofFiles` is the last of them that came
-    /// from the files.
+    /// `newest` counts the changes that can reduce a client's access. `ofFiles` is the value of `newest` at the last
+    /// change of the files.
     package var version = (newest: 0, ofFiles: 0)
   }
 

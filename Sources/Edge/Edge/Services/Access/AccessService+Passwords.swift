@@ -16,11 +16,12 @@ struct WaitingPassword {
   let attempt: PasswordAttempt
 }
 
-/// Makes guessing slow: no password reaches the cache or a check before its turn.
+/// Slows down password guessing: a password is neither looked up in the cache nor checked until `PasswordGate` gives it
+/// a turn.
 extension AccessService {
   private static let crowded = "Too many passwords are being tried. Try again in a moment."
 
-  /// Continues like `signIn`, immediately or when the password has its turn.
+  /// Queues the password at the gate. Returns the result as `signIn` does, or nil if the result follows later.
   func awaitTurn(_ waiting: WaitingPassword, _ gate: any SharedPasswordGate, _ connection: Connection) -> SignInResult?
   {
     let loop = id.value
@@ -52,7 +53,7 @@ extension AccessService {
     return result
   }
 
-  /// A guesser does not wait for its answers, and must appear in the counters all the same.
+  /// Counts an attempt that was never checked as refused, so that attackers who do not wait for answers still show up.
   private func countUnanswered(_ waiting: WaitingPassword) {
     signInRefused(Self.crowded, waiting.connection, from: waiting.attempt.source)
   }
@@ -66,8 +67,8 @@ extension AccessService {
     nodeServices.passwordGate?.update { $0.failed(password.attempt) }
   }
 
-  /// Runs once a second. Clients that have hung up lose their places, so that each place costs a guesser an open
-  /// connection.
+  /// Runs once a second. Removes disconnected clients from the queue, so that an attacker needs an open connection for
+  /// each place in it.
   func advancePasswords() {
     guard !waitingPasswords.isEmpty else { return }
     let gone = Set(

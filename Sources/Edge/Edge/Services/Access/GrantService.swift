@@ -11,7 +11,7 @@ final class HeldGrants {
   fileprivate let user: String
   fileprivate var byTopic: [Bytes: TopicGrant] = [:]
   fileprivate var weight = 0
-  /// The `revocationDigest` of the last sweep. Grants that came later were checked when they were presented.
+  /// The `revocationDigest` at the last check of all grants. Newer grants were checked when they were presented.
   fileprivate var checkedRevocations: Int?
   /// No grant expires earlier.
   fileprivate var earliestExpiry = WallTime(milliseconds: .max)
@@ -31,11 +31,12 @@ final class HeldGrants {
   }
 }
 
-/// Verifies grants, and is the only one to change the `HeldGrants` of a connection.
+/// Verifies the grants that clients present, and drops those that expire or are revoked. No other type changes a
+/// connection's `HeldGrants`.
 final class GrantService: EdgeService, GrantCommands {
   unowned let edge: EdgeReactor
   private let digestKey: Bytes
-  /// By their user and their proof. A long-poll presents all of its grants again for each response.
+  /// Verified grants, by user and token. The cache matters for long-polls, which present all grants with every request.
   private var known = KnownGrants()
 
   init(_ edge: EdgeReactor, digestKey: Bytes) {
@@ -43,7 +44,7 @@ final class GrantService: EdgeService, GrantCommands {
     self.digestKey = digestKey
   }
 
-  /// The keys that have verified the proofs may be gone.
+  /// Clears the cache, because the keys that verified its grants may have been removed.
   func filesChanged() { known.removeAll() }
 
   func trimCache() {
@@ -127,7 +128,8 @@ final class GrantService: EdgeService, GrantCommands {
     edge.memory.charge(grants: 0, to: client.connection)
   }
 
-  /// Returns whether there were any. The revocations of other users cost no look at the grants.
+  /// Drops revoked grants, and returns whether there were any. The grants are examined only if the files or this user's
+  /// revocations have changed.
   func dropRevoked(of connection: Connection, afterChangeOfFiles: Bool) -> Bool {
     guard let held = connection.grants, let control = edge.access.control else { return false }
     let digest = control.policy.stored.revocationDigest(of: held.user)
@@ -138,7 +140,7 @@ final class GrantService: EdgeService, GrantCommands {
     return !revoked.isEmpty
   }
 
-  /// Returns whether there were any, and requests a visit for the next one.
+  /// Drops expired grants, and returns whether there were any. Schedules a visit for the next expiry.
   func dropExpired(of connection: Connection) -> Bool {
     guard let held = connection.grants else { return false }
     let now = edge.wallTime

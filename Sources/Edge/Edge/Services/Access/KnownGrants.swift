@@ -1,7 +1,7 @@
 internal import Access
 internal import Core
 
-/// Grants whose proofs were verified. It forgets them all at once, because verifying one again is cheap.
+/// A cache of verified grants. When it is full, it is emptied completely, because verifying a grant again is cheap.
 struct KnownGrants {
   private static let bytesWithoutTopic = 256
 

@@ -2,8 +2,8 @@ internal import Access
 internal import Core
 internal import EdgeKit
 
-/// Credentials that are being checked outside the event loop. However many clients send the same ones, they are checked
-/// once.
+/// The queue of credential checks that run outside the event loop: password hashes and questions to the operator's
+/// application. Clients that send the same credentials share one check.
 struct PendingChecks {
   /// Each kind has its own limits, so that none delays the others.
   enum Kind: Int, CaseIterable {
@@ -13,8 +13,7 @@ struct PendingChecks {
     /// The application is asked again about clients that are connected.
     case renewal
 
-    /// Passwords need a processor, so one after the other is checked. The application can answer many questions at the
-    /// same time.
+    /// Passwords are CPU-bound, so they are checked one at a time. The application can answer many questions at once.
     var maximumRunning: Int {
       switch self {
       case .password: 1
@@ -35,7 +34,7 @@ struct PendingChecks {
     var passwords: [AdmittedPassword] = []
   }
 
-  /// The checks of one kind. Machines take turns.
+  /// The queue for one kind of check. Client networks are served in turn.
   private struct Line {
     var waiting = FairQueue<RemoteAddress, CredentialDigest>()
     var runningCount = 0
@@ -43,9 +42,10 @@ struct PendingChecks {
     var count: Int { waiting.count + runningCount }
   }
 
-  /// Of passwords, and of questions about new clients.
+  /// The limit of the password queue and, separately, of the queue of questions about new clients.
   static let maximum = 1000
-  /// One network can fill a line. So others still get a few places each, from a reserve.
+  /// Extra places for networks with fewer than 8 waiting checks, so that one network that fills a queue does not lock
+  /// out the others.
   private static let reserve = (perNetwork: 8, total: 10_000)
 
   private var entries: [CredentialDigest: Entry] = [:]

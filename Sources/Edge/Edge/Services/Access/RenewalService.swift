@@ -2,10 +2,11 @@ internal import Access
 internal import Core
 internal import EdgeKit
 
-/// Replaces the token of an event stream with one that another request brings.
+/// Renews the token of an event stream. The client cannot send on the stream, so it sends the new token in a separate
+/// request.
 ///
-/// A secret number identifies the stream. The old token cannot: if it was stolen, the stream of the thief would continue
-/// too.
+/// That request names the stream by a secret number. Naming it by the old token would also renew the stream of anyone
+/// who had stolen that token.
 final class RenewalService: EdgeService, RenewalCommands {
   unowned let edge: EdgeReactor
   private let digestKey: Bytes

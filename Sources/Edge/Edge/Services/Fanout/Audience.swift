@@ -2,13 +2,15 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 
-/// The subscribers on one reactor that have the same filters and the same format.
+/// The subscribers on one event loop that have the same filters and the same format, and can therefore share one stream
+/// of rendered messages. A subscriber is one of these:
 ///
-/// The audience has a single stream of rendered messages. A member is a subscriber that keeps up: a socket and a
-/// position in this stream. A member that falls too far behind becomes a `Reader` with its own cursor, and joins again
-/// when it has caught up. Waiters are long-polls; the next turn that brings a message answers them.
+/// - A *member* keeps up with the stream. It is just a socket and a position in the stream.
+/// - A *reader* has its own cursor. A member that falls too far behind becomes a `Reader`, and joins again when it has
+///   caught up.
+/// - A *waiter* is a long-poll. It is answered in the next turn that brings a message.
 ///
-/// Many clients have an audience of their own, so it is small.
+/// Many audiences have only one client, so this object must stay small.
 final class Audience: Hashable {
   /// 24 bytes, stored contiguously. A flush touches nothing else of a connection that keeps up.
   struct Member {
@@ -18,7 +20,7 @@ final class Audience: Hashable {
     var isStalled: Bool
   }
 
-  /// The shards that can contain matching messages. All audiences of one single shard share a list.
+  /// The shards that can contain matching messages. All audiences that read the same single shard share one list.
   final class ShardList {
     /// Sorted.
     let shards: [ShardID]
@@ -57,12 +59,13 @@ final class Audience: Hashable {
   /// The last record that was rendered for this audience, so that overlapping filters deliver it once.
   var lastRecord: UInt64 = 0
   var lastSent: Instant
-  /// The sum of the offsets in the cursor that members received last, and when. A heartbeat contains the cursor only if
-  /// it has changed.
+  /// The sum of the offsets in the last cursor that members received; `announcedAt` is when they received it. A
+  /// heartbeat contains the cursor only if it has changed.
   var announcedProgress = UInt64.max
   var announcedAt: Instant
 
-  /// The lowest position seen since the round began. Everything before it can be freed when the round ends.
+  /// The lowest member position seen in this round, which is one trip through `members`. When the round ends, the
+  /// stream is freed up to this position.
   var roundMinimum = UInt64.max
   /// The member to visit next. Flushing goes around in a circle; messages that arrive meanwhile are sent from this
   /// member on.
@@ -71,14 +74,14 @@ final class Audience: Hashable {
   var passRemaining: Int32 = 0
 
   private let number: Int32
-  /// Changes only if the audience belongs to one client, like `shardList`.
+  /// The format and `shardList` are replaced when the filters of a single client's audience change.
   var format: EventFormat
   var isDirty = false
   /// Whether the audience is in `audiencesWithReaders`.
   var isListedWithReaders = false
   /// Whether the audience is in `audiencesToWake`.
   var isWakeScheduled = false
-  /// Whether no reader may join, because the audience does not get the rest of a burst; see `Burst`.
+  /// Whether readers must wait to join, because the audience was cut off from the current `Burst`.
   var isBarred = false
 
   init(_ format: EventFormat, _ filters: [Filter], index: Int, shards: ShardList, now: Instant) {
@@ -160,7 +163,7 @@ final class Audience: Hashable {
     _modify { yield &makeOthers().readers }
   }
 
-  /// Readers that have everything and are served individually. Only a matching message wakes them.
+  /// Readers that have caught up but are served individually. They sleep until a matching message arrives.
   var parkedReaders: [SlotKey] {
     get { others?.parkedReaders ?? [] }
     _modify { yield &makeOthers().parkedReaders }
@@ -186,7 +189,8 @@ final class Audience: Hashable {
     _modify { yield &makeOthers().emptySince }
   }
 
-  /// Set while the audience belongs to one client. It then stays, also while the client is not reading.
+  /// The filters of an audience that belongs to one client. While they are set, the audience is kept even if the client
+  /// is not reading.
   var own: OwnFilters? {
     get { others?.own }
     set { makeOthers().own = newValue }

@@ -7,7 +7,7 @@ internal import EdgeKit
 /// Parts that all members have received are freed. The stream of an audience whose members all keep up holds no memory
 /// between turns.
 struct AudienceStream {
-  /// What marks have instead of the index of a shard.
+  /// Special values of `Mark.shard`, for marks that have no position in a shard's log.
   static let heartbeat = -1
   static let unstored = -2
 
@@ -22,13 +22,13 @@ struct AudienceStream {
   fileprivate struct Mark {
     var end: UInt64
     var shard: Int32
-    /// It ends no message, and only moves the cursor in a shard that has split.
+    /// If true, the mark ends no message. It only advances the cursor after a shard has split.
     var isExtra = false
     var offset: Offset
   }
 
-  /// What a stream needs only while it is not empty. The arena passes it on to the next stream, so that a message
-  /// allocates nothing.
+  /// The storage of a stream that is not empty. `RenderArena` recycles these objects between streams, so that
+  /// delivering a message allocates nothing.
   final class Contents {
     /// Larger contents are freed instead.
     fileprivate static let keptCapacity = 2048
@@ -91,8 +91,8 @@ struct AudienceStream {
     if shard == Self.unstored { contents?.hasUnstored = true }
   }
 
-  /// `sources` has an element for each shard of the audience: the index that it or its parent had before a split.
-  /// `cursor` is that of a member at the end of the stream.
+  /// Updates the marks after a shard has split. `sources[i]` is the index that the audience's shard `i`, or its parent,
+  /// had before the split. `cursor` is the cursor at the end of the stream.
   mutating func renumberShards(from sources: [Int], cursor: [Offset]) {
     guard let contents else { return }
     contents.base = sources.map { contents.base[$0] }

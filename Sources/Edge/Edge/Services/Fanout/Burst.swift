@@ -1,27 +1,30 @@
 internal import Core
 
-/// The messages that an event loop has delivered since none was waiting.
+/// Limits how long expensive fan-out can delay other messages. A burst is a run of deliveries that lasts until no
+/// message is waiting.
 ///
-/// A batch for many audiences costs the product of both, and all later messages wait for it. So when a burst has used
-/// up its time, the audiences that make it expensive are cut off: their subscribers get readers, which work in the turns
-/// of their own users. Such a reader would catch up with the last delivered message at once, join again, and be cut off
-/// again in the next turn. So its audience stays barred until the burst ends.
+/// Delivering M messages to N audiences takes M × N steps, and all later messages wait for that. Once a burst has used
+/// up its time, the audiences that make it expensive are cut off: their subscribers become readers, whose work is
+/// charged to their own users' turns.
+///
+/// Such a reader would catch up at once, rejoin, and be cut off again in the next turn. Its audience is therefore
+/// barred to readers until the burst ends.
 struct Burst {
-  /// The time of the messages with many audiences; see `FanoutLimits.burstTime`.
+  /// The time budget for messages that match many audiences. See `FanoutLimits.burstTime`.
   let time: TimeSlice
-  /// Their subscribers must get readers before the next message.
+  /// The audiences that were cut off. Their subscribers must become readers before the next message is delivered.
   var audiencesToDetach: [Audience] = []
-  /// By index, the audiences that need nothing more until the next pause. Looking at an audience costs fifty times more
-  /// than looking here.
+  /// For each audience index, whether delivery can skip the audience until the next `pause`. Reading this flag is 50
+  /// times cheaper than examining the audience.
   var isFinished = (withStored: [Bool](), withUnstored: [Bool]())
-  /// By index, how many messages with many audiences each has got since the time was used up. The streams cannot tell,
-  /// because they are sent after each turn.
+  /// For each audience index, how many widely matching messages the audience has received since the time ran out. Its
+  /// stream cannot provide this count, because streams are flushed after each turn.
   private var appended: [Int] = []
   private var barred: [Audience] = []
 
   init(time: TimeSlice) { self.time = time }
 
-  /// Returns how many messages the audience has got.
+  /// Adds to the audience's count in `appended`, and returns the new count.
   mutating func add(messages: Int, to audience: Audience) -> Int {
     appended += repeatElement(0, count: max(0, audience.index + 1 - appended.count))
     appended[audience.index] += messages
@@ -40,7 +43,7 @@ struct Burst {
     if !isFinished.withUnstored.isEmpty { isFinished.withUnstored.clear() }
   }
 
-  /// Returns the audiences whose readers may join again.
+  /// Ends the burst, and returns the audiences whose readers may join again.
   mutating func end() -> [Audience] {
     time.renew()
     if !appended.isEmpty { appended.clear() }

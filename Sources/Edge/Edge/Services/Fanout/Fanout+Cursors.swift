@@ -20,7 +20,8 @@ extension Fanout {
   /// Changes whenever the cursor does, because offsets only grow.
   func progress(of audience: Audience) -> UInt64 { audience.shards.reduce(0) { $0 &+ feeds[$1.index].upTo.value } }
 
-  /// Stores that the members know their cursor, from the ID of a message or heartbeat, or because they start here.
+  /// Records that the members know the current cursor: from the ID of a message or heartbeat, or because they start
+  /// here.
   func recordAnnouncedCursor(of audience: Audience, now: Instant) {
     audience.announcedProgress = progress(of: audience)
     audience.announcedAt = now

@@ -3,7 +3,7 @@ internal import EdgeKit
 
 /// Sends the streams of audiences to their members.
 extension Fanout {
-  /// Writes to members until all have everything, or until `budget` writes were made. Returns whether it is finished.
+  /// Writes to members until all are up to date, or until `budget` writes were made. Returns true if nothing is left.
   func flush(budget: inout Int, wallTime: WallTime, _ outcome: (MemberEvent) -> Void) -> Bool {
     var looked = 0
     while looked < dirty.count, budget > 0 {

@@ -5,13 +5,13 @@ internal import ShardAPI
 
 /// The filters of an audience that belongs to one client. Unlike those of a shared audience, they change one by one.
 final class OwnFilters {
-  /// Whether subscriptions have names, so that several can have the same filter.
+  /// Whether subscriptions have names. Several can then have the same filter, so each filter has a reference count.
   let countsRepetitions: Bool
   fileprivate var holders: [Filter: Int32] = [:]
-  /// Of the distinct filters.
+  /// How many of the distinct filters read from each shard.
   fileprivate var shardCounts: ShardCounts
   fileprivate(set) var load = FilterLoad()
-  /// Filters whose subscriptions may have ended with their topics.
+  /// Filters whose topics may have been closed, which would end their subscriptions.
   var possiblyClosed: Set<Filter> = []
   /// Whether the budget of the user was found to cover the filters that the audience began with.
   var isCovered = false
@@ -33,8 +33,8 @@ final class OwnFilters {
   func split(in map: ShardMap) { shardCounts.split(all, in: map) }
 }
 
-/// A client that changes many subscriptions has an audience of its own. Finding a shared one would take time for each
-/// filter, at each change.
+/// A client that often changes its subscriptions gets a private audience. Looking up a shared audience would hash all
+/// of the client's filters at every change.
 extension Fanout {
   /// Adds the filters of one subscription.
   func add(_ filters: [Filter], to audience: Audience) {
@@ -51,7 +51,7 @@ extension Fanout {
     if own.countsRepetitions, let first = filters.first { own.possiblyClosed.insert(first) }
   }
 
-  /// Removes the filters of one subscription, or with `everywhere` those of all.
+  /// Removes the filters of one subscription. With `everywhere`, it removes them from all subscriptions.
   func remove(_ filters: [Filter], from audience: Audience, everywhere: Bool) {
     guard let own = audience.own else { return }
     for filter in filters {

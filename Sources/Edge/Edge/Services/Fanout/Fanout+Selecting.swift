@@ -1,12 +1,12 @@
 internal import Core
 internal import EdgeKit
 
-/// What the `MessageSelection`s of audiences say about the next message.
+/// Evaluates the audiences' `MessageSelection`s for the next message, before that message is delivered.
 ///
-/// A client chooses its selection, and can make one answer take milliseconds. With thousands of such audiences, one
-/// message would hold up all others for seconds. So the selections are asked before the message is delivered, over as
-/// many turns as that needs. When they have taken longer than readers for their subscribers would, the remaining
-/// subscribers get readers, and ask their selections in the turns of their own users.
+/// Clients choose their selections, and one evaluation can take milliseconds. With thousands of such audiences, one
+/// message would block the event loop for seconds, so the evaluations are spread over several turns. Once they have
+/// cost more than serving the subscribers individually would, the remaining subscribers become readers, which evaluate
+/// their selections in their own users' turns.
 struct Selections {
   /// About what it costs to leave an audience, read a message, and join again.
   fileprivate static let nanosecondsPerSubscriber: Int64 = 20_000
@@ -35,7 +35,8 @@ struct Selections {
 }
 
 extension Fanout {
-  /// Returns false if the message cannot be delivered yet. Then detach `Burst.audiencesToDetach`, and ask about it again.
+  /// Evaluates the selections for a message. If the result is false, the message cannot be delivered yet: detach
+  /// `Burst.audiencesToDetach`, and call this again.
   @inline(__always) func askSelections(about record: RecordView, while hasTime: () -> Bool) -> Bool {
     guard selections.count > 0 || selections.isPaused else { return true }
     if !selections.isPaused { beginAsking(about: record) }

@@ -50,7 +50,7 @@ final class Fanout {
   /// Audiences whose members may have received the last message of a subscription, or no longer need their selection.
   var audiencesToRecheck: [Audience] = []
   var burst: Burst
-  /// Whether messages were deleted that the edge may have kept.
+  /// Whether messages were deleted that the edge may still have in a cache.
   var hasDeletions = false
   /// Audiences with readers that have not joined yet.
   private var audiencesWithReaders: [Int] = []
@@ -136,7 +136,7 @@ final class Fanout {
     }
   }
 
-  /// A first filter in each half is enough, so most filters are not looked at.
+  /// The audience's shards after a split. The search stops at the first filter that overlaps each half.
   private func shards(of audience: Audience, afterSplitOf parent: ShardID, _ child: ShardID) -> [ShardID] {
     guard audience.shardIndices[parent.index] >= 0 else { return audience.shards }
     func overlaps(_ shard: ShardID) -> Bool { audience.filters.contains { shardMap.overlaps($0, shard) } }
@@ -202,7 +202,7 @@ final class Fanout {
   /// The current time by the clock of the record's shard. It decides whether the record has expired.
   func time(of record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) -> WallTime {
     clocks[shard.index].observe(record.time, at: now)
-    // The node's time is not remembered, because it can go back while the shard's has never been that far.
+    // The node's time is not stored in the shard's clock. It can jump back, and the shard may never have reached it.
     let shardTime = clocks[shard.index].read(at: now, nodeTime: nil)
     return isNodeTimeUsable ? max(shardTime, wallTime) : shardTime
   }
@@ -259,8 +259,8 @@ final class Fanout {
       let shardIndex = Int(audience.shardIndices[shard.index])
       if audience.hasParkedReaders { wakeParkedReaders(audience, shardIndex, before) }
       if audience.members.isEmpty, !audience.hasWaiters {
-        // What the last member has left behind would be a stream with a hole, from which the next member could not get
-        // its cursor.
+        // Discard what the last member left unsent. This message is not appended, so the stream would have a gap, and
+        // the next member could not compute its cursor from it.
         if !audience.stream.isEmpty {
           audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
         }
@@ -311,7 +311,7 @@ final class Fanout {
     if max(appended, audience.stream.markCount) >= limits.burstPerSubscriber * subscribers { burst.cutOff(audience) }
   }
 
-  /// The readers of the audience find the remaining unstored messages of this burst themselves.
+  /// Skips the audience for the remaining unstored messages of this burst, which its readers fetch themselves.
   func readersHaveCursors(in audience: Audience) {
     guard audience.members.isEmpty, !audience.hasWaiters, audience.index < burst.isFinished.withUnstored.count else {
       return
@@ -349,7 +349,7 @@ final class Fanout {
       }
       rendered.append(unstored: record, shard, number: recordNumber, to: audience)
       audience.stream.mark(shard: AudienceStream.unstored, offset: .zero)
-      // `lastSent` remains, because only heartbeats then keep the cursors of the members fresh.
+      // Leave `lastSent` unchanged: unstored messages carry no cursor, so the members still need heartbeats.
       noteAppended(record, to: audience, rendered)
       markDirty(audience)
       if isOverloaded { cutOffAfterBurst(audience) }
@@ -374,7 +374,8 @@ final class Fanout {
     }
   }
 
-  /// Clients with an audience of their own look only at the topics that are noted here when they have caught up.
+  /// Notes a closed topic in the private audiences that subscribe to it. When such a client has caught up, it checks
+  /// only the noted topics.
   func noteClosed(_ topic: Filter) {
     var found: [UInt32] = []
     topic.bytes.withUnsafeBytes { trie.match($0, into: &found) }
@@ -385,7 +386,7 @@ final class Fanout {
     }
   }
 
-  /// The topic is closed, but its last message cannot be delivered, because it has expired.
+  /// Schedules a check of the subscribers of a closed topic whose closing message expired before it could be delivered.
   func recheckMembers(of topic: Filter) {
     for case let audience? in audiences
     where !audience.members.isEmpty && self[audience.format].encoder.endsWithTopics && audience.has(topic) {
@@ -445,7 +446,7 @@ struct FanoutCounters {
   var filterChanges = 0
 }
 
-/// For clients that are served individually.
+/// The placeholder encoder of `EventFormat.individual`, whose clients share no stream. It must never render a message.
 private final class NoEventEncoder: EventEncoder {
   func appendMessage(
     _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer

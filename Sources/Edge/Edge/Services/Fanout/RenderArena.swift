@@ -11,7 +11,7 @@ struct RenderArena {
   static let largestShared = 16 << 10
   /// The number of empty chunks that are kept for reuse.
   static let keptChunks = 4
-  /// The number of empty lists of streams that are kept for reuse.
+  /// The number of empty `AudienceStream.Contents` that are kept for reuse.
   static let keptContents = 256
 
   struct Chunk {

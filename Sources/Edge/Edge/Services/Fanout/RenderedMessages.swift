@@ -5,7 +5,7 @@ internal import EdgeKit
 final class RenderedMessages {
   let encoder: any EventEncoder
   let transport: Transport
-  /// The encoder's answer, which each message needs.
+  /// A copy of `encoder.carriesCursor`, which is needed for every message.
   let carriesCursor: Bool
   /// Each format has its own, so that consecutive messages of an audience are adjacent in memory.
   var arena = RenderArena()

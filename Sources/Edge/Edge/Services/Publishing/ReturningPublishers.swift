@@ -1,23 +1,24 @@
 internal import Core
 
-/// The publishers that have just got their results and will send their next messages at once, as they did before.
+/// Decides how long to hold back new messages so that they form one batch, like a group commit.
 ///
-/// They come back one after the other, in several turns. If each turn sent its messages, every small batch would take
-/// the whole way through routing, consensus and the journal, only to wait there for the same sync. So the edge collects
-/// them, and sends one batch when the last publisher is back. No message waits for a publisher that usually takes
-/// longer, or for its own publisher.
+/// Many publishers send their next message as soon as they get a result, and those messages arrive spread over several
+/// turns. Sent turn by turn, each small batch would pass through routing, Raft and the journal, only to wait for the
+/// same disk sync. The edge therefore waits, for at most 0.5 ms, until the publishers that are usually quick have
+/// returned. A message never waits for a slow publisher, or for its own publisher.
 struct ReturningPublishers {
-  /// A publisher is quick if it is back within twice the time of a commit, and within this time. No message waits
-  /// longer.
+  /// The longest time that a message is held back. A publisher is *quick* if it publishes again within twice the
+  /// duration of a commit, and within this time.
   static let longestWait = TimeSpan(nanoseconds: 500_000)
   /// A publisher is expected after it was quick this many times in a row.
   static let quickReturnsNeeded: UInt8 = 2
-  /// Publishers with the same index displace each other. That many of them fill batches without waiting.
+  /// The size of the table. Publishers with the same index evict each other, which is harmless: so many publishers fill
+  /// batches without waiting.
   static let capacity = 256
 
   private struct Publisher {
     var connection: SlotKey?
-    /// Set from a result until the next message.
+    /// The time by which a quick publisher would be back. It is set from a result until the next message.
     var dueAt: Instant?
     /// The number of the last wait that included this publisher.
     var wait: UInt32 = 0
@@ -30,7 +31,7 @@ struct ReturningPublishers {
 
   private static func index(of connection: SlotKey) -> Int { Int(connection.index) & (capacity - 1) }
 
-  /// Until when messages wait for others; nil if they should be sent now.
+  /// The time until which messages are held back, or nil if they should be sent now.
   func waitEnd(at now: Instant) -> Instant? { wait.missing > 0 && now < wait.end ? wait.end : nil }
 
   mutating func messagesSent(at now: Instant) { lastSentAt = now }

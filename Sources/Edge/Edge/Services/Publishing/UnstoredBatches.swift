@@ -2,8 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Collects the unstored messages of one turn, in batches for each shard. They wait for nothing, because no sync
-/// follows that they could share.
+/// Collects the unstored messages of one turn into batches for each shard. They are never held back for larger batches,
+/// because they have no disk sync to share.
 struct UnstoredBatches {
   private static let reservation = 256
 

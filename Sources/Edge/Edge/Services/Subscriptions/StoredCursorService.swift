@@ -9,7 +9,7 @@ final class StoredCursorService: EdgeService {
   unowned let edge: EdgeReactor
   /// The members of audiences that have such a cursor.
   private var members: [SlotKey] = []
-  /// The same, and those that a job has still to visit. For lookups only.
+  /// The connections in `members`, and those that the running job has yet to visit. For lookups only.
   private var watched: Set<SlotKey> = []
 
   init(_ edge: EdgeReactor) { self.edge = edge }
