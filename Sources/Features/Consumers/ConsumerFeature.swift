@@ -2,7 +2,8 @@ internal import Core
 public import FeatureKit
 internal import ShardAPI
 
-/// Consumers at the leader of a shard: read from the table, and changed through the log.
+/// Serves durable consumers on a shard's leader. It answers reads from `ConsumerTable`, and proposes changes to the
+/// log.
 public final class ConsumerFeature: ShardFeature {
   public typealias Answer = Consumer
 

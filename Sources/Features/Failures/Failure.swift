@@ -3,23 +3,24 @@ public import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Why a message is in the topic of failures, and how to send it again.
+/// Describes a message in the dead-letter topic: which webhook or consumer group could not process it, why, and where
+/// the original was. The description is stored in the `failed-…` properties of the message's copy.
 public struct Failure {
   public enum Receiver: Equatable {
     case webhook(String)
-    /// `name` and `owner` are what the routes of groups take.
+    /// `name` and `owner` identify the consumer group as its HTTP routes do.
     case group(name: String, owner: String, filter: String)
   }
 
   public static let topic = Topic(trusting: Bytes(AccessEvent.failuresTopic))
-  /// In characters.
+  /// The maximum length of `reason`, in Unicode scalars.
   public static let longestReason = 512
   private static let prefix = "failed-"
 
   public let receiver: Receiver
   public let attempts: Int
   public let reason: String
-  /// Of the original message.
+  /// The topic, position and time of the original message.
   public let topic: Topic, position: Position, time: WallTime
 
   public init(of record: RecordView, at position: Position, _ receiver: Receiver, attempts: Int, reason: String) {
@@ -67,7 +68,8 @@ public struct Failure {
     return (whose + message).filter { !$0.value.isEmpty }
   }
 
-  /// A topic can have a few characters that a property cannot. They are written like `+feff+`, because no topic has `+`.
+  /// Escapes the few characters that a topic may contain but a property may not, as in `+feff+`. This is unambiguous
+  /// because no topic contains `+`.
   private static func escaped(_ topic: Topic) -> String {
     topic.description.unicodeScalars.map {
       MessageProperties.isAllowed($0) ? String($0) : "+\(String($0.value, radix: 16))+"
@@ -82,7 +84,8 @@ public struct Failure {
     }.joined()
   }
 
-  /// The record to publish in the topic of failures. It keeps the properties of the message, if both fit.
+  /// The record to publish in the dead-letter topic. The message's own properties are kept if they fit beside the
+  /// `failed-…` properties.
   func copy(of record: RecordView, key: Bytes) -> Bytes {
     var own = MessageProperties()
     own.pairs = fields.map { name, value in
@@ -95,7 +98,7 @@ public struct Failure {
     return Self.encode(record, on: Self.topic, fits ? all : own, data: nil, key: key).freeze()
   }
 
-  /// The message as its receiver got it, from its copy. `data` replaces its payload.
+  /// Reconstructs the original message from its dead-letter copy. If `data` is given, it replaces the payload.
   public func original(from copy: RecordView, data: Bytes?) -> Bytes {
     let record = Self.encode(copy, on: topic, Self.publishersProperties(of: copy), data: data, key: Bytes())
     record.withUnsafeMutableBytes {
@@ -104,14 +107,15 @@ public struct Failure {
     return record.freeze()
   }
 
-  /// A publisher must not choose where an administrator sends its message.
+  /// The message's properties without any named `failed-…`. A publisher could otherwise forge them, and so choose where
+  /// an administrator resends the message.
   private static func publishersProperties(of record: RecordView) -> MessageProperties {
     var properties = MessageProperties(record)
     properties.pairs.removeAll { $0.name.text.hasPrefix(prefix) }
     return properties
   }
 
-  /// The result sets no current value, closes nothing, and has no time to live.
+  /// Encodes the message for another topic. The result is not retained, closes no topic, and has no time to live.
   private static func encode(
     _ record: RecordView, on topic: Topic, _ properties: MessageProperties, data: Bytes?, key: Bytes
   )
@@ -123,7 +127,7 @@ public struct Failure {
     var message = NewMessage(
       topic: topic.bytes, type: type.bytes, contentType: contentType.bytes, properties: properties.bytes,
       payload: payload.bytes)
-    // What was not valid JSON may be so after its repair.
+    // A payload that was invalid JSON may be valid after an administrator has replaced it.
     let isJSON = record.flags.contains(.json) || contentType.text.hasPrefix("application/json")
     message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: isJSON)
     message.draft.sender = Bytes(copying: record.sender)

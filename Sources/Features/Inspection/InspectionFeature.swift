@@ -7,7 +7,8 @@ internal import SharedSubscriptions
 /// The part of the feature that runs in a shard. It needs the features of consumers and groups.
 public var inspectionFeature: any ShardFeature.Type { InspectionFeature.self }
 
-/// Answers questions about a shard's topics, consumers and groups at its leader, and remembers the last lag of each.
+/// Answers questions about a shard's topics, consumers and groups on its leader. It also keeps the last measured lag of
+/// each consumer and group, which an edge refreshes in periodic rounds.
 final class InspectionFeature: ShardFeature {
   typealias Shard = ShardContext<NoTable>
   typealias Answer = InspectionAnswer
@@ -85,8 +86,8 @@ final class InspectionFeature: ShardFeature {
     return Dictionary(uniqueKeysWithValues: zip(Self.gauges, largest))
   }
 
-  /// The most messages and the most seconds. A lookup of each name would take too long, so only those are checked that
-  /// would raise a maximum.
+  /// The largest lag in messages and in seconds. Checking that every name still exists would take too long, so only
+  /// names that would raise a maximum are checked.
   private static func largest<Name>(of lags: [Name: Lag], where exists: (Name) -> Bool) -> [Int] {
     var messages = 0
     var seconds = 0
@@ -142,7 +143,7 @@ final class InspectionFeature: ShardFeature {
       if let consumer = shard.consumers[name] { return .consumer(consumer) }
     }
     if let name = round?.groups.popLast() { return .group(name) }
-    // A round that has waited for an election must not stop the measurements for long.
+    // The pause is capped, so that a round that was delayed by an election does not stop measurements for long.
     let rest = TimeSpan.milliseconds((shard.now - began).milliseconds * InspectionLimits.restFactor)
     round = nil
     nextRoundAt = shard.now + min(max(rest, InspectionLimits.shortestRest), InspectionLimits.longestRest)

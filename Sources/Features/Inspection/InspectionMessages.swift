@@ -7,6 +7,7 @@ extension FeatureTag {
   public static let inspection = FeatureTag(22)
 }
 
+/// The sizes and times that keep inspection from delaying messages.
 public enum InspectionLimits {
   /// The filters of a list of topics.
   public static let filters = 64
@@ -18,12 +19,12 @@ public enum InspectionLimits {
   static let pause = TimeSpan.milliseconds(1)
   /// If a shard fails after a list of topics has taken this long, the remaining shards count as missing too.
   static let patience = TimeSpan.seconds(5)
-  /// The messages that are counted in one shard. The rest is estimated.
+  /// How many bytes of messages are counted exactly in one shard. Beyond that, the lag is estimated.
   static let countedBytes = 256 << 10
   /// A measurement looks at the topics before it reads the log, unless their number times the filters with wildcards
   /// exceeds this.
   static let examinedTopics = 1 << 17
-  /// How long a list measures the lag of its items again.
+  /// How much time a listing may spend on refreshing the lags of its items.
   static let refreshTime = TimeSpan.milliseconds(500)
   /// The time between two rounds of measurements is `restFactor` times as long as the last round, within these bounds.
   static let shortestRest = TimeSpan.seconds(10)
@@ -41,7 +42,7 @@ public struct LagQuery: Coded {
   let search: Bytes
   let after: Bytes
   let limit: Int
-  /// The slowest come first, and there is only one page.
+  /// Sorts by lag, largest first. Such a listing has only one page.
   let isByLag: Bool
 
   public init(_ selection: OwnedSelection, search: Bytes, after: Bytes, limit: Int, isByLag: Bool) {
@@ -76,6 +77,7 @@ public struct LagQuery: Coded {
   }
 }
 
+/// A consumer with its last measured lag, which is nil if it is unknown.
 public struct MeasuredConsumer: Coded {
   public static let blanks = [MeasuredConsumer(consumer: .blank)]
 
@@ -101,7 +103,7 @@ public struct MeasuredGroup: Coded {
     self.lag = lag
   }
 
-  /// Adds the part in another shard. Each member belongs to the group in all its shards.
+  /// Adds the group's figures from another shard. Members are not summed, because each member appears in every shard.
   mutating func add(_ part: MeasuredGroup) {
     members = max(members, part.members)
     updated = max(updated, part.updated)
@@ -115,7 +117,7 @@ public struct MeasuredGroup: Coded {
   }
 }
 
-/// Each request names its answer.
+/// A request to a shard's leader. The comment on each case names the `InspectionAnswer` that it gets.
 enum InspectionRequest: FeatureValue {
   /// `steps`.
   case countSteps(TopicQuery)
@@ -158,6 +160,7 @@ enum InspectionRequest: FeatureValue {
   }
 }
 
+/// A leader's answer to an `InspectionRequest`.
 enum InspectionAnswer: FeatureValue {
   case done
   case steps(Int)
@@ -167,7 +170,7 @@ enum InspectionAnswer: FeatureValue {
   case lag(Lag)
   case consumer(Consumer)
   case group(GroupName)
-  /// The only push.
+  /// Tells the edge on the leader's node to start a round of measurements. This is the only case that is pushed.
   case roundIsDue
 
   static let feature = FeatureTag.inspection

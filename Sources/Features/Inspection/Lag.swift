@@ -3,17 +3,17 @@ internal import FeatureKit
 internal import ShardAPI
 internal import SharedSubscriptions
 
-/// The messages that wait for a consumer or a group.
+/// How far a consumer or a group is behind: the number of messages that wait for it, and the age of the oldest.
 public struct Lag: Coded, Equatable {
   public static let blanks = [Lag(measured: .blank)]
 
   public internal(set) var messages: UInt64 = 0
-  /// The age of the oldest one.
+  /// The age of the oldest waiting message.
   public internal(set) var seconds: UInt64 = 0
   public internal(set) var isExact = true
   public internal(set) var measured: WallTime
 
-  /// The lag in the shards of both.
+  /// Combines the lags of different shards.
   func adding(_ other: Lag) -> Lag {
     Lag(
       messages: messages &+ other.messages, seconds: max(seconds, other.seconds), isExact: isExact && other.isExact,
@@ -26,7 +26,7 @@ public struct Lag: Coded, Equatable {
   }
 }
 
-/// Finds the lag in one shard with at most two reads, however large it is.
+/// Measures a lag in one shard with at most two page reads. A lag larger than that is extrapolated.
 struct LagMeasurement {
   /// With more topics that have waiting messages, only the log is used.
   private static let mostTopics = 1024
@@ -38,7 +38,7 @@ struct LagMeasurement {
   private let heads: [Offset]?
   private let then: (Result<Lag, ShardError>) -> Void
 
-  /// What the `group` has done after its cursor does not count.
+  /// Measures the lag after `cursor`. Messages that `group` has acknowledged beyond its cursor are not counted.
   static func run(
     _ filters: [Filter], after cursor: Offset, group: GroupProgress? = nil, _ shard: InspectionFeature.Shard,
     then: @escaping (Result<Lag, ShardError>) -> Void
@@ -71,8 +71,8 @@ struct LagMeasurement {
     }
   }
 
-  /// Where to read on if the first page says nothing about the rest: a group has done most of it, or it had no matching
-  /// message.
+  /// Where to read a second page if the first is not representative, because the group has acknowledged messages beyond
+  /// it or because it had no matching message.
   private func betterStart(after examined: Offset, _ found: Lag) -> Offset? {
     if let done = group?.doneRanges.last?.last, done > examined { return done }
     guard found.messages == 0 else { return nil }

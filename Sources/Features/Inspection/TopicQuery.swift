@@ -6,7 +6,7 @@ internal import ShardAPI
 public struct TopicQuery: Coded {
   public enum Order: UInt8, Sendable, CaseIterable {
     case name
-    /// The others begin with the largest number, and among equal ones with the topic that was updated last.
+    /// These orders are descending. Among equal topics, the most recently updated comes first.
     case rate, messages, bytes
   }
 
@@ -18,13 +18,14 @@ public struct TopicQuery: Coded {
 
   let filters: [Filter]
   let search: Bytes
-  /// For a tree: the topics that begin with it are summed up by their next level. The order must be `name`.
+  /// If set, the rows are the branches of the topic tree: topics with this prefix are summed by their next level.
+  /// `order` must then be `name`.
   let prefix: Bytes?
   let order: Order
   /// Rows with earlier names count only in the total.
   let start: Bytes
   let limit: Int
-  /// The same for rows after this one, which can no longer become part of the page.
+  /// Rows that sort after this one also count only in the total, because they can no longer be on the page.
   var bound: TopicRow?
 
   public init(filters: [Filter], search: Bytes, prefix: Bytes?, order: Order, start: Bytes, limit: Int) {
@@ -70,7 +71,7 @@ public struct TopicQuery: Coded {
     return page
   }
 
-  /// It allocates nothing for a topic that does not become part of the page.
+  /// Adds the topic to the page if it belongs there. Nothing is allocated for other topics.
   private func offer(_ topic: UnsafeRawBufferPointer, _ summary: TopicSummary, to page: inout TopicPage) {
     guard let name = rowName(of: topic), filters.contains(where: { $0.matches(topic) }), search.occurs(in: topic) else {
       return

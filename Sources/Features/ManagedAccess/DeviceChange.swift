@@ -4,7 +4,8 @@ public import FeatureKit
 public import JSON
 public import ShardAPI
 
-/// Only the stored form of a secret leaves the edge that has generated it.
+/// A command that changes the device registry. It carries only hashes: the text of a secret is never sent from the edge
+/// that generated it to the shard.
 public enum DeviceChange: Coded {
   /// Creates all of them, or none.
   case create([(name: Bytes, secret: DeviceSecret)], permissions: Bytes)

@@ -4,7 +4,8 @@ internal import Core
 /// A node's copy of one list. It loads the list in pages, and then follows its changes.
 struct ListCopy<Row: ListedRow> {
   private enum State {
-    /// `version` is that of the first page. Later pages can be newer; the changes after it repair that.
+    /// `version` is that of the first page. Later pages can be newer, so replaying the changes since `version` makes
+    /// the copy consistent.
     case loading(SortedRows<Row>, after: Bytes, version: ListVersion?)
     case following(ListVersion)
   }
@@ -13,7 +14,7 @@ struct ListCopy<Row: ListedRow> {
   enum Effect {
     case none
     case changed
-    /// Connected clients may have lost something.
+    /// Connected clients may have lost access, and must be checked again.
     case restricted
   }
 

@@ -3,7 +3,8 @@ internal import Core
 public import FeatureKit
 internal import ShardAPI
 
-/// One list at the leader of its shard. The leader changes it through the log, and tells each node what has changed.
+/// Serves one access list, such as revocations or devices, on its shard's leader. It proposes changes to the log, and
+/// answers the long-polls with which nodes follow the list.
 public final class ListFeature<Row: ListedRow>: ShardFeature {
   public typealias Answer = ListAnswer<Row>
 
@@ -11,7 +12,7 @@ public final class ListFeature<Row: ListedRow>: ShardFeature {
   public static var requirement: ShardRequirement { .upToDate }
   public static var gauges: [FeatureGauge] { [Row.gauge] }
 
-  /// The nodes that have the newest version.
+  /// The `follow` requests of nodes that are up to date. They wait for the next change.
   private var waiting: [(requester: Requester, version: ListVersion, until: Instant)] = []
 
   public init() {}

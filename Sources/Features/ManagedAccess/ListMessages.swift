@@ -3,13 +3,14 @@ public import Core
 public import FeatureKit
 public import ShardAPI
 
-/// A row of a list that one shard stores and every node copies.
+/// A row of an access list, such as a revocation or a device. One shard stores the list, and nodes can keep a
+/// `ListCopy`.
 public protocol ListedRow: NamedRow, Coded {
   associatedtype Change: Coded
 
   static var feature: FeatureTag { get }
   static var gauge: FeatureGauge { get }
-  /// Whether a new row can take something away from a connected client. Otherwise, only a changed or removed row can.
+  /// Whether adding a row can reduce a connected client's access. If false, only changing or removing a row can.
   static var isRestriction: Bool { get }
 
   /// Applies a change, which the router may have sent twice.
@@ -21,14 +22,15 @@ public protocol ListedRow: NamedRow, Coded {
   static func requiredAccess(for change: Change) -> RequiredAccess
 }
 
+/// The sizes and times of the access lists.
 public enum ListLimits {
   /// The shard that stores the lists. Every cluster has it.
   public static let shard = ShardID(0)
-  /// Of each list. Every node has all rows in memory.
+  /// The maximum rows of each list. Every node keeps all rows in memory.
   public static let rows = 250_000
   /// The list of revocations accepts no more topics when it has this many rows.
   public static let rowsWithTopics = 200_000
-  /// Of one answer, and of one change.
+  /// The maximum rows in one answer or one change.
   public static let rowsPerMessage = 1000
   /// How many rows one request for a page looks at.
   static let rowsPerSearch = 10_000
@@ -47,13 +49,14 @@ public struct ListVersion: Hashable, Coded {
 
   /// How many rows were ever stored or removed.
   var number: UInt64
-  /// Of the last change. A shard that was rebuilt from an older replica uses numbers again, but hardly at the same
-  /// offsets.
+  /// The offset of the last change. A shard that was rebuilt from an older replica reuses numbers, but is unlikely to
+  /// reuse them at the same offsets.
   var offset: Offset
 
   public func coded(by c: Coder) -> Self { Self(number: c.number(number), offset: c.value(offset)) }
 }
 
+/// A request to the shard that stores an access list.
 public enum ListOperation<Row: ListedRow>: FeatureValue {
   case change(Row.Change)
   /// The rows after a name whose names contain `search`.
@@ -90,6 +93,7 @@ public enum ListOperation<Row: ListedRow>: FeatureValue {
   }
 }
 
+/// The answer to a `ListOperation`.
 public enum ListAnswer<Row: ListedRow>: FeatureValue {
   /// A row that a change has stored or removed; nil if it found none.
   case changed(Row?)

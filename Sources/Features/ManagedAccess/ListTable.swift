@@ -3,7 +3,7 @@ public import Core
 public import FeatureKit
 public import ShardAPI
 
-/// One list in the state of a shard.
+/// The replicated state of one access list: its rows, its version, and the recent changes that nodes use to catch up.
 public struct ListTable<Row: ListedRow>: FeatureTable {
   public enum Item: Coded {
     case version(ListVersion)
@@ -26,7 +26,7 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
   /// The last changed names, each with the version before its change. Snapshots leave them out, and no command depends
   /// on them.
   private var recent = Queue<(name: Bytes, before: ListVersion)>()
-  /// Of the command that is being applied.
+  /// The offset of the command that is being applied.
   private var offset = Offset.zero
 
   public init() {}
@@ -110,7 +110,7 @@ public struct ListTable<Row: ListedRow>: FeatureTable {
     }
   }
 
-  // No client owns a row.
+  // Lists nothing, because rows do not belong to clients.
   public func list(into listing: inout OwnedListing) {}
   public func remove(_ selection: OwnedSelection) -> (count: Int, removal: Void) { (0, ()) }
 }

@@ -4,7 +4,7 @@ internal import Core
 public import EdgeKit
 internal import ShardAPI
 
-/// Keeps the `StoredAccess` of a node current. The first event loop copies the lists for all.
+/// Keeps a node's `StoredAccess` up to date. The first event loop follows the lists and shares them with the others.
 public struct ManagedAccessPlugin: Plugin {
   public init() {}
 
@@ -23,7 +23,8 @@ private final class NodeLists {
   var stored = StoredAccess.unknown
 }
 
-/// Has one request for a list on its way at all times.
+/// Keeps the node's copy of one list up to date. It always has one request for the list in flight, or is about to
+/// retry.
 private final class ListFollower<Row: ListedRow> {
   private unowned let edge: EdgeContext
   private let lists: NodeLists

@@ -3,6 +3,7 @@ public import Core
 public import FeatureKit
 public import ShardAPI
 
+/// A command that adds a revocation, or removes the one with a name.
 public enum RevocationChange: Coded {
   case add(StoredRevocation)
   case remove(Bytes)
@@ -34,10 +35,11 @@ extension StoredRevocation: ListedRow {
   > {
     switch change {
     case .add(let new):
-      // A second revocation of a user never returns what the first one has taken.
+      // Keep the stricter revocation, so that a second one never restores access that the first has removed.
       if let old = table.rows[new.name], old.reach >= new.reach { return .success(.changed(old)) }
       removeObsolete(from: &table, at: time)
-      // Users can cause removals from rooms, and must not be able to prevent their own revocation that way.
+      // Users can trigger revocations of topics, for example by being removed from rooms. Reserve space, so that a user
+      // cannot fill the list to prevent their own revocation.
       if new.kind == .topic, table.rows.count >= ListLimits.rowsWithTopics, table.rows[new.name] == nil {
         return .failure(.quotaExceeded)
       }
@@ -49,8 +51,8 @@ extension StoredRevocation: ListedRow {
   /// How many rows each new revocation examines.
   private static let rowsPerCleanup = 16
 
-  /// Taking a user out of a room is routine, and would fill the list. Each new row looks at another part, so obsolete
-  /// ones stay a small share.
+  /// Removes obsolete rows from a random part of the list. Revoking a topic is routine and would otherwise fill the
+  /// list. This runs for each new row, so obsolete rows remain a small fraction.
   private static func removeObsolete(from table: inout ListTable<Self>, at time: WallTime) {
     let count = table.rows.count
     guard count > 0 else { return }

@@ -36,8 +36,8 @@ public struct ConnectionFacts: Coded {
   }
 }
 
-/// The last time that a node has seen a `Device`. These rows have a list of their own, because no node needs a copy of
-/// them.
+/// When and how a `Device` was last connected. Sightings are kept apart from the device list, because nodes need no
+/// copy of them.
 public struct Sighting: ListedRow {
   public enum Change: Coded {
     case record([Sighting])
@@ -58,11 +58,12 @@ public struct Sighting: ListedRow {
     "tidings_devices_seen", "Devices with a generated secret that have signed in at least once.")
   public static let isRestriction = false
   public static let blanks = [Self(name: Bytes(), time: .blank, connection: .blank, reason: "")]
-  /// In milliseconds. Without this bound, a node whose clock was set back by a day could replace no sighting for a day.
+  /// How far, in milliseconds, a sighting's time can lie before the shard's time. Without this bound, a node whose
+  /// clock was set back by a day could update no sighting for a day.
   private static let maximumAge: Int64 = 10_000
 
   public let name: Bytes
-  /// By the clock of the node. The shard moves it into the `maximumAge` before its own time.
+  /// The time by the node's clock. The shard clamps it to the `maximumAge` before its own time.
   public private(set) var time: WallTime
   public let connection: ConnectionFacts
   /// Why the connection has ended; empty if it had not.

@@ -2,16 +2,17 @@ internal import Core
 internal import EdgeKit
 internal import JSON
 
-/// One call of `tidings.relay` in schema.sql: it stores the result of the last round, or returns the next rows.
+/// The JSON protocol of the SQL function `tidings.relay` in schema.sql. One call either stores the outcome of the last
+/// round, or returns the next rows to publish.
 enum Exchange {
   static let statement = "SELECT tidings.relay($1)"
-  /// Of the schema.
+  /// The version of the schema.
   static let version = 2
 
-  /// The ID of the database in the source of a stamp. The higher bits have the epoch.
+  /// Extracts the database's ID from the source of a stamp: the low 40 bits. The higher bits hold the epoch.
   static func database(of source: UInt64) -> UInt64 { source & ((1 << 40) - 1) }
 
-  /// The row of `tidings.position`. Only a relay that knows it can replace it.
+  /// The row of `tidings.position`. It is updated by compare-and-swap: a relay must present the current value.
   struct Position {
     let round: Int
     /// Nil until a node has connected.
@@ -30,10 +31,10 @@ enum Exchange {
     let cursor: Cursor
     let stored: [Message]
     let refused: [(stamp: Bytes, reason: String)]
-    /// Those of `Reply.gaps` that are marked in the log.
+    /// The entries of `Reply.gaps` that have been marked in the log.
     var markedGaps: [String] = []
-    /// Whether messages after the old cursor are gone, so that nobody can tell whether the database has their rows. It
-    /// is only set in an unchecked run.
+    /// Whether messages after the old cursor are gone from the log, so that they cannot be compared with the database.
+    /// This is set only while `Reply.uncheckedRun` is.
     var hasMissedMessages = false
     /// `Reply.uncheckedRun`, if the round has read the log to its end.
     var checkedRun: String?
@@ -47,7 +48,7 @@ enum Exchange {
     let stamp: Bytes
     let topic: Bytes
     let type: Bytes
-    /// JSON, or nothing for an announcement. One that is retained clears the current value.
+    /// JSON, or empty for a message without data. A retained row without data clears the topic's retained message.
     let data: Bytes
     let isRetained: Bool
     let properties: [(name: Bytes, value: Bytes)]
@@ -58,7 +59,8 @@ enum Exchange {
     case stored
     /// Another node has stored its round first.
     case overtaken
-    /// The call has waited for a lock in vain. The lag is nil if the rows cannot be read either, and 0 if none waits.
+    /// The call timed out waiting for a lock. The lag is nil if the rows cannot be read either, and 0 if no row is
+    /// waiting.
     case blocked(reason: String, lagMilliseconds: Int?)
   }
 
@@ -73,13 +75,14 @@ enum Exchange {
     let lagMilliseconds: Int
     /// Only if the request has asked for them.
     let counts: (waiting: Int, refused: Int)?
-    /// The topics whose pages must load again, and which no message can tell. What begins with `#` stands for all.
+    /// The topics whose subscribers must reload their data, because no message can bring them up to date. An entry that
+    /// begins with `#` stands for all topics.
     var gaps: [String]
     /// Set if the server has started or changed since a node last compared the database with the log.
     let uncheckedRun: String?
   }
 
-  /// Without an outcome, it asks for rows.
+  /// Builds the call's argument. With an outcome, the call stores it; without one, the call fetches rows.
   static func request(storing outcome: Outcome?, cluster: ClusterID, maximumMessage: Int, wantsCounts: Bool) -> Bytes {
     Bytes.object { json in
       json.member("version", version)
@@ -136,7 +139,8 @@ enum Exchange {
       guard let fields = row.array, fields.count == 6, let stamp = fields[0].string, let topic = fields[1].string else {
         throw invalid
       }
-      // They are pairs and not an object, because names that differ for the database can be equal strings here.
+      // Properties are a list of pairs instead of an object, because names that differ for the database can be equal as
+      // Swift strings.
       let properties = fields[5].array?.map { pair in
         (name: Bytes(pair.array?.first?.string ?? ""), value: Bytes(pair.array?.last?.string ?? ""))
       }

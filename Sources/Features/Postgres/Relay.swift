@@ -2,19 +2,21 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Polls the database, and starts a `Round` for its rows. To the edge it is a client without a socket.
+/// Relays PostgreSQL's outbox table to the log: it polls the database, and starts a `Round` for each batch of rows. The
+/// edge treats the relay as a client without a socket.
 final class Relay: ClientProtocol {
   private static let shortestInterval = TimeSpan.milliseconds(20)
   private static let longestInterval = TimeSpan.seconds(1)
-  /// The interval is this fraction of the time since the last row.
+  /// The polling interval is the time since the last row divided by this number, within the bounds above.
   private static let quietDivisor = 1000
-  /// After another node has won a round, so that one of them does most of the work.
+  /// The pause after another node has stored its round first, so that one node ends up doing most of the work.
   private static let pauseOfLoser = TimeSpan.milliseconds(250)
   /// How often the rows are counted. The cursor is then also brought up to date, so that retention does not pass it.
   private static let upkeepInterval = TimeSpan.seconds(5)
-  /// The edges that a gap concerns must open their feeds again, so a flood of refused rows must not cause one each.
+  /// The minimum time between gap marks. Each mark makes the affected edges reopen their feeds, so a flood of refused
+  /// rows must not cause one mark per row.
   private static let gapInterval = TimeSpan.seconds(5)
-  /// A restart or a failover of the database does not make the cluster unhealthy.
+  /// Shorter outages, such as a restart or a failover of the database, do not make the cluster unhealthy.
   private static let longestUsualOutage = TimeSpan.seconds(10)
 
   let profile: ClientProfile
@@ -34,7 +36,7 @@ final class Relay: ClientProtocol {
   private var upkeepAt = Instant.zero
   private var nextGapAt = Instant.zero
   private var failures = 0
-  /// The first and the last call that has failed since the database last did all its work.
+  /// The times of the first and the last failed call in the current outage.
   private var outage: ClosedRange<Instant>?
   /// False after a call that could not store its outcome. Calls that only read say nothing about that.
   private var canStore = true
@@ -55,12 +57,13 @@ final class Relay: ClientProtocol {
   }
 
   var isUp: Bool { problem == nil }
-  /// Whether somebody must act. If it is the cluster that refuses the rows, the status says so already.
+  /// Whether an operator must act. Refusals by the cluster do not count, because the status already reports their
+  /// cause.
   var needsOperator: Bool {
     guard let outage else { return filters.isEmpty }
     return outage.upperBound - outage.lowerBound >= Self.longestUsualOutage
   }
-  /// It grows while the database or the cluster does not answer.
+  /// The age of the oldest waiting row. It keeps growing while the database or the cluster does not answer.
   var lagMilliseconds: Int { oldestRowAt.map { Int((edge.now - $0).milliseconds) } ?? 0 }
 
   func startIfNeeded() {

@@ -2,20 +2,22 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Brings some rows into the log.
+/// Publishes one batch of outbox rows to the log, without duplicates.
 ///
 /// ```
 ///   read the log from the stored cursor ─▶ mark gaps ─▶ publish the rows that it lacks ─▶ read on to its end ─▶ Outcome
 /// ```
 ///
-/// The cursor passes only what was read, and the rows of all that was read are deleted with it. So a row that is still in
-/// the table can only be after the cursor, and the next round finds it there, however much later that is. Idempotency keys
-/// are only needed for the seconds in which two nodes have the same rows.
+/// The database advances its cursor only over messages that a round has read, and deletes their rows in the same
+/// transaction. So if a row is still in the table, its message can only be after the cursor, where the next round finds
+/// it, however much later that is. Idempotency keys cover only the seconds in which two nodes work on the same rows.
 final class Round {
-  /// Older rows are not published: another node may have stored them so long ago that their keys are forgotten.
+  /// Rows that were fetched longer ago are not published: another node may have stored them, and their idempotency keys
+  /// may have expired since.
   private static let longestAge = TimeSpan.seconds(10)
   private static let pageBytes = 256 << 10
-  /// After a restore of the database, the log can have very many messages after the cursor.
+  /// A round stops reading after finding this many messages. After a restore of the database, the log can have very
+  /// many after the cursor.
   private static let mostFound = 2000
 
   private let client: Client
@@ -25,7 +27,7 @@ final class Round {
   private let requestedAt: Instant
   private let map: ShardMap
   private var then: ((Result<Exchange.Outcome, Problem>) -> Void)?
-  /// By shard, how far it has read. Nil if the stored cursor is not of this cluster.
+  /// How far this round has read in each shard. Nil if the database has no cursor of this cluster.
   private var offsets: [Offset?]
   private var stored: [Exchange.Outcome.Message] = []
   /// For lookups only.
@@ -71,7 +73,7 @@ final class Round {
     }
   }
 
-  /// The marks that are on their way get no result.
+  /// Fails the round if gap marks are in flight, because they get no result after a split.
   func shardSplit() { if !unansweredMarks.isEmpty { fail(Problem(.split)) } }
 
   private func fail(_ problem: Problem) { then.take()?(.failure(problem)) }
@@ -79,7 +81,7 @@ final class Round {
   private func finish() {
     let positions = map.all.map { Position($0, offsets[$0.index] ?? .zero) }
     guard client.context.shardMap.count == map.count else { return fail(Problem(.split)) }
-    // A leader that was replaced can have answered the read.
+    // The read missed our own messages, so it may have been answered by a deposed leader.
     guard newest.allSatisfy({ $0.offset <= positions[$0.shard.index].offset }) else { return fail(Problem(.electing)) }
     let cursor = Cursor(cluster: client.context.settings.cluster, positions: map.cursorPositions(positions))
     let outcome = Exchange.Outcome(
@@ -95,7 +97,7 @@ final class Round {
 
   // MARK: Reading
 
-  /// It reads all shards, because the cursor must be valid for any filter.
+  /// Reads all shards, because the cursor must be valid for any filter.
   private func readLog(mayStop: Bool, then: @escaping () -> Void) {
     var remaining = map.count
     for shard in map.all {
@@ -108,8 +110,8 @@ final class Round {
 
   private func nextPage(of shard: ShardID) -> PageQuery {
     guard let offset = offsets[shard.index] else { return .end(filters) }
-    // Within one run, the database loses nothing, so it does not matter which messages are gone. The same holds for those
-    // of this round, and its own marks are no loss.
+    // Gaps matter only when the database may have lost rows, which takes a restart or a failover (an unchecked run).
+    // They also do not matter for this round's own messages, and its own gap marks are not a loss.
     return reply.uncheckedRun == nil || hasReadToEnd
       ? .keptMessages(filters, after: offset, maximumBytes: Self.pageBytes)
       : .messages(filters, after: offset, maximumBytes: Self.pageBytes)
@@ -121,7 +123,7 @@ final class Round {
       // Before a split, a cursor cannot be at different offsets in the two halves.
       let earliestStop = mayStop ? map.lastSharedOffset(of: shard) : Offset(.max)
       readValues(missingIn: page, of: shard, earliestStop: earliestStop) { [self] values, upTo in
-        // The database takes the last retained message of a topic for its value.
+        // The order matters: the database takes the last retained message of a topic as the topic's value.
         for piece in page.pieces + values { examine(piece, upTo: upTo) }
         offsets[shard.index] = upTo
         let isEnough = stored.count >= Self.mostFound && upTo >= earliestStop
@@ -130,8 +132,8 @@ final class Round {
     }
   }
 
-  /// A current value outlasts its message, and the database can have lost its row too. `then` gets the values that were
-  /// set within the page, and the offset up to which they are complete.
+  /// Reads the retained messages in a page's gap. They outlive the log, and the database may have lost their rows too.
+  /// `then` gets the retained messages that were set within the page, and the offset up to which they are complete.
   private func readValues(
     missingIn page: ReadReply.Page, of shard: ShardID, earliestStop: Offset, then: @escaping ([Bytes], Offset) -> Void
   ) {
@@ -173,8 +175,8 @@ final class Round {
 
   // MARK: Marking gaps
 
-  /// The marks follow all messages that the database has lost. So a page that has loaded meanwhile, and got those, is
-  /// told too.
+  /// Marks the gaps in the log. The marks come after all messages that the database has lost, so a subscriber that has
+  /// reloaded in the meantime and received those messages is notified too.
   private func markGaps() {
     guard client.context.shardMap.count == map.count else { return fail(Problem(.split)) }
     for text in reply.gaps {
@@ -187,7 +189,8 @@ final class Round {
     if unansweredMarks.isEmpty { finishMarking() }
   }
 
-  /// A row can have been refused because its topic is not valid. Only a wildcard can have readers that wait for it.
+  /// The filters to mark for an entry of `Reply.gaps`. A row may have been refused for an invalid topic; only
+  /// subscribers with a wildcard can be waiting for such a row.
   private func filters(ofGap text: String) -> [Filter] {
     if text.utf8.first == UInt8(ascii: "#") { return filters }
     do throws(TopicError) { return [Filter(try Topic(text))] } catch {
@@ -210,7 +213,8 @@ final class Round {
 
   // MARK: Publishing
 
-  /// The rows of a shard go into one batch. A refusal that can pass concerns all of it, so no row overtakes another.
+  /// Publishes the rows that are not in the log yet. The rows of a shard go into one batch, and a temporary refusal
+  /// applies to the whole batch, so no row overtakes another.
   private func publishRows() {
     let edge = client.context
     guard edge.shardMap.count == map.count else { return fail(Problem(.split)) }

@@ -1,22 +1,24 @@
 public import Core
 internal import ShardAPI
 
-/// Something that clients hold, such as a subscription, and how many hold it. It is the row of reports and of all tables.
+/// One row of presence state: something that connected clients hold, such as a membership, a watch or a subscription,
+/// with the number of clients that hold it. Edges report these rows to shard leaders, which merge them.
 public struct Holding: Sendable {
   enum Kind: UInt8, CaseIterable {
     /// The key is the member's name, and the value its data.
     case member
-    /// Each time it is reported, the edge receives all members of the topic, and then their changes.
+    /// A watch of a topic's members. Each time it is reported, the edge receives all members, and then their changes.
     case watch
-    /// Only rosters show it.
+    /// A row that appears only in a `Roster`.
     case roster
     case channel, shardChannel
     /// The key is a `Glob`, and the value a filter that covers it. Every shard has all patterns.
     case pattern
-    /// A member whose protocol has rosters.
+    /// A member that entered through a protocol with rosters.
     case rosterMember
 
-    /// An edge reports the two kinds of members apart, because their graces differ. At the leader they are one row.
+    /// The leader's table for this kind. Edges report the two kinds of member separately, because their grace periods
+    /// differ, but the leader merges them into one row.
     var section: Int { Int((self == .rosterMember ? .member : self).rawValue) }
     var isMember: Bool { self == .member || self == .rosterMember }
 
@@ -32,9 +34,9 @@ public struct Holding: Sendable {
   /// Which changes of the row become messages in the log.
   public enum Announcement: UInt8, Sendable {
     case nothing
-    /// That it has got its first holder, or lost its last one.
+    /// A message when the row gets its first holder, and when it loses its last.
     case presence
-    /// The number of its holders, at most about once a second.
+    /// A message with the number of holders, at most about once a second.
     case count
   }
 
@@ -45,19 +47,19 @@ public struct Holding: Sendable {
   public let topic: Topic
   public private(set) var key = Bytes()
   public internal(set) var value = Bytes()
-  /// It is never a difference, so a report can be repeated.
+  /// The number of holders. It is a total and never a difference, so a report can safely be repeated.
   public internal(set) var count = 0
   var since = WallTime.blank
   /// Whose share of the quota the row uses, if this report is its first.
   var owner = Owner.implicit
 
-  /// Identifies it among the rows of its kind. No topic contains a zero.
+  /// Identifies the row among those of its kind. A zero byte separates topic and key, because no topic contains one.
   var name: Bytes {
     kind == .pattern ? key : key.isEmpty ? topic.bytes : Bytes(joining: [topic.bytes, Bytes([0]), key])
   }
   var byteCount: Int { topic.bytes.count + key.count + value.count + owner.bytes.count }
 
-  /// About what the tables of an edge and a leader need for it. A protocol reserves this for its client.
+  /// The approximate memory that the row takes on the edge and the leader. A protocol reserves this for its client.
   public var memory: Int { 1024 + 3 * byteCount }
 
   func counting(_ count: Int) -> Holding {
@@ -83,13 +85,13 @@ extension Holding: Coded {
   }
 }
 
-/// How long the rows of an edge outlast its absence, from the shortest to the longest.
+/// The grace periods for which a leader keeps the rows of an edge that has disconnected, from shortest to longest.
 enum Grace: Int, CaseIterable {
   case counts, rosters, members
 
   var span: TimeSpan {
     switch self {
-    // Publishers of Redis wait for their counts. An edge that is alive connects again sooner.
+    // Short, because Redis publishers wait for their counts. An edge that is alive reconnects sooner.
     case .counts: .seconds(1)
     // The clients of a dead edge usually connect to another one in this time, and then nothing is announced.
     case .rosters: .seconds(5)

@@ -4,7 +4,7 @@ public import Core
 public enum PresenceLimits {
   // MARK: The table
 
-  /// The rows of a shard, and what each counts in its memory besides its texts.
+  /// The maximum rows in a shard. `rowMemory` is the memory that each row is charged in addition to its texts.
   static let shardRows = 1_600_000
   static let rowMemory = 320
   public static let keyBytes = Glob.maximumLength
@@ -16,13 +16,13 @@ public enum PresenceLimits {
   static let messageBytes = 128 << 10
   /// The size of the questions that may wait at a leader. Further ones are refused as `overloaded`.
   static let waitingBytes = 16 << 20
-  /// Questions count their work in the steps of `Glob`. This many take as long as one row of a job.
+  /// The work of answering questions is measured in `Glob` steps. This many steps take as long as one row of a job.
   static let stepsPerRow = 1024
 
   // MARK: Members
 
-  /// How long a member stays after its connection or its node has gone. Nobody sees a client leave that is back by
-  /// then.
+  /// How long a member stays present after its connection or its node has gone. If the client returns within this time,
+  /// nobody sees it leave.
   public static let grace = TimeSpan.seconds(10)
   /// Bytes of the name and the data with which a client enters.
   public static let idBytes = 128
@@ -37,9 +37,9 @@ public enum PresenceLimits {
 
   // MARK: Rosters
 
-  /// About the size of a list, and of the summaries of all shards together. A larger one is refused.
+  /// The approximate size limit of a roster, and of the summaries of all shards together.
   static let rosterBytes = 4 << 20
-  /// What a row counts in that besides its texts.
+  /// The size that each row is charged against `rosterBytes`, in addition to its texts.
   static let listedRowBytes = 32
   static let changesPerRound = 256
   /// Lists that wait at a leader. Further ones are refused.

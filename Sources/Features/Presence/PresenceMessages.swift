@@ -24,7 +24,7 @@ public enum PresenceOperation: FeatureValue {
   public static let blanks: [Self] = [.report([]), .question(.blank), .roster(.blank)]
 
   public var isBulk: Bool { if case .question(.members) = self { true } else { false } }
-  /// The services charge for announcements when a client enters.
+  /// Counts as a read, because the services charge for announcements when a client enters.
   public var effect: FeatureEffect { .reads }
   public var home: RequestHome? {
     switch self {
@@ -53,7 +53,7 @@ public enum PresenceOperation: FeatureValue {
   }
 }
 
-/// What a leader answers from its `HoldingTable` alone.
+/// A question that a leader can answer from its `HoldingTable` alone.
 public enum TableQuestion: Coded {
   case members(PresenceListRequest)
   case count(CountQuestions)
@@ -75,6 +75,7 @@ public enum TableQuestion: Coded {
   }
 }
 
+/// A leader's answer to a `PresenceOperation`.
 public enum PresenceAnswer: FeatureValue {
   case done(rejected: [Rejection])
   case members(PresenceList)
@@ -108,6 +109,7 @@ public enum PresenceAnswer: FeatureValue {
   }
 }
 
+/// What a leader sends to an edge without a request.
 public enum PresencePush: FeatureValue {
   case change(PresenceChange)
   /// Tells the edge on the leader's node what to publish.

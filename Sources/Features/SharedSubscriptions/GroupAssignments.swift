@@ -2,7 +2,7 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// Which edge has which message of one group. Only the leader knows this, and stores it in memory.
+/// Tracks which edge holds which message of one consumer group in one shard. Only the leader has this state, in memory.
 ///
 /// ```
 ///   cursor ········ position ········ scanned ········ committed
@@ -11,8 +11,8 @@ internal import ShardAPI
 /// ```
 ///
 /// Messages between the group's cursor and `scanned` are done unless they are in `pending`. Messages are assigned in
-/// the order of the log. When some are returned, `position` moves back to the first of them, and the others after it
-/// are skipped.
+/// the order of the log. When some are returned, `position` moves back to the first of them, and the scan skips those
+/// that are still assigned or done.
 struct GroupAssignments {
   /// An edge, and the messages that are assigned to it.
   struct Edge {
@@ -25,8 +25,8 @@ struct GroupAssignments {
     var isAttached = true
     var count = 0
     var bytes = 0
-    /// Determines the next edge: the one with the highest value. It grows with the number of members, so that each
-    /// member gets the same share.
+    /// The edge's score in a weighted round-robin; the highest gets the next message. The weight is the number of
+    /// members, so that each member gets the same share.
     var turn = 0
 
     var hasCredit: Bool { isAttached && members > 0 && count < credit && bytes < GroupLimits.creditBytes }
@@ -39,7 +39,7 @@ struct GroupAssignments {
     var edge: EdgeIdentity?
     /// Another edge had the message before, and one of its sessions may still have it.
     var wasReassigned = false
-    /// How often workers had it in vain.
+    /// How many deliveries to workers have failed.
     var failures = 0
     /// See `Overtaking.publisher`. Nil if an edge has reported the message.
     var publisher: UInt64?
@@ -94,16 +94,16 @@ struct GroupAssignments {
   private(set) var position: Offset
   /// Acknowledged messages that are not in the log yet, in any order.
   private(set) var acknowledged: [Offset] = []
-  /// Acknowledged messages after `scanned`, including those that are in the log by now.
+  /// Acknowledged messages after `scanned`, including those whose acknowledgement is already in the log.
   private var doneAhead: Set<Offset> = []
   private var reassigned = ReassignedMessages()
-  /// Messages that an edge had, and that no scan has found yet.
+  /// Messages that an edge has returned before any scan has reached them.
   private var reassignedAhead: Set<Offset> = []
   /// Increases whenever a scan in progress has become useless.
   private(set) var round = 0
   private(set) var overtaking = Overtaking()
-  /// For each message that has overtaken and is not done in the log, the offset after the previous message of the
-  /// group. Its range of done offsets begins there, so that it joins that of the previous one. For lookups only.
+  /// For each message that was assigned out of order and whose acknowledgement is not in the log: the offset after the
+  /// group's previous message. The message's done range begins there, so that adjacent ranges merge. For lookups only.
   private var rangeStarts: [Offset: Offset] = [:]
 
   /// For a leader that does not know any edge yet.
@@ -207,7 +207,7 @@ struct GroupAssignments {
     return hasCounted
   }
 
-  /// Of the messages that an edge has, those that have failed before.
+  /// The failure counts of the messages that the edge holds and that have failed before.
   func failures(at edge: EdgeIdentity) -> [Offset: Int] {
     var counts: [Offset: Int] = [:]
     for item in pending where item.failures > 0 && item.edge == edge && counts.count < GroupLimits.offsets {
@@ -216,7 +216,7 @@ struct GroupAssignments {
     return counts
   }
 
-  /// Assigns a message again that was done. The group's progress must say so already.
+  /// Makes a message that was done available again. The group's stored progress must already show it as not done.
   mutating func reopen(_ offset: Offset) {
     acknowledged.removeAll { $0 == offset }
     doneAhead.remove(offset)
@@ -341,7 +341,7 @@ struct GroupAssignments {
     guard overtaking.isActive else { return nil }
     if overtaking.position < scanned { overtaking.move(to: scanned) }
     if overtaking.state == .waiting, !edges.contains(where: \.hasCredit) { return nil }
-    // The progress has taken over from these.
+    // Drop the offsets that the stored progress already covers.
     doneAhead = doneAhead.filter { !progress.isDone($0) }
     guard overtaking.position < committed, hasRoomToOvertake(progress) else {
       pauseOvertaking()
@@ -350,7 +350,7 @@ struct GroupAssignments {
     return overtaking.position
   }
 
-  /// The first scan gets all places, until the second one reads again.
+  /// Lets the main scan use all credit until the second scan reads again.
   mutating func pauseOvertaking() { overtaking.state = .idle }
   mutating func endOvertaking() { overtaking = Overtaking() }
 
@@ -385,7 +385,7 @@ struct GroupAssignments {
     return .assign(edges[index].edge)
   }
 
-  /// `committed` is where the log ended when the page was asked for.
+  /// Ends a page of the second scan. `committed` is where the log ended when the page was requested.
   mutating func finishPageAhead(at offset: Offset, committed: Offset) {
     overtaking.finishPage(at: offset)
     overtaking.state = offset < committed ? .reading : .idle
@@ -409,10 +409,10 @@ struct GroupAssignments {
     }
   }
 
-  /// Acknowledges offsets that a client has chosen, and returns those that each edge had.
+  /// Acknowledges offsets that a client has named, and returns them grouped by the edge that held them.
   ///
-  /// A message that no scan has found may have been assigned by an earlier leader. Each can add a range to the group's
-  /// progress, so only a limited number is accepted. The others are delivered again.
+  /// An offset that no scan has reached may have been assigned by an earlier leader. Each such offset can add a range
+  /// to the group's progress, so only a limited number is accepted. The other messages are delivered again.
   mutating func finish(_ offsets: [Offset], _ progress: GroupProgress, committed: Offset) -> [(
     edge: EdgeIdentity, offsets: [Offset]
   )] {
@@ -459,8 +459,8 @@ struct GroupAssignments {
     return .granted
   }
 
-  /// What is done and not in the log, in order, as far as it fits into one command. Each message comes with the range
-  /// around it in which nothing is pending.
+  /// Takes the acknowledgements that are not in the log yet, in order, as many as fit into one command. Each is widened
+  /// to the surrounding range in which no message is pending.
   mutating func removeDone(cursor: Offset) -> [OffsetRange] {
     acknowledged.sort()
     var ranges: [OffsetRange] = []

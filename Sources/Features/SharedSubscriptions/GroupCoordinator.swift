@@ -2,7 +2,8 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// The groups whose members the leader knows, and the messages that it will assign to them.
+/// The leader's in-memory state for the consumer groups of one shard: for each group, its `GroupAssignments` and the
+/// page of messages that was read ahead. It decides which group may read next, within `GroupMemory`.
 struct GroupCoordinator {
   struct Entry {
     let group: GroupName
@@ -19,7 +20,7 @@ struct GroupCoordinator {
     var readAhead = Queue<Bytes>()
     var readAheadUpTo = Offset.zero
     var readAheadRound = 0
-    /// The size of the last page. The next one counts as much while it is read.
+    /// The size of the last page. The same amount is reserved while the next page is being read.
     var lastPageBytes = 0
     /// Sent with the next push.
     var gap: ReadGap?
@@ -30,7 +31,8 @@ struct GroupCoordinator {
     /// Requests that end the group, each with its answer if the group turns out to have members.
     var leaving: [(requester: Requester, refusal: ShardError?, isPermanent: Bool)] = []
 
-    /// A new round goes back for messages that were assigned. Nobody was told if those have gone since.
+    /// `knownByLastPage`, or zero in a new round. A new round rereads messages that were assigned before, and if those
+    /// have expired since, that gap has not been reported.
     var known: Offset { readAheadRound == assignments.round ? knownByLastPage : .zero }
 
     var heldBytes: Int {
@@ -59,7 +61,7 @@ struct GroupCoordinator {
   /// Since when the groups without members have been empty. For lookups only.
   private var emptySince: [GroupName: Instant] = [:]
   private var memory = GroupMemory(.largest)
-  /// A turn begins after the group that was served last, so that all get their part of the memory and of the links.
+  /// Each turn starts after the group that was served last, so that all groups get a fair part of the memory and links.
   var lastServed = -1
 
   var members: Int { entries.reduce(0) { $0 + $1.assignments.members } }
@@ -114,7 +116,7 @@ struct GroupCoordinator {
     let before = exchange(&memory, with: GroupMemory(limit))
     for index in entries.indices {
       let owner = entries[index].owner
-      // The page can be read again when a member accepts messages.
+      // Free the page while memory is low. It is read again when a member can accept messages.
       if !entries[index].readAhead.isEmpty, !entries[index].assignments.canAssign, before.isScarce(for: owner) {
         entries[index].readAhead = Queue()
       }
@@ -139,7 +141,7 @@ struct GroupCoordinator {
     return lastRead
   }
 
-  /// The same for the `Overtaking`, with the offset after which it reads.
+  /// Like `beginRead`, for the second scan (see `Overtaking`). Also returns the offset after which to read.
   mutating func beginReadToOvertake(_ index: Int, _ progress: GroupProgress, committed: Offset) -> (
     number: UInt64, start: Offset
   )? {
@@ -196,7 +198,8 @@ struct GroupCoordinator {
 }
 
 extension GroupCoordinator.Entry {
-  /// A group that reads a range again needs only the messages in it that are not assigned or done.
+  /// Records a page's gap if the group has really lost messages. When a range is read again, messages that are already
+  /// assigned or done are no loss.
   fileprivate mutating func noteGap(of page: LogPage) {
     guard let gap = page.gap else { return knownByLastPage = page.known }
     let found = Set(page.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } })

@@ -2,7 +2,8 @@ public import Core
 public import FeatureKit
 internal import ShardAPI
 
-/// Groups at a shard: their progress is stored in the log, and the leader remembers which edge has which message.
+/// Runs consumer groups on a shard's leader. Each group's progress is stored in the log; which edge holds which message
+/// is kept only in the leader's memory.
 public final class GroupFeature: ShardFeature {
   public typealias Shard = ShardContext<GroupTable>
   public typealias Answer = GroupAnswer
@@ -14,14 +15,15 @@ public final class GroupFeature: ShardFeature {
   public static let members = FeatureGauge(
     "tidings_group_members", "Members of groups of shared subscriptions; only on the leader.")
   public static let gauges = [stored, members]
-  /// Then other edges get its messages. An edge that is alive connects again sooner, so nothing is delivered twice.
+  /// After this time, the messages of a lost edge are assigned to other edges. An edge that is alive reconnects sooner,
+  /// so its messages are not delivered twice.
   public static let grace: TimeSpan? = .seconds(2)
 
   private var groups = GroupCoordinator()
-  /// They wait until a new leader knows the members.
+  /// Resets that wait until a new leader knows the groups' members.
   private var resets: [(name: GroupName, cursor: Offset, requester: Requester)] = []
-  /// The groups for which a `reopen` is on its way through the log. A range of done messages that was proposed behind
-  /// it would close the message again, so those wait.
+  /// The groups with a `reopen` that is not applied yet. Their acknowledgements wait, because a done range proposed
+  /// after the `reopen` would close the message again.
   private var reopening: Set<GroupName> = []
 
   public init() {}
@@ -215,7 +217,7 @@ public final class GroupFeature: ShardFeature {
 
   // MARK: Assignment
 
-  /// Assigns committed messages to the edges, as far as they accept them.
+  /// Assigns committed messages to the edges, as far as their credit allows.
   private func distribute(_ shard: Shard) {
     guard !groups.entries.isEmpty else { return shard.observeTurns(false) }
     guard shard.isSettled else { return }

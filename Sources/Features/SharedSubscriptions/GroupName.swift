@@ -1,8 +1,8 @@
 public import Core
 internal import ShardAPI
 
-/// Identifies a group, which is the members of a shared subscription. The same name with another filter is another
-/// group. The name begins with the `Owner`.
+/// Identifies a consumer group: the members of a shared subscription. The same name with another filter is another
+/// group. `name` begins with the `Owner`.
 public struct GroupName: Hashable, Sendable {
   public let name: Bytes
   public let filter: Filter
@@ -26,9 +26,9 @@ public enum GroupLimits {
   /// Messages of one group and shard that are assigned to any edge, or wait to be assigned again. At this limit no
   /// newer messages are assigned.
   public static let pending = 1024
-  /// Ranges of a shard that are done after a message that is not. There is an unfinished message between any two
-  /// ranges. So there can be more than `pending` only if edges join a new leader with more messages than it would
-  /// assign itself.
+  /// The maximum number of done ranges after a group's cursor in one shard. An unfinished message lies between any two
+  /// ranges, so there are more than `pending` only if edges bring a new leader more messages than it would assign
+  /// itself.
   public static let doneRanges = 4096
   /// Finished messages of one group and shard that moved from one edge to another. The newest ones are remembered, up
   /// to this number.

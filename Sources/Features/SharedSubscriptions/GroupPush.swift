@@ -1,11 +1,11 @@
 public import Core
 public import ShardAPI
 
-/// What a leader tells an edge about a group.
+/// What a leader tells an edge about a consumer group.
 public enum GroupPush: Sendable {
-  /// The records beside this push are assigned to the edge, until it acknowledges or releases them or is lost. It
-  /// delivers each of them to one member. The gap names earlier messages that have expired; only one edge gets it.
-  /// `failures` says how often workers had some of the records in vain.
+  /// Assigns the accompanying records to the edge, until the edge acknowledges them, releases them or is lost. The edge
+  /// delivers each record to one member. `gap` names earlier messages that have expired, and only one edge gets it.
+  /// `failures` counts the earlier failed deliveries of records.
   case assigned(GroupName, gap: ReadGap?, failures: [Offset: Int] = [:])
   /// Messages of this edge were acknowledged with `finish`.
   case finished(GroupName, [Offset])

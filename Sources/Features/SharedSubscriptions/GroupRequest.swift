@@ -32,10 +32,11 @@ public enum GroupOperation: Sendable {
   case finish([Offset])
   case delete
   case reset(Offset)
-  /// It precedes the release of these messages. Only the leader's memory has the counts, so a new one begins again.
+  /// Counts a failed delivery. The edge sends it before releasing the messages. The counts are only in the leader's
+  /// memory, so a new leader starts again at 0.
   ///
-  /// It also precedes the copy of a message that a worker gives up. Then it fails with `notInProgress` unless the group
-  /// has delivered the message and is not done with it. A leader of 0.3.0 accepts any.
+  /// The edge also sends it before dead-lettering a message for a worker. It then fails with `notInProgress` unless the
+  /// message was delivered and is not done. A leader of version 0.3.0 accepts any message.
   case countFailure([Offset])
   case reopen(Offset)
 }

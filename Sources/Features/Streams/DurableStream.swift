@@ -1,7 +1,8 @@
 public import Core
 internal import ShardAPI
 
-/// The durable stream of one topic, as its shard stores it. The messages are in the log.
+/// A shard's replicated state for one topic in the Durable Streams protocol: its settings, producers and forks. The
+/// messages themselves are in the log.
 public struct DurableStream: Sendable, Hashable {
   /// Each owner has its own names for producers, so that nobody can replace the producer of another.
   struct ProducerKey: Sendable, Hashable {
@@ -42,7 +43,7 @@ public struct DurableStream: Sendable, Hashable {
 
   /// The protocol reserves the name of a deleted stream while one of its forks exists.
   var isDeletedWithForks: Bool { properties == nil && !forks.isEmpty }
-  /// Whether the row means anything without messages.
+  /// Whether the stream's name is taken even if the topic has no messages.
   public var reservesName: Bool { properties != nil || !forks.isEmpty }
   /// The owner whose quota the stream uses; nil if it was not created, or is deleted.
   var creator: Bytes? { properties == nil ? nil : owner }
@@ -77,13 +78,14 @@ public struct DurableStream: Sendable, Hashable {
       if let properties {
         return .alreadyExists(isSame: properties.isSame(as: wanted) && isClosed == record.flags.contains(.close))
       }
-      // A topic can become a stream, but nothing can follow its end or precede the inherited messages.
+      // An existing topic can become a stream, unless it is closed, or it has messages that would precede those of a
+      // fork.
       return isClosed || (hasMessages && wanted.origin != nil) ? .alreadyExists(isSame: false) : nil
     }
     guard properties != nil ? !hasExpired : hasMessages else { return .notFound }
     switch change.action {
     case .create, .purge, .delete, .fork, .part: return nil
-    // Readers need no permission to write, so their number must not decide how much is written.
+    // Anyone who may read can renew, so limit renewals: the number of readers must not decide how much is written.
     case .renew: return isRenewalDue(at: time) ? nil : .renewedAlready
     case .append: return refusalToAppend(change, record, isClosed: isClosed, at: time)
     }
@@ -173,13 +175,13 @@ public struct DurableStream: Sendable, Hashable {
     noteClose(record, newest: newest, by: change.producerKey)
   }
 
-  /// Those of other owners are forgotten only if the stream has no room for a whole share.
+  /// Forgets the owner's idle producers. Other owners' idle producers are forgotten too once the stream is 75% full.
   private mutating func forgetIdleProducers(for owner: Bytes, at time: WallTime) {
     let isFull = producers.count >= StreamLimits.producers / 4 * 3
     producers = producers.filter { !($0.value.mayBeForgotten(at: time) && (isFull || $0.key.owner == owner)) }
   }
 
-  /// A message was published to the topic in another way than as a stream.
+  /// Updates the stream for a message that was published to its topic through another protocol.
   mutating func note(_ record: RecordView, newest: Offset, at time: WallTime) {
     if isDeletedWithForks { forks = [] }
     renewed = time

@@ -45,7 +45,7 @@ extension StoredStream: Coded {
     new.closedBy = c.optional(stream.closedBy)
     new.newestBeforeClose = c.optional(stream.newestBeforeClose)
     new.forks = c.forks(stream.forks)
-    // Only the leader limits their number.
+    // Decoding accepts any number of producers. Only the leader enforces the limit.
     let producers = c.list(
       stream.producers.sorted { $0.key.precedes($1.key) }, atMost: .max, blank: (key: .blank, value: .blank)
     ) {

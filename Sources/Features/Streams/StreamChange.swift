@@ -16,7 +16,7 @@ public struct StreamChange: Sendable, Hashable {
     /// Creates the stream. The record can contain a message.
     case create(StreamProperties)
     case append
-    /// A message that counts only together with the last record of its request.
+    /// A message of a request with several. It takes effect only together with the request's last record.
     case part
     /// Deletes all messages of the topic.
     case delete

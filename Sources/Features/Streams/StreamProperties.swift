@@ -101,8 +101,8 @@ public struct StreamStatus: Sendable, Hashable {
     change?.inherited ?? StreamPosition(part: ownPart, offset: record.offset)
   }
 
-  /// The offset in the log after which a reader at this position continues. Only their records tell the positions of
-  /// inherited messages, so a reader among them starts with the first one.
+  /// The log offset after which a reader at this position continues. The positions of inherited messages are stored
+  /// only in their records, so a reader within those messages must scan from the first one.
   public func offset(at position: StreamPosition) -> Offset {
     if position.part >= ownPart { return max(position.offset, ownStart) }
     return position >= inheritedEnd ? ownStart : start

@@ -12,9 +12,9 @@ public struct StreamTable: TopicTable {
   /// The number of streams that were created and not deleted: all, and those of each owner.
   private var created = 0
   private var createdBy: [Bytes: Int] = [:]
-  /// Without the first of each stream.
+  /// The number of producers, not counting the first producer of each stream.
   private var producerCount = 0
-  /// With the longest name and owner.
+  /// The memory of one producer with the longest name and owner.
   private static let producerBytes = 2 * StreamLimits.nameLength + 128
 
   public init() {}
@@ -73,7 +73,7 @@ public struct StreamTable: TopicTable {
       addStreams(-1, of: creator)
       addStreams(1, of: rows[at: index].creator)
     }
-    // A name can be personal data.
+    // Remove the whole row, because the topic's name can be personal data.
     if change.action.effect == .delete, !rows[at: index].isDeletedWithForks {
       producerCount -= rows.remove(at: index).furtherProducers
     }

@@ -1,7 +1,7 @@
 public import Core
 public import ShardAPI
 
-/// A consumer whose far end is a URL.
+/// The configuration and progress of a webhook: a durable consumer that posts its messages to a URL.
 public struct Webhook: Sendable {
   /// The shard that stores all webhooks. The node that leads it runs them.
   public static let shard = ShardID(0)
@@ -22,11 +22,11 @@ public struct Webhook: Sendable {
   public var filters: [Filter]
   /// See `WebhookFormats`.
   public var format = standardFormat
-  /// They often contain a secret of the receiver.
+  /// Extra headers for each request. They often contain a secret of the receiver.
   public var headers: [(name: String, value: String)] = []
   /// The most messages in a request.
   public var batch = 1
-  /// How often a message is refused before it goes to the topic of failures; never with 0. See `Retries`.
+  /// How many failed attempts send a message to the dead-letter topic. 0 means never. See `Retries`.
   public var attempts = 10
   /// The key of the signatures.
   public var secret: Bytes
@@ -63,9 +63,9 @@ public struct WebhookProgress: Sendable, Equatable {
   /// The time of the oldest message that the receiver has not accepted.
   var waitingSince: WallTime?
   public internal(set) var delivered: UInt64 = 0
-  /// Messages that were moved to the topic of failures.
+  /// The number of messages that were dead-lettered.
   public internal(set) var givenUp: UInt64 = 0
-  /// Failed attempts in a row, for the message that has most.
+  /// Consecutive failed attempts of the message that has failed most often.
   public internal(set) var failures: UInt64 = 0
   public internal(set) var lastFailure: Failure?
   public internal(set) var gaps: UInt64 = 0
@@ -95,13 +95,13 @@ public enum WebhookOperation: Sendable {
   case list
   case show(name: String)
   case create(Webhook)
-  /// Replaces the revision `of`. Unless it `moves`, the new cursor counts only in the shards that the webhook did not
-  /// read before.
+  /// Replaces the webhook if it still has the revision `of`. Unless `moves` is set, the new cursor applies only to
+  /// shards that the webhook did not read before.
   case change(Webhook, of: UInt64, moves: Bool)
   case delete(name: String)
-  /// Gives up the message that the webhook's last failure names, if one more attempt fails.
+  /// Dead-letters the message of the webhook's last failure, if one more attempt fails.
   case skip(name: String)
-  /// From the node that runs this revision for the leader of this term.
+  /// Stores the progress. `revision` and `term` say which version of the webhook the sender runs, and for which leader.
   case save(name: String, revision: UInt64, term: UInt64, WebhookProgress)
 }
 
@@ -160,7 +160,7 @@ extension WebhookProgress: Coded {
   public static let blanks = [WebhookProgress(cursor: .blank)]
   private static let maximumTextLength = 2048
 
-  /// As much of a text as can always be stored.
+  /// Truncates a text so that it fits into `maximumTextLength` bytes, whatever its characters.
   static func shortened(_ text: String) -> String {
     String(String.UnicodeScalarView(text.unicodeScalars.prefix(maximumTextLength / 4)))
   }

@@ -2,7 +2,8 @@ internal import Core
 public import FeatureKit
 internal import ShardAPI
 
-/// Webhooks at the leader of their shard. It answers administrators, and tells the edge of its own node to run them.
+/// Serves webhooks on the leader of shard 0. It answers administrators, and tells the edge on its own node which
+/// webhooks to run.
 public final class WebhookFeature: ShardFeature {
   public typealias Answer = WebhookAnswer
   public typealias Push = WebhookAssignment
@@ -48,7 +49,8 @@ public final class WebhookFeature: ShardFeature {
   public func handle(_ event: ShardEvent, _ shard: ShardContext<WebhookTable>) {
     switch event {
     case .leads: assign(shard.table.all, shard)
-    // It leads again at once. New runners would repeat the posts since the last save.
+    // After a split, this node leads again immediately. Restarting the runners would repeat the posts since the last
+    // save.
     case .steppedDown(.split): break
     case .steppedDown: assign([], shard)
     case .tick, .applied, .turnEnded, .maintenance: break

@@ -12,7 +12,7 @@ public struct WebhookTable: RowTable {
 
   public init() {}
 
-  /// A router can send a command twice. The revision shows whether it has had its effect.
+  /// Applies a command. A router can send one twice, and the revision shows whether it has already been applied.
   public mutating func apply(_ command: WebhookOperation, at offset: Offset, time: WallTime) -> Result<
     WebhookAnswer, ShardError
   > {

@@ -7,6 +7,7 @@ internal import Reading
 internal import ShardAPI
 internal import SharedSubscriptions
 
+/// Adds an `Inspector` to each event loop.
 public struct InspectionPlugin: Plugin {
   public init() {}
 
@@ -21,12 +22,13 @@ public struct InspectedPage<Item> {
   public internal(set) var missing: [ShardID] = []
 }
 
-/// Asks the shards about their contents, for one event loop. It checks no permissions.
+/// The edge's side of inspection: it asks the shards for their topics, consumers, groups and lags, and merges the
+/// answers. Work is paced in small steps. Callers must check permissions.
 public final class Inspector {
   private unowned let edge: EdgeContext
   private var pending: [Ticket: (Result<InspectionAnswer, ShardError>) -> Void] = [:]
   private var lastRequest: UInt32 = 0
-  /// Each list and each round has at most one step here.
+  /// The work that waits for the timer. Each listing and each round of measurements has at most one step here.
   private var steps = Queue<() -> Void>()
   private var timer: TimerKey!
   private var isTimerSet = false
@@ -39,7 +41,8 @@ public final class Inspector {
 
   // MARK: Topics
 
-  /// `then` also gets the sums of all topics that match. It is not called if the client has gone.
+  /// Lists one page of topics. `then` also gets the totals of all matching topics, and is not called if the client has
+  /// disconnected.
   public func listTopics(
     _ query: TopicQuery, for client: SlotKey, then: @escaping (InspectedPage<TopicRow>, TopicSummary) -> Void
   ) {
@@ -79,7 +82,7 @@ public final class Inspector {
     guard let (shard, steps) = listing.remaining.last else {
       let rows = Array(listing.page.rows.prefix(listing.query.limit))
       let hasNext = listing.query.order == .name && listing.page.rows.count > rows.count
-      // No name is between a name and the same one with a zero byte.
+      // Appending a zero byte gives the smallest name that sorts after the last row.
       let next = hasNext ? rows.last.map { Bytes($0.name.array + [0]) } : nil
       return listing.then(InspectedPage(items: rows, next: next, missing: listing.missing.sorted()), listing.page.total)
     }
@@ -148,7 +151,8 @@ public final class Inspector {
     }
   }
 
-  /// Measures the items again for a limited time. So a short list is up to date, and a long one is still quick.
+  /// Measures the items' lags again, for at most `refreshTime`. A short list is thus up to date, and a long one is
+  /// still fast.
   private func refresh<Item: Lagging>(
     _ listed: InspectedPage<Item>, _ query: LagQuery, then: @escaping (InspectedPage<Item>) -> Void
   ) {
@@ -204,7 +208,8 @@ public final class Inspector {
     }
   }
 
-  /// If a request fails, the shard's leader begins another round.
+  /// Takes the next measurement of the shard's round. If a request fails, the round stops, and the leader begins
+  /// another.
   private func continueRound(of shard: ShardID) {
     afterPause { [self] in
       ask(shard, .next) { [self] answer in

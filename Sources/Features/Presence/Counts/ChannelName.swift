@@ -1,7 +1,7 @@
 internal import Core
 
-/// The rule that makes topics of the names of channels, which can contain any byte. Each channel has one topic, and no
-/// topic has two channels. A second spelling would get around the access rules.
+/// Maps Redis channel names, which can contain any byte, to topics and back. The mapping is one-to-one, because a
+/// second spelling of a topic would bypass the access rules.
 ///
 /// ```
 ///   chat/42        ⇄  chat/42
@@ -10,8 +10,7 @@ internal import Core
 ///   sharded chat   ⇄  chat%shard
 /// ```
 ///
-/// How a byte is written never depends on another level, so the topics of channels with the same first levels have the
-/// same first levels too.
+/// Escaping never depends on another level, so channels that share their first levels map to topics that do too.
 public enum ChannelName {
   @inlinable static var shardSuffix: StaticString { "%shard" }
 

@@ -1,6 +1,6 @@
 public import Core
 
-/// What is counted.
+/// A Redis subscription whose subscribers are counted: a channel or a pattern.
 public enum CountedSubscription {
   case channel(Topic)
   /// The filter covers the topics of all channels that the pattern matches. A user needs a permission for it to use or to
@@ -23,14 +23,14 @@ public enum CountedSubscription {
   }
 }
 
-/// Topics whose subscribers are to be counted, in one piece of memory: each has a flag whether patterns count too, a
-/// u16 length, and its bytes.
+/// A packed list of topics whose subscribers should be counted. Each entry is one byte that says whether pattern
+/// subscribers count too, a u16 length, and the topic.
 public struct CountQuestions: Sendable {
   private static let headerLength = 3
 
   let packed: Bytes
-  /// Whether they are for messages that arrive in the same turn. The leader then counts when it commits those, which is
-  /// when it delivers them.
+  /// Whether the counts are for messages that are published in the same turn. The leader then counts when it commits
+  /// those messages, which is when it delivers them.
   var awaitsCommit = false
 
   static func append(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, to buffer: inout ByteBuffer) {

@@ -9,7 +9,7 @@ public struct Glob: Sendable {
   public static let maximumLength = 1024
 
   public let text: Bytes
-  /// The most steps of a match with a name that is no longer than a topic.
+  /// The worst-case number of steps to match a name that is no longer than a topic.
   public let cost: Int
   /// Each matches one byte: the byte with this value, any byte, or one in the set with the index `token - firstSet`.
   private let tokens: [UInt16]
@@ -69,7 +69,7 @@ public struct Glob: Sendable {
     Bytes(tokens[..<(stars.first ?? tokens.count)].prefix { $0 < Self.anyByte }.map { UInt8($0) })
   }
 
-  /// About the memory that it needs.
+  /// The approximate memory that the pattern uses.
   public var heldBytes: Int { 256 + text.count + 2 * tokens.capacity + 32 * sets.capacity + 8 * stars.capacity }
 
   /// Whether only `literalPrefix` matches.

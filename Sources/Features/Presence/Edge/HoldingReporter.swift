@@ -3,8 +3,8 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Tells the leaders what the clients of an event loop hold: the changes at the end of the turn, and everything again
-/// in each new attachment.
+/// Reports the `Holding`s of an event loop's clients to the shard leaders. It sends changes at the end of each turn,
+/// and all rows again whenever a new `Attachment` begins.
 final class HoldingReporter: AttachedService {
   private typealias Reply = (Result<Void, ShardError>) -> Void
 
@@ -12,7 +12,7 @@ final class HoldingReporter: AttachedService {
     let id: ShardID
     var queue = ReportQueue()
     var ticket: Ticket?
-    /// Whether it waits for the end of the turn, for its job, or for the timer.
+    /// Whether a report is scheduled: for the end of the turn, as a job, or on the retry timer.
     var isScheduled = false
     var waiting = Queue<(changeCount: Int, reply: Reply)>()
 
@@ -28,7 +28,8 @@ final class HoldingReporter: AttachedService {
   private var due: [ShardState] = []
   private var refused: [ShardState] = []
   private var timer: TimerKey!
-  /// The rows of shards that have split, until a job has divided them, and the confirmations that wait for that.
+  /// The rows of shards that have split, which a job has yet to divide between the halves. `awaitingDivision` holds the
+  /// confirmations that wait for that job.
   private var undivided: [ByteKeyTable<ReportQueue.Entry>] = []
   private var awaitingDivision = Queue<Reply>()
 
@@ -68,9 +69,10 @@ final class HoldingReporter: AttachedService {
 
   func isConfirmed(_ holding: Holding) -> Bool { homes(of: holding).allSatisfy { $0.queue.isConfirmed(holding) } }
 
-  /// Keeps `then` until the selected leaders have all changes so far. Returns false if they have them already.
+  /// Calls `then` once the selected leaders have confirmed all changes so far. If they already have, it returns false
+  /// and does not call `then`.
   ///
-  /// With an error, a leader could not be reached. The changes still apply, and are reported later.
+  /// An error means that a leader could not be reached. The changes still apply, and are reported later.
   func awaitConfirmation(from select: @escaping (ShardMap) -> [ShardID], then: @escaping (ShardError?) -> Void) -> Bool
   {
     guard select(edge.shardMap).contains(where: isBehind) else { return false }
@@ -101,8 +103,8 @@ final class HoldingReporter: AttachedService {
     if shard.ticket == nil, shard.queue.backlog > 0, !exchange(&shard.isScheduled, with: true) { due.append(shard) }
   }
 
-  /// A leader on the same event loop confirms a report at once, and the next one would follow in the same turn. So
-  /// large ones are left to a job.
+  /// Sends the reports that are due. A large backlog is sent by a job: a leader on the same event loop confirms each
+  /// report immediately, so the whole backlog would otherwise be sent in one turn.
   private func flush() {
     for shard in exchange(&due, with: []) {
       guard shard.queue.backlog > Jobs.rowsPerStep else {
@@ -143,7 +145,7 @@ final class HoldingReporter: AttachedService {
       refused.append(shard)
     }
     let finished = answer.result.refusal == nil ? shard.queue.confirmedCount : .max
-    // A reply can wait again, and must then not get the same error.
+    // Count the waiters first: a callback can start waiting again, and must not get the same error twice.
     for _ in 0..<shard.waiting.lowerBound({ $0.changeCount <= finished }) {
       shard.waiting.removeFirst().reply(answer.result.map { _ in })
     }
@@ -152,7 +154,7 @@ final class HoldingReporter: AttachedService {
 
   // MARK: Splits
 
-  /// The leaders of both halves have forgotten all rows.
+  /// Starts dividing the parent's rows between the halves, whose leaders have forgotten all rows.
   private func split(_ parent: ShardID, _ child: ShardID) {
     let whole = exchange(&shards[parent.index], with: ShardState(parent))
     shards.append(ShardState(child))
@@ -166,10 +168,10 @@ final class HoldingReporter: AttachedService {
       divide(holding)
     } else if !undivided.isEmpty {
       undivided.removeLast()
-      // The end of a turn tells the leaders that have all rows.
+      // The leaders are told at the end of a turn that the report is complete, so request a turn.
       edge.requestImmediateTurn()
     } else if !awaitingDivision.isEmpty {
-      // It then asks the shards that have its rows now.
+      // On `split`, the waiter asks again, at the shards that now have its rows.
       awaitingDivision.removeFirst()(.failure(.split))
     }
     return !undivided.isEmpty || !awaitingDivision.isEmpty

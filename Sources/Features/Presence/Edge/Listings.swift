@@ -2,10 +2,11 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Collects all rows of a kind for clients: shard after shard, and page after page, so that no turn has much to do.
+/// Lists all rows of one kind for a client, such as all channels. It fetches one page of one shard at a time, so that
+/// turns stay short.
 ///
-/// A listing is cheap to ask for, and can take much memory here and much time at the leaders. So each user has one in
-/// progress, and the others wait.
+/// A listing is cheap to request, but can take much memory here and much time on the leaders. Each user therefore runs
+/// one listing at a time, and the user's other listings wait.
 final class Listings {
   private struct Collector {
     let client: Client
@@ -15,12 +16,13 @@ final class Listings {
     let add: ([HoldingSummary]) throws(Problem) -> Void
     let finish: (Result<Void, Problem>) -> Void
     var shard = 0
-    /// It is valid only with that number of shards, because after a split the same leader has its rows in another order.
+    /// The next page. It is valid only while the number of shards is unchanged, because a split reorders the leader's
+    /// rows.
     var next: (page: Listing, shardCount: Int)?
   }
 
   private unowned let edge: EdgeContext
-  /// Both are for lookups only. A listing in progress has the number of its request.
+  /// The waiting listings by user, and the running ones by request number. Both are for lookups only.
   private var waiting: [Owner: Queue<Collector>] = [:]
   private var inProgress: [UInt32: Collector] = [:]
 
@@ -51,7 +53,7 @@ final class Listings {
       waiting[collector.owner] = Queue()
       return askForPage(collector)
     }
-    // Clients that have gone must not make the line grow. At powers of two, that costs little for each listing.
+    // Remove disconnected clients, so that they cannot grow the queue. Doing so only at powers of two keeps it cheap.
     if line.count.nonzeroBitCount == 1 { line.keep { !$0.client.isClosed } }
     line.append(collector)
     waiting[collector.owner] = line
@@ -75,7 +77,7 @@ final class Listings {
     guard answer.result.refusal != .split else { return askForPage(collector) }
     guard case .success(.page(let found, let next)) = answer.result else {
       let problem = Problem(counting: answer.result.refusal ?? .unknownOutcome)
-      // The others would each wait for the same error.
+      // Fail the user's waiting listings too. Each would otherwise wait for the same error in turn.
       var line = waiting.removeValue(forKey: collector.owner) ?? Queue()
       collector.finish(.failure(problem))
       while !line.isEmpty { line.removeFirst().finish(.failure(problem)) }

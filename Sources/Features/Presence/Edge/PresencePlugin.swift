@@ -15,7 +15,7 @@ public struct PresencePlugin: Plugin {
     let rosters = registry.add(RosterService(registry, reporter, listings))
     let counts = registry.add(SubscriberCountService(registry, reporter, listings))
     reporter.reported = { [unowned presence] row, rejection in
-      // Its members and watchers are told. The other protocols have no way to say it.
+      // Members and watchers are told about a rejection. The other protocols have no way to report it.
       if row.kind.grace == .members {
         presence.reported(row, rejectedFor: rejection)
       } else if rejection != nil {
@@ -43,7 +43,7 @@ extension EdgeCommands {
   func makePresenceTicket() -> Ticket { Ticket(.feature(.presence), requestNumbers.next()) }
 }
 
-/// Counts what is neither counted, listed nor announced, because there is no room for its row or its message.
+/// Counts the members, channels and patterns that were dropped for lack of memory, for a metric and a status notice.
 final class LeftOutRows {
   private unowned let edge: EdgeContext
   private var count = 0

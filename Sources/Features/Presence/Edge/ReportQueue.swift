@@ -1,17 +1,17 @@
 internal import Core
 
-/// The rows of one event loop for one shard, and which of them its leader does not have yet. One report is on its way
-/// at a time, so that a large table floods neither the link nor the leader.
+/// One event loop's rows for one shard, and the changes that the shard's leader has not confirmed yet. Only one report
+/// is in flight at a time, so that a large table floods neither the link nor the leader.
 struct ReportQueue {
   final class Entry {
     fileprivate(set) var holding: Holding
-    /// Its last place in `changed`, counted from the start.
+    /// The sequence number of the entry's last change. See `changeCount`.
     fileprivate var change = 0
 
     fileprivate init(_ holding: Holding) { self.holding = holding }
   }
 
-  /// A row that nobody holds stays until that is sent.
+  /// All rows. A row whose count has dropped to 0 stays until that change has been sent.
   private(set) var entries = ByteKeyTable<Entry>()
   private var changed = Queue<Entry>()
   private var pending: [Holding]?
@@ -20,7 +20,7 @@ struct ReportQueue {
   private(set) var confirmedCount = 0
   /// The entries below this index must be reported again. A removal moves only the last one, so none is missed.
   private var unvisited = 0
-  /// With this change, the leader has all entries that were visited.
+  /// Once the leader confirms this change, it has all entries that were queued to be reported again.
   private var completingChange = 0
 
   private var sentCount: Int { changeCount - changed.count }
@@ -35,7 +35,7 @@ struct ReportQueue {
     markChanged(entry)
   }
 
-  /// A new holder replaces the value, and one that leaves does not.
+  /// Changes the row's count. A client that joins replaces the row's value; one that leaves does not.
   mutating func change(_ holding: Holding, by difference: Int) {
     let entry = entry(for: holding.counting(0))
     let before = entry.holding
@@ -49,7 +49,7 @@ struct ReportQueue {
     markChanged(entry)
   }
 
-  /// Adds a row from before a split. The leader has not heard from this edge until it has that too.
+  /// Adds a row from before a split. The edge's report is not complete until the leader has this row too.
   mutating func inherit(_ holding: Holding) {
     set(holding)
     completingChange = changeCount

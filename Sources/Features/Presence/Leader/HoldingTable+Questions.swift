@@ -1,7 +1,7 @@
 internal import Core
 
 extension HoldingTable {
-  /// Works on a question until it has used up the steps. Returns nil if it needs more.
+  /// Continues answering a question until `steps` is used up. Returns nil if the answer is not complete yet.
   typealias Answering = (_ steps: inout Int) -> PresenceAnswer?
 
   func begin(_ question: TableQuestion, inTerm term: UInt64) -> Answering {

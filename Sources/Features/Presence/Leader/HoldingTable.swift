@@ -2,12 +2,13 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// What the edges have reported to the leader of one shard. It is only in the leader's memory.
+/// The `Holding`s that all edges have reported to the leader of one shard. The table is only in the leader's memory.
 ///
-/// An edge can hold a hundred thousand rows, and removing them in one turn would cost the leader its office. So the
-/// reports of a lost edge are dead at once, which takes them out of all counts, and `sweep` removes them in steps.
+/// An edge can hold 100,000 rows, and removing them in one turn would stall the leader long enough to cause an
+/// election. When an edge is lost, its reports are therefore only marked as dead, which excludes them from all counts
+/// immediately. `sweep` then removes them in steps.
 final class HoldingTable {
-  /// It exists while at least one edge reports it.
+  /// The merged reports about one `Holding`. A row exists while at least one edge reports it.
   final class Row {
     /// Merged from the reports, apart from the count.
     fileprivate(set) var holding: Holding
@@ -36,9 +37,9 @@ final class HoldingTable {
 
   fileprivate final class Source {
     let edge: EdgeIdentity
-    /// Counts its attachments and its losses.
+    /// The edge's generation. It increases each time that the edge attaches or is lost.
     var round: UInt32 = 0
-    /// By `Grace`.
+    /// For each `Grace`, the first round whose reports are still alive.
     var firstLiveRounds = Grace.allCases.map { _ in UInt32(0) }
 
     init(_ edge: EdgeIdentity) { self.edge = edge }
@@ -51,7 +52,8 @@ final class HoldingTable {
   let members = MemberLists()
   let watches = WatchPushes()
   private(set) var patterns = ByteKeyTable<(glob: Glob, row: Row)>()
-  /// Until then, a row can be missing only because its edge has not reported yet. For lookups only.
+  /// The grace periods that have passed since this leader took over. Until then, a row may be missing merely because
+  /// its edge has not reported yet. For lookups only.
   private(set) var settled: Set<Grace> = []
 
   /// Its order does not matter.
@@ -59,9 +61,10 @@ final class HoldingTable {
   /// By section, the rows that the current sweep has yet to visit.
   private var unswept: [Int] = []
   private var needsSweep = false
-  /// A former leader pushes nothing. A change for each swept member would pile up, and all be freed in one turn.
+  /// Set after this node has lost leadership. It pushes nothing then, so a queued change for each swept member would
+  /// only pile up and be freed in one long turn.
   private var isAbandoned = false
-  /// Whether the next sweep, and the current one, replace the partial states that watchers have got.
+  /// Whether the next sweep, and the current one, must send full member lists to watchers that received partial ones.
   private var owesStates = (next: false, now: false)
 
   subscript(kind: Holding.Kind, name: Bytes) -> Row? { sections[kind.section][named: name] }
@@ -112,7 +115,8 @@ final class HoldingTable {
     let announcing = row.reports.last { $0.announces != .nothing } ?? newest
     row.holding.announces = announcing.announces
     row.holding.announcer = announcing.announcer
-    // The data must not outlast the connections that have set it.
+    // Replace the value if it is new, or if no remaining report has the old one: data must not outlive the connections
+    // that set it.
     let value = row.holding.value
     guard newest.value != value, hasNewValue || !row.reports.contains(where: { $0.value == value }) else { return }
     let growth = Quota.Amount(bytes: newest.value.count - value.count)
@@ -148,7 +152,7 @@ final class HoldingTable {
 
   // MARK: Edges
 
-  /// An edge is lost, and the table settles, once for each grace. Call `sweep` afterwards.
+  /// Applies an edge event. `lost` and `settled` arrive once for each grace period. Call `sweep` afterwards.
   func handle(_ event: EdgeEvent, after grace: Grace = .members) {
     switch event {
     case .attached(let edge): sources[edge]?.round += 1

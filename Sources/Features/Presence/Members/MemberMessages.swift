@@ -81,8 +81,8 @@ public struct PresenceList: Hashable, Coded {
   }
 }
 
-/// Members that joined and left a topic that an edge watches. The changes from one that begins to one that completes
-/// contain the topic's complete state.
+/// Members that joined or left a topic that an edge watches. A full member list is sent as a series of changes, from
+/// one with `begins` to one with `completes`.
 public struct PresenceChange: Hashable, Coded {
   public static let blanks = [Self(topic: .blank)]
 

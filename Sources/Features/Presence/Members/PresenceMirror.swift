@@ -7,7 +7,7 @@ internal import JSON
 /// A client that starts to watch receives the full list from this copy immediately. A new leader of the shard sends the
 /// full list again, and clients then receive only the differences.
 final class PresenceMirror {
-  /// It is an object, so that an insertion into a large list moves little memory.
+  /// A class, so that inserting into a large list moves only pointers.
   private final class ListedMember {
     let member: PresenceMember
     /// The number of the last full state that contained the member.
@@ -38,7 +38,7 @@ final class PresenceMirror {
   private(set) var isPartial = true
   /// Counts the updates. It is 0 until the first full state is complete.
   private(set) var version = 0
-  /// Those of the last updates. Each notice is rendered once for all clients.
+  /// The notices of the last updates. Each is rendered once for all clients.
   private var recent = Queue<Notice>()
   private var list: Notice?
 
@@ -105,7 +105,7 @@ final class PresenceMirror {
 
   // MARK: Notices
 
-  /// The next notice for a client that knows an earlier version, and the version that it knows then.
+  /// The next notice for a client that knows the version `known`, and the version that the notice brings it to.
   func notice(after known: Int) -> (notice: Notice, version: Int) {
     if version - known <= recent.count { return (recent[recent.count - (version - known)], known + 1) }
     let full =

@@ -1,15 +1,16 @@
 internal import Core
 internal import EdgeKit
 
-/// The connections of an event loop that are one member of a topic, or that watch one topic.
+/// The connections of one event loop that share a presence row: either they are the same member of a topic, or they
+/// watch the same topic.
 final class PresenceGroup {
   fileprivate(set) var holding: Holding
-  /// Only watchers have one.
+  /// The copy of the topic's members. Only a group of watchers has one.
   let mirror: PresenceMirror?
   fileprivate(set) var seats: [Seat] = []
-  /// Set when the leader has had no room for it.
+  /// Set when the leader has rejected the row for lack of room.
   fileprivate(set) var rejection: Rejection.Reason?
-  /// Until then, one connection that has ended still counts.
+  /// Until this time, one connection that has ended still counts, so that its client can reconnect unnoticed.
   fileprivate var lingersUntil: RunningInstant?
   fileprivate var hasDeadline = false
   /// The seats that the current round of visits has not reached. Nil between rounds.
@@ -26,7 +27,7 @@ final class PresenceGroup {
 final class Seat {
   let group: PresenceGroup
   let client: SlotKey
-  /// Its place in the group. With a search, a crowd that leaves would take quadratic time.
+  /// The seat's index in `group.seats`. Searching for it would take quadratic time when many clients leave.
   fileprivate var index: Int
   var answer: PresenceService.Answer?
   /// Whether a member has been told that it has entered.
@@ -43,7 +44,8 @@ final class Seat {
   var topic: Topic { group.holding.topic }
 }
 
-/// The members and the watchers of one event loop. It reports them, and visits those for which there is news.
+/// The members and watchers of one event loop. It reports them to the leaders, and visits the connections that have
+/// updates to receive.
 final class PresenceRegistry {
   private struct Deadline: Comparable {
     let time: RunningInstant
@@ -55,9 +57,9 @@ final class PresenceRegistry {
 
   let reporter: HoldingReporter
   private(set) var groups = ByteKeyTable<PresenceGroup>()
-  /// A group is in it only once, however often its clients come and go.
+  /// When lingering connections expire. Each group has at most one entry, however often its clients come and go.
   private var deadlines = PriorityQueue<Deadline>()
-  /// The groups with news. They take turns, so that a crowd does not delay a small room.
+  /// The groups with updates. They take turns, so that a large room does not delay a small one.
   private var rounds = Queue<PresenceGroup>()
 
   init(_ reporter: HoldingReporter) { self.reporter = reporter }
@@ -66,7 +68,7 @@ final class PresenceRegistry {
 
   // MARK: Seats
 
-  /// The new connection replaces one that has ended.
+  /// Adds a connection to its group. It takes the place of a lingering connection, if there is one.
   func join(_ holding: Holding, _ client: SlotKey) -> Seat {
     let group = groups[holding] ?? PresenceGroup(holding)
     groups[holding] = group
@@ -77,7 +79,7 @@ final class PresenceRegistry {
     return seat
   }
 
-  /// With `until`, the connection counts until then.
+  /// Removes a connection. With `until`, the connection still counts as present until that time.
   func leave(_ seat: Seat, until: RunningInstant?) {
     let group = seat.group
     group.seats.swapAt(seat.index, group.seats.count - 1)
@@ -103,7 +105,7 @@ final class PresenceRegistry {
     if connections == 0 { groups[holding] = nil }
   }
 
-  /// Its connections leave when they are visited.
+  /// Marks the group as rejected by the leader. Its connections leave when they are next visited.
   func reject(_ group: PresenceGroup, for reason: Rejection.Reason) {
     group.rejection = reason
     groups[group.holding] = nil
@@ -132,8 +134,8 @@ final class PresenceRegistry {
     rounds.append(group)
   }
 
-  /// A round goes backwards, because a seat that leaves moves the last one. So it can visit a seat twice, but misses none.
-  /// Returns whether more remain.
+  /// Visits one seat, and returns whether more remain. Seats are visited backwards, because removing one moves the last
+  /// seat into its place. A seat can thus be visited twice, but none is missed.
   func visitNext(_ visit: (Seat) -> Void) -> Bool {
     guard !rounds.isEmpty else { return false }
     let group = rounds.removeFirst()

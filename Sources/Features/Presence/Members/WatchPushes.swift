@@ -1,20 +1,22 @@
 internal import Core
 internal import ShardAPI
 
-/// What a leader still has to push to the edges that watch topics: first all members, and then their changes.
+/// The updates that a leader has yet to push to edges that watch topics: first all members, and then their changes.
 ///
-/// Until it has heard from all edges, it tells nobody that a member has left: another edge may still report it.
+/// A new leader reports no departures until it has heard from all edges, because another edge may still have the
+/// member.
 final class WatchPushes {
   private struct State {
     let topic: Topic
-    /// Where its last part has ended, and whether the table had settled before its first one.
+    /// The last member ID that was sent, and whether the list is partial because the table had not settled when it
+    /// began.
     var progress: (id: Bytes, isPartial: Bool)?
   }
 
   private final class Watcher {
     let edge: EdgeIdentity
     var states = ByteKeyTable<State>()
-    /// The states take turns.
+    /// Counts the parts that were sent, so that the topics in `states` take turns.
     var partCount = 0
 
     init(_ edge: EdgeIdentity) { self.edge = edge }
@@ -27,11 +29,11 @@ final class WatchPushes {
     init(_ topic: Topic) { self.topic = topic }
   }
 
-  /// Only those that wait for a state.
+  /// The edges that are waiting for a full member list.
   private var watchers: [Watcher] = []
   private var changesByTopic = ByteKeyTable<Changes>()
   private var changes = Queue<Changes>()
-  /// How many of them are due. The others collect until the next tick.
+  /// How many entries of `changes` are due. The others accumulate until the next tick.
   private var dueCount = 0
 
   var isEmpty: Bool { watchers.isEmpty && changes.isEmpty }
@@ -54,7 +56,8 @@ final class WatchPushes {
 
   func releaseChanges() { dueCount = changes.count }
 
-  /// Returns whether more is due. The members of a topic can have megabytes, so they wait until the edge `isReady`.
+  /// Pushes about `rows` rows, and returns whether more is due. A full member list can have megabytes, so it waits
+  /// until the edge `isReady`.
   @discardableResult func push(
     from table: HoldingTable, rows: Int, isReady: (EdgeIdentity) -> Bool, _ send: (PresenceChange, EdgeIdentity) -> Void
   ) -> Bool {

@@ -19,7 +19,8 @@ extension Holding {
 }
 
 extension RecordView {
-  /// No client can forge this, because the key of a message begins with its owner.
+  /// Whether the record is a roster's announcement. A client cannot forge one, because the node begins each message's
+  /// key with its owner.
   public var isFromRoster: Bool { Owner.isOfApplication(owner) }
 }
 
@@ -27,13 +28,14 @@ extension ShardError {
   static let rosterTooLarge = feature(.presence, code: 1)
 }
 
+/// An edge's request for a roster, or its report about publishing a round. See `RosterRounds`.
 public enum RosterOperation: Coded {
   case list(Filter)
-  /// The list with which a subscriber begins. `member` is its key, or empty.
+  /// Requests the roster with which a new subscriber begins. `member` is the subscriber's own key, or empty.
   case start(Topic, member: Bytes)
   /// The messages of the round that begins with this change are stored.
   case published(String)
-  /// The disk has no room for them.
+  /// The messages of this round cannot be stored, because the disk is full.
   case diskFull(round: String)
 
   public static let blanks: [Self] = [
@@ -51,12 +53,13 @@ public enum RosterOperation: Coded {
   }
 }
 
+/// The announced rows of one or more topics at an offset of the log, such as a Pusher channel's members.
 public struct Roster: Coded {
   public static let blanks = [Roster(rows: [], offset: .zero)]
 
-  /// Those of one topic are sorted by key. A row that announces its `presence` counts 1.
+  /// The rows of one topic are sorted by key. A row that announces only `presence` has the count 1.
   public let rows: [Holding]
-  /// The rows contain what was announced up to here, in the log of their shard.
+  /// The rows reflect all announcements up to this offset in their shard's log.
   public let offset: Offset
 
   public var members: [Holding] { rows.filter { !$0.key.isEmpty } }
@@ -67,7 +70,7 @@ public struct Roster: Coded {
   }
 }
 
-/// A row whose count has changed. That is 0 if the row has gone.
+/// A row whose count has changed. The new count is 0 if the row was removed.
 public struct RosterChange: Coded {
   public static let blanks = [RosterChange(id: "", row: .blank)]
 
@@ -78,7 +81,7 @@ public struct RosterChange: Coded {
   public func coded(by c: Coder) -> Self { Self(id: c.changeID(id), row: c.value(row)) }
 }
 
-/// What a protocol makes of a change.
+/// The message with which a protocol announces a `RosterChange` to subscribers.
 public struct RosterMessage {
   let topic, type, properties, payload: Bytes
 
@@ -91,6 +94,6 @@ public struct RosterMessage {
 }
 
 extension Coder {
-  /// It consists of three numbers.
+  /// A change's ID consists of three numbers, so 64 bytes are enough.
   fileprivate func changeID(_ id: String) -> String { text(id, atMost: 64) }
 }

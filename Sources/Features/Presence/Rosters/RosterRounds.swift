@@ -2,12 +2,16 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// Announces the differences between a leader's table and the `RosterTable` in rounds, and lists rosters between them.
+/// Turns changes of presence into messages in the log, on a shard's leader.
+///
+/// It compares who is present (`HoldingTable`) with what was announced (`RosterTable`), and commits the differences as
+/// one *round*. The edge on the leader's node publishes the round's messages, and only then does the next round begin.
+/// Rosters are listed between rounds, so that a roster matches an exact offset in the log.
 final class RosterRounds {
   private struct List {
     let filter: Filter
     let requester: Requester
-    /// It waits until the rounds have examined this many changes.
+    /// The list is not answered until `Changes.examinedCount` has reached this number.
     var changeCount = 0
     var examinedTopics = 0
     var rows: [Holding] = []
@@ -17,13 +21,15 @@ final class RosterRounds {
   /// The rows that may differ from what was announced.
   private struct Changes {
     var rows = Queue<Holding>()
-    /// They are released once a second. Otherwise a crowd that subscribes would send each other one message each.
+    /// Changed subscriber counts. They are released only once a second; otherwise N new subscribers would each receive
+    /// N messages.
     var counts = Queue<Holding>()
     var releasedCounts = 0
     var names = ByteKeyTable<Bool>()
-    /// How many have left `rows`.
+    /// How many rows have been taken from `rows`.
     var examinedCount = 0
-    /// The announced rows below this index may have gone together with the previous leader, or while there was none.
+    /// The announced rows below this index have yet to be compared with the table. Their clients may have left during
+    /// the change of leader.
     var uncheckedRows = 0
 
     var isEmpty: Bool { rows.isEmpty && releasedCounts == 0 }
@@ -32,13 +38,13 @@ final class RosterRounds {
   private static let publishRetryDelay = TimeSpan.seconds(1)
 
   private var changes = Changes()
-  /// Whether the leader has heard from all edges, and `changes` has all announced rows that they lack.
+  /// Whether the leader has heard from all edges, and has queued every announced row that no edge reports any more.
   private var isComplete = false
-  /// Lists that wait until it has heard from more edges.
+  /// Requests for rosters that must wait until the leader has heard from more edges.
   private var early: [(operation: RosterOperation, requester: Requester)] = []
   private var lists = Queue<List>()
   private var isProposing = false
-  /// A round is known by its first change.
+  /// The last round that was published. A round is identified by the ID of its first change.
   private var publishedRound: String?
   private var pushedRound: (id: String, at: Instant)?
 
@@ -98,7 +104,7 @@ final class RosterRounds {
 
   // MARK: Rounds
 
-  /// Returns whether more can be done now. Otherwise it may call `resume` later.
+  /// Does about `rows` rows of work, and returns whether more can be done now. If not, it may call `resume` later.
   func advance(rows: Int, _ table: HoldingTable, _ shard: Context, resume: @escaping () -> Void) -> Bool {
     if changes.uncheckedRows > 0 { checkAnnounced(rows: rows, table, shard) }
     guard changes.uncheckedRows == 0 else { return true }
@@ -117,7 +123,8 @@ final class RosterRounds {
         continue
       }
       let differences = removeDifferences(rows: &rest, table, shard)
-      // An empty round ends the last one. A leader that comes when its keys have expired would publish it twice.
+      // An empty round clears the previous one from the table. Otherwise a new leader would publish that round again,
+      // as duplicates if its idempotency keys have expired.
       guard !differences.isEmpty || (!lastRound.isEmpty && !isListDue) else { continue }
       propose(differences, shard, then: resume)
       return false
@@ -156,7 +163,7 @@ final class RosterRounds {
       if id == shard.table.lastRound.first?.id { publishedRound = id }
       shard.answer(requester, .success(.done(rejected: [])))
     case .diskFull(let id):
-      // Lists wait for the round, which can now take hours.
+      // Refuse the waiting lists. They would wait for this round, which can take hours on a full disk.
       if id == shard.table.lastRound.first?.id { refuseLists(.diskFull, shard) }
       shard.answer(requester, .success(.done(rejected: [])))
     case .start(let topic, let member) where member.isEmpty:
@@ -182,7 +189,8 @@ final class RosterRounds {
 
   private var isListDue: Bool { !lists.isEmpty && lists[0].changeCount <= changes.examinedCount }
 
-  /// No round begins until it is answered, so the announced rows stay as they are. Returns whether it is answered.
+  /// Continues building a roster, and returns whether it was sent. No round begins until then, so the announced rows do
+  /// not change in between.
   private func continueList(_ list: inout List, rows: inout Int, _ table: HoldingTable, _ shard: Context) -> Bool {
     let announced = shard.table.rows
     func add(_ found: [Holding]) {

@@ -11,7 +11,7 @@ struct RosterRows {
 
   subscript(row: Holding) -> Holding? { find(row).flatMap { $0.index }.map { all[$0] } }
 
-  /// A row of another kind can have the same name, and must not pass for the announced one.
+  /// Whether the row is announced. The kind is compared too, because a row of another kind can have the same name.
   func contains(_ row: Holding) -> Bool { self[row]?.kind.section == row.kind.section }
 
   func rows(ofTopicAt topic: Int, ifIn filter: Filter) -> [Holding] {
@@ -50,7 +50,8 @@ struct RosterRows {
   }
 }
 
-/// The rows that were announced, or are being announced. The leader's quota limits them.
+/// The replicated record of the presence rows that were announced, or are being announced, so that a new leader
+/// announces only what has changed. The quota of the leader's `HoldingTable` limits its size.
 public struct RosterTable: FeatureTable {
   /// Begins a round. The leader proposes it only when the previous one is published.
   public struct Command: Coded {
@@ -91,7 +92,7 @@ public struct RosterTable: FeatureTable {
       guard wanted.count != old?.count ?? 0 else { continue }
       let row = (old ?? wanted).counting(wanted.count)
       rows.set(row)
-      // A restore changes the offsets, and keeps the keys of messages.
+      // The ID is an idempotency key. It includes the time, because a restore changes offsets but keeps the old keys.
       lastRound.append(RosterChange(id: "\(time.milliseconds).\(offset.value).\(lastRound.count)", row: row))
     }
     return .success(())

@@ -3,19 +3,19 @@ public import EdgeKit
 public import Reading
 public import ShardAPI
 
-/// A member of a group for protocols that have no acknowledgements of their own. It has each message for a limited
-/// time, as a lease. The acknowledgement names the message's position, so it can arrive on another connection and at
-/// another node.
+/// A member of a consumer group, for protocols without acknowledgements of their own. The worker leases each message
+/// for a limited time. An acknowledgement names the message's position, so it can arrive on any connection and at any
+/// node.
 public final class GroupWorker: GroupMember {
   public struct Options {
     /// The name that the client has chosen.
     public let group: String
     public let filter: Filter
-    /// How many messages it can have at the same time.
+    /// The maximum number of unacknowledged messages.
     public let limit: Int
     /// After this time without an acknowledgement, a message is delivered again.
     public let ackWait: TimeSpan
-    /// A message that workers have had so often without an acknowledgement goes to the topic of failures; never with 0.
+    /// A message goes to the dead-letter topic after this many deliveries without an acknowledgement. 0 means never.
     public let attempts: Int
 
     public init(group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int) {
@@ -38,7 +38,7 @@ public final class GroupWorker: GroupMember {
 
   public let options: Options
   public let name: GroupName
-  /// It is released when the worker leaves.
+  /// Receives the worker's events. It is released when the worker leaves.
   public var handler: ((Event, Client) -> Void)?
   /// Set it to receive no further messages.
   public var isPaused = false
@@ -49,7 +49,7 @@ public final class GroupWorker: GroupMember {
   private var hasStarted = false
   /// The messages that it has leases for.
   fileprivate var positions: Set<Position> = []
-  /// While it has this message, it gets no other.
+  /// A message on its last attempt. While the worker holds it, the worker gets no other message.
   private var lastAttempt: Position?
 
   /// Joins a group of the client's owner. No event precedes the return. Call `leave` when the client ends or loses the
@@ -72,7 +72,8 @@ public final class GroupWorker: GroupMember {
     hasStarted && !isPaused && positions.count < options.limit && lastAttempt.map(positions.contains) != true
   }
 
-  /// Its messages go to other members at once, or with `keepingMessages` when their leases end.
+  /// Leaves the group. The worker's messages go to other members immediately, or with `keepingMessages` when their
+  /// leases expire.
   public func leave(keepingMessages: Bool = false) {
     guard let group else { return }
     if !keepingMessages { for position in positions.inOrder { service.endLease(of: position, in: group, .released) } }
@@ -87,7 +88,8 @@ public final class GroupWorker: GroupMember {
   /// Call this when the connection has sent its output. Messages may have waited for that.
   public func resume() { if let group, hasRoom { service.resume(group) } }
 
-  /// Returns false if the worker does not have this message. `GroupService.acknowledge` accepts it nevertheless.
+  /// Acknowledges a message. Returns false if this worker does not hold it; `GroupService.acknowledge` accepts it
+  /// anyway.
   public func acknowledge(_ position: Position) -> Bool {
     guard let group, positions.contains(position) else { return false }
     service.endLease(of: position, in: group, .acknowledged)
@@ -101,7 +103,8 @@ public final class GroupWorker: GroupMember {
   {
     guard hasRoom, client.hasRoomForGroupMessage else { return .refused }
     let position = group.position(of: message)
-    // A message that kills its worker ends all leases of that worker. So each gets its last attempt alone.
+    // A message that crashes its worker also fails all other messages that the worker holds. The last attempt is
+    // therefore delivered alone, so that only the bad message is dead-lettered.
     if message.failures > 0, options.attempts > 0, message.failures + 1 >= options.attempts {
       guard positions.isEmpty else { return .refused }
       lastAttempt = position
@@ -137,7 +140,7 @@ public final class GroupWorker: GroupMember {
   }
 }
 
-/// A message that a worker has, and until when.
+/// A message that a worker holds, and the time at which it is redelivered unless acknowledged.
 struct WorkerLease {
   enum End { case acknowledged, finishedElsewhere, released }
 
@@ -181,7 +184,8 @@ extension GroupService {
     guard positions.contains(where: { edge.isAwaited($0.shard) }) else {
       return finish(positions, of: name, client, then: then)
     }
-    // The worker's edge has learned of a split first. A shard that has split answers only edges that know it.
+    // The worker's edge learned of a split before this one. Send an empty request to learn of it too: a shard that has
+    // split answers only edges that know about the split.
     ask(about: name, client) { [self] result in
       if case .success = result { finish(positions, of: name, client, then: then) } else { then(result) }
     } operation: { _, _ in
@@ -239,8 +243,8 @@ extension GroupService {
     }
   }
 
-  /// A released message goes back to its shard and not to another member here, because only the shard knows of all
-  /// acknowledgements.
+  /// Ends a lease. A released message goes back to its shard instead of to another local member, because only the shard
+  /// knows all acknowledgements.
   func endLease(of position: Position, in group: SharedGroup, _ end: WorkerLease.End) {
     guard let lease = group.leases.removeValue(forKey: position) else { return }
     lease.worker.positions.remove(position)

@@ -1,13 +1,13 @@
 internal import Core
 internal import ShardAPI
 
-/// The posts of a webhook that were read and are not done, in a lane for each topic.
+/// The events that a webhook has read from the log and not yet delivered, with one *lane* (a FIFO queue) per topic.
 ///
-/// A lane is ready, runs in a request, or waits after a failure. So a topic stays in order, and one that fails holds up
-/// no other. A gap can concern any topic: it begins when all lanes are empty, and all later posts wait for it.
+/// A lane is ready, running in a request, or waiting to retry. Each topic thus stays in order, and a failing topic
+/// delays no other. A gap can affect any topic, so it waits until all lanes are empty, and all later posts wait for it.
 ///
-/// Failing posts would fill the queue, and stop the reading for all. So they get only a share of it. The others are left
-/// out, and the log is read again for them:
+/// Failing posts would eventually fill the queue and stop all reading, so they may use only part of it. The rest are
+/// *left out*, and read from the log again when there is room:
 ///
 /// ```
 ///   stored cursor ········ firstLeftOut ························ frontier ················ end
@@ -16,17 +16,17 @@ internal import ShardAPI
 struct PostQueue {
   /// A batch ends with the post that reaches this size.
   static let batchBytes = 1 << 20
-  /// While one message fails, the others go on until this many topics have overtaken it.
+  /// While one message keeps failing, other topics continue until this many are ahead of the stored cursor.
   static let mostTopicsAhead = 1 << 16
-  /// After this much was left out, reading continues at the frontier. While a receiver is down, each reading would
-  /// otherwise go through the whole log.
+  /// After this many bytes were left out in one pass, reading skips to the frontier. Otherwise each pass would read the
+  /// whole log while the receiver is down.
   static let leftOutBytesPerReading = 64 << 20
-  /// How many topics with posts that are left out the queue remembers by name.
+  /// The size limit of `cutLanes`.
   static let mostCutLanes = 4096
 
   private struct Entry {
     var post: WebhookPost
-    /// Counts the posts that were appended.
+    /// The post's sequence number in this queue.
     let number: Int
     /// Where the webhook would read this post again.
     let before: Cursor
@@ -40,7 +40,7 @@ struct PostQueue {
       case waiting(until: Instant)
     }
 
-    /// It is never empty.
+    /// The lane's posts, oldest first. Never empty.
     var entries = Queue<Entry>()
     var state = State.running
 
@@ -60,7 +60,7 @@ struct PostQueue {
   /// An estimate of the memory that the posts take.
   var bytes: Int { allBytes - largestFailed.size }
   private var allBytes = 0
-  /// Of the posts in the lanes.
+  /// The size of the posts in the lanes, by publisher.
   private var bytesByPublisher: [Owner: Int] = [:]
   private(set) var count = 0
   /// Where reading continues.
@@ -68,30 +68,34 @@ struct PostQueue {
   /// The offset that a cursor has in the shard of a topic.
   private let offset: (_ topic: Bytes, Cursor) -> Offset
   private var lanes: [WebhookPost.Lane: Lane] = [:]
-  /// The largest post that has failed. It can be larger than the whole queue, and must leave room for the others.
+  /// The largest post that has failed. It is not counted in `bytes`, because it can be larger than the whole queue and
+  /// would leave no room for other posts.
   private var largestFailed: (id: String, size: Int) = ("", 0)
-  /// A gap that waits for the lanes, or the posts that wait for a gap.
+  /// A gap that waits for the lanes to empty, and the posts that wait behind a gap.
   private var held = Queue<Entry>()
-  /// The oldest post of a publisher comes first, because the cursor cannot pass it.
+  /// The ready lanes of each publisher. The lane with the oldest post comes first, because the cursor cannot pass that
+  /// post.
   private var ready: [Owner: PriorityQueue<Turn<Int>>] = [:]
   /// The publishers in `ready`. They take turns.
   private var turns = Queue<Owner>()
   private var waiting = PriorityQueue<Turn<Instant>>()
   private var nextNumber = 0
-  /// The newest post that is done, for the topics that are ahead of the cursor. It is not posted when it is read again.
+  /// For each topic that is ahead of the cursor, its newest finished post. Posts up to there are skipped when the log
+  /// is read again.
   private var done: [Bytes: (place: WebhookPost.Place, publisher: Owner)] = [:]
-  /// A publisher with half of `mostTopicsAhead`. It could otherwise use them up while its own messages fail.
+  /// A publisher that has used half of `mostTopicsAhead`. It is limited to its share of the queue, because it could
+  /// otherwise use up that limit while its own messages fail.
   private var farAhead: Owner?
 
   private var firstLeftOut: Entry?
   private var leftOutBytes = 0
-  /// Topics that have posts which are left out, so that their later ones must be too.
+  /// Topics with posts that were left out. Their later posts must be left out too, to keep the order.
   private var cutLanes: Set<WebhookPost.Lane> = []
   private var knowsAllCutLanes = true
-  /// How far earlier readings have come. Each post before it is done, has failed, or was left out.
+  /// The furthest cursor that earlier passes have reached. Each post before it is done, has failed, or was left out.
   private var frontier: Cursor?
-  /// More topics have failed than their share has room for. The posts before the frontier would fail again, and the
-  /// newer ones would wait for that in each reading.
+  /// Set when the failing topics no longer fit into their share of the queue. Posts before the frontier are then
+  /// limited to that share too: they would probably fail again, and delay newer posts in every pass.
   private var isCrowded = false
   /// Whether there is room now for posts that were left out.
   private(set) var needsReadingAgain = false
@@ -118,7 +122,8 @@ struct PostQueue {
 
   // MARK: Posts
 
-  /// `retryAt` is when the post's lane may run, if it has failed. `givesWay` is whether its publisher does.
+  /// Queues a post, unless it is already done or must be left out. If its lane has failed, `retryAt` is when the lane
+  /// may run again. If `givesWay`, the publisher is limited to its share of the queue.
   mutating func append(_ post: WebhookPost, at now: Instant, retryAt: Instant? = nil, givesWay: Bool = false) {
     let entry = Entry(post: post, number: nextNumber, before: exchange(&end, with: post.cursor), readAt: now)
     if let message = post.message, let last = done[post.lane], message.place <= last.place { return }
@@ -178,7 +183,8 @@ struct PostQueue {
 
   private var nextReady: Lane? { turns.first.flatMap { ready[$0]?.first }.flatMap { lanes[$0.lane] } }
 
-  /// The posts of the next request. No lane in it allows fewer than there are. Its lanes run until `finish` or `retry`.
+  /// Takes the posts for the next request, and marks their lanes as running until `finish` or `retry`. The number of
+  /// posts is within the `limit` of every lane involved.
   mutating func nextRequest(atMost limit: (_ firstOfLane: WebhookPost) -> Int) -> [WebhookPost] {
     var posts: [WebhookPost] = []
     var (most, size) = (Int.max, 0)
@@ -196,8 +202,8 @@ struct PostQueue {
     return posts
   }
 
-  /// Removes the posts of a request, because they were accepted or given up. Returns whether they make room for posts
-  /// that were left out.
+  /// Removes the posts of a request after they were accepted or dead-lettered. Returns whether that makes room for
+  /// posts that were left out.
   @discardableResult mutating func finish(_ posts: [WebhookPost]) -> Bool {
     var makesRoom = false
     for post in posts {
@@ -213,7 +219,7 @@ struct PostQueue {
         schedule(lane, .ready(rank: next.number))
       } else {
         lanes[lane] = nil
-        // Of thousands of lanes, one ends at any moment.
+        // Not with thousands of cut lanes: one ends at any moment, so the log would be read again constantly.
         if knowsAllCutLanes, cutLanes.contains(lane) { makesRoom = true }
       }
     }
@@ -225,8 +231,8 @@ struct PostQueue {
 
   mutating func retry(_ lane: WebhookPost.Lane, at time: Instant) { schedule(lane, .waiting(until: time)) }
 
-  /// Ends the waits that are over at this time, or all. These lanes go behind the others: if the oldest ones came first,
-  /// some dozen bad messages would keep the receiver from ever seeing a good one.
+  /// Makes the lanes ready whose retry is due at `time`, or all waiting lanes if it is nil. They queue behind the other
+  /// lanes: if the oldest went first, a few dozen bad messages could keep the receiver from ever seeing a good one.
   mutating func wake(at time: Instant?) {
     while let next = waiting.first, time.map({ next.rank <= $0 }) ?? true {
       schedule(waiting.removeFirst().lane, .ready(rank: nextNumber))
@@ -244,8 +250,8 @@ struct PostQueue {
 
   // MARK: Leaving out
 
-  /// One publisher's failing posts get a quarter of the queue, and those of all get three eighths. So the queue is half
-  /// empty without the others, and reading continues.
+  /// Whether more failing posts fit. One publisher's may use 25% of the queue, and all together 37.5%. Failing posts
+  /// alone thus never keep the queue more than half full, which would stop the reading.
   private func isWithinShare(_ own: Int, total: Int) -> Bool { own < capacity / 4 && total < capacity / 8 * 3 }
 
   private var failingLaneBytes: Int { capacity / 16 }
@@ -260,8 +266,8 @@ struct PostQueue {
     guard let firstLeftOut else { return false }
     if cutLanes.contains(post.lane) { return true }
     if knowsAllCutLanes { return false }
-    // A record names the previous one of its topic, so any number of topics needs no memory. If that one has expired or
-    // was removed, the post only waits needlessly.
+    // Each record names the previous offset of its topic, so this check needs no memory per topic. If the previous
+    // message has expired or was removed, the post merely waits longer than necessary.
     let newest = lanes[post.lane]?.entries.last?.post.message?.place ?? done[post.lane]?.place
     return post.previous > max(newest?.offset ?? .zero, offset(post.lane, firstLeftOut.before))
   }
@@ -274,7 +280,8 @@ struct PostQueue {
     firstLeftOut?.post.body = Bytes()
   }
 
-  /// Leaves out what the failing lanes have beyond their share. The oldest stay. Returns the lanes that have gone.
+  /// Leaves out the posts of failing lanes that exceed their share, keeping the oldest. Returns the lanes that were
+  /// removed entirely.
   mutating func makeRoom(isFailing: (_ firstOfLane: WebhookPost) -> Bool) -> [WebhookPost.Lane] {
     // Posts that wait for a gap would follow those that are left out.
     guard held.isEmpty else { return [] }
@@ -301,7 +308,7 @@ struct PostQueue {
     return gone
   }
 
-  /// Returns the size that remains.
+  /// Leaves out the lane's newest posts until its size is within `limit`, and returns the remaining size.
   private mutating func cut(_ name: WebhookPost.Lane, to limit: Int) -> Int {
     guard var lane = lanes.removeValue(forKey: name) else { preconditionFailure("the lane has no posts") }
     var size = (0..<lane.entries.count).reduce(0) { $0 + lane.entries[$1].post.size }

@@ -1,18 +1,19 @@
 internal import Core
 
-/// How many requests a webhook makes at once. It finds out what the receiver can take, much like TCP's congestion
+/// Adapts the number of concurrent requests of a webhook to what its receiver can handle, much like TCP's congestion
 /// window.
 struct RequestWindow {
   /// A request that takes this much longer than the fastest one has waited at the receiver. More requests would only
   /// wait longer, and time out.
   private static let longestQueueing = TimeSpan.seconds(5)
-  /// How often the ceiling rises while it holds the webhook back.
+  /// How often the ceiling is raised while it limits the webhook.
   private static let probeInterval = TimeSpan.seconds(5)
 
-  /// It grows only with answers about the content, so a receiver that hangs or fails gets one request at a time.
+  /// The number of requests allowed at once. It grows only when the receiver accepts a request or rejects its content,
+  /// so a receiver that hangs or fails gets one request at a time.
   private(set) var size = 1
-  /// Without it, a receiver that refuses more than a few requests at once would get too many again right after each
-  /// wait.
+  /// A limit on `size` after an overload. Without it, a receiver that allows only a few concurrent requests would be
+  /// overloaded again right after each pause.
   private var ceiling: (size: Int, since: Instant)?
   private var fastest: TimeSpan?
   private var answeredSinceFailure = 0
@@ -44,8 +45,8 @@ struct RequestWindow {
   mutating func failed(sentAt: Instant, retry: Instant, isOverloaded: Bool, at now: Instant) {
     guard sentAt >= failedAt else { return }
     failedAt = now
-    // Too many requests fail each time that the window has grown again. Fewer requests do not help against an
-    // occasional error.
+    // Too much concurrency causes a failure soon after each time that the window has grown. An occasional error does
+    // not, and fewer requests would not help against it.
     let isEarly = answeredSinceFailure < 3 * size
     if size > 1, isOverloaded || (isEarly && wasLastFailureEarly) { ceiling = (size / 2, retry) }
     wasLastFailureEarly = isEarly

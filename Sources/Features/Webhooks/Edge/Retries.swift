@@ -2,29 +2,30 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Decides after a failure whether the message is bad or the receiver is down.
+/// A webhook's retry policy. After a failure, it decides whether the message is bad or the receiver is down.
 ///
-/// A bad message must be given up, or its topic never moves again. But while a receiver is down, every message fails,
-/// and giving them up would move the whole log to the topic of failures. The status cannot tell: 500 is the answer of a
-/// handler that has lost its database, and also of one that has met a missing field. So an attempt counts against a
-/// message only with evidence:
+/// A bad message must be dead-lettered, or its topic never moves again. But while a receiver is down, every message
+/// fails, and dead-lettering them would copy the whole log. The status code cannot tell the cases apart: a handler
+/// answers 500 both when its database is down and when a field is missing. So an attempt counts against a message only
+/// with evidence:
 ///
 /// - the receiver has accepted another request since the previous attempt; or
-/// - it has said that the content is wrong, and has not said so of more than a few topics in a row; or
-/// - it has said so, and has accepted another request since the message, or its publisher, began to fail.
+/// - it has rejected the content, and has not rejected more than a few topics in a row; or
+/// - it has rejected the content, and has accepted another request since the message, or its publisher, began to fail.
 ///
-/// A publisher can make any number of topics. So one whose topics fail in a row is treated like one failing topic.
+/// A publisher can create any number of topics. One whose topics fail in a row is therefore treated like a single
+/// failing topic.
 struct Retries {
   /// What is known of a topic since the receiver last accepted one of its messages.
   private struct Trouble {
-    /// Of the first post in the lane, in a row.
+    /// Consecutive failures of the first post in the lane.
     var failures = 0
     var last: WebhookProgress.Failure?
     var failedAt: Instant?
     var wasOvertaken = false
     var retryAt: Instant
-    /// The attempts that count. They stay when a message is given up, because a device that sends a bad reading every
-    /// second would otherwise fall behind for ever.
+    /// The attempts that count toward the limit. They are not reset when a message is dead-lettered, because a device
+    /// that sends a bad reading every second would otherwise fall further and further behind.
     var attempts = 0
     /// A batch that fails is halved, until the bad message is alone.
     var batch = Int.max
@@ -34,7 +35,7 @@ struct Retries {
   private struct Publisher {
     /// The first few topics whose message failed alone.
     var topics: Set<WebhookPost.Lane> = []
-    /// When they became more than `mostInARow`.
+    /// When `topics` grew beyond `mostInARow`.
     var failingSince: Instant?
     var failedAt: Instant
     /// Whether its last failure was a refusal.
@@ -47,7 +48,7 @@ struct Retries {
     case giveUp(attempts: Int)
   }
 
-  /// The wait of a topic doubles from the first to the longest. The actual wait is 50 % to 100 % of it.
+  /// A topic's backoff doubles from the first wait up to the longest. Jitter makes the actual wait 50% to 100% of it.
   private static let firstWaitMilliseconds = 100
   private static let longestWaitMilliseconds = 60_000
   /// After more failed requests in a row, the whole webhook pauses for `pause` after each one.
@@ -56,11 +57,12 @@ struct Retries {
 
   private let allowedAttempts: Int
   private var troubles: [WebhookPost.Lane: Trouble] = [:]
-  /// Without the implicit owner, which stands for all clients.
+  /// The publishers with failing messages. The implicit owner is never listed, because it stands for all clients.
   private var publishers: [Owner: Publisher] = [:]
   /// When the newest request was sent that the receiver has accepted.
   private var acceptedSentAt: Instant?
-  /// Since then: the number of failed requests, and the first few topics whose message failed alone.
+  /// Since the last accepted request: the number of failed requests, and the first few topics whose message failed
+  /// alone.
   private var inARow = 0
   private var failedInARow: Set<WebhookPost.Lane> = []
   private(set) var pausedUntil = Instant.zero
@@ -70,15 +72,15 @@ struct Retries {
   func isTroubled(_ lane: WebhookPost.Lane) -> Bool { troubles[lane] != nil }
   func retryTime(of lane: WebhookPost.Lane) -> Instant? { troubles[lane]?.retryAt }
   func failures(of lane: WebhookPost.Lane) -> Int { troubles[lane]?.failures ?? 0 }
-  /// The most posts in a request that has this one.
+  /// The maximum size of a batch that contains this post.
   func batch(of post: WebhookPost) -> Int { givesWay(post.publisher) ? 1 : troubles[post.lane]?.batch ?? .max }
   /// Whether the post has failed alone, or probably will.
   func isFailing(_ post: WebhookPost) -> Bool { batch(of: post) == 1 }
 
-  /// Whether the publisher's messages should wait, so that those of the others get their turn.
+  /// Whether the publisher keeps failing and should be deprioritized, so that other publishers' messages get through.
   ///
-  /// Refusals cause no pause, so a publisher that is refused gives way only when there are others. A gateway may be the
-  /// only publisher, and the evidence must then come from its own later messages.
+  /// Rejected content causes no pause, so such a publisher is deprioritized only once other messages have been
+  /// accepted. A gateway may be the only publisher, and the evidence must then come from its own later messages.
   func givesWay(_ publisher: Owner) -> Bool {
     guard let known = publishers[publisher], known.failingSince != nil else { return false }
     return !known.wasRefused || hasAccepted(since: known.failingSince)
@@ -104,7 +106,8 @@ struct Retries {
     return exchange(&inARow, with: 0) > Self.mostInARow
   }
 
-  /// `isClogged`: the queue is full, so no other request may come as evidence. `random` is below its argument.
+  /// Records a failed request, and decides whether to retry or to dead-letter. `isClogged` means that the queue is
+  /// full, so no other request may come to provide evidence. `random(n)` returns a number below `n`.
   mutating func failed(
     _ posts: [WebhookPost], _ problem: Problem, at now: (instant: Instant, wall: WallTime), isClogged: Bool,
     random: (Int) -> Int
@@ -125,7 +128,7 @@ struct Retries {
     let last = WebhookProgress.Failure(
       time: now.wall, reason: WebhookProgress.shortened(problem.detail), topic: message?.topic,
       position: message?.position)
-    // The steps of halving are no reason to wait longer.
+    // The backoff does not grow while a batch is being halved.
     let isHalving = posts.count > 1 && !problem.isOverload
     let failures = isHalving ? 1 : 1 + (troubles[lanes[0]]?.failures ?? 0)
     let retryAt = now.instant + wait(after: failures)
@@ -156,7 +159,7 @@ struct Retries {
     publishers[post.publisher] = publisher
   }
 
-  /// Returns the attempts of the post's topic, if this one counts.
+  /// Counts the attempt if there is evidence against the message, and returns the topic's attempts. Otherwise nil.
   private mutating func count(_ post: WebhookPost, _ problem: Problem, _ isClogged: Bool, at now: Instant) -> Int? {
     guard var trouble = troubles[post.lane] else { return nil }
     defer { troubles[post.lane] = trouble }
@@ -173,14 +176,14 @@ struct Retries {
     return counts ? trouble.attempts : nil
   }
 
-  /// The first post of the lane is given up, and the next one has not failed yet. Returns its last failure.
+  /// Resets the lane after its first post was dead-lettered, and returns that post's last failure.
   mutating func passed(_ lane: WebhookPost.Lane, at now: Instant) -> WebhookProgress.Failure? {
     guard let trouble = troubles[lane] else { return nil }
     troubles[lane] = Trouble(retryAt: now, attempts: trouble.attempts, batch: trouble.batch)
     return trouble.last
   }
 
-  /// The queue has left these lanes out. Any number of them must need no memory.
+  /// Forgets lanes that the queue has left out, so that memory does not grow with their number.
   mutating func forget(_ lanes: [WebhookPost.Lane]) { for lane in lanes { troubles[lane] = nil } }
 
   /// Call this when all of the log is read. A failing message that is not in the queue then has expired or was removed.

@@ -1,9 +1,10 @@
 public import Core
 public import EdgeKit
 
-/// The bodies and signatures of a protocol that has webhooks of its own. Order, retries and takeovers stay the same.
+/// Produces the bodies and signatures for a protocol that defines its own webhooks, such as Pusher. Ordering, retries
+/// and failover are the same for all formats.
 public protocol WebhookFormat {
-  /// Nil if the message is not posted. It is made again each time that the message is read.
+  /// The body for a message, or nil to skip the message. It is called again each time that the message is read.
   func body(of record: RecordView) -> Bytes?
   func bodyOfGap() -> Bytes?
   /// Signs a body for a webhook with these filters. A problem counts as a failed attempt.
@@ -31,7 +32,7 @@ public final class WebhookFormats {
     set { formats[name] = newValue }
   }
 
-  /// Throws why this node could not post for the webhook.
+  /// Throws if this node cannot post in the webhook's format.
   public func check(_ webhook: Webhook) throws(Problem) {
     _ = try headers(for: Bytes("{}"), of: webhook)
     guard webhook.batch == 1 || [Webhook.standardFormat, DataFormat.name].contains(webhook.format) else {

@@ -5,7 +5,7 @@ internal import JSON
 internal import Reading
 internal import ShardAPI
 
-/// One event for a receiver. A request has one of them, or a batch.
+/// One event for a webhook's receiver: a message, the end of a topic, or a gap. A request carries one post or a batch.
 struct WebhookPost {
   /// The topic; empty for a gap.
   typealias Lane = Bytes
@@ -42,7 +42,7 @@ struct WebhookPost {
 }
 
 extension WebhookPost {
-  /// Only the last post of a record moves the cursor past it.
+  /// The posts for one record. Only the last of them moves the cursor past the record.
   static func all(
     of record: RecordView, at position: Position, after cursor: Cursor, _ edge: EdgeContext,
     _ format: (any WebhookFormat)?
@@ -68,7 +68,7 @@ extension WebhookPost {
     return posts
   }
 
-  /// Nil if the format cannot tell of gaps.
+  /// The post for a gap, or nil if the format cannot report gaps.
   init?(_ gap: SubscriptionGap, before cursor: Cursor, _ format: (any WebhookFormat)?) {
     let range = gap.shardGap.map { "_\($0.shard.value)_\($0.gap.from.value)_\($0.gap.to.value)" } ?? ""
     let notice = Bytes.object { json in

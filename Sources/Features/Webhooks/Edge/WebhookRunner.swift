@@ -14,7 +14,8 @@ internal import ShardAPI
 final class WebhookRunner: ClientProtocol {
   /// The queue has this much room for each request that the webhook may make at once.
   private static let queuedBytesPerRequest = 64 << 10
-  /// Posts that have waited for this time are read again, because their messages may have expired or been removed.
+  /// Posts that have been queued for this long are read from the log again, because their messages may have expired or
+  /// been removed.
   private static let longestQueued = TimeSpan.seconds(20)
   /// Databases want few large requests, so a batch that is not full waits for this time after the previous one.
   private static let batchInterval = TimeSpan.seconds(1)
@@ -22,7 +23,7 @@ final class WebhookRunner: ClientProtocol {
   private static let idleTime = TimeSpan.seconds(60)
   /// How often a cursor is stored that has only passed messages of other topics.
   private static let idleSaveInterval = TimeSpan.seconds(60)
-  /// Fewer failures of a message need no attention.
+  /// A message that has failed this often causes a warning and a notice in the status.
   private static let noticeableFailures = 7
 
   let webhook: Webhook
@@ -30,21 +31,22 @@ final class WebhookRunner: ClientProtocol {
   private unowned let service: WebhookService
   private var progress: WebhookProgress
   private var savedAt: Instant
-  /// Nil after the end.
+  /// Nil once the runner has stopped.
   private var client: Client?
   private var queue: PostQueue
   private var retries: Retries
   private var window = RequestWindow()
   /// The most recently used one is last.
   private var idlePosters: [(poster: any WebPoster, since: Instant)] = []
-  /// Requests to the receiver, and messages that are being given up.
+  /// The requests in flight, including messages that are being dead-lettered, and the number of posts in the requests.
   private var running = (requests: 0, posts: 0)
-  /// Those of the requests that repeat a failed one, or whose publisher gives way.
+  /// How many running requests are retries, or belong to a deprioritized publisher (see `Retries.givesWay`).
   private var runningRetries = 0
-  /// The publishers that give way and have a request. They get no second one.
+  /// The deprioritized publishers with a request in flight. They get no second request.
   private var busyPublishers: Set<Owner> = []
   private var nextBatchAt = Instant.zero
-  /// The queue is read again as soon as nothing runs. Before that, its messages would be posted twice at once.
+  /// If true, the queue is discarded and read again once no request is running. Doing that earlier would post the same
+  /// message twice at the same time.
   private var isStale = false
   /// Why the log cannot be read. It is tried again each second.
   private var readFailure: WebhookProgress.Failure?
@@ -74,7 +76,7 @@ final class WebhookRunner: ClientProtocol {
 
   func stop() { client?.close() }
 
-  /// Tries the message of this failure once more, and then gives it up.
+  /// Tries the message of this failure once more, and dead-letters it if it fails again.
   func skip(_ failure: WebhookProgress.Failure?) {
     skipped = failure
     queue.wake(at: nil)
@@ -159,7 +161,7 @@ final class WebhookRunner: ClientProtocol {
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
 
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
-    // It could not be posted again.
+    // Skip unstored messages, because they could not be retried.
     if record.isUnstored { return true }
     readFailure = nil
     guard !queue.isFull, !queue.skipToFrontier() else {
@@ -173,7 +175,7 @@ final class WebhookRunner: ClientProtocol {
     return true
   }
 
-  /// A batch is made in the next turn, so that it has all that arrives in this one.
+  /// Queues a post. Batches are sent in the next turn, so that they include everything that arrives in this one.
   private func add(_ post: WebhookPost, _ client: Client) {
     queue.append(
       post, at: client.context.now, retryAt: retries.retryTime(of: post.lane),
@@ -206,7 +208,8 @@ final class WebhookRunner: ClientProtocol {
 
   /// Posts what is ready, and reads on if there is room. Do not call it while the edge delivers to this client.
   private func advance(_ client: Client) {
-    // If the reading began again whenever bad messages are given up, it might never reach the newest good ones.
+    // Start over only after catching up, or when the queue is over half full. Starting over whenever a bad message is
+    // dead-lettered might never reach the newest good messages.
     if queue.needsReadingAgain, hasCaughtUp || !queue.isHalfEmpty { isStale = true }
     if isStale, running.requests == 0 {
       isStale = false
@@ -224,8 +227,8 @@ final class WebhookRunner: ClientProtocol {
     queue.wake(at: now)
     var wakeAt = queue.nextRetry
     func limit(_ post: WebhookPost) -> Int { max(1, min(webhook.batch, retries.batch(of: post))) }
-    // A message on which the receiver hangs must take neither the only place from the others, nor their time until the
-    // log is read again.
+    // Allow one extra request while a retry runs, and keep sending other posts even if the queue is stale. A message on
+    // which the receiver hangs must not block the rest.
     let places = min(window.size + min(runningRetries, 1), service.requestsPerWebhook)
     while running.requests < places, let post = queue.nextPost(except: busyPublishers.contains),
       !isStale || (runningRetries > 0 && !isRetry(post))
@@ -252,7 +255,8 @@ final class WebhookRunner: ClientProtocol {
     let sentAt = edge.now
     let request: (body: Bytes, headers: [(name: String, value: String)])
     do { request = try posts.request(to: webhook, service.formats, at: edge.wallTime) } catch {
-      // It says nothing about the message.
+      // The request could not be built. Report that as `unavailable`, so that it is not taken for a rejection of the
+      // content.
       return failed(posts, Problem(.unavailable, error.detail), sentAt: sentAt, client)
     }
     let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
@@ -313,13 +317,14 @@ final class WebhookRunner: ClientProtocol {
 
   // MARK: Giving up
 
-  /// The message is read again, so that one which was removed meanwhile leaves no copy.
+  /// Dead-letters a post. The message is read from the log again, so that a message that was removed in the meantime
+  /// leaves no copy.
   private func giveUp(_ post: WebhookPost, attempts: Int, reason: String, _ client: Client) {
     guard let message = post.message else {
       countGap()
       return pass(post, client)
     }
-    // It has no data to send again.
+    // The end of a topic has no data to copy.
     if message.place.isEnd { return pass(post, client) }
     running.requests += 1
     let finished: FailureService.Completion = { [self] result in
@@ -330,7 +335,7 @@ final class WebhookRunner: ClientProtocol {
         progress.givenUp &+= 1
         pass(post, client)
       case .failure(let problem):
-        // Reading again leaves it out, and reports a gap if there is one.
+        // The message is gone. Reading the log again skips it, and reports a gap if there is one.
         if problem.kind == .notFound {
           isStale = true
         } else {
@@ -347,7 +352,8 @@ final class WebhookRunner: ClientProtocol {
       guard case .success(let record) = result else { return finished(result.map { _ in }) }
       record.withRecord {
         let failure = Failure(of: $0, at: message.position, .webhook(webhook.name), attempts: attempts, reason: reason)
-        // The next runner starts at the stored cursor, which can be before this message.
+        // The key prevents a second copy: the next runner starts at the stored cursor, which can be before this
+        // message.
         service.failures.store($0, failure, key: "\(webhook.revision) \(post.id)", paidBy: .node, then: finished)
       }
     }

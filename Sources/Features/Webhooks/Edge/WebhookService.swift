@@ -3,6 +3,7 @@ public import EdgeKit
 internal import Failures
 internal import ShardAPI
 
+/// Adds a `WebhookService` to each event loop.
 public struct WebhookPlugin: Plugin {
   public init() {}
 
@@ -14,11 +15,11 @@ public struct WebhookPlugin: Plugin {
   }
 }
 
-/// Runs the webhooks that the leader on this event loop assigns to it, and stores their progress.
+/// Runs the webhooks that the leader of shard 0 assigns to this event loop, and stores their progress.
 public final class WebhookService {
   /// The most requests of one webhook at once. Each needs a thread and a connection.
   private static let maximumRequests = 64
-  /// The same for all messages that administrators send again.
+  /// The most concurrent requests for dead-lettered messages that administrators resend.
   private static let maximumRepeats = 8
 
   unowned let edge: EdgeContext
@@ -58,7 +59,7 @@ public final class WebhookService {
     return true
   }
 
-  /// Posts a message once from this node, beside what the webhook is doing.
+  /// Posts one message once from this node, independently of the webhook's queue.
   public func post(
     _ record: Bytes, at position: Position, to webhook: Webhook, then: @escaping (Result<Void, Problem>) -> Void
   )
