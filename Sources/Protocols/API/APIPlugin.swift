@@ -40,10 +40,11 @@ extension RequestLimits {
   static let last = 10_000
   /// The longest `wait` of a long-poll, in seconds.
   static let waitSeconds = 60
-  /// How long a worker has a message if it gives no `ackWait`, and the longest `ackWait` in seconds.
+  /// The default `ackWait`: how long a worker may hold a message before it is redelivered. Next, its maximum in
+  /// seconds.
   static let defaultAckWait = TimeSpan.seconds(30)
   static let ackWaitSeconds = 12 * 3600
-  /// How often workers get a message if they give no `attempts`.
+  /// The default `attempts`: how often a message is delivered to workers before it is dead-lettered.
   static let defaultAttempts = 10
   /// The largest `limit` of a history query.
   static let history = 1000

@@ -3,11 +3,11 @@ internal import EdgeKit
 internal import JSON
 internal import ShardAPI
 
-/// Where an event is in the body of a batch.
+/// The location of one event and its fields in the body of a batch.
 ///
-/// Most events are plain: they have only a topic, data, a type and a key, whose strings need no decoding. Those are
-/// published straight from the body. An `EventDraft` would read and copy them again, which doubles the cost of a
-/// message. It gets all other events, and the invalid ones, because it has the words for each mistake.
+/// Most events are *plain*: they have only a topic, data, a type and a key, and their strings contain no escapes. Plain
+/// events are published straight from the body, because decoding them into an `EventDraft` would double the cost of a
+/// message. All other events go through `EventDraft`, including invalid ones, for which it has the error messages.
 struct BatchEvent {
   private static let jsonType = Bytes("application/json")
 

@@ -16,7 +16,7 @@ final class Batch {
   /// Other clients can have their turn after this many events.
   private static let eventsPerStep = 256
 
-  /// What is needed until all events are published.
+  /// The input and its limits, which are kept only until all events are published.
   private struct Source {
     let body: Bytes
     let events: [BatchEvent]
@@ -28,7 +28,8 @@ final class Batch {
 
   private let request: Request
   private var items: [Item] = []
-  /// The items point into this. Slices of the body would keep all of it in memory until the last result.
+  /// The topics that `items` refer to. They are copied, because slices would keep the whole body in memory until the
+  /// last result.
   private var topics = ByteBuffer()
   /// The events without a result.
   private var remaining: Int
@@ -50,8 +51,8 @@ final class Batch {
       } ?? false
     let events = try findEvents(in: body.bytes, isLines: isLines)
     let shared = try request.properties()
-    // Each record repeats the headers, and the name of an array for each element. So a small request could become
-    // records of any size.
+    // Limit the total size of properties. Each record repeats the request's headers, and an array's name for each
+    // element, so a small request could otherwise expand to any size.
     let roomForProperties = body.count + RequestLimits.unansweredBytes
     guard shared.size * events.count <= roomForProperties else { throw propertiesTooLarge }
     let source = Source(
@@ -59,7 +60,8 @@ final class Batch {
     try client.admitRequest { Batch(request, count: events.count).publishRest(of: source) }
   }
 
-  /// The client's further input waits for the rest, so its next request neither overtakes it nor changes the user.
+  /// Publishes the remaining events, over several turns if necessary. The client's later input waits meanwhile, so its
+  /// next request can neither overtake the batch nor change the user.
   private func publishRest(of source: Source) {
     var source = source
     let client = request.client
@@ -173,7 +175,7 @@ final class Batch {
 
   private func respondIfComplete() {
     guard remaining == 0 else { return }
-    // One reply of a shard can complete many batches.
+    // A large response waits for the client's turn, because one reply from a shard can complete many batches.
     if items.count > Self.eventsPerStep { request.client.runInTurn(respond) } else { respond() }
   }
 

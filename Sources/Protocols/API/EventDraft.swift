@@ -27,7 +27,7 @@ public struct EventDraft {
   var lease: Lease?
   var properties = MessageProperties()
 
-  /// The bytes that the client has chosen freely.
+  /// The size of the parts that the client controls freely: the payload and the properties.
   public var size: Int { payload.count + properties.size }
 
   /// Decodes the object in `range` of `input`. Unknown members are properties, like the attributes of a CloudEvent. It
@@ -163,7 +163,7 @@ public struct EventDraft {
     }
     do throws(Problem) {
       if isCloudEvent { try event.properties.completeCloudEvent(type: event.type) }
-      // The size comes first, because it bounds the work for the defaults.
+      // Check the size before adding the defaults too, because that bounds the work of adding them.
       try event.properties.validate()
       try event.properties.add(defaults: defaults)
       try event.properties.validate()
@@ -228,7 +228,8 @@ public struct EventDraft {
     return .success(event)
   }
 
-  /// The reserved types that a publisher can cause have their effect, so that they can be published again.
+  /// Handles the reserved types that publishers can cause, such as closing a topic, by applying their effect. A client
+  /// can thus republish any such event that it has received.
   private mutating func applyType() throws(Problem) {
     let type = Bytes(self.type)
     func isType(_ name: StaticString) -> Bool {

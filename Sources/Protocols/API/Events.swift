@@ -10,7 +10,7 @@ internal import SharedSubscriptions
 
 /// `/v1/events`: the header `Accept` selects a stream, a poll or a long-poll.
 final class Events {
-  /// A kind of endless response, for HTTP/1.0 and with chunks.
+  /// The two variants of a streaming response: unframed for HTTP/1.0, and chunked.
   private typealias Streams = (untilClose: EventStream, chunked: EventStream)
 
   private let consumers: ConsumerService

@@ -27,7 +27,7 @@ extension MessageProperties {
     }
   }
 
-  /// Subscribers then find all attributes among the properties, where the MQTT binding of CloudEvents expects them.
+  /// Copies `specversion` and `type` into the properties, where the MQTT binding of CloudEvents expects all attributes.
   mutating func completeCloudEvent(type: String) throws(Problem) {
     if self["specversion"] == nil { try add(Bytes("specversion"), Bytes("1.0")) }
     if self["type"] == nil, !type.isEmpty { try add(Bytes("type"), Bytes(type)) }
@@ -48,7 +48,7 @@ extension MessageProperties {
     }
   }
 
-  /// An array repeats the name.
+  /// Adds a property. An array adds one property of the same name for each element.
   private mutating func add(_ member: JSONMember, named name: String, in input: RawSpan) throws(Problem) {
     let nameBytes = Bytes(name)
     guard member.kind == .array else {

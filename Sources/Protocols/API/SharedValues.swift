@@ -1,9 +1,11 @@
 internal import Core
 internal import EdgeKit
 
-/// The current values that are being sent to clients, so that a value that is requested again is not stored twice.
+/// Shares the bodies of retained messages that are being sent, so that many clients reading the same one hold only one
+/// copy.
 ///
-/// The shards of the same node lend their memory anyway. An edge without shards receives a new copy with each reply.
+/// This matters on an edge without shards, which receives a new copy with each reply. Local shards share their memory
+/// anyway.
 struct SharedValues {
   private struct Entry { weak var body: SharedBody? }
   private var entries: [Position: Entry] = [:]

@@ -8,7 +8,8 @@ internal import Security
 internal import ShardAPI
 internal import SharedSubscriptions
 
-/// Workers of groups: `/v1/events?group=NAME` and `/v1/groups/{name}`.
+/// The HTTP API of consumer groups: `/v1/events?group=NAME` joins as a worker, and `/v1/groups/{name}` acknowledges,
+/// fails, resets and deletes.
 final class Workers {
   fileprivate let groups: GroupService
   fileprivate let transport: Transport
@@ -24,7 +25,7 @@ final class Workers {
     lines = JSONLineEncoder(renderer, isChunked: false)
   }
 
-  /// Without a stream, the worker is a member only until its response.
+  /// Joins a group. Without a stream, the worker polls, and is a member only until its response is sent.
   func join(_ options: GroupWorker.Options, _ stream: EventStreamProtocol?, waitSeconds: Int?, _ request: Request)
     throws(Problem)
   {
@@ -32,8 +33,8 @@ final class Workers {
       _ = try groups.name(options.group, options.filter, request.client)
       return stream?.begin(request) ?? request.respond(.noContent)
     }
-    // The shards assign messages only after they have accepted the worker, so it cannot know at once that there are
-    // none.
+    // Wait at least a second. Shards assign messages only after accepting the worker, so it cannot know immediately
+    // that there are none.
     try WorkerRequest(self, request, stream, wait: .seconds(max(1, waitSeconds ?? 0))).join(options)
   }
 

@@ -8,7 +8,7 @@ internal import ShardAPI
 
 /// What the routes for revocations and for devices have in common.
 enum AccessLists<Row: ListedRow> {
-  /// Room for the most and the longest names of devices.
+  /// Large enough for the maximum number of devices with the longest names.
   private static var maximumBodyBytes: Int { 256 << 10 }
 
   static func list(_ request: Request, _ write: @escaping (Row, inout JSONBuilder) -> Void) throws(Problem) {
@@ -23,7 +23,8 @@ enum AccessLists<Row: ListedRow> {
     }
   }
 
-  /// `command` is what the topic `$tidings/access` says about it. `then` gets the row that was stored or removed.
+  /// Changes the list. `command` describes the change in the audit topic `$tidings/access`. `then` gets the row that
+  /// was stored or removed.
   static func change(
     _ change: Row.Change, _ command: String, _ request: Request, then: @escaping (Row?) throws(Problem) -> Void
   ) throws(Problem) {

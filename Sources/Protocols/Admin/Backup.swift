@@ -5,6 +5,7 @@ internal import HTTP
 internal import HTTPServer
 internal import ShardAPI
 
+/// Serves the pages from which `tidings backup` builds a backup.
 enum Backup {
   /// All topics except `$tidings/cluster`, which describes nodes that a restored cluster does not have.
   private static let filters = (["#"] + AccessEvent.administrativeTopics).map {

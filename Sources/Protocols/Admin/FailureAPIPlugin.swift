@@ -9,7 +9,7 @@ internal import ShardAPI
 internal import SharedSubscriptions
 internal import Webhooks
 
-/// `/v1/failures/{position}`: sends a message of the topic of failures again, or discards it. Both remove it from there.
+/// `/v1/failures/{position}`: resends or discards a message in the dead-letter topic. Both remove it from that topic.
 public struct FailureAPIPlugin: Plugin {
   public init() {}
 

@@ -8,7 +8,8 @@ internal import MQTTSessions
 internal import ShardAPI
 internal import SharedSubscriptions
 
-/// `/v1/owned`: administrators list and remove what clients have created.
+/// `/v1/owned`: administrators list and remove the consumers, sessions, groups and idempotency keys that clients have
+/// created.
 enum OwnedRoutes {
   /// `GET /v1/owned`.
   static func list(_ request: Request) throws(Problem) {
@@ -69,7 +70,7 @@ enum OwnedRoutes {
   }
 }
 
-/// The parameters that select things of clients.
+/// The query parameters of `/v1/owned`.
 private struct OwnedQuery {
   private var kind: OwnedSelection.Kind?
   private var names = OwnedSelection(.keys)

@@ -44,7 +44,7 @@ enum RefusalRoutes {
   }
 }
 
-/// Orders what has happened on all event loops of a cluster.
+/// A sort key that gives a total order to events from all event loops of a cluster.
 struct EventKey: Coded, Comparable {
   let time: WallTime
   /// See `EdgeState.loopID`.
@@ -66,6 +66,7 @@ extension EdgeState {
   var loopID: UInt64 { settings.node.value ^ UInt64(id.value) << 48 }
 }
 
+/// Asks each event loop for its newest refusals that match a search.
 private struct RefusalQuestion: ClusterQuestion {
   typealias Answer = RefusalPage
   static let tag: UInt8 = 10

@@ -27,7 +27,8 @@ enum RevocationRoutes {
     let now = request.edge.wallTime
     let isNow = body["before"]?.string == "now" || (body["before"] == nil && body["topic"] != nil)
     var before = isNow ? NextSecond.after(now) : body["before"]?.string.flatMap { WallTime(timestamp: $0) }
-    // The application refuses new grants already, so the only danger is to miss one of the same second.
+    // Round up to a whole second. The application already refuses new grants, so the only risk is to miss one that was
+    // issued in the same second.
     if body["topic"] != nil, let time = before, time.milliseconds % 1000 != 0 { before = NextSecond.after(time) }
     let revocation = StoredRevocation(
       name: try name(among: named), issuedBefore: before,
@@ -41,7 +42,8 @@ enum RevocationRoutes {
     guard body["before"] == nil || (before != nil && revocation.kind != .token) else {
       throw Problem(.badRequest, "'before' needs a 'user', and must be 'now' or a time such as 2026-01-31T12:00:00Z.")
     }
-    // Such rows would stay, and fill the table that all applications share.
+    // Revocations dated in the future would not expire for a long time, and would fill the table that all applications
+    // share.
     guard
       request.client.isAdministrator
         || before.map({ $0.milliseconds <= now.milliseconds + Self.clockDifference }) == true
@@ -102,7 +104,7 @@ enum RevocationRoutes {
       }
       return StoredRevocation.name(ofTopic: topic, user: named[0].subject)
     }
-    // It would revoke nothing, and all administrators could read it in the list.
+    // Refuse a whole token given by mistake. It would revoke nothing, and all administrators could read it in the list.
     guard kind == .user || !TokenVerifier.isToken(Bytes(named[0].subject)) else {
       throw Problem(
         .badRequest,
@@ -128,8 +130,8 @@ enum RevocationRoutes {
 
 /// Delays a revocation until the next second begins.
 ///
-/// Most tokens name only the second in which they were made. If the revocation took effect within a second, it would
-/// either miss the older tokens of that second, or hit the one that a client fetches when it is disconnected.
+/// Most tokens give their issue time in whole seconds. A revocation in the middle of a second would either miss the
+/// older tokens of that second, or also revoke the new token that the client fetches when it is disconnected.
 private final class NextSecond: RequestProtocol {
   let request: Request
   let profile: ClientProfile
@@ -166,7 +168,7 @@ private final class NextSecond: RequestProtocol {
       client.setTimer(after: .milliseconds(remainingMilliseconds))
     case .timer: proceed()
     case .ended:
-      // A caller that does not wait for the answer still means the revocation.
+      // Revoke even if the caller has disconnected without waiting for the answer.
       handleWhileWaiting(event, client)
       proceed()
     case .drain: break

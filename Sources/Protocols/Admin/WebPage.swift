@@ -49,7 +49,8 @@ final class WebPage {
   }
 
   func respond(_ request: Request) {
-    // The page itself is small, and security scanners report a compressed one as open to BREACH, secret or not.
+    // The HTML page is not compressed: it is small, and security scanners report a compressed page as vulnerable to
+    // BREACH even if it has no secret.
     let isCompressed =
       (isScript || isStyle)
       && MediaPreference.explicitlyAccepts("gzip", by: .acceptEncoding, in: request.head.fields, request.headSpan)

@@ -23,7 +23,7 @@ public struct DurableStreamsPlugin: Plugin {
   }
 }
 
-/// What the requests of an event loop share.
+/// The state that all Durable Streams requests of an event loop share, and the entry point for each request.
 final class StreamService {
   let forkMemory = ForkMemory()
   let longPolls, events: Transport
@@ -50,7 +50,7 @@ final class StreamService {
     if head.method == .get || head.method == .head {
       return head.method == .get ? request.get(StreamQuery(head.query, http.headSpan)) : request.describe()
     }
-    // A record of a stream has its `TopicChange` in the place of properties.
+    // Properties are refused, because a stream's record stores its `TopicChange` in the field for properties.
     guard try http.properties().isOnlyTraceContext else {
       throw Problem(
         .badRequest, "The messages of a durable stream have no properties. Publish this one to /v1/topics/{topic}.")
@@ -66,7 +66,7 @@ final class StreamService {
       throw client.accessProblem("You may not write to this stream.", topic: topic)
     }
     let headers = try StreamHeaders.read(head, http.headSpan).get()
-    // With a high sequence, one writer could shut out all others that use one.
+    // `Stream-Seq` needs `manage`, because one writer could lock out all others by sending a high sequence.
     guard (!headers.closes && headers.sequence == nil) || client.allows(.manage, topic) else {
       throw client.accessProblem("Stream-Closed or Stream-Seq needs the permission 'manage'.", topic: topic)
     }

@@ -3,8 +3,8 @@ internal import EdgeKit
 internal import ShardAPI
 internal import Streams
 
-/// The memory that the forks in progress use on one event loop, by owner. A short request can copy much, so their
-/// number alone is no limit.
+/// Limits the memory of the forks in progress on one event loop, for each owner. Limiting their number would not be
+/// enough, because a short request can copy a lot of data.
 final class ForkMemory {
   static let bytesPerOwner = 8 * StreamLimits.requestBytes
 

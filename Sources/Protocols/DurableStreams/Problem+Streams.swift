@@ -8,7 +8,7 @@ extension Problem {
     self = StreamRefusal(error).map { Problem($0) } ?? Problem(error)
     cause = error
     outcome = hasMessages ? error.outcome : nil
-    // The edge has recorded it, unless it is that of a feature.
+    // The edge has already logged the refusal, unless it came from the streams feature.
     if StreamRefusal(error) == nil { self = asRecorded }
   }
 

@@ -4,7 +4,8 @@ internal import JSON
 internal import ShardAPI
 internal import Streams
 
-/// Collects the data of a stream for a response. It never has enough in the middle of what was appended together.
+/// Collects a stream's data for one response. It reads past its size limit if necessary, so that a response never ends
+/// in the middle of an append.
 final class StreamData: StreamSink {
   let status: StreamStatus
   let format: StreamFormat
@@ -43,9 +44,9 @@ final class StreamData: StreamSink {
     if !EventType.isAnnouncement(record.type.bytes) { format.append(record, to: &collected) }
   }
 
-  /// Everything that exists was collected.
+  /// Call this when the scan has reached the end of the stream.
   func reachEnd() {
-    // A position at the beginning has several texts. The one at the end is always the same.
+    // Several positions can denote the beginning. Return the canonical one, which is the end of an empty stream.
     if next == .start { next = status.end }
     if status.isClosed, next <= status.end { isClosed = true }
   }

@@ -88,12 +88,13 @@ extension StreamQuery.Start {
   }
 }
 
-/// Caches on the way combine the requests of clients that wait for the same data. The cursor is the time, and grows with
-/// each request of the same client, so that none of them receives an old answer forever.
+/// Computes `Stream-Cursor`, which lets caches and CDNs collapse the requests of clients that wait for the same data.
+/// The cursor counts intervals of time, and increases with each request of a client, so that no client gets the same
+/// cached answer forever.
 ///
-/// The protocol suggests intervals of 20 seconds, and a random step for a client that has the current one. Clients that
-/// began at different times would then never have the same URL again. With short intervals no client gets ahead of the
-/// clock, so those that receive the same message continue together.
+/// The protocol suggests intervals of 20 seconds, plus a random step for a client that already has the current cursor.
+/// Clients that started at different times would then never share a URL again. With intervals of 20 ms, no client gets
+/// ahead of the clock, so clients that receive the same message continue with the same URL.
 enum StreamCursor {
   private static let intervalMilliseconds: Int64 = 20
   /// 9 October 2024

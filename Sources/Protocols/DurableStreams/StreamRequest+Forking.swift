@@ -85,8 +85,8 @@ extension StreamRequest {
           withExtendedLifetime(copy) {}
           // A client that does not manage the source must not be able to reserve its name.
           guard client.allows(.manage, source) else { return respond(created: status, url: url) }
-          // The fork exists, whatever the result. If the source does not learn of it, its name is only free again
-          // sooner.
+          // The fork exists whatever the result. If the source does not record it, the source's name merely becomes
+          // free sooner after a deletion.
           write(.fork(into: topic), to: source) { [unowned self] _ in respond(created: status, url: url) }
         }
       }

@@ -55,9 +55,10 @@ extension StreamRequest {
     findStatusAsNode(of: topic) { [unowned self] status in
       // The protocol demands 404 for a stream that has expired, but its messages can still be on the disks.
       guard let status else { return eraseExpired { [unowned self] in respond(Problem(StreamRefusal.notFound)) } }
-      // It changes nothing, so no limit would stop a client that fills the log with the events of such requests.
+      // Stop before the audit event. This request changes nothing, so no limit would stop a client from filling the log
+      // with such events.
       if status.isDeleted, !isForced { return respondToDeleted(status) }
-      // Before the write, because a client that disconnects never sees the outcome.
+      // Record the command before the write, because the outcome is never handled if the client disconnects.
       client.recordCommand("delete topic \(topic.text)")
       if status.isDeleted { return freeName() }
       write(.delete, to: topic) { [unowned self] outcome in

@@ -68,7 +68,7 @@ extension StreamRequest {
     }
   }
 
-  /// Collects the first data. No response begins before that, so that its status can tell a gap in every mode.
+  /// Collects the first data before the response begins, so that the status code can report a gap in every mode.
   private func collect(
     _ scanner: StreamScanner, _ status: StreamStatus, from position: StreamPosition, afterGap: Bool,
     _ query: StreamQuery
@@ -108,8 +108,8 @@ extension StreamRequest {
     let next = data.next
     let isClosed = data.isClosed
     let hasNoContent = query.mode == .longPoll && data.isEmpty
-    // Where the stream begins in the log tells it from earlier ones with this name. Positions do not: forks have those
-    // of their sources. The length changes when a message is removed.
+    // The entity tag includes the stream's first offset, which distinguishes it from earlier streams of the same name.
+    // Positions would not, because forks inherit them. It includes the length, which changes when a message is removed.
     let content = data.format.body(data.take())
     let range = "\(data.status.start.value):\(data.start):\(next):\(content.count)"
     let tag = isFromEnd || hasNoContent ? nil : "\(range):\(isClosed ? "closed" : "open")\(afterGap ? ":gap" : "")"
@@ -120,7 +120,8 @@ extension StreamRequest {
     // Without data, only the cursor changes the client's next URL. A client that sends none would get the same cached
     // response again and again.
     let isCacheable = tag != nil || (!isFromEnd && query.cursor != nil)
-    // Data that something follows changes only by a removal. At the end, the next request may find more.
+    // A range with later data after it changes only if a message is removed. At the end, the next request may find
+    // more.
     let caching: Caching =
       isCacheable ? http.caching(of: [Filter(Topic(trusting: topic))], isComplete: !isAtEnd && !hasNoContent) : .never
     respond(status, type: status == .ok ? data.contentType : nil, body: body, caching: caching) { buffer in

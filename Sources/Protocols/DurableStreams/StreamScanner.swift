@@ -57,7 +57,7 @@ final class StreamScanner {
       guard isConsumed else { return then() }
       after = max(after, page.upTo)
       guard page.upTo >= page.committed else { return run(into: sink, then: then) }
-      // This broker has less than the leader, which has described the stream. Nobody may take that for the end.
+      // This broker is behind the leader that reported the stream's status, so this is not the real end.
       guard page.upTo >= status.newest else { return readAgainFromLeader(into: sink, then: then) }
       hasAwaitedLeader = false
       isAtEnd = true
@@ -70,8 +70,8 @@ final class StreamScanner {
     }
   }
 
-  /// The question for the stream waits until the shard has a leader, which then also gets the read. So a client does
-  /// not notice that the leadership is handed over.
+  /// Asks for the stream's status, which waits until the shard has a leader, and then reads again from that leader.
+  /// Clients thus do not notice a handover of leadership.
   private func readAgainFromLeader(into sink: any StreamSink, then: @escaping () -> Void) {
     guard !hasAwaitedLeader else { return request.fail(Problem(ShardError.electing)) }
     hasAwaitedLeader = true

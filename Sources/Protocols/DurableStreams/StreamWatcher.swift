@@ -19,10 +19,10 @@ final class StreamWatcher: RequestProtocol {
   /// Server-sent events end after this time. The client continues with another request, which caches can combine with
   /// those of others.
   static let lifetime = TimeSpan.seconds(55)
-  /// How often a response with the data itself finds out whether the stream still exists.
+  /// How often a `live=stream` response checks whether the stream still exists.
   static let checkInterval = TimeSpan.seconds(20)
 
-  /// Waits for the shards.
+  /// The request, which makes the calls to the shards.
   private let stream: StreamRequest
   private let scanner: StreamScanner
   private let data: StreamData
@@ -142,7 +142,7 @@ final class StreamWatcher: RequestProtocol {
   func timerFired(_ client: Client) {
     guard query.mode == .content else { return drain(client) }
     client.setTimer(after: StreamWatcher.checkInterval)
-    // While it catches up, and at the end, it checks anyway.
+    // Skip the check while catching up and at the end, where the stream's existence is checked anyway.
     if client.readingState != .nothing, !data.isClosed { checkExistence(atEnd: false, client) }
   }
 
@@ -150,13 +150,13 @@ final class StreamWatcher: RequestProtocol {
     if isLongPoll { respond(isAtEnd: true, client) } else { client.closeWhenSent() }
   }
 
-  /// It has no reader while it catches up, so the topic of the request counts.
+  /// Names the request's topic explicitly, because the client has no reader while it catches up.
   func status(of client: Client) -> ClientStatus {
     ClientStatus(needs: .subscribe(stream.topic))
   }
 
-  /// Ends the response at the end of a closed stream, or if the stream was deleted. Its last data may then be missing,
-  /// and nobody may take the rest for the whole.
+  /// Ends the response at the end of a closed stream, or if the stream was deleted. A deleted stream may lack its last
+  /// data, so that response must not look complete.
   private func checkExistence(atEnd isAtEnd: Bool, _ client: Client) {
     stream.reportFailure = { _ in if isAtEnd { client.closeWhenSent() } }
     stream.findStatus(of: stream.topic) { [unowned self] current in
@@ -175,7 +175,7 @@ final class StreamWatcher: RequestProtocol {
   /// Answers the long-poll, with the data that has arrived or without any.
   private func respond(isAtEnd: Bool, _ client: Client) {
     client.stopReading()
-    // The client receives what was appended together with its next request, when all of it has arrived.
+    // If an append has arrived only in part, send no data. The client gets all of it with its next request.
     let isWhole = !data.isWithinAppend
     stream.respond(
       with: isWhole ? data : StreamData(data.status, from: data.start, limit: 0), isAtEnd: isAtEnd && isWhole, query)
@@ -205,7 +205,8 @@ final class StreamWatcher: RequestProtocol {
       if !unfinished.isEmpty { bytes = bytes.slice(0..<bytes.count - unfinished.count) }
     }
     let edge = client.context
-    // Only the first event steps beyond the client's cursor. The others keep that one until the time has reached it.
+    // Only the first event advances beyond the client's cursor. Later events repeat that value until the clock passes
+    // it.
     let next = StreamCursor.next(after: self.cursor == nil ? query.cursor : nil, edge)
     let cursor = max(next, self.cursor ?? 0)
     self.cursor = cursor
@@ -239,7 +240,7 @@ final class StreamWatcher: RequestProtocol {
   func isInputPaused(_ client: Client) -> Bool { isLongPoll }
 
   func finishOutput(_ client: Client) {
-    // Without the last chunk, the client of the data itself knows that some is missing.
+    // With `live=stream`, omitting the last chunk tells the client that the data is incomplete.
     if isChunked, query.mode == .events || isComplete { HTTPChunkEncoder.lastChunk(into: &client.output.own) }
   }
 }

@@ -23,9 +23,10 @@ final class BodyPublisher {
 
   /// The maximum number of turns whose messages are not stored yet. Then no more of the body is read.
   private static let maximumWaiting = 16
-  /// The same for the bytes of their records. A little input can become all of these in one step, while others wait.
+  /// The limit for the bytes of records without a result. A small input can expand to this much in one step, during
+  /// which other clients wait.
   private static let maximumUnansweredBytes = 512 << 10
-  /// A record counts at least this many bytes, because an empty line takes as much time as a short text.
+  /// The minimum size that a record is counted with, because an empty line costs as much time as a short text.
   private static let leastWeight = 512
   /// The most that a record has besides its topic and its payload.
   private static let largestOverhead =
@@ -43,9 +44,10 @@ final class BodyPublisher {
   private let timeToLive: UInt32
   private let closesTopic: Bool
   private let lease: Lease?
-  /// With `publish` alone, a client could otherwise tell the readers that the run of another one has broken.
+  /// Whether subscribers are told if the body breaks off. It requires `manage`: otherwise any publisher could tell
+  /// readers that another publisher's upload has failed.
   private let announcesInterruption: Bool
-  /// The number of the newest renewal.
+  /// The request number of the newest renewal of the lease.
   private var renewal: UInt32?
   /// Chunks are divided if they are larger than a message may be.
   private var largestChunk: Int { max(4, edge.clusterSettings.maximumMessage) }
@@ -55,10 +57,12 @@ final class BodyPublisher {
 
   /// The beginning of a line, or what arrived in this turn.
   private var pending = ByteBuffer()
-  /// Input that waits until earlier messages are stored. A single line feed becomes a record with the whole topic.
+  /// Input that is not split yet, because earlier messages must be stored first. Splitting can expand it greatly: a
+  /// single line feed becomes a record with the whole topic.
   private var unsplit = Bytes()
   private var events = SSEDecoder()
-  /// The message that is published next. One message is kept, because only the last one of a batch needs an answer.
+  /// The newest message. It is held back until the next one, because only the last message of a batch asks for a
+  /// result.
   private var next: (type: Bytes, payload: Bytes)?
   /// The messages that wait for an answer, each with the bytes of the records that its answer covers.
   private var waiting = Queue<(number: UInt32, bytes: Int)>()
@@ -192,7 +196,8 @@ final class BodyPublisher {
       return fail(Problem(.badRequest, "An event has an invalid type."))
     }
     guard checkAccess(client) else { return }
-    // If the two messages get into different batches, the shard can refuse the first one alone.
+    // Ask for the previous message's result if the two may end up in different batches: the shard could refuse it
+    // alone.
     let both = 2 * (topic.count + properties.count + Self.largestOverhead) + payload.count + (next?.payload.count ?? 0)
     publishNext(client, wantsAnswer: !edge.hasRoom(for: both, in: edge.shard(of: topic)))
     guard problem == nil else { return }
@@ -211,8 +216,8 @@ final class BodyPublisher {
   func renewLease(_ client: Client) {
     client.setTimer(after: (lease ?? Lease.standard).renewalInterval)
     guard let lease, !hasEnded, checkAccess(client) else { return }
-    // Otherwise silent requests with short leases could write more than their user may. The first renewal was admitted
-    // with the request.
+    // Renewals of short leases count against the limits, or idle requests could write more than their user may. The
+    // first renewal was admitted with the request.
     if renewal != nil, lease.milliseconds < Lease.standard.milliseconds {
       do {
         try client.checkRateLimit()
@@ -397,7 +402,7 @@ extension HTTPSession {
     guard let publisher = bodyPublisher else { return false }
     let wasFull = publisher.isFull
     guard publisher.receive(outcome, number, shard) else { return false }
-    // One reply of a shard can make room for megabytes in each of many bodies.
+    // Resume in the client's turn, because one reply from a shard can make room for megabytes in each of many bodies.
     if wasFull { client.runInTurn { self.resumeBody(client) } } else { finishPublishingBody(client) }
     return true
   }

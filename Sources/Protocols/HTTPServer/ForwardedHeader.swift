@@ -2,8 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import HTTP
 
-/// The header in which trusted proxies say where a client is. Only one counts: a proxy passes on the other one as the
-/// client has sent it.
+/// The header from which a client's address is taken behind trusted proxies. Only the configured header is read,
+/// because a proxy passes the other one on as the client sent it, so it can be forged.
 public enum ForwardedHeader: String, Sendable {
   case xForwardedFor = "x-forwarded-for"
   /// RFC 7239.
@@ -12,8 +12,8 @@ public enum ForwardedHeader: String, Sendable {
   /// The most proxies between a client and the node.
   private static let maximumProxies = 16
 
-  /// Returns the address of the client. Each proxy appends the address of its peer, so what stands before the first
-  /// other address can be forged.
+  /// Returns the client's address. Each proxy appends the address of its peer, so the header is read from the end, up
+  /// to the first address that is not a trusted proxy. Anything before that can be forged.
   fileprivate func client(behind proxy: RemoteAddress, in header: String, _ settings: EdgeSettings) -> RemoteAddress {
     var client = proxy
     var rest = Array(header.utf8)[...]

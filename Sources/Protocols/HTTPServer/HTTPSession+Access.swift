@@ -10,7 +10,8 @@ extension HTTPSession {
   /// Finds out who has sent the request whose head has just arrived.
   func signIn(_ client: Client) {
     signInProblem = nil
-    // An earlier request that waits for its shard is checked again afterwards.
+    // Keep the grants while earlier requests wait for their shards, because those requests are checked again
+    // afterwards.
     if pendingResponses.isEmpty { edge.grants.dropAll(of: client) }
     guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
     switch credentials(client) {
@@ -65,8 +66,8 @@ extension HTTPSession {
     client.resumeInput(evenIfEmpty: true)
   }
 
-  /// Whether a page has sent the request that may not act as the browser's user. Browsers add cookies, passwords and
-  /// certificates by themselves.
+  /// Whether the request comes from a web page that may not act as the browser's user. Browsers add cookies, passwords
+  /// and certificates automatically, so such a request must not use them.
   var isForeignPage: Bool {
     guard let origin = head.first(.origin) else { return !route.traits.contains(.isForPeople) && isFromOtherSite }
     return !http.settings.origins.allowsUserCredentials(
@@ -154,8 +155,7 @@ extension HTTPSession {
     throw client.accessProblem("This requires the permission '\(privilege.rawValue)'.")
   }
 
-  /// Says how to sign in. Browsers ask for a name and a password only if the answer says `Basic`. On other pages, that
-  /// would disturb their users.
+  /// Appends `WWW-Authenticate`. `Basic` makes a browser show a password dialog, so only routes for people offer it.
   func appendChallenge(into buffer: inout ByteBuffer) {
     if route.traits.contains(.isForPeople), edge.accessControl?.hasPasswords == true {
       HTTPFieldEncoder.field("WWW-Authenticate", "Basic realm=\"Tidings\", charset=\"UTF-8\"", into: &buffer)

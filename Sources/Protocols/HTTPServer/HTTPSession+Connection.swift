@@ -11,7 +11,7 @@ extension HTTPSession: ClientProtocol {
   func status(of client: Client) -> ClientStatus {
     var status = ClientStatus(isIdle: isIdle(client))
     status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
-    // A balancer keeps its connections, for the requests of any user or for its checks.
+    // A load balancer keeps its connections open, for the requests of any user or for health checks.
     let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && bodyStarted == nil
     status.needsNoPermission = proxy != nil || isChecking || !pendingResponses.isEmpty
     return status

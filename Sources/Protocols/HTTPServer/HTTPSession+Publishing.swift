@@ -5,7 +5,7 @@ internal import JSON
 internal import Security
 internal import ShardAPI
 
-/// What the headers of a publish have resulted in. It also applies to later requests with the same headers.
+/// The parsed headers of the last publish, which are reused for later requests with identical headers.
 struct RepeatablePublish {
   let pattern: HTTPRequestPattern
   let headers: PublishHeaders
@@ -22,8 +22,8 @@ extension HTTPSession {
       }
       return
     }
-    // Nothing but the response is due for most publishes of a pipeline. The first of a turn has done the rest, see
-    // `sendReadyResponses`.
+    // A fast path for pipelined publishes, most of which need only their response. The first result of the turn has
+    // done the remaining work; see `sendReadyResponses`.
     if index == 0, case .accepted(let offset, let time) = outcome, pendingResponses.count > 1,
       case .waiting = pendingResponses[1].state, client.isWriteScheduled, !isPaused, !hasFinalRequest
     {

@@ -2,7 +2,8 @@ public import Core
 internal import EdgeKit
 public import HTTP
 
-/// The requests of one connection: the one that is being received, and those that wait for their responses, in order.
+/// An HTTP/1.1 connection: the request that is being received, and the queue of pipelined requests whose responses must
+/// be sent in order.
 final class HTTPSession {
   var decoder: HTTPRequestDecoder
   var head = HTTPRequestHead()

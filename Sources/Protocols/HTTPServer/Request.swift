@@ -9,7 +9,7 @@ public final class Request {
   let session: HTTPSession
   public let client: Client
   public let options: ResponseOptions
-  /// Empty after the route has returned.
+  /// The body. It is valid only while the route's handler runs, and empty afterwards.
   public internal(set) var body: Bytes
   /// The number of the response.
   let number: UInt32
@@ -45,10 +45,11 @@ public final class Request {
 
   public var isFromBrowser: Bool { session.isFromBrowser }
 
-  /// Whether a link or an image on another site can have caused the request, with the credentials of the browser's user.
+  /// Whether a link or an image on another site can have caused the request, with the credentials of the browser's user
+  /// (cross-site request forgery).
   ///
-  /// Browsers send no origin with these. Over plain HTTP they do not name the site either, and still add a password that
-  /// they remember. Only the page's own address then shows that it is ours.
+  /// Browsers send no `Origin` with such requests. Over plain HTTP they send no `Sec-Fetch-Site` either, but still add
+  /// a remembered password. Only `Referer` can then show that the page is ours.
   public var mayBeFromOtherSite: Bool {
     guard session.head.first(.origin) == nil else { return false }
     if let site = field(.secFetchSite) { return site == "cross-site" }

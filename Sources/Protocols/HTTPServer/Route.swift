@@ -4,41 +4,41 @@ public import EdgeKit
 internal import HTTP
 internal import Security
 
-/// What a node does for some methods of a path. Plug-ins add their routes to the `HTTPService`.
+/// A handler for some methods of a path pattern. Plug-ins add their routes to the `HTTPService`.
 public final class Route {
   public struct Traits: OptionSet, Sendable {
     public let rawValue: UInt16
     public init(rawValue: UInt16) { self.rawValue = rawValue }
 
-    /// It is the same for everybody, so credentials do not matter.
+    /// The response is the same for everybody, so credentials are ignored.
     public static var isPublic: Traits { Traits(rawValue: 1) }
-    /// People open it in a browser, which then asks for a name and a password.
+    /// People open the route in a browser, which should ask them for a name and a password.
     public static var isForPeople: Traits { Traits(rawValue: 2) }
-    /// It is answered even if the node has reached its connection limit.
+    /// The route is served even if the node has reached its connection limit.
     public static var isHealthCheck: Traits { Traits(rawValue: 4) }
-    /// It is answered whatever the header `Host` contains.
+    /// The route is served whatever the `Host` header contains.
     public static var acceptsAnyHost: Traits { Traits(rawValue: 8) }
     /// The response is endless, so a draining node refuses it.
     public static var isLongLived: Traits { Traits(rawValue: 16) }
     /// A node responds even if it belongs to no cluster yet.
     public static var needsNoCluster: Traits { Traits(rawValue: 32) }
-    /// It runs while earlier requests of the connection have no response, and later ones do not wait for its own.
+    /// The handler runs without waiting for the connection's earlier responses, and later requests do not wait for it.
     public static var isPipelined: Traits { Traits(rawValue: 64) }
     /// Pages of all origins may use it. Only for a route that reads no credentials which browsers add by themselves.
     public static var acceptsAnyOrigin: Traits { Traits(rawValue: 128) }
-    /// A browser's `EventSource` gives up for good at any error, but connects again when a stream ends. So instead of
-    /// the status 503, it gets a stream without events.
+    /// Sends browsers an empty event stream instead of the status 503. An `EventSource` gives up permanently at any
+    /// error status, but reconnects when a stream ends.
     public static var keepsEventSources: Traits { Traits(rawValue: 256) }
   }
 
   /// Must respond to the request, now or later. A problem that it throws is the response.
   public typealias Handler = (Request) throws(Problem) -> Void
-  /// Finds the credentials of a protocol that has its own, before the body arrives. It is only called on a node with
-  /// access control. With nil, the client is not signed in. A problem is recorded, and is the response.
+  /// Extracts the credentials of a protocol that has its own, before the body arrives. It is called only on a node with
+  /// access control. Nil means an anonymous client. A thrown problem is logged and becomes the response.
   public typealias Authenticator = (RequestHead) throws(Problem) -> Credentials?
 
-  /// The commands of administrators are no messages, so they can have this size however low `max-message` is. It is
-  /// several times what all settings can need.
+  /// The body size that administrators' commands can always have, however low `max-message` is, because they are not
+  /// messages. It is several times what all settings together need.
   public static let adminBodyBytes = 64 << 10
 
   let methods: [HTTPMethod]

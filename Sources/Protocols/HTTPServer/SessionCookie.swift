@@ -5,8 +5,8 @@ internal import HTTP
 
 /// Keeps a token in a cookie, for `EventSource` and WebSockets of browsers, which cannot send headers.
 enum SessionCookie {
-  /// Browsers accept the prefix only from this host, and only over HTTPS. So no other host of the site can plant the
-  /// token of another user.
+  /// Browsers accept a `__Host-` cookie only from this exact host and only over HTTPS, so another host of the same site
+  /// cannot plant another user's token.
   static func name(isSecure: Bool) -> String { isSecure ? "__Host-tidings-token" : "tidings-token" }
   /// Browsers ignore cookies of more than 4,096 bytes, with their name and attributes.
   static let maximumBytes = 3900
@@ -15,7 +15,7 @@ enum SessionCookie {
   static func start(_ request: Request) throws(Problem) {
     let edge = request.edge
     let client = request.client
-    // Without access control, a page that signs in works as well.
+    // Succeed without access control too, so that a page that signs in works on such a node.
     guard edge.isAccessEnforced else { return end(request) }
     guard case .success(.token(let token)) = request.session.credentials(client), client.access.identity.isSignedIn
     else {

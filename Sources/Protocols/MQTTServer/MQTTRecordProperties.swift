@@ -70,7 +70,7 @@ struct MQTTRecordFields {
       } else if property.name.isEqual(to: MQTTRecordProperties.storedName) {
         isStored = !property.value.isEqual(to: "false")
       } else if !MessageProperties.isReserved(property.name) {
-        // Reserved ones are dropped and not refused, because a bridge publishes what it has received.
+        // Reserved properties are dropped instead of refused, because a bridge republishes what it has received.
         properties.appendUserProperty(property.name, property.value)
       }
     }

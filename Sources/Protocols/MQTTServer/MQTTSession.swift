@@ -21,7 +21,8 @@ final class MQTTSession {
     let wantsPositions: Bool
     /// Whether the client has received a SUBACK for this filter.
     var isConfirmed: Bool
-    /// From its cursor. A stored session does not keep it.
+    /// The database snapshot from the subscription's cursor, whose messages are skipped. A stored session does not keep
+    /// it.
     var seen: DatabaseSnapshot?
 
     init(
@@ -92,7 +93,7 @@ final class MQTTSession {
     case publish(MQTTTicket)
   }
 
-  /// What the client waits for, and what else an idle client does not have.
+  /// State that only a busy client has. It is allocated on demand, to keep idle clients small.
   struct Pending: UsuallyUnused {
     var signIn: PendingSignIn?
     var subscribes: [PendingSubscribe] = []
@@ -133,7 +134,7 @@ final class MQTTSession {
   @OnDemand var pending: Pending
   unowned(unsafe) let mqtt: MQTTService
   var edge: EdgeContext { mqtt.edge }
-  // The small properties fill the last word of the channel.
+  // The channel is followed by the small properties, which fill the padding in its last word.
   var channel: MQTTChannel
   /// Identifies the client's own messages in the log, for the option No Local.
   var publisher: UInt32
@@ -179,8 +180,9 @@ final class MQTTSession {
   /// Returns a name for the cursors of one SUBSCRIBE.
   func nextSubscribeName() -> String { "s\(nextToken())" }
 
-  /// The shared stream that the client can join. It contains only plain QoS 0 messages; a client that needs more is
-  /// served individually. So is one that limits its packets, because the largest message can be raised at any time.
+  /// The format of the shared stream that the client can join, or `individual`. Shared streams contain only plain QoS 0
+  /// messages. A client with a maximum packet size is always served individually, because the node's largest message
+  /// can be raised at any time.
   var format: EventFormat {
     guard subscriptions.totals.individual == 0, !channel.usesTopicAliases,
       channel.maximumDeliverySize >= RecordView.maximumLength

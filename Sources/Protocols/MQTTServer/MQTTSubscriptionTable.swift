@@ -1,7 +1,8 @@
 internal import Core
 internal import MQTT
 
-/// The options of a client's subscriptions, by filter. No operation but `all` takes longer because there are many.
+/// A client's subscriptions by filter: a short list, or a trie once there are more than 8. Only `all` takes time
+/// proportional to their number.
 enum MQTTSubscriptionTable {
   typealias Subscription = MQTTSession.Subscription
 

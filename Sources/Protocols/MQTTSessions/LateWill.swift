@@ -1,20 +1,23 @@
 public import Core
 
-/// Describes a will that comes some time after its connection has ended. The client may be back by then, and may have
-/// said so on the will's topic. With another client identifier, it has another session, often in another shard. So a
-/// retained will looks at the value that it would replace, and any other will looks for its `WillHolders`.
+/// Decides whether a will that is published late is out of date, because its device has already reconnected.
+///
+/// The device may be back under another client identifier, and so with another session, often in another shard. It may
+/// already have announced that on the will's topic. A retained will is therefore compared with the retained message
+/// that it would replace, and any other will is compared with the connected clients that have the same will
+/// (`WillHolders`).
 public struct LateWill: Hashable, Sendable {
   /// How long a client can have been back before the shard of its old session learns that the connection has ended. It
   /// covers the grace of a lost edge, and several elections.
   static let longestDetection = TimeSpan.seconds(60)
 
-  /// In milliseconds. After a takeover, the new connection is accepted before the old will only after `willTimeout`.
-  /// Half of that is left for the difference between the clocks of two shards.
+  /// In milliseconds. After a takeover, the new connection is accepted before the old will is published only once
+  /// `willTimeout` has passed. Half of that time is left as a margin for clock differences between shards.
   private static let takeoverPause = Int64(SessionOwnership.willTimeout.milliseconds / 2)
 
-  /// An earlier value is not from a later connection.
+  /// A retained message from before this time cannot come from a later connection.
   var since: WallTime
-  /// The messages of a stored session have this publisher, and not that of its will.
+  /// The publisher number of the stored session's messages, which differs from that of its will.
   var sessionPublisher: UInt32 = 0
 
   /// Whether another connection has set the current value. Only messages of connections have a publisher.
@@ -22,8 +25,8 @@ public struct LateWill: Hashable, Sendable {
     value.time >= since && ![0, will.publisher, sessionPublisher].contains(value.publisher)
   }
 
-  /// Whether a later connection has the same will, and may have been accepted. A will that several connected clients
-  /// have is not that of one device.
+  /// Whether a later connection has the same will and may have been accepted. If several connected clients share the
+  /// will, it does not identify one device, and is not superseded.
   public func isSuperseded(by holders: WillHolders, at now: WallTime) -> Bool {
     guard now >= since, let connectedAt = holders.onlyConnection else { return false }
     return connectedAt.milliseconds >= since.milliseconds &- Self.takeoverPause
@@ -51,10 +54,10 @@ extension LateWill: Coded {
   public func coded(by c: Coder) -> Self { Self(since: c.value(since), sessionPublisher: c.number(sessionPublisher)) }
 }
 
-/// A due will on its way to its topic.
+/// A will that is due and is being published to its topic.
 public struct WillDelivery {
-  /// How often other messages on the topic can hold a late will back. After that, it is published without a condition,
-  /// because the wills of other clients wait behind it.
+  /// How often a late will's conditional publish can conflict with other messages on its topic. After that, it is
+  /// published unconditionally, because the wills of other clients wait behind it.
   public static let maximumConflicts = 8
 
   /// The shard of the session, and the number that it has given to the will.

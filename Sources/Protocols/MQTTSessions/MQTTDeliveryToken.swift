@@ -8,9 +8,9 @@ public struct MQTTRedelivery {
   public var wasSent: Bool
   /// The message came through a group, and the group has confirmed that no other member has it.
   public var isConfirmed = false
-  /// The shards before this one do not have the message.
+  /// The search has ruled out the shards with lower numbers.
   public var searchedShards = 0
-  /// What retention has deleted around the message in one of them.
+  /// The gap that retention has left around the message in one of the searched shards.
   public var gap: (gap: ReadGap, shard: ShardID)?
 
   public init(token: UInt64, wasSent: Bool) {

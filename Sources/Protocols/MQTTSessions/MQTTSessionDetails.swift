@@ -1,8 +1,8 @@
 public import Core
 internal import MQTT
 
-/// The part of `MQTTSessionPersistence` that a session does not need if it ends with its connection. It is created when
-/// it is first changed.
+/// The fields of `MQTTSessionPersistence` that only a persistent session needs. They are allocated on the first write,
+/// to keep other sessions small.
 final class MQTTSessionDetails {
   var lastSave: UInt64 = 0
   fileprivate var savedAt: Instant = .zero
@@ -50,7 +50,8 @@ extension MQTTSessionPersistence {
     _modify { yield &makeDetails().lastNumber }
   }
 
-  /// Those that an earlier connection may have published. They may be stored even if the shard refuses them now.
+  /// The packet identifiers of QoS 2 messages that an earlier connection may have published. These messages may be
+  /// stored even if the shard refuses them now.
   var possiblyPublished: Set<UInt16> {
     get { details?.possiblyPublished ?? [] }
     _modify { yield &makeDetails().possiblyPublished }

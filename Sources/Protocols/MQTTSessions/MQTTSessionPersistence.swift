@@ -2,7 +2,8 @@ public import Core
 public import MQTT
 internal import ShardAPI
 
-/// The state of one client's session that its shard stores, at the edge that currently owns the session.
+/// The edge's side of a stored MQTT session: it tracks what must be saved in the session's shard, and holds back output
+/// until then.
 ///
 /// A reply is sent to the client only when the state that it implies is saved:
 ///
@@ -11,8 +12,8 @@ internal import ShardAPI
 ///                          └ no ───────────────────────────────────────────▶ socket
 /// ```
 ///
-/// SUBSCRIBE, UNSUBSCRIBE and each step of QoS 2 need a save. The progress of QoS 1 is saved only from time to time.
-/// What is lost of it is delivered again, which QoS 1 allows.
+/// SUBSCRIBE, UNSUBSCRIBE and each step of QoS 2 need a save. The progress of QoS 1 is saved only periodically. If that
+/// progress is lost, messages are delivered again, which QoS 1 allows.
 public final class MQTTSessionPersistence {
   /// A message from the client that waits until its number is saved, or that follows such a message.
   public struct HeldPublish {

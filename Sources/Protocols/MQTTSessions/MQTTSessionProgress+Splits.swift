@@ -1,7 +1,7 @@
 public import Core
 public import MQTT
 
-/// A split does not rewrite stored sessions. They name the shards that their last edge knew.
+/// A split does not rewrite stored sessions, so they refer to the shards that their last edge knew.
 extension MQTTSessionProgress {
   /// An edge can resume the session if it knows at least this many shards.
   public var shardsNeeded: Int {

@@ -1,7 +1,8 @@
 public import Core
 public import ShardAPI
 
-/// The session requests of one reactor to the shards. `Connection` identifies the reactor's clients.
+/// An event loop's bookkeeping for stored sessions: the requests that wait for shards, the saves that are due, and the
+/// closings to retry. `Connection` identifies the event loop's clients.
 public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public enum PendingRequest {
     case open(Connection, SessionOpening)
@@ -12,9 +13,10 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
     case claim(ShardID)
     /// A due will is being published, or the current value of its topic is being read.
     indirect case will(WillDelivery)
-    /// A shard is asked for the holders of a late will. The shards before it have these.
+    /// A shard is being asked for the holders of a late will. The `WillHolders` are the total from the shards before
+    /// it.
     indirect case holders(WillDelivery, ShardID, WillHolders)
-    /// If it fails, the leader asks again, or stops waiting.
+    /// An answer to a notice. It needs no retry: the leader asks again, or stops waiting.
     case answerToLeader
   }
 
@@ -39,8 +41,8 @@ public struct MQTTSessionRegistry<Connection: Hashable & Sendable> {
   public private(set) var urgentSaves: [Connection] = []
   /// Connections whose sessions must be saved soon, without duplicates.
   public private(set) var deferredSaves: [Connection] = []
-  /// By client: the closings that have no final answer, and when to send those again that were refused. Each
-  /// is for a session in a shard's table, which bounds their number.
+  /// For each client identifier, the closings without a final answer, and when to retry the refused ones. Each belongs
+  /// to a session in a shard's table, which bounds their number.
   private var closings = ByteKeyTable<[(retryAt: Instant?, closing: SessionClosing)]>()
   /// When to save the sessions in which only the cursors have changed.
   public var nextIdleSave = Instant.zero

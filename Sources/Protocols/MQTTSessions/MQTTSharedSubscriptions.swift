@@ -99,7 +99,7 @@ public struct MQTTSharedSubscriptions: UsuallyUnused {
     filterBytes -= membership.filter.count
   }
 
-  /// Records a delivery. With `isKept` the session completes it, once it is saved.
+  /// Records a delivery. With `isKept`, the stored session takes over the delivery at its next save.
   public mutating func track(_ holding: Delivery, token: UInt64, isKept: Bool) {
     deliveries[token] = holding
     if isKept { unsaved.append(token) }

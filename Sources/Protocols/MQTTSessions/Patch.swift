@@ -1,14 +1,13 @@
 internal import Core
 
-/// Describes new bytes by what they share with old ones, so that a small change of a large session writes little to the
-/// log.
+/// A binary diff between two versions of a session, so that a small change to a large session writes little to the log.
 ///
 /// ```
 ///   u32 checksum of the new bytes, then any number of:  u32 length, new bytes,  u32 start and u32 length of old bytes
 /// ```
 ///
-/// The leader makes the patch, so edges need no copy of the last save, and a repeated save is harmless. The checksum
-/// shows if an earlier change was refused.
+/// The leader computes the patch, so edges need no copy of the last save, and a repeated save is harmless. The checksum
+/// detects a patch whose base version was never applied, because that change was refused.
 enum Patch {
   /// Shorter common parts are not found.
   private static let blockSize = 64

@@ -20,7 +20,8 @@ public struct SessionWill: Hashable, Sendable {
   public var record: Bytes
   /// In seconds.
   public var delay: UInt32
-  /// Only for a will with a `WillIdentity`. It decides no command, and nodes of 0.3.0 drop it.
+  /// When the client connected. Set only for a will with a `WillIdentity`. It affects the outcome of no command, and
+  /// nodes of version 0.3.0 drop it.
   var connectedAt: WallTime?
 
   public init(record: Bytes, delay: UInt32) {
@@ -28,7 +29,7 @@ public struct SessionWill: Hashable, Sendable {
     self.delay = delay
   }
 
-  /// Follows a record in place of its sender, if the sender's permission is not to be checked again.
+  /// Stored after the record in place of its sender, if the sender's permission must not be checked again.
   public static let approval = Bytes([0xff] as [UInt8])
 
   /// The will as a session stores it.
@@ -106,8 +107,7 @@ public struct SessionClosing: Hashable, Sendable {
     /// The node is shutting down. The will is published after at least this many seconds, so that the client can
     /// reconnect to another node.
     case delay(seconds: UInt32)
-    /// The client has just lost the permission for its retained will. The will is published all the same, without its
-    /// delay.
+    /// The client has just lost the permission for its retained will. The will is published anyway, without its delay.
     case publishNow
   }
 

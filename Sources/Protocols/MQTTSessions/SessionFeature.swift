@@ -2,14 +2,15 @@ public import Core
 public import FeatureKit
 internal import ShardAPI
 
-/// MQTT sessions at a shard: changed through the log. The leader monitors their owners.
+/// Serves MQTT sessions on a shard's leader. It proposes their changes to the log, hands a session over when its client
+/// reconnects, and ends the sessions that have expired or whose edge is lost.
 public final class SessionFeature: ShardFeature {
   public typealias Shard = ShardContext<SessionTable>
   public typealias Answer = SessionAnswer
   public typealias Push = SessionNotice
 
   public static let requirement = ShardRequirement.leading
-  /// Then the sessions of the edge are closed, and their wills are due.
+  /// After this time, the sessions of a lost edge are closed, and their wills become due.
   public static let grace: TimeSpan? = .seconds(5)
   public static let stored = FeatureGauge("tidings_mqtt_sessions", "MQTT sessions stored in the shard.")
   public static let connected = FeatureGauge(
@@ -100,7 +101,8 @@ public final class SessionFeature: ShardFeature {
 
   private func propose(_ change: SessionChange, for requester: Requester, _ shard: Shard) {
     if case .open(let opening) = change {
-      // The earlier connection may never be accepted. Its edge must be asked, or this opening would publish its will.
+      // Wait for an earlier opening with a will, and then ask its edge. That connection may never be accepted, and this
+      // opening would publish its will.
       guard !openingWithWill.contains(opening.client) else {
         return shard.afterProposals { [self] refusal in
           if let refusal { return reply(to: requester, .failure(refusal), shard) }
@@ -112,7 +114,8 @@ public final class SessionFeature: ShardFeature {
     let patched = patches.patch(change, of: shard.table)
     let purpose: Proposal.Purpose =
       switch change {
-      // A will that cannot be removed is published again and again, or after a clean disconnect.
+      // These must succeed even on a nearly full disk. Otherwise a will would be published repeatedly, or despite a
+      // clean disconnect.
       case .removeWill, .close: .removal
       default: .client
       }
@@ -155,7 +158,8 @@ public final class SessionFeature: ShardFeature {
     }
   }
 
-  /// An edge that was out of reach has missed the notice. Without it, its client would not learn of the other connection.
+  /// Repeats the takeover notice for an edge that was unreachable and missed it. Its client would otherwise not learn
+  /// of the other connection.
   private func repeatTakeover(of lost: SessionClaim, to edge: EdgeIdentity, _ shard: Shard) {
     if let session = shard.table[lost.client], session.epoch > lost.epoch { notifyTakeover(edge, of: lost, shard) }
   }

@@ -2,12 +2,13 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// What only the leader knows about sessions, in memory: who waits for an owner or for a will.
+/// The leader's in-memory state for sessions: connecting clients that wait for the previous owner (an edge) to release
+/// a session, or for the previous connection's will to be published.
 struct SessionOwnership {
   /// The time after which a due will is sent again, until it is known to be published.
   static let willRetryInterval = TimeSpan.seconds(5)
-  /// How many sessions are examined with each tick. This sets the pace of the search: in a large table some session is
-  /// always due, so a job would begin one pass after the other.
+  /// How many sessions each tick examines for expiry. Ticks pace the search because some session is always due in a
+  /// large table, so a background job would run continuously.
   static let sessionsPerTick = 4096
   /// How many expiries are proposed together. Every replica must apply them, and publishes wait behind them in the log.
   static let changesPerTick = 256
@@ -16,12 +17,13 @@ struct SessionOwnership {
 
   /// How long the current owner has to return a session before another one takes it over.
   static let takeoverTimeout = TimeSpan.milliseconds(500)
-  /// The same for an attached owner of a session with a will. Only the owner knows whether the client has disconnected
-  /// cleanly.
+  /// The takeover timeout if the session has a will and its owner is attached. It is longer, because only the owner
+  /// knows whether the client has disconnected cleanly.
   static let takeoverTimeoutWithWill = TimeSpan.seconds(4)
-  /// The same if that owner has not reached a new leader yet. It may have failed with the old one.
+  /// The takeover timeout if the session has a will and its owner has not reached a new leader yet. The owner may have
+  /// failed together with the old leader.
   static let takeoverTimeoutAtNewLeader = TimeSpan.seconds(2)
-  /// How many clients can wait for this. Beyond it, sessions are taken over immediately.
+  /// How many clients can wait for a takeover. Beyond that, sessions are taken over immediately.
   static let maximumTakeovers = 10_000
 
   /// How long a connecting client waits until the will of its earlier connection is published. The shard of the will's

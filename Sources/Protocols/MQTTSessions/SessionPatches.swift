@@ -1,7 +1,7 @@
 internal import Core
 
-/// At the leader: replaces the parts of large saves by patches. Otherwise a client could make the shard write its whole
-/// session with every packet.
+/// Replaces large saves by `Patch`es before the leader proposes them. Otherwise a client could make the shard write its
+/// whole session for every packet.
 struct SessionPatches {
   /// Smaller saves are written as they are.
   private static let smallestSave = 256

@@ -18,6 +18,7 @@ public enum SessionOperation: Sendable {
 
 public typealias SessionReply = FeatureAnswer<SessionAnswer>
 
+/// A leader's answer to a `SessionOperation`.
 public enum SessionAnswer: Sendable, Equatable {
   case opened(SessionOpened)
   case done

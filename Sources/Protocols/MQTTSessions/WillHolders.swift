@@ -2,11 +2,11 @@ public import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// What the wills of a device have in common, whichever client identifiers it uses: their owner, topic and payload.
+/// Identifies a device's will across client identifiers: its owner, and a hash of its topic and payload.
 public struct WillIdentity: Coded, Equatable {
   public static let blanks = [Self(owner: .blank, digest: 0)]
 
-  /// It is not part of the digest, because a user could then forge the digest of another one.
+  /// The owner is kept apart from the digest. Otherwise a user could craft a will with another user's identity.
   let owner: Owner
   let digest: UInt64
 
@@ -37,12 +37,12 @@ extension Bytes {
   }
 }
 
-/// The connected clients that have one will.
+/// The number of connected clients that have the same will, and when they connected.
 public struct WillHolders: Coded, Equatable {
   public static let blanks = [Self()]
 
   private var count: UInt32 = 0
-  /// The sum of the times at which they have connected. Unlike the newest time, it is still exact after one has left.
+  /// The sum of their connection times. A sum, unlike a maximum, stays exact when a client is subtracted.
   private var times: Int64 = 0
 
   var isEmpty: Bool { count == 0 }
@@ -66,7 +66,7 @@ extension WillHolders {
   init(connectedAt time: WallTime) { self.init(count: 1, times: time.milliseconds) }
 }
 
-/// Finds the connected sessions of a shard by their will. It follows from the sessions, so snapshots do not contain it.
+/// An index of a shard's connected sessions by their will. It is derived from the sessions, so snapshots omit it.
 struct WillIndex {
   /// By edge too, because the sessions of a dead edge count as connected for some seconds.
   private var table = PagedTable<WillHolders>()

@@ -6,10 +6,10 @@ internal import HTTPServer
 internal import JSON
 internal import ShardAPI
 
-/// The subscription API and its events.
+/// Mercure's subscription API and subscription events.
 ///
 /// Each selector has a roster, whose rows are the subscribers with their payloads. The events are stored under the
-/// roster's topic: one for each subscriber would stay in the shard's memory long after its connection.
+/// roster's topic, because a topic for each subscriber would stay in the shard's memory long after the connection ends.
 final class ActiveSubscriptions: TopicHolder {
   private static let announcer: UInt8 = 2
 
@@ -51,7 +51,7 @@ final class ActiveSubscriptions: TopicHolder {
     for entry in entries.removeValue(forKey: client.key) ?? [] { rosters.leave(entry) }
   }
 
-  /// A subscriber that loses its access loses its connection.
+  /// Returns none, because a subscriber that loses access is disconnected.
   func forbiddenTopics(of client: Client) -> [Topic] { [] }
   func remove(_ topics: [Topic], of client: Client) {}
 

@@ -1,4 +1,4 @@
-/// The bytes that a variable stands for. Each bit is a kind of byte, and each byte is of one kind.
+/// The set of bytes that a pattern's variable can match. Each bit is a class of bytes, and each byte is in one class.
 struct Alphabet: OptionSet {
   let rawValue: UInt8
 

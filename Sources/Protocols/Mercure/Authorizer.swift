@@ -11,14 +11,15 @@ struct Caller {
   /// Nil for an anonymous subscriber.
   let token: Bytes?
   let claims: Claims
-  /// Their permissions keep the client within its hub. A filter cannot say all that `claims` do.
+  /// Their permissions only confine the client to its hub. Topic filters cannot express everything that `claims` can,
+  /// so `claims` must be checked too.
   let credentials: Credentials
 }
 
-/// Finds and verifies the tokens for one action.
+/// Finds and verifies the Mercure token of a request, for one action: publishing or subscribing.
 final class Authorizer {
   private let action: Claims.Action
-  /// A route usually runs right after its authenticator, and need not verify the token again.
+  /// The last result. A route usually runs right after its authenticator, and then need not verify the token again.
   private var last: (client: SlotKey, caller: Caller)?
 
   init(for action: Claims.Action) { self.action = action }
@@ -40,7 +41,7 @@ final class Authorizer {
     if let token = try token(in: head, hub) {
       let caller = try verify(token, hub, at: edge.wallTime)
       if let error = caller.claims.unusable {
-        // A subscriber would only notice that private updates are missing.
+        // Warn the operator, because a subscriber would notice only that private updates are missing.
         edge.node.warn("selector-ignored", "A selector in a Mercure token allows nothing: \(error).", [:])
       }
       return caller
@@ -60,7 +61,7 @@ final class Authorizer {
       return Bytes(String(words[1]))
     }
     if let token = try head.query()["authorization"] { return token }
-    // Without an origin, nothing shows that the user's own page has sent the form.
+    // Accept a cookie for publishing only with an `Origin` header. Without one, another site may have sent the form.
     guard action == .subscribe || head.field(.origin) != nil else { return nil }
     return hub.cookies.compactMap(head.cookie).first
   }
@@ -74,7 +75,8 @@ final class Authorizer {
       let text = try Self.claimsText(of: token)
       let claims = try Claims(json, text: text, for: action)
       let user = Self.user(in: json).map(ApplicationProof.Subject.user)
-      // Applications also give tokens to pages. Only one without a user and for all topics is taken to be their own.
+      // Applications also give publisher tokens to web pages. Only a token for all topics and without a user is treated
+      // as the application's own server.
       let isServer = action == .publish && claims.selectors.all.contains { $0.text == Bytes("*") }
       let subject = user ?? (isServer ? .server : .nameless(text.text))
       let credentials =

@@ -13,7 +13,7 @@ struct Claims {
   private static let detailType = "https://mercure.rocks/authorization-detail"
 
   private(set) var selectors = SelectorList()
-  /// Why the first of the selectors that allow nothing here cannot be used.
+  /// The error of the first selector that this hub cannot use. Such a selector allows nothing.
   private(set) var unusable: TopicError?
   private var payloads: [(selectors: [TopicSelector], json: Bytes?)] = []
   private var defaultPayload: Bytes?
@@ -46,7 +46,8 @@ struct Claims {
     }
   }
 
-  /// A selector that is beyond this hub, such as a regular expression, must not take away what the others allow.
+  /// Returns nil for an unsupported selector, such as a regular expression, so that the token's other selectors still
+  /// work.
   private mutating func compile(_ kind: TopicSelector.Kind, _ text: String) -> TopicSelector? {
     do throws(TopicError) { return try TopicSelector(kind, Bytes(text)) } catch {
       unusable = unusable ?? error

@@ -2,8 +2,8 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// The ID of an update is its publisher's, or else `urn:tidings:` and the cursor after it. An update with several
-/// topics has no single position, and gets a random one.
+/// The IDs of Mercure updates. An update has the ID that its publisher gave it, or else `urn:tidings:` followed by the
+/// cursor after it. An update with several topics has no single position, so it gets a random ID instead.
 enum EventID {
   static let earliest = Bytes("earliest")
   static let rule = """
@@ -12,7 +12,7 @@ enum EventID {
     """
   private static let cursorMark = Array("urn:tidings:".utf8)
 
-  /// A header loses the spaces at its ends, so such an ID could not return.
+  /// Whether a publisher may choose this ID. Spaces at the ends are refused, because `Last-Event-ID` would lose them.
   static func isOfPublisher(_ id: RawSpan) -> Bool {
     guard (1...MercureLimits.idBytes).contains(id.byteCount), EventType.isOneLine(id) else { return false }
     guard !id.byte(at: 0).isOne(of: "# "), !id.byte(at: id.byteCount - 1).isOne(of: " ") else { return false }

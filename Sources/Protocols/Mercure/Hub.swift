@@ -2,10 +2,10 @@ internal import Access
 internal import Core
 internal import EdgeKit
 
-/// An application that speaks Mercure.
+/// The settings of one Mercure hub, from the `--applications` file.
 ///
-/// A subscriber can resume after any update, also one of other topics. That needs one order of all updates, so all
-/// topics of a hub are in one shard.
+/// A subscriber can resume after any update, even one on other topics. That requires a single order of all updates, so
+/// all topics of a hub are in one shard.
 struct Hub: ApplicationSettings {
   static let protocolName = "mercure"
   static let needsCommonOrder = true

@@ -1,6 +1,6 @@
 internal import Core
 
-/// Where a hub keeps what: `@NAME/AREA/…`.
+/// The layout of a hub's topics in Tidings: `@NAME/AREA/…`.
 struct HubTopics {
   enum Area: String {
     /// Updates, below their escaped topic.
@@ -11,7 +11,8 @@ struct HubTopics {
     case subscriptions
   }
 
-  /// The IDs in the log are found by it, so it cannot change.
+  /// The number of index topics. It must never change, because IDs that are already in the log are found by their hash
+  /// modulo this number.
   private static let indexTopics: UInt64 = 4096
 
   let prefix: String
@@ -25,7 +26,7 @@ struct HubTopics {
     }
   }
 
-  /// A split can move the hub, and its offsets continue there. So nothing remembers the shard.
+  /// The hub's shard. Do not cache it: a split can move the hub to another shard, where its offsets continue.
   func shard(in map: ShardMap) -> ShardID { map.shards(of: all)[0] }
   func position(_ offset: Offset, in map: ShardMap) -> Position { map.position(shard(in: map), offset) }
 
@@ -47,8 +48,8 @@ struct HubTopics {
   }
 }
 
-/// Writes the wildcards, which Mercure's topics can contain, as `^2B` and `^23`. No IRI contains `^`, so nearly all
-/// topics stay as they are; with `%` they would not.
+/// Escapes `+` and `#`, which Mercure's topics can contain but are wildcards in Tidings, as `^2B` and `^23`. No IRI
+/// contains `^`, so nearly all topics stay unchanged, which would not be true of `%`.
 enum TopicEscape {
   private static let mark = UInt8(ascii: "^")
   private static let codes: [(byte: UInt8, text: [UInt8])] = "+#^".utf8.map {

@@ -2,15 +2,16 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// What a subscriber receives: the filters that find the records, and the choice among those.
+/// Decides which updates a subscriber receives. `filters` find the candidate records, and `accepts` checks each one
+/// against the subscriber's selectors and token.
 struct Interest {
   private static let eventStart = Array("\(SubscriptionName.root)/".utf8)
 
   let selectors: SelectorList
   private let selected: SelectorIndex
   private(set) var filters: [Filter] = []
-  /// The topics of the private updates that it may receive; nil if the token allows all that it has selected. Then
-  /// users with different tokens share a stream.
+  /// The topics whose private updates the subscriber may receive. Nil if its token allows everything that it has
+  /// selected, so that users with different tokens can share a stream.
   private let granted: SelectorList?
   private let publicStart, privateStart: [UInt8]
 
@@ -57,8 +58,8 @@ struct Interest {
     return MessageSelection(key: key, weight: weight, accepts: accepts)
   }
 
-  /// Of the records of one update, it accepts that of the first selected topic. This needs no memory of the others, so
-  /// it holds across reconnects.
+  /// Whether to send this record. An update is stored once for each of its topics, and only the record of the first
+  /// selected topic is accepted. The rule needs no state, so it also prevents duplicates across reconnects.
   func accepts(_ record: RecordView) -> Bool {
     guard record.flags.isDisjoint(with: [.noMessage, .clear]) else { return false }
     let stored = record.topic
@@ -73,14 +74,15 @@ struct Interest {
     }
   }
 
-  /// Other protocols do not refuse the topics and the type that are reserved for the events of subscriptions.
+  /// Whether the record forges a subscription event. Other protocols do not refuse the reserved topics and type.
   private func imitatesEvent(_ record: RecordView, topic: RawSpan) -> Bool {
     let type = record.type
     let reserved = Update.reservedType
     return topic.has(Self.eventStart, at: 0) || type.bytes.isSame(as: reserved.bytes)
   }
 
-  /// It looks back in growing steps. From the front, each record of an update would match the same topics again.
+  /// Whether an earlier topic of the update is selected. It searches backwards in growing steps; from the front, each
+  /// record of the update would match the same first topics again.
   private func selectsTopic(before own: RawSpan, of record: RecordView) -> Bool {
     var rest = 0..<(record.indexOfTopic { $0.isSame(as: own) } ?? 0)
     var step = 1
@@ -92,8 +94,8 @@ struct Interest {
     return false
   }
 
-  /// Whether it accepts a record of the update that this record of the index stands for. Its payload is the topic of
-  /// the first one.
+  /// Whether the subscriber receives the update that this index record stands for. The index record's payload is the
+  /// update's first topic.
   func wants(indexed record: RecordView) -> Bool {
     let payload = record.payload
     let isPublic = payload.bytes.has(publicStart, at: 0)
@@ -112,7 +114,8 @@ struct Interest {
   private func isGranted(_ topic: RawSpan) -> Bool { granted?.matches(topic) ?? true }
 }
 
-/// The topics in the properties. Other protocols can send more than an update has; those do not count.
+/// The update's topics, from the record's properties. Any beyond `MercureLimits.topics`, which other protocols could
+/// send, are ignored.
 extension RecordView {
   fileprivate func hasTopic(where condition: (RawSpan) -> Bool) -> Bool { indexOfTopic(where: condition) != nil }
 

@@ -1,10 +1,10 @@
 internal import Core
 
-/// Matches variables whose end is not clear, as in `{a}-{b}`, where `a` can contain dashes too.
+/// Matches patterns in which a variable's end is ambiguous, as in `{a}-{b}`, where `a` can contain dashes too.
 ///
-/// Trying one end after the other would take exponential time. So it follows all of them at once (the shift-and
-/// algorithm). Each variable and each byte of text has a bit, which is set while the input so far matches the pattern
-/// up to there. A byte of input costs the same few operations, whatever the pattern is.
+/// Backtracking would take exponential time, so this tracks all possibilities at once with the shift-and algorithm.
+/// Each variable and each literal byte has a bit, which is set while the input so far matches the pattern up to there.
+/// Each input byte costs the same few operations, whatever the pattern.
 struct PatternAutomaton {
   private typealias States = UInt128
 
@@ -13,7 +13,8 @@ struct PatternAutomaton {
   /// About the memory of the tables.
   static let weight = 768
 
-  /// The states of a byte of text are in the entries of both its halves. One table for whole bytes would take 4 KiB.
+  /// The states that match a literal byte are those in the entries for both of its 4-bit halves. One table for whole
+  /// bytes would take 4 KiB.
   private var byLowHalf = [States](repeating: 0, count: 16)
   private var byHighHalf = [States](repeating: 0, count: 16)
   /// The variables, by the bits of their alphabets.
@@ -58,7 +59,7 @@ struct PatternAutomaton {
     return states & last != 0
   }
 
-  /// The carry of the addition runs through several such variables in a row.
+  /// Adds the states that are reached by matching variables as empty. The addition's carry skips several in a row.
   private func skippingEmptyVariables(_ states: States) -> States {
     let first: States = (states << 1) & mayBeEmpty
     let following: States = ((first &+ mayBeEmpty) ^ mayBeEmpty) & mayBeEmpty

@@ -35,7 +35,8 @@ struct Publication {
         records.append((try topics.topic(name, in: update.isPrivate ? .private : .public), update.data))
       }
     } catch { throw Problem(.badRequest, "Invalid topic: \(error).") }
-    // It comes first, so that every ID that a subscriber can have is in the index, whatever a crash cuts off.
+    // Publish the index record first, so that every ID that a subscriber can receive is in the index, even after a
+    // crash.
     if let id = update.id { records.insert((topics.index(of: id), records[0].topic.bytes), at: 0) }
     let limit = request.edge.clusterSettings.maximumMessage
     guard update.data.count <= limit else {

@@ -2,11 +2,11 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Finds the offset of the update that a subscriber has received last.
+/// Resolves a subscriber's `Last-Event-ID` to an offset in the log.
 ///
-/// An ID that contains no cursor has a record in the index, which is a fixed number of topics. The records of a topic
-/// point to each other, so the search reads only those with the same hash, newest first. The index is replicated and
-/// expires like the updates, and its memory does not grow with the history.
+/// An ID that contains no cursor is looked up in the index: a fixed number of topics, chosen by the hash of the ID.
+/// Each record points to the previous one of its topic, so the search reads only records with the same hash, newest
+/// first. The index is replicated and expires like the updates, and its memory does not grow with the history.
 struct Resumption {
   /// Gets nil if the update is unknown. The subscriber then starts with the oldest.
   typealias Completion = (Result<Offset?, Problem>) -> Void
@@ -16,8 +16,8 @@ struct Resumption {
   /// for an earlier one ends after this many other entries, so that its cost does not grow with the history.
   private static let lookBack = 32
   private static let pageBytes = 16 << 10
-  /// The records of an update follow its record in the index at once, or when its edge has repeated them to a new
-  /// leader. Those that are not there after this time were lost with their edge.
+  /// How long after its index record an update's records can appear. They follow immediately, or when their edge has
+  /// resent them to a new leader. Records that are still missing after this time were lost with their edge.
   private static let longestRepetition = TimeSpan.seconds(600)
 
   let client: Client
@@ -94,7 +94,8 @@ struct Resumption {
     Entry(id: id, offset: record.offset, time: record.time, isWanted: interest.wants(indexed: record))
   }
 
-  /// Finds the very record that the subscriber has received, because other updates can lie between those of one.
+  /// Finds the exact record that the subscriber received, because other updates can lie between the records of one
+  /// update.
   private func findUpdate(_ entry: Entry, after offset: Offset) {
     guard entry.isWanted else { return then(.success(entry.offset)) }
     read(after: offset) { page in

@@ -1,11 +1,11 @@
 internal import Core
 
-/// Matches like a `SelectorList`, but tries only a bounded number of patterns. A subscriber chooses its selectors
-/// itself, and they are tried on every update that its filters find.
+/// Matches a topic like `SelectorList`, but uses the patterns' literal prefixes to try at most 64 of them. The bound
+/// matters because subscribers choose their selectors, which run on every update that their filters find.
 struct SelectorIndex {
   private struct Entry {
     let pattern: TopicPattern
-    /// The nearest earlier entry with whose start this one begins.
+    /// The nearest earlier entry whose `start` is a prefix of this entry's.
     let parent: Int?
     let depth: Int
   }
@@ -29,7 +29,8 @@ struct SelectorIndex {
     }
   }
 
-  /// Whatever begins the topic also begins the last start that does not sort after it.
+  /// Any `start` that is a prefix of the topic is also a prefix of the last `start` that sorts at or before the topic.
+  /// So it is enough to try that entry and its parents.
   func matches(_ topic: RawSpan) -> Bool {
     var next = lastEntry(notAfter: topic)
     while let index = next {

@@ -4,8 +4,8 @@ internal import HTTP
 internal import HTTPServer
 internal import Reading
 
-/// `GET /.well-known/mercure`. The response begins when the start is known, so a subscriber that has its head misses no
-/// later update.
+/// Handles `GET /.well-known/mercure`. The response begins only once the starting position is fixed, so a subscriber
+/// that has received the headers misses no later update.
 struct Subscribing {
   private static let lastEventFields = ["last_event_id", "lastEventID", "Last-Event-ID"]
 
@@ -45,9 +45,11 @@ struct Subscribing {
     resumption.find(lastEventID)
   }
 
-  /// Mercure has no event for a gap: only the head of the response can say that updates are missing. So the start is
-  /// found before that is written. If the reader reported the same loss again, the stream would end, and the page would
-  /// reconnect for ever. Without an offset, the subscriber starts with the next update.
+  /// Fixes the starting position. Without an offset, the subscriber starts with the next update.
+  ///
+  /// Mercure has no event for a gap, and only the response's headers can say that updates are missing, so any gap must
+  /// be found first. The subscription then starts after the gap. If the reader reported that gap again, the stream
+  /// would end, and the page would reconnect forever.
   private func findStart(after offset: Offset?, _ subscriptions: ActiveSubscriptions) {
     let (edge, topics) = (request.edge, caller.hub.topics)
     let cursor = offset.map {
@@ -58,7 +60,7 @@ struct Subscribing {
       guard request.isWaiting else { return }
       switch $0 {
       case .success(let start) where self.offset(in: start.cursor) < offset ?? .zero:
-        // The log has never had this update, so any that it has can be new to the subscriber.
+        // The ID is beyond the end of the log, so every update in the log may be new to the subscriber.
         enter(subscriptions, at: .earliest, isComplete: false)
       case .success(let start):
         enter(subscriptions, at: .cursor(start.afterGap ?? start.cursor), isComplete: start.afterGap == nil)
@@ -93,8 +95,8 @@ struct Subscribing {
     let format = stream.format.selecting(interest.selection)
     try request.client.subscribe(to: ReadQuery(filters: interest.filters, start: start), as: format, advancing: nil)
     stream.begin(request, lastEventID: isComplete ? lastEventID : EventID.earliest)
-    // With it, a page misses nothing if it is disconnected before its first update. Some libraries would report an
-    // empty update.
+    // Send an initial ID, so that a page misses nothing if it is disconnected before its first update. Only browsers
+    // get it, because some libraries would report it as an empty update.
     if request.isFromBrowser, lastEventID == nil, case .cursor(let cursor) = start {
       let position = caller.hub.topics.position(offset(in: cursor), in: request.edge.shardMap)
       stream.send(id: EventID.of(position, in: cursor.cluster), to: request.client)

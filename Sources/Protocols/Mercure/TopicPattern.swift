@@ -1,9 +1,9 @@
 internal import Core
 
-/// Text with variables, to which URI templates and URL patterns are compiled.
+/// Literal text with variables: the compiled form of URI templates and URL patterns.
 ///
-/// No pattern can make a match backtrack: it reads each byte of a topic at most twice. Usually the byte after each
-/// variable shows where that ends. The other patterns have an automaton.
+/// Matching never backtracks, and reads each byte of a topic at most twice. Usually the literal byte after a variable
+/// shows where the variable ends. Other patterns use a `PatternAutomaton`.
 struct TopicPattern {
   enum Syntax {
     /// A variable stands for whole escapes such as `%2F`, never for a part of one.
@@ -103,7 +103,7 @@ struct TopicPattern {
   }
 }
 
-/// All ways to write a selector that has optional parts.
+/// Expands a selector with optional parts into all of its variants without optional parts.
 struct Spellings {
   typealias Spelling = [TopicPattern.Part]
 

@@ -1,6 +1,7 @@
 internal import Core
 
-/// What a subscriber or a token names topics with. Mercure 1.0 calls it a matcher.
+/// An exact topic, URI template or URL pattern by which a subscriber or a token selects topics. Mercure 1.0 calls it a
+/// matcher.
 struct TopicSelector {
   /// The raw values are those of `match_type`. Mercure 0.x has only templates.
   enum Kind: String {
@@ -34,7 +35,7 @@ struct TopicSelector {
 
   func isSame(as other: TopicSelector) -> Bool { kind == other.kind && text == other.text }
 
-  /// Whether it matches all that the other one does. In doubt, the answer is no.
+  /// Whether this selector matches every topic that `other` matches. In doubt, the answer is false.
   func covers(_ other: TopicSelector) -> Bool {
     if isSame(as: other) || text == Bytes("*") { return true }
     let isOneTopic = other.kind != .urlPattern && other.patterns.count == 1 && other.text != Bytes("*")
@@ -52,8 +53,8 @@ struct SelectorList {
 
   var isEmpty: Bool { all.isEmpty }
   var weight: Int { all.flatMap(\.patterns).reduce(0) { $0 + $1.weight } }
-  /// A pattern with variables can read the topic of every update. Many of them weigh more than their memory, so that
-  /// the budget of a user also limits this work.
+  /// Extra weight for lists with many variable patterns, each of which can scan the topic of every update. With it, a
+  /// user's memory budget also limits this CPU work.
   var surcharge: Int {
     let count = all.flatMap(\.patterns).count(where: \.hasVariables)
     return max(0, count - MercureLimits.cheapPatterns) * MercureLimits.patternSurcharge

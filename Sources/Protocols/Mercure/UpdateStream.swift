@@ -61,7 +61,8 @@ final class UpdateStream: ClientProtocol {
   }
 }
 
-/// Mercure has no event for a gap. The subscriber is disconnected, and the head of its next response tells it.
+/// Encodes updates as server-sent events. Mercure has no event for a gap, so a subscriber with a gap is disconnected,
+/// and the headers of its next response report the gap.
 private final class UpdateEncoder: EventEncoder {
   let hasHeartbeats = true
   let endsWithTopics = false

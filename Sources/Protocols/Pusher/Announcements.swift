@@ -21,7 +21,7 @@ enum Announcements {
   static let vacated = "channel_vacated"
   static let cacheMiss = "cache_miss"
 
-  /// Those of one subscriber.
+  /// The roster rows that one subscriber of the channel holds.
   static func entries(for channel: Channel, of member: PusherUser?, in application: PusherApplication) -> [Holding] {
     guard channel.kind != .user else { return [] }
     let topic = channel.topic(in: application.prefix)

@@ -22,7 +22,7 @@ struct Channel: Hashable {
   }
 
   static let characters = "letters, digits and _-=@,.;"
-  /// For what webhooks are told about a channel, and its subscribers are not.
+  /// The topic level for events about a channel that go to webhooks but not to subscribers.
   static let webhookLevel = "webhooks/"
 
   let kind: Kind
@@ -52,7 +52,7 @@ struct Channel: Hashable {
     text.allSatisfy { $0.isASCII && ($0.isLetter || $0.isNumber || "_-=@,.;".contains($0)) }
   }
 
-  /// That of the topic's application.
+  /// The prefix of the topic's application, such as `shop/`.
   static func prefix(of topic: Bytes) -> String {
     topic.withUnsafeBytes { String(decoding: $0.prefix { $0 != UInt8(ascii: "/") }, as: UTF8.self) } + "/"
   }

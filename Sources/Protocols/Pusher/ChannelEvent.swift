@@ -14,7 +14,7 @@ struct SocketID {
     text = "\(number).\(random & 0x7fff_ffff)"
   }
 
-  /// It can come from another server, and then excludes nobody.
+  /// Parses a `socket_id`. An ID that another server has issued is accepted, and excludes nobody.
   init(_ text: String) throws(Problem) {
     let parts = text.split(separator: ".", maxSplits: 2, omittingEmptySubsequences: false)
     let areNumbers = parts.allSatisfy { !$0.isEmpty && $0.allSatisfy { $0.isASCII && $0.isNumber } }
@@ -104,7 +104,8 @@ struct ChannelEvent {
 }
 
 extension RecordView {
-  /// Clients of other protocols can publish any type. They must not invent members, or errors that disconnect pages.
+  /// Whether the record has a reserved Pusher type but does not come from the node. Clients of other protocols can
+  /// publish any type, and must not be able to fake members, or errors that disconnect pages.
   var isForged: Bool { ChannelEvent.isReserved(type) && !isFromRoster }
 
   /// Nil unless this is the event of a client. Only Pusher and MQTT set `publisher`, and a client of MQTT can choose

@@ -14,7 +14,7 @@ struct PusherApplication: ApplicationSettings {
   let keyProof: ApplicationProof
   let allowsClientEvents: Bool
   let allowsLargeEvents: Bool
-  /// With these two, subscribing writes to the log.
+  /// If either of these two is set, subscribing writes to the log.
   let announcesCounts: Bool
   let hasChannelWebhooks: Bool
 

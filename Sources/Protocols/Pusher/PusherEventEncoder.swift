@@ -3,7 +3,7 @@ internal import EdgeKit
 internal import JSON
 internal import WebSocket
 
-/// Encodes the messages of all applications, because a topic says what its channel is.
+/// Encodes messages as Pusher events. One encoder serves all applications, because the channel follows from the topic.
 final class PusherEventEncoder: EventEncoder {
   let endsWithTopics = false
 
@@ -33,7 +33,8 @@ final class PusherEventEncoder: EventEncoder {
   }
 }
 
-/// Below 4100, a client must not connect again. Below 4200, it waits before it does.
+/// Pusher's error and close codes. After 4000 to 4099, a client must not reconnect. After 4100 to 4199, it waits before
+/// reconnecting.
 enum PusherCode: UInt16 {
   case unknownApplication = 4001
   case invalidVersion = 4006
@@ -46,7 +47,7 @@ enum PusherCode: UInt16 {
   case rateLimit = 4301
 }
 
-/// What one client is sent alone.
+/// Events for one client alone.
 extension ClientCommands {
   /// The data is an object within a string.
   func send(_ event: String, channel: String? = nil, _ data: (inout JSONBuilder) -> Void = { _ in }) {

@@ -81,7 +81,7 @@ final class PusherService {
     connections[application] = count > 0 ? count : nil
   }
 
-  /// A connection is a user's until it was removed as often as it was added.
+  /// Registers the connection under a user. Registrations are counted, and each needs its own `remove`.
   func add(_ client: Client, of id: String, in application: String) {
     users[Termination(user: id, in: application).user, default: [:]][client.key, default: 0] += 1
   }

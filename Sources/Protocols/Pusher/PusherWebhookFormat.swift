@@ -5,7 +5,8 @@ internal import EdgeKit
 internal import JSON
 internal import Webhooks
 
-/// Posts what Pusher's webhooks are told, and skips the events of the application's own servers.
+/// Posts the events of Pusher's webhooks, such as members joining and client events. Events that the application's own
+/// servers have published are skipped.
 struct PusherWebhookFormat: WebhookFormat {
   unowned let edge: EdgeContext
 
@@ -45,7 +46,8 @@ struct PusherWebhookFormat: WebhookFormat {
     }
     guard let channel = Channel(topic: topic)?.name else {
       let start = Channel.prefix(of: topic) + Channel.webhookLevel
-      // A client causes a cache miss anyway, but only the node knows whether a channel is occupied.
+      // Any client can cause a cache miss, so that event needs no check. Only the node may report a channel as occupied
+      // or vacated.
       let isKnown =
         type == Announcements.cacheMiss
         || (record.isFromRoster && [Announcements.occupied, Announcements.vacated].contains(type))

@@ -1,7 +1,7 @@
 internal import Core
 internal import Presence
 
-/// The text that a node puts before every channel and pattern, and removes again for its clients. The rest of the
+/// The prefix that a node adds to every Redis channel and pattern, and strips again for its clients. The rest of the
 /// cluster sees only the full names.
 ///
 /// ```
@@ -9,10 +9,9 @@ internal import Presence
 ///   chat:*      ⇄  @redis/chat:*
 /// ```
 ///
-/// All topics below `@redis/` are in one shard, so the messages of all channels have one order, as in Redis.
-///
-/// Socket.IO relies on that: it joins a room on one channel and emits on another. The prefix also keeps a pattern from
-/// reading every topic of the cluster.
+/// All topics below `@redis/` are in one shard, so the messages of all channels have one order, as in Redis. Socket.IO
+/// relies on that: it joins a room on one channel and emits on another. The prefix also keeps a pattern from reading
+/// every topic of the cluster.
 struct ChannelPrefix {
   static var nameLength: Int { 64 }
 
@@ -20,7 +19,7 @@ struct ChannelPrefix {
 
   init(_ text: String) { self.text = Array(text.utf8) }
 
-  /// Whether it keeps all channels in one shard, and means only itself in a pattern.
+  /// Whether the text is a valid prefix: it keeps all channels in one shard, and has no special meaning in a pattern.
   static func isValid(_ text: String) -> Bool {
     let name = text.dropFirst().dropLast()
     return text == "@\(name)/" && (1...nameLength).contains(name.count)

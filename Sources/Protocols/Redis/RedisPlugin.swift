@@ -59,12 +59,12 @@ enum RedisLimits {
   /// The channels or patterns of one request to the shards.
   static var namesPerStep: Int { 256 }
   static var patterns: Int { 1024 }
-  /// The steps of matching that all clients of an event loop share in one turn. After that, messages wait for a later
-  /// turn, except as far as they fit into the client's own allowance. These are steps and not time, because the cost
-  /// of a client's patterns must be known before they are matched, to let the cheap ones pass.
+  /// The budget of pattern-matching steps that all clients of an event loop share in one turn. Once it is used up,
+  /// messages wait for a later turn, unless they fit into the client's own `matchingAllowance`. The unit is steps
+  /// instead of time, because a client's cost must be known before matching, so that cheap clients can go ahead.
   static var matchingPerTurn: Int { 4 << 20 }
   static var matchingAllowance: Int { 16 << 10 }
-  /// What it counts when a client gets a message again, for another pattern.
+  /// The steps that are charged when a client gets another copy of a message, for another pattern.
   static var stepsPerCopy: Int { 1024 }
   /// Publishes without a reply. Further commands wait.
   static var unansweredPublishes: Int { 4096 }

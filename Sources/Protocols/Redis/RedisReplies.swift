@@ -50,8 +50,7 @@ extension ByteBuffer {
   }
 }
 
-/// The reply to a command that was refused. Clients look at its first word, and some at more, so the errors that Redis
-/// has too are its own.
+/// An error reply. Clients match on its first word, and some on more, so errors that Redis also has use its exact text.
 struct RedisError: Error {
   let text: String
 
@@ -89,7 +88,7 @@ struct RedisError: Error {
 
 /// Encodes `message` and `smessage`. They are the same for all subscribers of a channel.
 final class RedisMessageEncoder: EventEncoder {
-  /// Redis has no words for the end of a channel.
+  /// Redis has no way to tell a subscriber that a channel has ended.
   let endsWithTopics = false
   private let version: RESPVersion
   private let prefix: ChannelPrefix

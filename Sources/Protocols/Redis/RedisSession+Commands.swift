@@ -82,7 +82,8 @@ extension RedisSession {
     return true
   }
 
-  /// Every node is a standalone master that has loaded its data. Libraries ask when they connect, so it never fails.
+  /// INFO. Every node reports itself as a standalone master that has loaded its data. The command never fails, because
+  /// libraries send it when they connect.
   private func info(_ request: RedisRequest, _ client: Client) {
     let wanted = Set((1..<min(request.count, RedisLimits.namesPerStep)).map(request.keyword))
     let wantsAll = wanted.isEmpty || !wanted.isDisjoint(with: ["all", "default", "everything"])

@@ -3,14 +3,15 @@ internal import Presence
 internal import EdgeKit
 internal import ShardAPI
 
-/// The publishes of one client that have no reply yet, in their order.
+/// One client's publishes that have no reply yet, in order. It also tracks whether a new message could overtake them,
+/// in which case the new message must wait.
 struct RedisPublishes {
   struct Entry {
     let number: UInt32
     let isSilent: Bool
     /// The size of the record until the shard has acknowledged or refused it, and then 0.
     var bytes = 0
-    /// Nil until the shard's leader has counted them.
+    /// The number of subscribers, or nil until the shard's leader has counted them.
     var subscribers: Int?
     var error: RedisError?
 
@@ -20,19 +21,20 @@ struct RedisPublishes {
   var entries = Queue<Entry>()
   /// The sum of the entries' `bytes`.
   var bytes = 0
-  /// The way of the messages that can be overtaken.
+  /// The shard of the pending messages. A message for another shard could overtake them.
   var shard = ShardID(0)
-  /// After a split, they may be on their way to another shard.
+  /// The number of shards when they were sent. After a split, the same topic may map to another shard.
   var shardCount = 0
   var areStored = true
 
   var isEmpty: Bool { entries.isEmpty }
 
-  /// Whether the leader may not have pushed all messages to the subscribers yet. The acknowledgement of an unstored
-  /// message only says that it was sent to the leader. Its count follows it there.
+  /// Whether the leader may not have pushed all of these messages to subscribers yet. For a stored message, the
+  /// acknowledgement proves the push. For an unstored one, it only means "sent to the leader", so the proof is the
+  /// subscriber count, whose request follows the message.
   var canBeOvertaken: Bool { areStored ? bytes > 0 : !isEmpty }
 
-  /// Whether they have used a part of their limits.
+  /// Whether the pending publishes have reached their limit in number or bytes, divided by `divisor`.
   func exceedsLimits(dividedBy divisor: Int = 1) -> Bool {
     entries.count >= RedisLimits.unansweredPublishes / divisor || bytes >= RequestLimits.unansweredBytes / divisor
   }
@@ -56,9 +58,8 @@ extension RedisSession: CountReceiver {
   @inline(__always) private func publish(
     _ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client
   ) -> Bool {
-    // Channels can be in several shards, with another prefix or with rules for retention.
-    // A shard keeps the order of its messages. Another shard could push the next one sooner, or while the first one
-    // elects a leader.
+    // Channels can be in several shards if there is no prefix, or there are retention rules. Order is guaranteed only
+    // within a shard: another shard could push the next message sooner, for example during an election in the first.
     let map = redis.edge.shardMap
     let shard = map.shard(of: topic)
     // An unstored message does not wait for the log, so it too could overtake.

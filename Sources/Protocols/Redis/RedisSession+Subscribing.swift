@@ -91,7 +91,8 @@ extension RedisSession: Subscriber {
     for _ in 0..<RedisLimits.namesPerStep { if let subscription = subscriptions.last { remove(subscription, change) } }
   }
 
-  /// A client can have a hundred thousand channels, so all but the first ones end in a job.
+  /// Removes the client's subscriptions from the counts. A client can have 100,000 channels, so a background job
+  /// removes all but the first ones.
   func stopCounting() {
     func step() -> Bool {
       for _ in 0..<Jobs.rowsPerStep {
@@ -123,8 +124,8 @@ extension RedisSession: Subscriber {
       throw RedisError(client.recorded(error, topic: subscription.filter.bytes))
     }
     let filter = subscription.filter
-    // A filter that the client has already is added again. Its start tells a client that is behind where the new
-    // subscription begins.
+    // Add the filter even if the client already has it. For a client that is behind, the filter's start marks where the
+    // new subscription begins.
     if !change.filters.contains(filter) {
       var request = change.request.take() ?? client.subscriptions.makeRequest()
       defer { if !request.isEmpty { change.request = request } }
@@ -206,7 +207,8 @@ extension RedisSession: Subscriber {
       subscriptions.isReadingDelayed = true
       continueLater(after: Self.readRetryDelay, client)
     case .failed(let error): end(with: RedisError(Problem(error)), client)
-    // A user who manages one channel could otherwise make a slow subscriber lose the messages of all others.
+    // Ignore gaps from deletions. Otherwise a user who manages one channel could get a slow subscriber disconnected,
+    // and make it lose the messages of all other channels.
     case .gap(let gap) where gap.reason == .deleted: break
     case .gap: end(with: RedisError("Messages that you have not received no longer exist. Subscribe again."), client)
     case .revoked(let filters) where signIn.usesGrants && subscriptions.change == nil && !hasPattern(among: filters):
@@ -267,7 +269,7 @@ extension RedisSession: Subscriber {
       return true
     }
     subscriptions.isReadingDelayed = true
-    // The clients that have had nothing of this turn go first in the next one.
+    // Clients that have done no matching in this turn are resumed first.
     continueLater(after: .milliseconds(own == 0 ? 1 : 2), client)
     return false
   }

@@ -15,11 +15,11 @@ struct RedisSubscriptions {
     var heldBytes: Int { glob.heldBytes + filter.bytes.count }
   }
 
-  /// By their topics.
+  /// For each channel's topic, the number of the change that added it.
   private(set) var channels = ByteKeyTable<Int>()
   private(set) var shardChannels = ByteKeyTable<Int>()
   private(set) var patterns: [Pattern] = []
-  /// The most steps that one message takes.
+  /// The worst-case number of steps to match one message against all patterns.
   private(set) var patternSteps = 0
   private(set) var patternBytes = 0
   /// The change that is not confirmed yet.
@@ -95,7 +95,7 @@ struct RedisSubscriptions {
   }
 }
 
-/// Channels and patterns that are added, or removed, in one step. They can belong to several commands.
+/// A batch of channels and patterns that are subscribed, or unsubscribed, together. It can span several commands.
 final class SubscriptionChange {
   let isAdding: Bool
   /// The confirmations and errors. They are sent when the subscriptions have started, and the whole cluster counts the
@@ -105,7 +105,8 @@ final class SubscriptionChange {
   /// The subscriptions and the filters that are added or removed.
   var subscriptions: [CountedSubscription] = []
   var filters: [Filter] = []
-  /// What is removed still receives messages until the confirmation, because their publishers have been told so.
+  /// Subscriptions that are being removed. They receive messages until the confirmation, because publishers' replies
+  /// still count them.
   var leavingChannels = ByteKeyTable<Bool>()
   var leavingPatterns: [Glob] = []
   var request: SubscriptionRequest?
@@ -121,7 +122,8 @@ final class SubscriptionChange {
 }
 
 extension Filter {
-  /// Selects everything below the levels with which all matches of the pattern begin. Nil if these are too long.
+  /// A filter that covers every topic that the pattern can match, from the complete levels of its literal prefix. Nil
+  /// if that filter would be too long.
   init?(covering glob: Glob) {
     let prefix = glob.literalPrefix
     let isLiteral = glob.isLiteral

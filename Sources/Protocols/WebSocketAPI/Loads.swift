@@ -2,12 +2,13 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 
-/// The subscriptions of a WebSocket that began at a `DatabaseSnapshot`.
+/// The subscriptions of a WebSocket that began at a `DatabaseSnapshot`, and therefore skip the messages that the client
+/// has already loaded from its database.
 ///
-/// An event does not say which subscription it is for. So none may skip a message that another one needs, and their
-/// filters must not overlap those of any other.
+/// An event does not say which subscription it is for, so one subscription must not skip a message that another needs.
+/// The filters of these subscriptions therefore must not overlap those of any other.
 struct Loads {
-  /// Of these subscriptions together. Each new filter is compared with them.
+  /// The limit for all these subscriptions together, because each new filter is compared with all of their filters.
   private static let maximumFilters = 64
 
   private var all: [(name: String, filters: [Filter], seen: DatabaseSnapshot)] = []

@@ -14,8 +14,8 @@ public import Security
 ///
 /// A body without chunks would be shorter, but libraries such as Python's `requests` buffer it until a block is full.
 public final class EventStreamProtocol: ClientProtocol {
-  /// The delay with which the `EventSource` of a member connects again. It is short, because unstored messages are lost
-  /// meanwhile. A browser also uses it between attempts that fail, so it is not zero.
+  /// The SSE retry delay when a presence member is asked to reconnect. It is short, because unstored messages are lost
+  /// meanwhile. It is not zero, because browsers also use it between failed attempts.
   private static let renewalMilliseconds = 250
 
   public let profile: ClientProfile

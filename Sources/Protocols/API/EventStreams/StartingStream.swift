@@ -3,10 +3,10 @@ internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 
-/// An event stream whose response has not begun, because its topics may be closed.
+/// An event stream whose response is held back until the node knows whether its topics are closed.
 ///
-/// An `EventSource` reconnects when its stream ends, whatever the reason. Only the status 204 tells it that nothing
-/// follows. So the node finds out first whether there is anything to send.
+/// An `EventSource` reconnects whenever its stream ends, and only the status 204 stops it. The node must therefore know
+/// whether there is anything to send before it sends the status.
 final class StartingStream: RequestProtocol {
   /// After this time, the response begins without an answer of the shards.
   private static let longestWait = TimeSpan.milliseconds(500)

@@ -34,7 +34,7 @@ extension ClientID {
   }
 }
 
-/// Which clients a request is about. All that is set must match.
+/// Selects the clients that a request is about. A client must match every criterion that is set.
 struct ClientSelection: Coded {
   static let blanks = [Self()]
 
@@ -47,7 +47,8 @@ struct ClientSelection: Coded {
   var isBehind: Bool?
   /// One of the subscriptions must match it.
   var topic: Topic?
-  /// The filters of a server that is no administrator. It reaches only the users of these topics.
+  /// Set if the caller has the permission `server` but not `admin`: its `manage` filters. It can select only the users
+  /// of these topics.
   var managed: [Bytes]?
 
   func contains(_ client: Client) -> Bool {
@@ -123,6 +124,7 @@ struct FindClients: ClusterQuestion {
   }
 }
 
+/// Asks each event loop to describe those of the listed clients that it serves.
 struct DescribeClients: ClusterQuestion {
   /// The JSON objects of the clients that the event loop still has, in the order of the question.
   struct Answer: Coded {
@@ -152,6 +154,7 @@ struct DescribeClients: ClusterQuestion {
   }
 }
 
+/// Asks each event loop to disconnect the selected clients, and to say how many there were.
 struct DisconnectClients: ClusterQuestion {
   struct Answer: Coded {
     static let blanks = [Self(count: 0)]

@@ -7,7 +7,7 @@ internal import ShardAPI
 
 /// `GET /v1/devices`: a row for each stored device, and for each other MQTT client that is connected or has a session.
 ///
-/// No source is in the order of the list, so each page scans all of them and keeps the first rows after `after`.
+/// None of the sources is sorted like the list, so each page scans all of them and keeps the first rows after `after`.
 final class DeviceList {
   private enum Order: String, CaseIterable { case name, newest, oldest }
   private enum State: String, CaseIterable { case online, offline, revoked }
@@ -37,7 +37,8 @@ final class DeviceList {
 
   /// Added to the time of a connection, so that a device that is online counts as newer than all that are not.
   private static let onlineTime: Int64 = 1 << 60
-  /// How many stored devices are listed if their shard does not answer. That happens in one turn.
+  /// How many stored devices are listed from the node's own copy if their shard does not answer. The number is limited
+  /// because this happens in one turn.
   private static let rowsWithoutShard = 10_000
 
   private let request: Request
@@ -46,9 +47,9 @@ final class DeviceList {
   private let state: State?
   private let after: Key?
   private let policy: AccessPolicy?
-  /// The stored devices whose findings are not complete yet. Every other finding is a row by itself.
+  /// The rows of stored devices whose `device` finding has not arrived yet. Every other finding is a complete row.
   private var unfinished: [Bytes: DeviceRow] = [:]
-  /// Has the first rows so far, among others.
+  /// The candidates for the page. `keepOnlyFirst` trims them.
   private var first: [(key: Key, row: DeviceRow)] = []
   private var counts: [State: Int] = [:]
 
@@ -89,7 +90,7 @@ final class DeviceList {
     let user = Bytes(owner.user ?? "")
     if let clientID = finding.clientID {
       let isUserFound = user.withUnsafeBytes(query.search.occurs)
-      // A shard also finds the sessions in which the text is only a part of the word "user:".
+      // Check again, because a shard also matches the search text against the prefix "user:" of a session's name.
       guard isUserFound || clientID.withUnsafeBytes(query.search.occurs) else { return }
       // If only the client identifier matches, the scan does not find the rest of the device. So the row is only about
       // this client.

@@ -10,11 +10,10 @@ internal import ShardAPI
 
 /// `GET /v1/devices/{name}`: the row of a device, with its connections and its sessions.
 ///
-/// The name is that of a user or, if no such user is known, a client identifier. In this order, because any client can
-/// choose any identifier. With the parameter `owner`, the client identifier comes first, unless the user is a stored
-/// device.
+/// The name is looked up as a user first, and then as a client identifier, because any client can choose any
+/// identifier. With the parameter `owner`, the client identifier comes first, unless the user is a stored device.
 final class DevicePage {
-  /// The findings about one meaning of the name.
+  /// The findings for one interpretation of the name: as a user, or as one owner's client identifier.
   private final class Subject {
     let row: DeviceRow
     var clients: [ClientID] = []
@@ -32,7 +31,7 @@ final class DevicePage {
       }
     }
 
-    /// The client that has the name itself is never left out.
+    /// Adds a connection or session, up to a limit. One whose client identifier is the requested name is always kept.
     private func keep<Part: Equatable>(_ part: Part, in parts: inout [Part], isNamed: Bool) {
       guard !parts.contains(part) else { return }
       parts.insert(part, at: isNamed ? 0 : parts.count)
@@ -148,8 +147,8 @@ final class DevicePage {
 }
 
 extension SessionSummary {
-  /// A session that was never saved has none. Nor has one that cannot be decoded, which its client would find empty,
-  /// too.
+  /// The filters of the session's subscriptions. Empty if the session was never saved or cannot be decoded; its client
+  /// would find it empty too.
   var filters: [Bytes] {
     ((try? MQTTSessionState.subscriptions(decoding: subscriptions.bytes)) ?? []).map(\.subscription.filter)
   }

@@ -13,9 +13,9 @@ final class DeviceRow {
   let owner: Owner
   private(set) var device: Device?
   private var connectionCount = 0
-  /// Of several, the one that says most: MQTT before other transports, and then the newest.
+  /// The most informative connection: MQTT before other transports, and then the newest.
   private var connection: DeviceConnection?
-  /// The absent session that was used last.
+  /// The disconnected session that was used last.
   private var session: SessionSummary?
   private var sighting: Sighting?
 
@@ -52,8 +52,8 @@ final class DeviceRow {
     return known.compactMap(\.self).first { !$0.isEmpty } ?? Bytes()
   }
 
-  /// A revocation with `before` counts only if it covers the current secret. A client with other credentials may have
-  /// newer ones.
+  /// Whether the device is revoked. A revocation with `before` counts only if it covers the device's current secret. It
+  /// does not count for other clients, which may have newer credentials.
   func isRevoked(by policy: AccessPolicy?) -> Bool {
     guard let policy, let user = owner.user else { return false }
     var identity = Identity(user: user)

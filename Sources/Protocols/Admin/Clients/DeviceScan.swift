@@ -70,7 +70,7 @@ final class DeviceScan {
 
   private func findConnections(after places: [ClientID], of nodes: Set<String>?) {
     let handle = request.onSuccess { [self] (answers: ClusterAnswers<FindDevices.Answer>) in
-      // A connection that has ended must not ask further questions.
+      // Stop scanning if the client that asked has disconnected.
       guard request.isWaiting else { return }
       missing.formUnion(answers.missing)
       for (_, answer) in answers.all { for connection in answer.connections { visit(.connection(connection)) } }
@@ -93,7 +93,8 @@ final class DeviceScan {
     }
   }
 
-  /// Reads both lists side by side, so that nobody has to keep the sightings of a whole fleet.
+  /// Reads the devices and the sightings in step, page by page, so that the sightings of a whole fleet are never in
+  /// memory.
   private func findStoredDevices(after name: Bytes) {
     readPage(of: Sighting.self, after: name) { [self] sightings, nextSighting in
       readPage(of: Device.self, after: name) { [self] devices, nextDevice in

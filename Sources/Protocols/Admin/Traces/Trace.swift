@@ -4,7 +4,7 @@ internal import EdgeKit
 internal import ShardAPI
 
 enum TraceLimits {
-  /// A new trace replaces one that has ended, or is refused.
+  /// The maximum number of traces. Beyond it, a new trace replaces one that has ended, or is refused.
   static let traces = 8
   static let usualDuration = TimeSpan.seconds(300)
   static let duration = TimeSpan.seconds(3600)
@@ -13,9 +13,9 @@ enum TraceLimits {
   /// An event loop keeps this many events of a trace, and records no more in a second.
   static let events = 1000
   static let payloadBytes = 128
-  /// For this many subscribers on an event loop, a trace shows the messages of shared streams.
+  /// How many subscribers per event loop a trace follows in shared streams.
   static let subscribers = 100
-  /// Of a client identifier, a user and an address.
+  /// The maximum length of a client identifier, a user or an address.
   static let nameBytes = 1024
   /// The event loops in a cursor.
   static let loops = 4096
@@ -45,6 +45,7 @@ struct TraceRequest: Coded {
   var namesClients: Bool { !client.isEmpty || !user.isEmpty || !address.isEmpty }
 }
 
+/// One thing that a traced client did, or that happened to it.
 struct TraceEvent: Coded {
   enum Kind: UInt8 { case connected, subscribed, unsubscribed, published, delivered, refused, disconnected }
 
@@ -75,7 +76,7 @@ final class Trace {
   let endsAt: Instant
   private let range: AddressRange?
   private(set) var events = Queue<TraceEvent>()
-  /// The events that were not recorded, or were displaced by newer ones.
+  /// The number of events that were not recorded, or were evicted by newer ones.
   private(set) var dropped = 0
   private var second = (endsAt: Instant.zero, events: 0)
   /// The selected clients that may be members of shared streams.
@@ -92,7 +93,7 @@ final class Trace {
       && (request.client.isEmpty || request.client == client.session.status(of: client).name)
   }
 
-  /// The names in a description are cut off.
+  /// Like `selects(_:)` for a client. Names in a description are truncated, so the wanted names are truncated too.
   func selects(_ client: ClientDescription) -> Bool {
     let wanted = ClientDescription(name: request.client, user: request.user, address: .unknown)
     return range?.contains(client.address) ?? true && ["", client.user].contains(wanted.user)
@@ -122,7 +123,7 @@ final class Trace {
     return one.count == other.count || (one.count > other.count ? one[other.count] : other[one.count]) == rest
   }
 
-  /// The event is not even created if there are too many.
+  /// Records an event. Above the rate limit, the event is only counted and never constructed.
   func add(_ event: @autoclosure () -> TraceEvent, _ edge: EdgeContext) {
     if edge.now >= second.endsAt { second = (edge.now + .seconds(1), 0) }
     second.events += 1

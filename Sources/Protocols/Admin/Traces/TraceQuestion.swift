@@ -3,6 +3,7 @@ internal import EdgeKit
 internal import HTTPServer
 internal import ShardAPI
 
+/// Starts, lists, reads or removes traces on all event loops.
 enum TraceQuestion: ClusterQuestion {
   typealias Answer = TraceAnswer
   static let tag: UInt8 = 11
@@ -31,8 +32,8 @@ enum TraceQuestion: ClusterQuestion {
   }
 }
 
-/// The number of the last event that was read from each event loop. A time would skip the events of a node that answers
-/// late.
+/// The paging cursor of a trace: the number of the last event that was read from each event loop. A timestamp would
+/// skip the events of a node that answers late.
 struct TraceCursor: Coded {
   var numbers: [UInt64: UInt64] = [:]
 
@@ -46,8 +47,9 @@ struct TraceCursor: Coded {
   }
 }
 
+/// One event loop's answer to a `TraceQuestion`.
 struct TraceAnswer: Coded {
-  /// Those that the question is about, as far as the event loop has them.
+  /// The traces that the question is about, as far as this event loop has them.
   var traces: [TraceSummary] = []
   var events: [TraceEvent] = []
 
@@ -58,6 +60,7 @@ struct TraceAnswer: Coded {
   }
 }
 
+/// The state of a trace on one event loop, or summed over all of them.
 struct TraceSummary: Coded {
   let request: TraceRequest
   var isRunning: Bool

@@ -72,7 +72,8 @@ final class TraceService {
     if trace.subscribers.count < TraceLimits.subscribers { trace.subscribers.append(client.key) }
   }
 
-  /// A trace of a topic alone would otherwise show all clients that come and go.
+  /// Records connects and disconnects, but only in traces that name clients. A trace of a topic would otherwise show
+  /// all clients that come and go.
   private func changed(_ client: Client, _ change: ClientChange) {
     for trace in running where trace.request.namesClients && trace.selects(client) {
       switch change {
@@ -120,7 +121,7 @@ extension TraceService: ClientObserver {
     }
   }
 
-  /// A stream can have a million members, so they are not visited.
+  /// Checks only the trace's own list of subscribers, because a stream can have a million members.
   func delivered(_ record: RecordView, toStreamOf count: Int, isMember: (Client) -> Bool) {
     for trace in running where trace.selects(topic: record.topic) {
       guard trace.request.namesClients else {

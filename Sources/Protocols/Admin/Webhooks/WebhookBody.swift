@@ -78,7 +78,7 @@ struct WebhookBody {
     return number
   }
 
-  /// These decide where a request goes and where it ends.
+  /// Headers that a webhook cannot set, because they control a request's routing and framing.
   private static let reservedHeaders: Set = [
     "host", "content-length", "transfer-encoding", "connection", "expect", "upgrade", "te", "trailer",
   ]

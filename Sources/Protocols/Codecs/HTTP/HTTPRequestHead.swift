@@ -29,7 +29,7 @@ public struct HTTPRequestHead: Sendable {
 
   public init() {}
 
-  /// Whether the receiver must handle the body piece by piece, because it can have any size.
+  /// Whether the receiver must process the body as a stream, because it can have any size.
   public var isBodyDivided: Bool { fields.contains(.tidingsSplit) }
   /// Whether a body follows. A chunked body can be empty.
   public var hasBody: Bool { isChunked || (contentLength ?? 0) > 0 }

@@ -23,11 +23,12 @@ public final class HTTP2Server {
     public var streams: UInt32 = 100
     /// Bytes of a request's fields. Compressed fields can be much larger than what was received.
     public var head = 64 << 10
-    /// Bytes that one stream can send before the application has taken them.
+    /// The flow-control window of a stream: how many bytes the client can send before the application has consumed
+    /// them.
     public var streamWindow: UInt32 = 64 << 10
     public var connectionWindow: Int32 = 1 << 20
-    /// Streams that can end early within `resetPeriod`. Requests that are cancelled or wrong cost the client almost
-    /// nothing, and the server much more.
+    /// How many streams can end early within `resetPeriod`. This defends against rapid resets: a cancelled or invalid
+    /// request costs the client almost nothing, and the server much more.
     public var resets = 200
     public var resetPeriod = TimeSpan.seconds(10)
     public init() {}
@@ -46,7 +47,7 @@ public final class HTTP2Server {
   private(set) public var headBegan: RunningInstant?
   /// The number of the next stream, if the client omits none.
   private var nextStream: Int32 = 1
-  /// Streams that the client has omitted last. It must not open them any more.
+  /// The last range of stream numbers that the client has skipped. It must not open them any more.
   private var omittedStreams: Range<Int32> = 0..<0
   /// Streams whose response is complete while their request is not, and since when.
   private var answeredEarly: [(stream: Int32, at: RunningInstant)] = []

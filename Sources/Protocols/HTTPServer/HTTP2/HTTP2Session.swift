@@ -92,7 +92,7 @@ final class HTTP2Session: ClientProtocol {
 
   private var isBusy: Bool { !streams.isEmpty || server.headBegan != nil }
 
-  /// Starts the checks for clients that do not continue.
+  /// Starts the periodic check for stalled streams and incomplete heads.
   private func watch(_ client: Client) {
     guard isBusy, !isWatching else { return }
     isWatching = true
@@ -184,7 +184,7 @@ final class HTTP2Session: ClientProtocol {
   /// The edge has closed its side of the stream.
   func abandon(_ stream: HTTP2Stream) {
     stream.isAbandoned = true
-    // Nobody reads the rest, but it must not reduce the window of the other streams.
+    // Nobody will read the stream's remaining input. Return its share of the connection's flow-control window.
     consumed(stream.takeUnreadBytes(), of: stream)
     if streams[stream.number] === stream, stream.isIncomplete { abort(stream) }
   }

@@ -12,7 +12,7 @@ internal import HTTP2
 final class HTTP2Stream: CarriedSocket {
   /// Output that waits until the client accepts more. Beyond this, the edge must wait.
   static let maximumOutput = 64 << 10
-  /// The same while the client accepts nothing on this stream, or the other streams have too much.
+  /// The limit while the client accepts nothing on this stream, or while all streams together hold too much output.
   static let minimumOutput = 1 << 10
 
   let number: Int32
@@ -28,7 +28,8 @@ final class HTTP2Stream: CarriedSocket {
   private var isChunkedResponse = false
   /// After the handshake of a WebSocket, all bytes are passed on unchanged.
   let isWebSocket: Bool
-  /// The end of `input` that can be read only after this handshake. Before, the edge would take it for another request.
+  /// The bytes at the end of `input` that must wait for the WebSocket handshake. Before it, the edge would take them
+  /// for another request.
   private var earlyBytes = 0
   var hasInputEnded = false
 
@@ -100,7 +101,8 @@ final class HTTP2Stream: CarriedSocket {
 
   func endInput() {
     if isChunked { input.append("0\r\n\r\n") }
-    // Without a WebSocket, the client waits for the response, and its silence has no meaning.
+    // Only a WebSocket treats this as the end of input. Other clients have finished their request and await the
+    // response.
     hasInputEnded = isWebSocket
   }
 
@@ -218,7 +220,7 @@ final class HTTP2Stream: CarriedSocket {
     return now - checkedAt >= time
   }
 
-  /// Whether the response has begun but not ended.
+  /// Whether the response has not ended yet.
   var isIncomplete: Bool { !hasOutputEnded }
   var acceptsOutput: Bool { pendingOutput < outputLimit / 2 }
 }

@@ -102,7 +102,8 @@ extension MQTTSessionService {
 
   func reportAgain(to shard: ShardID) { registry.shardEntries[shard.index].mustClaim = true }
 
-  /// One pass over the clients serves all shards, because a failed broker has led many of them.
+  /// Asks the leaders which sessions this edge still owns. One pass over the clients serves all shards, because a
+  /// failed broker usually led many of them.
   private func sendClaims() {
     let isDue = registry.shardEntries.map { $0.mustClaim && $0.sessions > 0 }
     guard isDue.contains(true) else { return }

@@ -4,7 +4,7 @@ internal import MQTT
 internal import MQTTSessions
 internal import ShardAPI
 
-/// A session moves to another shard with its owner and its epoch, so its client notices nothing.
+/// Shard splits. A session moves to its new shard with the same owner and epoch, so its client notices nothing.
 extension MQTTSessionService {
   /// After this time, the client is told to try again.
   private static let longestWaitForMap = TimeSpan.seconds(5)

@@ -5,7 +5,7 @@ internal import MQTTSessions
 internal import ShardAPI
 internal import SharedSubscriptions
 
-/// What is special about MQTT clients as members of groups: their packets, and QoS 2. `GroupService` does the rest.
+/// The MQTT-specific part of shared subscriptions: subscribing, acknowledging, and QoS 2. `GroupService` does the rest.
 final class SharedSubscriptionService {
   unowned var mqtt: MQTTService!
   var edge: EdgeContext { mqtt.edge }
@@ -30,9 +30,9 @@ final class SharedSubscriptionService {
     service.schedule(delivery.group)
   }
 
-  /// Returns a message to the shard instead of another member on this edge. If the reply to an earlier save was lost,
-  /// the session may have the message after all. Only the shard's leader can decide, because the session asks there
-  /// when it is resumed.
+  /// Returns a message to the shard instead of to another member on this edge. If the reply to an earlier save was
+  /// lost, the session may hold the message after all. Only the shard's leader can decide that, because a resumed
+  /// session claims its messages there.
   private func release(_ delivery: MQTTSharedSubscriptions.Delivery) {
     delivery.group.release(delivery.message)
     service.schedule(delivery.group)

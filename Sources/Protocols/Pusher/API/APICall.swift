@@ -150,7 +150,8 @@ struct APICall {
 
   private func terminate(user: String) {
     let answered = request.onSuccess { (answers: ClusterAnswers<Termination>) in
-      // Most of these are dead, and have no clients. An error would make each call fail until they are forgotten.
+      // Missing nodes are usually dead and have no clients. An error would fail every call until those nodes are
+      // removed.
       request.respond(json: { if !answers.missing.isEmpty { $0.array("missing", of: answers.missing) } })
     }
     request.edge.node.ask(Termination(user: user, in: application.name), then: answered)

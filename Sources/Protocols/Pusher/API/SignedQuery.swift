@@ -5,7 +5,8 @@ internal import EdgeKit
 internal import HTTP
 internal import HTTPServer
 
-/// The parameters of a request. In the HTTP API, they sign the method, the path, each other, and a digest of the body.
+/// The query parameters of a Pusher request. In the HTTP API, `auth_signature` covers the method, the path and the
+/// other parameters, which include a digest of the body.
 struct SignedQuery {
   private static let maximumCount = 32
 
@@ -32,7 +33,7 @@ struct SignedQuery {
     let query = try request.query()
     guard let application = edge.application(withKey: query["auth_key"] ?? "") else { throw .unknownKey }
     try query.checkTime(at: edge.wallTime)
-    // Values are signed without escapes, so this one could swallow the parameters that follow it.
+    // Values are signed without escaping, so a crafted `auth_version` could swallow the parameters that follow it.
     guard query["auth_version"] ?? "1.0" == "1.0" else { throw Problem(.unauthorized, "The auth_version must be 1.0.") }
     let text = query.signedText(method: request.head.method == .post ? "POST" : "GET", path: request.path)
     return application.serverCredentials(try application.verify(signature: query["auth_signature"] ?? "", of: text))

@@ -43,10 +43,11 @@ enum ClientMessage {
   }
 }
 
-/// Who an application says a client is, for a presence channel or for the whole connection.
+/// A user as signed by the application, for a presence channel or for the whole connection.
 ///
-/// As a member, the user `ann` of `shop` has the name that it has everywhere in Tidings, `shop:ann`. Anybody else who
-/// enters the topic, such as the `ann` of a token, gets an ID that no user of the application can have: `tidings:ann`.
+/// As a member, the user `ann` of the application `shop` has the name `shop:ann`, as everywhere in Tidings. Anyone else
+/// who enters the topic, such as a token's user `ann`, gets an ID that no user of the application can have:
+/// `tidings:ann`.
 struct PusherUser {
   static let foreignPrefix = "tidings:"
 

@@ -6,7 +6,7 @@ internal import HTTPServer
 
 /// `GET /app/KEY?protocol=7`.
 enum Handshake {
-  /// They differ in nothing that a server must know. The library for Java announces 5, and Pysher 6.
+  /// The accepted protocol versions, which are all the same to a server. The Java library announces 5, and Pysher 6.
   private static let versions = 5...7
 
   /// Anybody can open a connection, so clients are anonymous until the application has signed something for them.
@@ -35,7 +35,7 @@ enum Handshake {
   }
 }
 
-/// A page cannot see why an upgrade has failed, so it is told on the WebSocket.
+/// Accepts a WebSocket only to send an error and close it, because a web page cannot see why an upgrade has failed.
 private final class RefusedSession: ClientProtocol {
   let profile: ClientProfile
   private let code: PusherCode

@@ -126,8 +126,9 @@ final class PusherSession: ClientProtocol {
     client.send("pusher:signin_success") { $0.member("user_data", userData) }
   }
 
-  /// Echo never signs in, so an application knows its connections only as members. The first one counts until the
-  /// connection ends: otherwise a user could escape a ban by leaving the room, and keep its private channels.
+  /// Registers the connection under a member's ID. Laravel Echo never signs in, so an application knows its connections
+  /// only as members. The first ID stays registered until the connection ends; otherwise a user could escape a ban by
+  /// leaving the room, and keep its private channels.
   func addMembership(of id: String, _ client: Client) {
     service.add(client, of: id, in: applicationName)
     guard firstMemberID == nil else { return }

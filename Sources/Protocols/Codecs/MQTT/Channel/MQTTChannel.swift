@@ -76,8 +76,8 @@ public struct MQTTChannel: ~Copyable {
     lastReceived = now
   }
 
-  /// Lets a client before 5.0 send larger packets. It was told no limit, and could not learn that its messages are
-  /// dropped.
+  /// Raises the packet size limit for a client before 5.0. Such a client was not told the limit, and would not learn
+  /// that its messages are dropped.
   public mutating func raisePacketLimit(to size: Int) {
     if size > decoder.limits.maximumPacketSize, !isVersion5 { decoder.limits = MQTTLimits(maximumPacketSize: size) }
   }
@@ -128,11 +128,12 @@ public struct MQTTChannel: ~Copyable {
     return [inactivityDeadline, activity.order.deadline, isClosed ? nil : activity.closesAt].compactMap { $0 }.min()
   }
 
-  /// Whether a limit has refused a message of a client before 5.0. If so, `deadline` is affected.
+  /// Whether a limit has refused a message from a client before 5.0. If so, `deadline` is affected.
   ///
-  /// Such a client cannot be told, and repeats a message only on a new connection. If the channel closed at once, the
-  /// client would be refused again before it could receive anything. So the connection stays for as long as the client
-  /// has to wait. Meanwhile the channel ignores its QoS 1 and 2 messages, which it then repeats in their order.
+  /// Such a client cannot be told about the refusal, and resends a message only on a new connection. If the channel
+  /// closed immediately, the client would be refused again before it could receive anything. The connection therefore
+  /// stays open for as long as the client has to wait. Meanwhile the channel ignores the client's QoS 1 and 2 messages,
+  /// which the client resends in order after reconnecting.
   public var waitsForLimit: Bool { activity?.closesAt != nil }
 
   /// The end of the connect timeout, or of 1.5 times the keep-alive ([MQTT-3.1.2-22]).

@@ -11,7 +11,7 @@ final class MQTTChannelActivity {
   var outgoingAliases = MQTTOutgoingAliases(limit: 0)
   /// See `MQTTChannel.waitsForLimit`.
   var closesAt: RunningInstant?
-  /// Whether a message was left unacknowledged. Acknowledgements keep their order, so no later one gets any.
+  /// Whether a message was left unacknowledged. Acknowledgements must be sent in order, so no later message gets one.
   var withholdsAcknowledgements = false
 
   /// Waiting actions count as messages or requests without an answer.
