@@ -1,24 +1,24 @@
 internal import Core
 
-/// Translates old positions when the shards change.
+/// Translates old cursors and positions to new ones, when a restore changes the shards.
 ///
-/// A table of all messages would not fit into memory. So every question is asked twice: before the messages are copied,
-/// when it is only noted, and after that.
+/// A table of all messages would not fit into memory, so the caller makes every lookup twice. Before `beginCopying`, a
+/// lookup only records what is needed and returns a placeholder. After `finishCopying`, it returns the real answer.
 struct OffsetMap {
   private let oldShards: ShardMap
   private var isCollecting = true
-  /// The cursors that were asked for, with the ends of all new logs just before the next message of the cursor's shard
-  /// was copied.
+  /// For each cursor that was looked up: the ends of all new logs just before the cursor's next message was copied.
   private var cursors: [Position: [Offset]] = [:]
   /// For each old shard, the cursors that its messages have not passed yet, lowest last.
   private var waiting: [[Offset]] = []
-  /// By the shard that has appended them, because a session does not know where a split has moved a message.
+  /// The messages that were looked up, by their position in the shard that first appended them. A session does not know
+  /// where a split has moved a message.
   private var wanted: Set<Position> = []
   private var messages: [Position: Position] = [:]
 
   init(_ oldShards: ShardMap) { self.oldShards = oldShards }
 
-  /// The offset in the new shard after which it has all messages of the old shard that followed `cursor`.
+  /// An offset in the new shard that precedes all of the old shard's messages after `cursor`.
   mutating func offset(after cursor: Position, in shard: ShardID) -> Offset {
     guard isCollecting else { return cursors[cursor]![shard.index] }
     cursors[cursor] = []

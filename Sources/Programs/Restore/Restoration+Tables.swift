@@ -12,7 +12,7 @@ internal import SharedSubscriptions
 internal import Streams
 internal import Webhooks
 
-/// The state beside the messages. Each entry moves to its new shard, with offsets of the new logs.
+/// Restores the state other than messages. Each entry moves to its new shard, with offsets of the new logs.
 extension Restoration {
   func copyTables() throws(RestoreError) {
     var groups: [GroupName: [ShardID: GroupProgress]] = [:]
@@ -61,9 +61,9 @@ extension Restoration {
     }
   }
 
-  /// The connections of these members are gone, but the application was told that they had joined. The first leader
-  /// announces that they have left, which it can do only for rows that it has. The last round stays behind, because those
-  /// of merged shards would exceed the limit of one.
+  /// Copies the announced members. Their connections are gone, but the application was told that they joined. The first
+  /// leader announces that they have left, which it can do only for rows that it has. The last round is not copied,
+  /// because the rounds of merged shards together could exceed the size limit of one.
   private func copyRosters(of source: ShardBackup) {
     let rosters = source.state.tables[RosterTable.self].snapshot()
     for index in 0..<rosters.count {
@@ -75,8 +75,8 @@ extension Restoration {
 
   // MARK: Cursors
 
-  /// The shards were copied one after the other, so a cursor can be beyond the end of another shard. It would skip new
-  /// messages there.
+  /// Clamps an offset to the end of its shard. The shards were backed up one after another, so a cursor can be beyond
+  /// the end of another shard, where it would skip new messages.
   private func limited(_ offset: Offset, to shard: ShardID) -> Offset {
     shard.index < sources.count ? min(offset, sources[shard.index].state.applied) : .zero
   }
@@ -85,8 +85,8 @@ extension Restoration {
     old < source.start ? base : map.offset(after: Position(source.id, old), in: target)
   }
 
-  /// With other shards: the latest positions after which the filters find every message that followed the `old`
-  /// offsets.
+  /// For a restore into different shards: the latest positions after which the filters find every message that followed
+  /// the `old` offsets.
   private func positions(of filters: [Filter], after old: (ShardID) -> Offset?) -> [Position] {
     var offsets: [ShardID: Offset] = [:]
     for filter in filters {

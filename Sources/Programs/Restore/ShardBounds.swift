@@ -1,6 +1,7 @@
 internal import Core
 
-/// The tests that all topics of a shard pass, and those that all of them fail. It compares the shards of two maps.
+/// The split tests that all topics of a shard pass, and those that all of them fail. Two shards, even from different
+/// maps, can share topics only if no test separates them.
 struct ShardBounds {
   private struct Question: Hashable {
     let test: ShardMap.Test

@@ -111,6 +111,7 @@ package struct SurvivingShard {
   }
 }
 
+/// A surviving replica from which a shard could be restored.
 private struct Candidate<Storage: Disk> {
   let wanted: ShardHalf
   /// The shard of the files: the wanted one, or an ancestor.

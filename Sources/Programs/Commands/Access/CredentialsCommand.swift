@@ -46,7 +46,8 @@ enum CredentialsCommand {
       $0.members("topic", "before", "reason", from: arguments)
     }
     let client = try NodeConnection.client(arguments)
-    // Users of tokens need not be known, so this can only be a warning. Afterwards the user's clients are gone.
+    // Only warn about an unknown user, because the cluster need not know users who have tokens. Check before revoking,
+    // which disconnects the user's clients.
     let isWholeUser = kind.description == "user" && arguments.text("topic") == nil
     let isUnknown =
       try isWholeUser

@@ -39,7 +39,7 @@ enum PasswordCommand {
         hint: "write 'tidings passwd FILE NAME'")
     }
     var lines = try readLines(path)
-    // The node compares bytes. As strings, the names of two users can be equal.
+    // Compare bytes, as the node does. Two different names can be equal as Swift strings.
     let start = Array("\(name):".utf8)
     let index = lines.firstIndex { line in
       line.utf8.starts(with: start)

@@ -48,7 +48,7 @@ enum RefusalsCommand {
         "there is nothing to trace", hint: "add --client CLIENT, --of USER, --address IP or --topic FILTER")
     }
     let client = try NodeConnection.client(arguments)
-    // The cluster runs only a few traces at a time, so the command must live to delete its own.
+    // Catch signals, so that the command can delete its trace before it exits. The cluster runs only a few at a time.
     var signals = sigset_t()
     for number in [SIGINT, SIGTERM, SIGHUP, SIGPIPE] { sigaddset(&signals, number) }
     sigprocmask(SIG_BLOCK, &signals, nil)

@@ -6,11 +6,11 @@ import Glibc
 import Linux
 import Terminal
 
-/// The place of one backup.
+/// Where the files of one backup are stored: a folder or an S3-compatible bucket.
 protocol BackupStore {
   /// Returns nil if the file does not exist.
   func read(_ name: String) throws(BackupError) -> Bytes?
-  /// The file is complete and durable on return, or does not exist.
+  /// Writes a file atomically: afterwards it is either complete and durable, or does not exist.
   func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError)
   func remove(_ name: String) throws(BackupError)
 }
@@ -51,7 +51,7 @@ enum BackupOptions {
   }
 }
 
-/// Runs `body` again after errors that can pass, until it has failed for `timeout`.
+/// Retries `body` after transient errors, until it has been failing for `timeout`.
 func retrying<Value>(for timeout: TimeSpan, _ body: () throws -> Value) throws -> Value {
   var backoff = Backoff()
   var generator = SystemRandomNumberGenerator()

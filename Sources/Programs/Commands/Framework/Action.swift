@@ -1,6 +1,6 @@
 import Configuration
 
-/// One of the things that a command does, chosen by the first operand: `reset` in `tidings consumers reset NAME`.
+/// A subcommand, chosen by the first operand: `reset` in `tidings consumers reset NAME`.
 struct Action {
   let name: String
   /// For example `NAME [FILTER…]`. It also decides how many operands the action accepts.

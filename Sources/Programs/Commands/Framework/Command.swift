@@ -7,9 +7,9 @@ package struct Command {
   let synopsis: String
   let summary: String
   let alias: String?
-  /// The fixed words of which the first operand is one.
+  /// The words that are allowed as the first operand.
   let words: [String]
-  /// Gets the mistakes that the parser has found.
+  /// Runs the command. It also gets the errors that the parser has found.
   let run: (Arguments, [UsageError]) throws -> Int32
 
   package init(

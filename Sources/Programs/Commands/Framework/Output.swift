@@ -58,8 +58,8 @@ package enum Output {
     return exitCode(missing: document.missing)
   }
 
-  /// Warns if some nodes or shards did not answer. The command then fails, so that a script does not take a part for
-  /// the whole.
+  /// Warns if some nodes or shards did not answer. The command then fails, so that a script does not mistake a partial
+  /// result for a complete one.
   static func exitCode(missing: [String]) -> Int32 {
     guard !missing.isEmpty else { return ExitCode.ok }
     Console.show(
@@ -69,7 +69,7 @@ package enum Output {
   }
 }
 
-/// The cluster does not have what a command was to change.
+/// The object that a command should change does not exist in the cluster.
 struct NotFoundError: Error, CustomStringConvertible {
   let description: String
   let hint: String

@@ -60,11 +60,11 @@ struct EventLineEncoder {
     appendPayload(record, &json)
   }
 
-  /// Returns the idempotency key of the line, so that publishing it again creates no duplicate.
+  /// Returns the line's idempotency key, so that publishing the line again creates no duplicate.
   ///
-  /// This is the publisher's own key, if it has no owner: those of different users can be equal, and like those of
-  /// edges they contain a zero byte. Otherwise the key consists of the cluster, the position and the checksum, so that
-  /// every export of the same message has the same key, from every broker.
+  /// The publisher's own key is used if it has no owner. Keys with an owner are not used, because different users can
+  /// choose the same key, and because they contain a zero byte, as keys from edges do. Otherwise the key consists of
+  /// the cluster, the position and the checksum, so every export of a message has the same key, from any broker.
   private func key(of record: RecordView, _ shard: ShardID) -> String {
     if !record.key.isEmpty, !record.key.contains(0), let own = String(validating: record.key, as: UTF8.self) {
       return own

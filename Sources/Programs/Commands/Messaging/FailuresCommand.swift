@@ -5,7 +5,7 @@ import HTTP
 import JSON
 import Terminal
 
-/// `tidings failures`: the messages that webhooks and groups have given up.
+/// `tidings failures`: the dead-letter queue of webhooks and consumer groups.
 enum FailuresCommand {
   static var command: Command {
     Command(

@@ -5,7 +5,7 @@ import HTTP
 import JSON
 import Terminal
 
-/// `tidings webhooks`: manages the consumers whose far end is a URL.
+/// `tidings webhooks`: manages webhooks, which post messages to a URL.
 enum WebhooksCommand {
   static var command: Command {
     let options = [
