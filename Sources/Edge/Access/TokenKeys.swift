@@ -52,24 +52,28 @@ public struct TokenKeys: Sendable {
       func bytes(_ name: String) -> [UInt8]? { entry[name]?.string.flatMap(TokenText.decode) }
       let identifier = entry["kid"]?.string
       let algorithm: TokenKey.Algorithm
-      let structure: [UInt8]
+      let key: OpaquePointer?
       switch (entry["kty"]?.string, entry["crv"]?.string) {
       case ("RSA", _):
         guard let modulus = bytes("n"), let exponent = bytes("e") else { return nil }
         algorithm = .rs256
-        structure = PublicKeyInfo.rsa(modulus: modulus, exponent: exponent)
+        key = PublicKeys.rsa(modulus: modulus, exponent: exponent)
       case ("EC", "P-256"):
         guard let x = bytes("x"), let y = bytes("y"), x.count == 32, y.count == 32 else { return nil }
         algorithm = .es256
-        structure = PublicKeyInfo.ellipticCurve(x: x, y: y)
+        key = PublicKeys.p256(x: x, y: y)
       case ("OKP", "Ed25519"):
         guard let x = bytes("x"), x.count == 32 else { return nil }
         algorithm = .edDSA
-        structure = PublicKeyInfo.ed25519(x)
+        key = PublicKeys.ed25519(x)
       default: return nil
       }
-      guard entry["alg"]?.string ?? algorithm.rawValue == algorithm.rawValue else { return nil }
-      return TokenKey(structure, algorithm, identifier: identifier)
+      guard let key else {
+        ERR_clear_error()
+        return nil
+      }
+      let found = TokenKey(owning: key, identifier: identifier)
+      return entry["alg"]?.string ?? algorithm.rawValue == algorithm.rawValue ? found : nil
     }
   }
 
@@ -169,20 +173,6 @@ final class TokenKey: @unchecked Sendable {
     return Bytes(digest)
   }
 
-  /// Parses a `SubjectPublicKeyInfo` (RFC 5280). nil if it has another type than expected.
-  convenience init?(_ structure: [UInt8], _ expected: Algorithm, identifier: String?) {
-    let key = structure.withUnsafeBufferPointer { bytes in
-      var start = bytes.baseAddress
-      return d2i_PUBKEY(nil, &start, bytes.count)
-    }
-    guard let key else {
-      ERR_clear_error()
-      return nil
-    }
-    self.init(owning: key, identifier: identifier)
-    guard algorithm == expected else { return nil }
-  }
-
   deinit { EVP_PKEY_free(key) }
 
   /// `name` is the `alg` of a token.
@@ -204,13 +194,7 @@ final class TokenKey: @unchecked Sendable {
       let expected = TokenKey.code(for: text, secret, hash: TokenKey.hash(ofHMAC: name) ?? EVP_sha256())
       return signature.count == expected.count && CRYPTO_memcmp(signature, expected, expected.count) == 0
     }
-    let encoded: [UInt8]
-    if algorithm == .es256 {
-      guard signature.count == 64 else { return false }
-      encoded = PublicKeyInfo.signature(r: Array(signature[..<32]), s: Array(signature[32...]))
-    } else {
-      encoded = signature
-    }
+    guard let encoded = algorithm == .es256 ? ECDSASignature.der(fromToken: signature) : signature else { return false }
     let context = EVP_MD_CTX_new()
     defer {
       EVP_MD_CTX_free(context)
@@ -238,7 +222,7 @@ final class TokenKey: @unchecked Sendable {
     var signature = [UInt8](repeating: 0, count: count)
     guard EVP_DigestSign(context, &signature, &count, start, text.count) == 1 else { return nil }
     signature.removeLast(signature.count - count)
-    return algorithm == .es256 ? PublicKeyInfo.plainSignature(signature) : signature
+    return algorithm == .es256 ? ECDSASignature.forToken(der: signature) : signature
   }
 
   private static func code(for text: UnsafeRawBufferPointer, _ secret: Bytes, hash: OpaquePointer?) -> [UInt8] {

@@ -1,10 +1,13 @@
 #pragma once
+#include <openssl/bn.h>
 #include <openssl/core_names.h>
 #include <openssl/crypto.h>
+#include <openssl/ec.h>
 #include <openssl/err.h>
 #include <openssl/evp.h>
 #include <openssl/hmac.h>
 #include <openssl/kdf.h>
+#include <openssl/param_build.h>
 #include <openssl/params.h>
 #include <openssl/pem.h>
 #include <openssl/rand.h>
@@ -58,6 +61,35 @@ static inline int tidings_mac_ctx_set_key(EVP_MAC_CTX *context, const void *key,
 static inline int tidings_is_p256(const EVP_PKEY *key) {
   char name[32];
   return EVP_PKEY_get_group_name(key, name, sizeof name, NULL) == 1 && OBJ_txt2nid(name) == NID_X9_62_prime256v1;
+}
+
+/// Makes a public key of a type such as "RSA", and frees the builder of its parameters. Returns NULL if they are invalid.
+static inline EVP_PKEY *tidings_new_public_key(const char *type, OSSL_PARAM_BLD *builder, int is_complete) {
+  EVP_PKEY *key = NULL;
+  OSSL_PARAM *parameters = is_complete ? OSSL_PARAM_BLD_to_param(builder) : NULL;
+  EVP_PKEY_CTX *context = EVP_PKEY_CTX_new_from_name(NULL, type, NULL);
+  if (parameters != NULL && context != NULL && EVP_PKEY_fromdata_init(context) == 1 &&
+      EVP_PKEY_fromdata(context, &key, EVP_PKEY_PUBLIC_KEY, parameters) != 1) {
+    key = NULL;
+  }
+  EVP_PKEY_CTX_free(context);
+  OSSL_PARAM_free(parameters);
+  OSSL_PARAM_BLD_free(builder);
+  return key;
+}
+
+static inline EVP_PKEY *tidings_new_rsa_public_key(const BIGNUM *modulus, const BIGNUM *exponent) {
+  OSSL_PARAM_BLD *builder = OSSL_PARAM_BLD_new();
+  int is_complete = builder != NULL && OSSL_PARAM_BLD_push_BN(builder, OSSL_PKEY_PARAM_RSA_N, modulus) &&
+                    OSSL_PARAM_BLD_push_BN(builder, OSSL_PKEY_PARAM_RSA_E, exponent);
+  return tidings_new_public_key("RSA", builder, is_complete);
+}
+
+static inline EVP_PKEY *tidings_new_p256_public_key(const unsigned char *point, size_t length) {
+  OSSL_PARAM_BLD *builder = OSSL_PARAM_BLD_new();
+  int is_complete = builder != NULL && OSSL_PARAM_BLD_push_utf8_string(builder, OSSL_PKEY_PARAM_GROUP_NAME, SN_X9_62_prime256v1, 0) &&
+                    OSSL_PARAM_BLD_push_octet_string(builder, OSSL_PKEY_PARAM_PUB_KEY, point, length);
+  return tidings_new_public_key("EC", builder, is_complete);
 }
 
 static inline int tidings_bio_memory(BIO *bio, char **start) { return (int)BIO_get_mem_data(bio, start); }
