@@ -5,7 +5,7 @@ public import Raft
 //   1 raft     u32 incarnation, the message as Raft encodes it
 //   2 repair   a `RepairMessage`
 
-private enum Part: UInt8 {
+private enum ReplicaMessagePart: UInt8 {
   case raft = 1
   case repair = 2
 }
@@ -48,11 +48,11 @@ extension ReplicaMessage {
       case .snapshotChunk(let chunk) where chunk.bytes.count > RaftLimits.chunkBytes: throw .tooLong
       default: break
       }
-      buffer.append(Part.raft.rawValue)
+      buffer.append(ReplicaMessagePart.raft.rawValue)
       buffer.append(littleEndian: session)
       message.encode(into: &buffer)
     case .repair(let message):
-      buffer.append(Part.repair.rawValue)
+      buffer.append(ReplicaMessagePart.repair.rawValue)
       try buffer.append(value: message)
     }
   }
@@ -70,7 +70,7 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   mutating func replicaMessage(in payload: Bytes) throws(WireError) -> ReplicaMessage {
     let number = try u8()
-    guard let part = Part(rawValue: number) else { throw .unknownPart(number) }
+    guard let part = ReplicaMessagePart(rawValue: number) else { throw .unknownPart(number) }
     switch part {
     case .raft:
       let session = try u32()

@@ -9,7 +9,7 @@ public import ShardAPI
 // All but the third are the hot path, and are coded by hand. Several pieces of records are written one after the other
 // and decoded as one.
 
-private enum Part: UInt8 {
+private enum ReplyPart: UInt8 {
   case published = 1
   case push = 2
   case other = 3
@@ -174,21 +174,21 @@ extension ShardReply {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
     switch self {
     case .published(_, let results):
-      buffer.append(Part.published.rawValue)
+      buffer.append(ReplyPart.published.rawValue)
       try buffer.append(count: results.count, atMost: WireLimits.elements)
       for result in results { try buffer.append(result) }
     case .push(let push):
-      buffer.append(Part.push.rawValue)
+      buffer.append(ReplyPart.push.rawValue)
       buffer.append(push.upTo)
       buffer.append(push.expiredUpTo)
       for piece in push.pieces { buffer.append(piece) }
     case .unstored(let push):
-      buffer.append(Part.unstored.rawValue)
+      buffer.append(ReplyPart.unstored.rawValue)
       buffer.append(push.upTo)
       for piece in push.pieces { buffer.append(piece) }
     default:
       let head = ReplyHead(reply: self)
-      buffer.append(Part.other.rawValue)
+      buffer.append(ReplyPart.other.rawValue)
       try buffer.append(value: head)
       for piece in head.pieces { buffer.append(piece) }
     }
@@ -218,7 +218,7 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   mutating func reply(of shard: ShardID, in payload: Bytes) throws(WireError) -> ShardReply {
     let number = try u8()
-    switch Part(rawValue: number) {
+    switch ReplyPart(rawValue: number) {
     case .published: return .published(shard, try results())
     case .push:
       let upTo = try offset()

@@ -7,7 +7,7 @@ public import ShardAPI
 //   then u8 flags (1 wants answer, 2 condition, 4 continues request), u64 ticket, and u64 expected head if there is
 //   one, each; records
 
-private enum Part: UInt8 {
+private enum RequestPart: UInt8 {
   case other = 0
   case publish = 1
   case unstored = 2
@@ -27,15 +27,15 @@ extension ShardRequest {
     buffer.append(littleEndian: edge.value)
     buffer.append(littleEndian: epoch.value)
     if case .publish(let batch) = operation {
-      buffer.append(Part.publish.rawValue)
+      buffer.append(RequestPart.publish.rawValue)
       buffer.append(boolean: followsUnanswered)
       return try buffer.append(batch)
     }
     if case .unstored(let records) = operation {
-      buffer.append(Part.unstored.rawValue)
+      buffer.append(RequestPart.unstored.rawValue)
       return buffer.append(records)
     }
-    buffer.append(Part.other.rawValue)
+    buffer.append(RequestPart.other.rawValue)
     buffer.append(littleEndian: ticket.value)
     buffer.append(littleEndian: account.value)
     try buffer.append(value: operation)
@@ -176,7 +176,7 @@ extension FieldReader<WireError> {
   @_lifetime(self: copy self)
   private mutating func request(of edge: EdgeReactorID, in payload: Bytes) throws(WireError) -> ShardRequest {
     let number = try u8()
-    switch Part(rawValue: number) {
+    switch RequestPart(rawValue: number) {
     case .publish:
       let followsUnanswered = try boolean()
       var request = ShardRequest.publish(try batch(in: payload), from: edge)

@@ -2,7 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Relays PostgreSQL's outbox table to the log: it polls the database, and starts a `Round` for each batch of rows. The
+/// Relays PostgreSQL's outbox table to the log: it polls the database, and starts a `RelayRound` for each batch of rows. The
 /// edge treats the relay as a client without a socket.
 final class Relay: ClientProtocol {
   private static let shortestInterval = TimeSpan.milliseconds(20)
@@ -26,7 +26,7 @@ final class Relay: ClientProtocol {
   private let filters: [Filter]
   /// Nil while the node drains.
   private var client: Client?
-  private var round: Round?
+  private var round: RelayRound?
   /// The result of the last round, for the next call.
   private var outcome: Exchange.Outcome?
   private var lastRowAt: Instant
@@ -167,7 +167,9 @@ final class Relay: ClientProtocol {
       return proceed(since: began, atOnce: reply.hasMore, client)
     }
     func fail(_ problem: Problem) { retry(because: "the cluster does not store its rows: \(problem.detail)", client) }
-    do { round = try Round(reply, requestedAt: requestedAt, filters, client, authority) } catch { return fail(error) }
+    do { round = try RelayRound(reply, requestedAt: requestedAt, filters, client, authority) } catch {
+      return fail(error)
+    }
     round?.start { [self, reply] result in
       guard self.client === client, let ended = round.take() else { return }
       publishedCount += ended.publishedCount

@@ -86,7 +86,7 @@ public struct ConfigurationReader: Sendable {
       }
     }
     var configuration = NodeConfiguration(name: hostName, reactors: max(1, processors))
-    configuration.memoryBytes = memory ?? MemoryBudget.assumedBytes
+    configuration.memoryBytes = memory ?? MemoryPlan.assumedBytes
     var refused: Set<String> = []
     for option in ServeOption.table {
       guard let value = reader.values[option.name] else { continue }

@@ -62,7 +62,7 @@ public struct NodeConfiguration: Sendable {
   package var givenSettings: [Setting] = []
   /// The options that must agree between nodes, as they were written.
   package var sharedOptions: [String: String] = [:]
-  public var memoryBytes = MemoryBudget.assumedBytes
+  public var memoryBytes = MemoryPlan.assumedBytes
   public var reactors: Int
   public var authentication = Authentication.none
   /// Empty: everybody may do everything.

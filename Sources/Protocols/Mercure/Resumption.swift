@@ -22,7 +22,7 @@ struct Resumption {
 
   let client: Client
   let topics: HubTopics
-  let interest: Interest
+  let interest: UpdateFilter
   let then: Completion
 
   func find(_ id: Bytes) {

@@ -12,7 +12,7 @@ struct Subscribing {
   private let request: Request
   private let caller: Caller
   private let stream: UpdateStream
-  private let interest: Interest
+  private let interest: UpdateFilter
   private let lastEventID: Bytes?
 
   init(_ request: Request, by caller: Caller, _ stream: UpdateStream) throws(Problem) {
@@ -26,7 +26,7 @@ struct Subscribing {
       try form.add(body.bytes)
     }
     try caller.hub.requireOneShard(in: request.edge)
-    interest = try Interest(form, granted: caller.claims.selectors, in: caller.hub.topics)
+    interest = try UpdateFilter(form, granted: caller.claims.selectors, in: caller.hub.topics)
     let header = request.field(.lastEventID) ?? ""
     lastEventID = header.isEmpty ? Self.lastEventFields.compactMap { form[$0] }.first : Bytes(header)
   }

@@ -13,8 +13,8 @@ extension WebSocketSession {
     func refuse(_ code: StaticString, _ detail: String) {
       sendError(client, OperationError(code: code, detail: detail), id: id, reference: reference)
     }
-    let operation: PresenceOperation
-    switch try PresenceOperation.decode(text) {
+    let operation: PresenceFrame
+    switch try PresenceFrame.decode(text) {
     case .failure(let problem): return refuse("bad-request", problem.detail)
     case .success(let read): operation = read
     }
@@ -59,17 +59,17 @@ extension WebSocketSession {
 }
 
 /// A decoded presence operation.
-private struct PresenceOperation {
+private struct PresenceFrame {
   var topic: Topic
   var member: (id: Bytes?, data: Bytes)?
   var leaves = false
   var events: Bool?
 
-  static func decode(_ text: RawSpan) throws(JSONError) -> Result<PresenceOperation, Problem> {
+  static func decode(_ text: RawSpan) throws(JSONError) -> Result<PresenceFrame, Problem> {
     var topic: Topic?
-    var operation = PresenceOperation(topic: Topic(trusting: Bytes()))
+    var operation = PresenceFrame(topic: Topic(trusting: Bytes()))
     var members = JSONObjectReader(text)
-    func problem(_ detail: String) -> Result<PresenceOperation, Problem> { .failure(Problem(.badRequest, detail)) }
+    func problem(_ detail: String) -> Result<PresenceFrame, Problem> { .failure(Problem(.badRequest, detail)) }
     while let member = try members.next() {
       let name = try JSONText.name(of: member, in: text)
       switch name {

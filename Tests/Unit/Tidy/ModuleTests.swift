@@ -150,6 +150,24 @@ struct ModuleTests {
     }
   }
 
+  @Test("No two types have the same name, unless they are nested")
+  func uniqueTypeNames() {
+    let kinds: Set<Substring> = ["struct", "class", "enum", "actor", "protocol", "typealias"]
+    var paths: [Substring: [String]] = [:]
+    for row in ModuleTable.here.rows where row.path.hasPrefix("Sources/") {
+      for file in SourceTree.here.swiftFiles(of: row) {
+        for (_, code) in file.codeLines where !code.hasPrefix(" ") {
+          let words = code.split { !$0.isLetter && !$0.isNumber }
+          if let name = words.drop(while: { !kinds.contains($0) }).dropFirst().first {
+            paths[name, default: []].append(file.path)
+          }
+        }
+      }
+    }
+    #expect(paths.count > 500)
+    #expect(paths.filter { $0.value.count > 1 } == [:])
+  }
+
   @Test("No type has the name of its module")
   func typeNames() {
     for row in ModuleTable.here.rows {

@@ -24,7 +24,7 @@ public struct TopicSearch {
   private static let stride = 64
 
   public let goal: Goal
-  private(set) var page: TopicPage
+  private(set) var page: RankedPage
   private(set) var filters: FilterSet
   /// Empty if every topic is a candidate.
   private let patterns: [TopicSignature.Pattern]
@@ -47,8 +47,8 @@ public struct TopicSearch {
     page =
       switch goal {
       case .values(_, let bytes), .names(let bytes):
-        TopicPage(lowestRank: first, highestRank: upTo.value, capacity: bytes)
-      case .heads(let count): TopicPage(lowestRank: ~upTo.value, highestRank: ~first, capacity: count)
+        RankedPage(lowestRank: first, highestRank: upTo.value, capacity: bytes)
+      case .heads(let count): RankedPage(lowestRank: ~upTo.value, highestRank: ~first, capacity: count)
       }
   }
 
@@ -156,14 +156,14 @@ public struct TopicSearch {
     switch goal {
     case .values:
       if let value = topics.retainedValue(at: index) {
-        page.add(TopicPage.Item(rank: rank, bytes: value, size: value.count))
+        page.add(RankedPage.Item(rank: rank, bytes: value, size: value.count))
       }
     case .names: topics.withTopic(at: index) { add(name: $0, rank) }
-    case .heads: page.add(TopicPage.Item(rank: rank, bytes: Bytes(), size: 1))
+    case .heads: page.add(RankedPage.Item(rank: rank, bytes: Bytes(), size: 1))
     }
   }
 
   private mutating func add(name: UnsafeRawBufferPointer, _ rank: UInt64) {
-    page.add(TopicPage.Item(rank: rank, bytes: Bytes(copying: name), size: RecordLayout.headerSize + name.count))
+    page.add(RankedPage.Item(rank: rank, bytes: Bytes(copying: name), size: RecordLayout.headerSize + name.count))
   }
 }

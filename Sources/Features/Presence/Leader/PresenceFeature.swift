@@ -7,9 +7,9 @@ public let presenceFeatures: [any ShardFeature.Type] = [
   PresenceFeature.self, GraceTimer<CountGrace>.self, GraceTimer<RosterGrace>.self,
 ]
 
-typealias Context = ShardContext<RosterTable>
+typealias PresenceContext = ShardContext<RosterTable>
 
-extension Context {
+extension PresenceContext {
   func answer(_ requester: Requester, _ result: Result<PresenceAnswer, ShardError>) { reply(to: requester, result) }
 }
 
@@ -35,9 +35,9 @@ final class PresenceFeature: ShardFeature {
   private var uncommitted: [(question: TableQuestion, requester: Requester)] = []
   private var isWorking = false
   /// For the events of the `GraceTimer`s.
-  private var leading: Context?
+  private var leading: PresenceContext?
 
-  func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: Context) {
+  func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: PresenceContext) {
     switch operation {
     case .report(let rows):
       apply(rows, from: requester, shard)
@@ -55,7 +55,7 @@ final class PresenceFeature: ShardFeature {
     shard.observeTurns(true)
   }
 
-  private func apply(_ rows: [Holding], from requester: Requester, _ shard: Context) {
+  private func apply(_ rows: [Holding], from requester: Requester, _ shard: PresenceContext) {
     guard let edge = requester.identity else { return shard.answer(requester, .failure(.notAttached)) }
     table.quota.memory = shard.memory.limit(.rosters)
     // A new leader gets the rows in another order, and must not announce a member as gone because it came last.
@@ -64,7 +64,7 @@ final class PresenceFeature: ShardFeature {
     shard.answer(requester, .success(.done(rejected: rejected)))
   }
 
-  private func ask(_ question: TableQuestion, for requester: Requester, _ shard: Context) {
+  private func ask(_ question: TableQuestion, for requester: Requester, _ shard: PresenceContext) {
     let answering = table.begin(question, inTerm: shard.term)
     let isEarly = question.grace.map { !table.settled.contains($0) } ?? false
     var steps = Self.firstSteps
@@ -74,13 +74,13 @@ final class PresenceFeature: ShardFeature {
   }
 
   /// A subscription that ends before the commit does not get the message, and one that begins before it does.
-  private func awaitCommit(_ shard: Context) {
+  private func awaitCommit(_ shard: PresenceContext) {
     guard !uncommitted.isEmpty else { return }
     shard.afterProposals { [self, counts = exchange(&uncommitted, with: [])] in resume(counts, unless: $0, shard) }
   }
 
   private func resume(
-    _ counts: [(question: TableQuestion, requester: Requester)], unless error: ShardError?, _ shard: Context
+    _ counts: [(question: TableQuestion, requester: Requester)], unless error: ShardError?, _ shard: PresenceContext
   ) {
     for (question, requester) in counts {
       questions.release(question, of: requester.account)
@@ -88,7 +88,7 @@ final class PresenceFeature: ShardFeature {
     }
   }
 
-  func handle(_ event: ShardEvent, _ shard: Context) {
+  func handle(_ event: ShardEvent, _ shard: PresenceContext) {
     switch event {
     case .leads: leading = shard
     case .steppedDown(let error):
@@ -113,7 +113,7 @@ final class PresenceFeature: ShardFeature {
     }
   }
 
-  func handle(_ event: EdgeEvent, _ shard: Context) { handle(event, after: .members) }
+  func handle(_ event: EdgeEvent, _ shard: PresenceContext) { handle(event, after: .members) }
 
   func handle(_ event: EdgeEvent, after grace: Grace) {
     guard let shard = leading else { return }
@@ -128,7 +128,7 @@ final class PresenceFeature: ShardFeature {
     work(shard)
   }
 
-  private func work(_ shard: Context) {
+  private func work(_ shard: PresenceContext) {
     guard !exchange(&isWorking, with: true) else { return }
     shard.runJob { [self] rows in
       isWorking = leading != nil && step(rows: rows, shard)
@@ -136,7 +136,7 @@ final class PresenceFeature: ShardFeature {
     }
   }
 
-  private func step(rows: Int, _ shard: Context) -> Bool {
+  private func step(rows: Int, _ shard: PresenceContext) -> Bool {
     let isSweeping = table.sweep(rows: rows) { rounds.noteChange(of: $0, shard) }
     let isPushing = table.watches.push(from: table, rows: rows, isReady: { shard.contact(with: $0) == .ready }) {
       shard.push(PresencePush.change($0), to: $1)
@@ -146,9 +146,9 @@ final class PresenceFeature: ShardFeature {
     return isSweeping || isPushing || isAnnouncing || isAnswering
   }
 
-  func isIdle(_ shard: Context) -> Bool { table.watches.isEmpty && questions.isEmpty && rounds.isIdle(shard) }
+  func isIdle(_ shard: PresenceContext) -> Bool { table.watches.isEmpty && questions.isEmpty && rounds.isIdle(shard) }
 
-  func measure(_ shard: Context) -> [FeatureGauge: Int] {
+  func measure(_ shard: PresenceContext) -> [FeatureGauge: Int] {
     [Self.members: table.sections[Holding.Kind.member.section].count]
   }
 }

@@ -34,7 +34,7 @@ struct WaitingQuestions {
     totalBytes -= question.size
   }
 
-  mutating func add(_ question: Question, isEarly: Bool, _ shard: Context) {
+  mutating func add(_ question: Question, isEarly: Bool, _ shard: PresenceContext) {
     guard reserve(for: question.subject, of: question.requester.account) else {
       return shard.answer(question.requester, .failure(.overloaded))
     }
@@ -49,7 +49,7 @@ struct WaitingQuestions {
   }
 
   /// Returns whether more work remains.
-  mutating func answer(rows: Int, _ shard: Context) -> Bool {
+  mutating func answer(rows: Int, _ shard: PresenceContext) -> Bool {
     guard !queue.isEmpty, shard.meets(PresenceFeature.requirement) else { return false }
     var steps = min(rows, PresenceLimits.shardRows) * PresenceLimits.stepsPerRow
     while steps > 0, let question = queue.popFirst() {
@@ -63,12 +63,13 @@ struct WaitingQuestions {
     return !queue.isEmpty
   }
 
-  mutating func refuseAll(_ error: ShardError, _ shard: Context) {
+  mutating func refuseAll(_ error: ShardError, _ shard: PresenceContext) {
     while let question = queue.popFirst() ?? early.popLast() { finish(question, with: .failure(error), shard) }
   }
 
-  private mutating func finish(_ question: Question, with result: Result<PresenceAnswer, ShardError>, _ shard: Context)
-  {
+  private mutating func finish(
+    _ question: Question, with result: Result<PresenceAnswer, ShardError>, _ shard: PresenceContext
+  ) {
     release(question.subject, of: question.requester.account)
     shard.answer(question.requester, result)
   }

@@ -48,11 +48,11 @@ final class RosterRounds {
   private var publishedRound: String?
   private var pushedRound: (id: String, at: Instant)?
 
-  func isIdle(_ shard: Context) -> Bool { changes.isEmpty && lists.isEmpty && shard.table.lastRound.isEmpty }
+  func isIdle(_ shard: PresenceContext) -> Bool { changes.isEmpty && lists.isEmpty && shard.table.lastRound.isEmpty }
 
   // MARK: Changes
 
-  func noteChange(of row: Holding, _ shard: Context) {
+  func noteChange(of row: Holding, _ shard: PresenceContext) {
     guard row.kind == .roster || row.kind.isMember, row.announces != .nothing || shard.table.rows.contains(row),
       changes.names[named: row.name] == nil
     else { return }
@@ -62,12 +62,12 @@ final class RosterRounds {
 
   func releaseCounts() { if isComplete { changes.releasedCounts = changes.counts.count } }
 
-  func settle(_ table: HoldingTable, _ shard: Context) {
+  func settle(_ table: HoldingTable, _ shard: PresenceContext) {
     changes.uncheckedRows = shard.table.rows.all.count
     checkAnnounced(rows: 0, table, shard)
   }
 
-  private func checkAnnounced(rows: Int, _ table: HoldingTable, _ shard: Context) {
+  private func checkAnnounced(rows: Int, _ table: HoldingTable, _ shard: PresenceContext) {
     let end = min(changes.uncheckedRows, shard.table.rows.all.count)
     changes.uncheckedRows = max(0, end - rows)
     for row in shard.table.rows.all[changes.uncheckedRows..<end] where wanted(row, table).count == 0 {
@@ -85,7 +85,7 @@ final class RosterRounds {
   }
 
   /// The rows for the next round.
-  private func removeDifferences(rows: inout Int, _ table: HoldingTable, _ shard: Context) -> [Holding] {
+  private func removeDifferences(rows: inout Int, _ table: HoldingTable, _ shard: PresenceContext) -> [Holding] {
     var differences: [Holding] = []
     let end = rows - 4 * PresenceLimits.changesPerRound
     while rows > end, !changes.isEmpty, differences.count < PresenceLimits.changesPerRound {
@@ -105,7 +105,7 @@ final class RosterRounds {
   // MARK: Rounds
 
   /// Does about `rows` rows of work, and returns whether more can be done now. If not, it may call `resume` later.
-  func advance(rows: Int, _ table: HoldingTable, _ shard: Context, resume: @escaping () -> Void) -> Bool {
+  func advance(rows: Int, _ table: HoldingTable, _ shard: PresenceContext, resume: @escaping () -> Void) -> Bool {
     if changes.uncheckedRows > 0 { checkAnnounced(rows: rows, table, shard) }
     guard changes.uncheckedRows == 0 else { return true }
     guard !isProposing, !isIdle(shard), shard.meets(.leading) else { return false }
@@ -132,7 +132,7 @@ final class RosterRounds {
     return !isIdle(shard)
   }
 
-  private func propose(_ rows: [Holding], _ shard: Context, then resume: @escaping () -> Void) {
+  private func propose(_ rows: [Holding], _ shard: PresenceContext, then resume: @escaping () -> Void) {
     isProposing = true
     shard.propose(RosterTable.Command(rows: rows)) { [self] result in
       isProposing = false
@@ -142,7 +142,7 @@ final class RosterRounds {
     }
   }
 
-  func stepDown(_ error: ShardError, _ shard: Context) {
+  func stepDown(_ error: ShardError, _ shard: PresenceContext) {
     refuseWaiting(error, shard)
     changes = Changes()
     isComplete = false
@@ -151,7 +151,8 @@ final class RosterRounds {
 
   // MARK: Lists
 
-  func handle(_ operation: RosterOperation, from requester: Requester, _ table: HoldingTable, _ shard: Context) {
+  func handle(_ operation: RosterOperation, from requester: Requester, _ table: HoldingTable, _ shard: PresenceContext)
+  {
     func listBetweenRounds(_ filter: Filter) {
       lists.append(List(filter: filter, requester: requester, changeCount: changes.examinedCount + changes.rows.count))
     }
@@ -177,12 +178,12 @@ final class RosterRounds {
     }
   }
 
-  func retryEarlyLists(_ table: HoldingTable, _ shard: Context) {
+  func retryEarlyLists(_ table: HoldingTable, _ shard: PresenceContext) {
     for (operation, requester) in exchange(&early, with: []) { handle(operation, from: requester, table, shard) }
   }
 
   /// The row that counts the subscribers of a topic, if there is one.
-  private func counted(_ topic: Topic, _ table: HoldingTable, _ shard: Context) -> [Holding] {
+  private func counted(_ topic: Topic, _ table: HoldingTable, _ shard: PresenceContext) -> [Holding] {
     let row = isComplete ? table[.roster, topic.bytes]?.counted : shard.table.rows[Holding(kind: .roster, topic: topic)]
     return row.map { $0.announces == .presence ? [] : [$0] } ?? []
   }
@@ -191,7 +192,9 @@ final class RosterRounds {
 
   /// Continues building a roster, and returns whether it was sent. No round begins until then, so the announced rows do
   /// not change in between.
-  private func continueList(_ list: inout List, rows: inout Int, _ table: HoldingTable, _ shard: Context) -> Bool {
+  private func continueList(_ list: inout List, rows: inout Int, _ table: HoldingTable, _ shard: PresenceContext)
+    -> Bool
+  {
     let announced = shard.table.rows
     func add(_ found: [Holding]) {
       for row in found where row.announces == .presence {
@@ -216,12 +219,12 @@ final class RosterRounds {
     return true
   }
 
-  private func refuseWaiting(_ error: ShardError, _ shard: Context) {
+  private func refuseWaiting(_ error: ShardError, _ shard: PresenceContext) {
     for list in exchange(&early, with: []) { shard.answer(list.requester, .failure(error)) }
     refuseLists(error, shard)
   }
 
-  private func refuseLists(_ error: ShardError, _ shard: Context) {
+  private func refuseLists(_ error: ShardError, _ shard: PresenceContext) {
     while !lists.isEmpty { shard.answer(lists.removeFirst().requester, .failure(error)) }
   }
 }

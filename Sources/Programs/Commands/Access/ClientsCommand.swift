@@ -8,7 +8,7 @@ import JSON
 enum ClientsCommand {
   private static let user = OptionDescription("of", "USER", "the clients of this user")
 
-  private static let filters = Listing.Column(heading: "subscriptions") { item, _ in
+  private static let filters = PagedListing.Column(heading: "subscriptions") { item, _ in
     let others = (item["subscriptions"]?.integer ?? 0) - (item["filters"]?.array?.count ?? 0)
     return ValueText.plain(item["filters"]) + (others > 0 ? " and \(others) more" : "")
   }
@@ -23,19 +23,19 @@ enum ClientsCommand {
     return Command(
       "clients", "list the connected clients", about: "List the clients that are connected to the cluster.",
       actions: [
-        Action("list", options: Listing.options + options, run: listClients),
+        Action("list", options: PagedListing.options + options, run: listClients),
         Action("show", "NAME|ID", options: [DevicesCommand.owner], run: showClient),
       ],
       examples: ["tidings clients --search sensor-7", "tidings clients --of ann --behind"])
   }
 
   private static func listClients(_ arguments: Arguments, _: [String]) throws -> Int32 {
-    let columns: [Listing.Column] = [
+    let columns: [PagedListing.Column] = [
       .init("clientId", as: "client"), .init("user"), .init("address"), .init("transport"), .init("node"),
-      .init("since", as: "connected", Listing.relativeTime), .init("behind", behind), .init("id"), filters,
+      .init("since", as: "connected", PagedListing.relativeTime), .init("behind", behind), .init("id"), filters,
     ]
     let query: QueryParameters = [("user", arguments.text("of")), ("behind", arguments.has("behind") ? "true" : nil)]
-    return try Listing(path: "/v1/clients", noun: "clients", columns: columns).print(
+    return try PagedListing(path: "/v1/clients", noun: "clients", columns: columns).print(
       arguments, query + arguments.query("topic", "transport", "node"))
   }
 

@@ -17,9 +17,9 @@ enum CredentialsCommand {
       "revoke", "revoke a user or a token on all nodes",
       about: "Revoke a user or a token on all nodes, and disconnect its clients.",
       actions: [
-        Action("list", options: Listing.options) { arguments, _ in
-          let columns = ["user", "token", "topic", "before", "time", "by", "reason"].map { Listing.Column($0) }
-          return try Listing(path: "/v1/revocations", noun: "revocations", columns: columns).print(arguments)
+        Action("list", options: PagedListing.options) { arguments, _ in
+          let columns = ["user", "token", "topic", "before", "time", "by", "reason"].map { PagedListing.Column($0) }
+          return try PagedListing(path: "/v1/revocations", noun: "revocations", columns: columns).print(arguments)
         },
         Action("user", "NAME", options: [topic, before, reason]) { try add("user", $1[0], $0) },
         Action("token", "ID", options: [reason]) { try add("token", $1[0], $0) },

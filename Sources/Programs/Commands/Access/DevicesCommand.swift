@@ -22,7 +22,7 @@ enum DevicesCommand {
       "devices", "see which devices are online, and manage them",
       about: "List devices and MQTT clients, show one, or manage generated secrets.",
       actions: [
-        Action("list", options: Listing.options + [state, sort], run: list),
+        Action("list", options: PagedListing.options + [state, sort], run: list),
         Action("show", "NAME", options: [owner]) { try show($1[0], $0) },
         Action("add", "NAME…", options: [permissions], run: addDevices),
         Action("rotate", "NAME", options: [grace]) { arguments, names in
@@ -48,28 +48,29 @@ enum DevicesCommand {
 
   private static func list(_ arguments: Arguments, _: [String]) throws -> Int32 {
     /// Leaves out what only repeats the name.
-    func other(_ field: String, as heading: String) -> Listing.Column {
-      Listing.Column(heading: heading) { item, _ in
+    func other(_ field: String, as heading: String) -> PagedListing.Column {
+      PagedListing.Column(heading: heading) { item, _ in
         item[field]?.string == item["name"]?.string ? "" : ValueText.plain(item[field])
       }
     }
-    let columns: [Listing.Column] = [
+    let columns: [PagedListing.Column] = [
       .init("name"),
       .init(heading: "state") { item, _ in ValueText.plain(item["state"]) + (item["revoked"] == nil ? "" : ", revoked")
       },
-      .init("since", as: "connected", Listing.relativeTime), .init("lastSeen", as: "last seen", Listing.relativeTime),
+      .init("since", as: "connected", PagedListing.relativeTime),
+      .init("lastSeen", as: "last seen", PagedListing.relativeTime),
       other("user", as: "user"), other("clientId", as: "client"), .init("address"),
       .init(heading: "protocol") { item, _ in
         [item["transport"], item["protocolVersion"]].compactMap { $0?.string }.joined(separator: " ")
       },
       .init("keepAlive", as: "keep-alive") { ValueText.duration($0?.integer) },
       .init("session") { session in
-        session?["expiresAt"].map { "ends " + Listing.relativeTime($0) }
+        session?["expiresAt"].map { "ends " + PagedListing.relativeTime($0) }
           ?? ValueText.duration(session?["expiry"]?.integer)
       },
       .init("will") { ValueText.plain($0?["topic"]) },
     ]
-    return try Listing(path: "/v1/devices", noun: "devices", columns: columns).print(
+    return try PagedListing(path: "/v1/devices", noun: "devices", columns: columns).print(
       arguments, arguments.query("state", "sort"))
   }
 

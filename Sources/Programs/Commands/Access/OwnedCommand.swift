@@ -14,7 +14,7 @@ enum OwnedCommand {
     options: [
       OptionDescription("owner", "OWNER", "only the things of this owner, for example user:ann or anonymous"),
       OptionDescription(switch: "remove", "remove them; with access control, this needs --owner"),
-      Listing.limit,
+      PagedListing.limit,
     ] + NodeConnection.options,
     operands: 1...2,
     examples: [
@@ -27,7 +27,9 @@ enum OwnedCommand {
     let query: QueryParameters = [
       ("kind", kind), ("owner", arguments.text("owner")), ("name", arguments.operands.dropFirst().first),
     ]
-    guard arguments.has("remove") else { return try Listing(path: "/v1/owned", noun: kind).print(arguments, query) }
+    guard arguments.has("remove") else {
+      return try PagedListing(path: "/v1/owned", noun: kind).print(arguments, query)
+    }
     guard arguments.text("limit") == nil else {
       throw UsageError("--limit and --remove cannot be used together", hint: "leave out one of them")
     }

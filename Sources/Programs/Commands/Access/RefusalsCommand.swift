@@ -12,15 +12,15 @@ enum RefusalsCommand {
     let description = CommandDescription(
       name: "tidings refusals", synopsis: "[OPTION…]",
       summary: "List what the cluster has refused recently, and why. The newest refusal comes first.",
-      options: Listing.options + [
+      options: PagedListing.options + [
         OptionDescription("reason", "REASON", "only this reason, for example tls, credentials, forbidden or limit")
       ]
         + NodeConnection.options,
       examples: ["tidings refusals --search sensor-7", "tidings refusals --reason tls"])
     return Command(description, "", "list what was refused, and why") { arguments in
       let columns = ["time", "count", "reason", "client", "user", "address", "transport", "topic", "node", "detail"].map
-      { Listing.Column($0) }
-      return try Listing(path: "/v1/refusals", noun: "refusals", columns: columns).print(
+      { PagedListing.Column($0) }
+      return try PagedListing(path: "/v1/refusals", noun: "refusals", columns: columns).print(
         arguments, arguments.query("reason"))
     }
   }

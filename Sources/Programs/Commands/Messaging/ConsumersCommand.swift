@@ -50,21 +50,21 @@ enum ConsumersCommand {
       examples: ["tidings groups --sort lag", "tidings groups reset resizers 'images/#' --since latest"])
   }
 
-  private static func list(_ noun: String, _ particular: [Listing.Column]) -> Action {
+  private static func list(_ noun: String, _ particular: [PagedListing.Column]) -> Action {
     Action(
       "list",
-      options: Listing.options + [
+      options: PagedListing.options + [
         OptionDescription("sort", "ORDER", default: "name", "'name', or the highest 'lag' first")
       ]
     ) {
       arguments, _ in
-      let lag: [Listing.Column] = [
+      let lag: [PagedListing.Column] = [
         .init("lag") { ($0?["exact"]?.boolean == false ? "about " : "") + ValueText.plain($0?["messages"]) },
         .init("lag", as: "oldest") { ValueText.duration($0?["seconds"]?.integer) },
       ]
-      let columns: [Listing.Column] =
-        [.init("name"), .init("owner")] + particular + lag + [.init("updated", Listing.relativeTime)]
-      return try Listing(path: "/v1/\(noun)", noun: noun, columns: columns).print(
+      let columns: [PagedListing.Column] =
+        [.init("name"), .init("owner")] + particular + lag + [.init("updated", PagedListing.relativeTime)]
+      return try PagedListing(path: "/v1/\(noun)", noun: noun, columns: columns).print(
         arguments, arguments.query("owner", "sort"))
     }
   }

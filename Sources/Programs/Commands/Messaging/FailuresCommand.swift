@@ -13,12 +13,12 @@ enum FailuresCommand {
       about:
         "Manage the dead-letter queue: messages that a webhook or a consumer group could not process, newest first.",
       actions: [
-        Action("list", options: [Listing.limit]) { arguments, _ in
+        Action("list", options: [PagedListing.limit]) { arguments, _ in
           let details = ["webhook", "group", "topic", "attempts", "reason"].map { name in
-            Listing.Column("properties", as: name) { ValueText.plain($0?["failed-" + name]) }
+            PagedListing.Column("properties", as: name) { ValueText.plain($0?["failed-" + name]) }
           }
-          let columns = [.init("position"), .init("time", as: "given up", Listing.relativeTime)] + details
-          return try Listing(path: "/v1/history", noun: "failures", columns: columns, shape: .history)
+          let columns = [.init("position"), .init("time", as: "given up", PagedListing.relativeTime)] + details
+          return try PagedListing(path: "/v1/history", noun: "failures", columns: columns, shape: .history)
             .print(arguments, [("topic", "$tidings/failures")])
         },
         Action(

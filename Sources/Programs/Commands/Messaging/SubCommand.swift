@@ -45,7 +45,7 @@ enum SubCommand {
         throw UsageError("'\(filter)': \(error)")
       }
     }
-    var request = SubscriptionRequest(
+    var request = EventsQuery(
       filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))
     request.wantsNewest = arguments.has("newest")
     let style: EventPrinter.Style =
@@ -55,7 +55,7 @@ enum SubCommand {
     }
     var generator = SystemRandomNumberGenerator()
     let node = try NodeConnection(arguments)
-    let subscriber = Subscriber(
+    let subscriber = ResumingSubscriber(
       server: node.server, credentials: node.credentials, request: request,
       cursorFile: arguments.text("cursor-file").map { CursorFile(path: $0) },
       limit: try arguments.number("count", in: 1...Int.max), sink: printer,
@@ -64,7 +64,7 @@ enum SubCommand {
     return ExitCode.ok
   }
 
-  private static func start(_ arguments: Arguments) throws(UsageError) -> SubscriptionRequest.Start {
+  private static func start(_ arguments: Arguments) throws(UsageError) -> EventsQuery.Start {
     if let name = arguments.text("consumer"), let since = arguments.text("since"),
       !["last", "cursor"].contains(where: { arguments.text($0) != nil })
     {
@@ -98,7 +98,7 @@ enum SubCommand {
 
 /// Parses the value of `--since`.
 enum SinceOption {
-  static func parse(_ text: String, option: String) throws(UsageError) -> SubscriptionRequest.Start {
+  static func parse(_ text: String, option: String) throws(UsageError) -> EventsQuery.Start {
     switch text {
     case "latest": return .latest
     case "earliest": return .earliest

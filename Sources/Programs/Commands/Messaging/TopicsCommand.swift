@@ -7,9 +7,9 @@ import Terminal
 
 /// `tidings topics`: lists topics, shows what they store, closes and deletes them.
 enum TopicsCommand {
-  private static let numbers: [Listing.Column] = [
+  private static let numbers: [PagedListing.Column] = [
     .init("messages"), .init("bytes", as: "size", ValueText.size), .init("rate", ValueText.rate),
-    .init("updated", Listing.relativeTime),
+    .init("updated", PagedListing.relativeTime),
   ]
   /// The most characters of a payload that a table shows.
   private static let payloadWidth = 200
@@ -21,23 +21,23 @@ enum TopicsCommand {
       "topics", "list topics and their messages; close and delete topics",
       about: "List topics, show what they store, close and delete them.",
       actions: [
-        Action("list", "[FILTER…]", options: Listing.options + [sort]) { arguments, filters in
-          let columns: [Listing.Column] =
+        Action("list", "[FILTER…]", options: PagedListing.options + [sort]) { arguments, filters in
+          let columns: [PagedListing.Column] =
             [.init("name")] + numbers + [.init("hasValue", as: "value", ifTrue), .init("closed", ifTrue)]
-          let listing = Listing(path: "/v1/cluster/topics", noun: "topics", columns: columns)
+          let listing = PagedListing(path: "/v1/cluster/topics", noun: "topics", columns: columns)
           return try listing.print(arguments, arguments.query("sort") + filters.map { ("topic", $0) })
         },
-        Action("tree", "[PREFIX]", options: Listing.options) { arguments, words in
+        Action("tree", "[PREFIX]", options: PagedListing.options) { arguments, words in
           let prefix = words.first.map { $0.hasSuffix("/") ? $0 : $0 + "/" }
-          let listing = Listing(
+          let listing = PagedListing(
             path: "/v1/cluster/tree", noun: "topics", columns: [.init("name"), .init("topics")] + numbers)
           return try listing.print(arguments, [("prefix", prefix)])
         },
-        Action("messages", "TOPIC", options: [Listing.limit]) { arguments, topics in
-          let columns: [Listing.Column] = [
+        Action("messages", "TOPIC", options: [PagedListing.limit]) { arguments, topics in
+          let columns: [PagedListing.Column] = [
             .init("time"), .init("position"), .init("type"), .init(heading: "payload", cell: payload),
           ]
-          return try Listing(path: "/v1/history", noun: "messages", columns: columns, shape: .history).print(
+          return try PagedListing(path: "/v1/history", noun: "messages", columns: columns, shape: .history).print(
             arguments, [("topic", topics[0])])
         },
         Action("value", "TOPIC", run: printValue),

@@ -27,13 +27,13 @@ enum WebhooksCommand {
       "webhooks", "post messages to URLs",
       about: "Manage webhooks. A webhook posts the messages of its filters to a URL, each topic in order.",
       actions: [
-        Action("list", options: Listing.options) { arguments, _ in
-          let columns: [Listing.Column] = [
+        Action("list", options: PagedListing.options) { arguments, _ in
+          let columns: [PagedListing.Column] = [
             .init("name"), .init("state"), .init("lagSeconds", as: "lag") { ValueText.duration($0?.integer) },
             .init("delivered"), .init("givenUp", as: "given up"), .init("node"),
             .init("url"), .init("topics"), .init("lastError", as: "last error", lastError),
           ]
-          return try Listing(path: "/v1/webhooks", noun: "webhooks", columns: columns).print(arguments)
+          return try PagedListing(path: "/v1/webhooks", noun: "webhooks", columns: columns).print(arguments)
         },
         Action("show", "NAME") { try Output.details(NodeConnection.client($0).send(.get, path($1[0])), $0) },
         Action("add", "NAME URL FILTER…", options: options) {
@@ -66,7 +66,8 @@ enum WebhooksCommand {
 
   private static func lastError(_ error: JSONValue?) -> String {
     let topic = error?["topic"]?.string.map { ", \($0)" } ?? ""
-    return error?["reason"]?.string.map { "\(Listing.relativeTime(error?["time"]))\(topic): \($0)".printable() } ?? ""
+    return error?["reason"]?.string.map { "\(PagedListing.relativeTime(error?["time"]))\(topic): \($0)".printable() }
+      ?? ""
   }
 
   private static func write(

@@ -33,7 +33,7 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
 private func check(body: Bytes, query: Bytes, token: Bytes) throws {
   let hub = HubTopics(prefix: "@hub/")
   let granted = try Claims(JSONValue(parsing: token.bytes), text: token, for: .subscribe).selectors
-  let interest = try Interest(Form(query.bytes), granted: granted, in: hub)
+  let interest = try UpdateFilter(Form(query.bytes), granted: granted, in: hub)
   let update = try Update(Form(body.bytes))
   guard !update.topics.contains(where: Update.isReserved) else { return }
   var records = ByteBuffer()

@@ -1,5 +1,5 @@
 /// The topics of a subscription, and where it starts if there is no cursor yet.
-public struct SubscriptionRequest: Sendable {
+public struct EventsQuery: Sendable {
   public enum Start: Hashable, Sendable {
     case latest
     case earliest

@@ -21,7 +21,7 @@ struct SubscriberTests {
   }
 
   private func subscribe(
-    _ server: ScriptedServer, _ request: SubscriptionRequest, limit: Int, style: EventPrinter.Style = .payload,
+    _ server: ScriptedServer, _ request: EventsQuery, limit: Int, style: EventPrinter.Style = .payload,
     kept: String? = nil
   ) throws -> Outcome {
     let folder = TemporaryFolder()
@@ -31,7 +31,7 @@ struct SubscriberTests {
     if let kept { try file.write(kept) }
     var notices: [String] = []
     let printer = EventPrinter(style: style, output: output) { notices.append($0) }
-    let subscriber = Subscriber(
+    let subscriber = ResumingSubscriber(
       server: ServerURL(host: "127.0.0.1", port: server.port), request: request, cursorFile: file, limit: limit,
       sink: printer, seed: 7)
     var failure: ClientError?
@@ -51,7 +51,7 @@ struct SubscriberTests {
       [ScriptedServer.stream(Self.event(Self.third, "\"three\"") + Self.event("v1~0123456789ab~0.4", "\"four\""))],
     ])
     let outcome = try subscribe(
-      server, SubscriptionRequest(filters: ["a/#", "b c"], start: .earliest, retained: true), limit: 3)
+      server, EventsQuery(filters: ["a/#", "b c"], start: .earliest, retained: true), limit: 3)
     #expect(outcome.failure == nil)
     #expect(outcome.output == "one\n{\"n\":2}\nthree\n")
     #expect(outcome.cursor == Self.third + "\n")
@@ -70,7 +70,7 @@ struct SubscriberTests {
       [ScriptedServer.stream("retry: 1\n\nid: \(Self.first)\n\n")],
       [ScriptedServer.stream(Self.event(Self.second, "\"x\""))],
     ])
-    let outcome = try subscribe(server, SubscriptionRequest(filters: ["t"]), limit: 1)
+    let outcome = try subscribe(server, EventsQuery(filters: ["t"]), limit: 1)
     #expect(outcome.output == "x\n")
     #expect(server.requests.last?.contains("cursor=\(Self.first) ") == true)
   }
@@ -79,15 +79,15 @@ struct SubscriberTests {
   func keptCursor() throws {
     let server = ScriptedServer([[ScriptedServer.stream(Self.event(Self.third, "3"))]])
     let outcome = try subscribe(
-      server, SubscriptionRequest(filters: ["t"], start: .last(5)), limit: 1, kept: Self.second)
+      server, EventsQuery(filters: ["t"], start: .last(5)), limit: 1, kept: Self.second)
     #expect(outcome.cursor == Self.third + "\n")
     #expect(server.requests.first?.contains("cursor=\(Self.second)") == true)
     #expect(server.requests.first?.contains("last=") == false)
     #expect(
-      SubscriptionRequest(filters: ["t"], start: .consumer("c 1", since: nil)).target(resumingAt: Self.first)
+      EventsQuery(filters: ["t"], start: .consumer("c 1", since: nil)).target(resumingAt: Self.first)
         == "/v1/events?topic=t&format=json&consumer=c%201")
     #expect(
-      SubscriptionRequest(filters: ["t"], start: .consumer("c", since: "earliest")).target(resumingAt: nil)
+      EventsQuery(filters: ["t"], start: .consumer("c", since: "earliest")).target(resumingAt: nil)
         == "/v1/events?topic=t&format=json&consumer=c&since=earliest")
   }
 
@@ -95,7 +95,7 @@ struct SubscriberTests {
   func gap() throws {
     let gap = "event: tidings.gap\ndata: {\"reason\":\"expired\",\"skipped\":12}\n\n"
     let server = ScriptedServer([[ScriptedServer.stream(gap + Self.event(Self.first, "1"))]])
-    let outcome = try subscribe(server, SubscriptionRequest(filters: ["t"]), limit: 1, style: .json)
+    let outcome = try subscribe(server, EventsQuery(filters: ["t"]), limit: 1, style: .json)
     #expect(outcome.output == "{\"gap\":{\"reason\":\"expired\",\"skipped\":12}}\n{\"topic\":\"t\",\"data\":1}\n")
     #expect(outcome.notices == ["gap: 12 messages expired before this subscriber read them"])
   }
@@ -106,14 +106,14 @@ struct SubscriberTests {
     let refused = ScriptedServer([
       [ScriptedServer.response(problem, status: "400 Bad Request", type: "application/problem+json")]
     ])
-    let outcome = try subscribe(refused, SubscriptionRequest(filters: ["#/a"]), limit: 1)
+    let outcome = try subscribe(refused, EventsQuery(filters: ["#/a"]), limit: 1)
     #expect(outcome.failure == .rejected(ResponseProblem(status: 400, title: "Bad filter", detail: "'#' must be last")))
 
     let busy = ScriptedServer([
       [ScriptedServer.response(#"{"title":"Starting"}"#, status: "503 Service Unavailable")],
       [ScriptedServer.stream(Self.event(Self.first, "true"))],
     ])
-    let later = try subscribe(busy, SubscriptionRequest(filters: ["t"]), limit: 1)
+    let later = try subscribe(busy, EventsQuery(filters: ["t"]), limit: 1)
     #expect(later.failure == nil)
     #expect(later.output == "true\n")
     #expect(later.notices == ["HTTP 503: Starting; retrying"])
@@ -122,7 +122,7 @@ struct SubscriberTests {
   @Test("A response that is not an event stream is an error, with a hint to check the address")
   func notAStream() throws {
     let server = ScriptedServer([[ScriptedServer.response("<html>", type: "text/html")]])
-    let outcome = try subscribe(server, SubscriptionRequest(filters: ["t"]), limit: 1)
+    let outcome = try subscribe(server, EventsQuery(filters: ["t"]), limit: 1)
     #expect(outcome.failure == .malformedResponse("the content type is “text/html”, not an event stream"))
     #expect(outcome.failure?.hint == "check that this is the address of a Tidings node")
   }
@@ -141,7 +141,7 @@ struct SubscriberTests {
     defer { close(output) }
     let printer = EventPrinter(style: .payload, output: output) { _ in }
     let address = ServerURL(host: "127.0.0.1", port: server.port)
-    try Subscriber(server: address, request: SubscriptionRequest(filters: ["t"]), limit: 6, sink: printer, seed: 1)
+    try ResumingSubscriber(server: address, request: EventsQuery(filters: ["t"]), limit: 6, sink: printer, seed: 1)
       .run()
     var printed = [UInt8](repeating: 0, count: 100)
     let count = pread(output, &printed, 100, 0)

@@ -11,7 +11,7 @@ internal import ShardAPI
 /// The database advances its cursor only over messages that a round has read, and deletes their rows in the same
 /// transaction. So if a row is still in the table, its message can only be after the cursor, where the next round finds
 /// it, however much later that is. Idempotency keys cover only the seconds in which two nodes work on the same rows.
-final class Round {
+final class RelayRound {
   /// Rows that were fetched longer ago are not published: another node may have stored them, and their idempotency keys
   /// may have expired since.
   private static let longestAge = TimeSpan.seconds(10)

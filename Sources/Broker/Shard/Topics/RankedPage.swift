@@ -1,7 +1,7 @@
 internal import Core
 
 /// Selects the items with the lowest ranks that fit into one page, from items in any order. An item may be added twice.
-struct TopicPage {
+struct RankedPage {
   struct Item: Equatable {
     let rank: UInt64
     let bytes: Bytes

@@ -4,7 +4,7 @@ internal import ShardAPI
 
 /// Decides which updates a subscriber receives. `filters` find the candidate records, and `accepts` checks each one
 /// against the subscriber's selectors and token.
-struct Interest {
+struct UpdateFilter {
   private static let eventStart = Array("\(SubscriptionName.root)/".utf8)
 
   let selectors: SelectorList

@@ -7,7 +7,7 @@ import Linux
 import Terminal
 
 /// Prints a management list of the cluster: as a table, or with `--json` as one item per line.
-struct Listing {
+struct PagedListing {
   struct Column {
     let heading: String
     /// Gets an item, parsed and as the node wrote it.
@@ -30,7 +30,8 @@ struct Listing {
   var shape = ListShape.management
 
   func print(_ arguments: Arguments, _ query: QueryParameters = []) throws -> Int32 {
-    let limit = try arguments.number("limit", in: 1...Int.max) ?? (Console.isTerminal ? Listing.terminalRows : .max)
+    let limit =
+      try arguments.number("limit", in: 1...Int.max) ?? (Console.isTerminal ? PagedListing.terminalRows : .max)
     var columns = self.columns
     var rows = [[String]]()
     var count = 0
@@ -63,7 +64,7 @@ struct Listing {
   static func relativeTime(_ value: JSONValue?) -> String { ValueText.relativeTime(value, at: SystemClock.wall()) }
 }
 
-extension Listing.Column {
+extension PagedListing.Column {
   /// Creates a column that shows one field of the items.
   init(
     _ field: String, as heading: String? = nil, _ format: @escaping @Sendable (JSONValue?) -> String = ValueText.plain

@@ -1,6 +1,6 @@
 /// Derives the sizes of a node's buffers and limits from its memory. Otherwise limits that suit a large machine would
 /// apply in a small container, and the kernel would kill the node.
-package struct MemoryBudget {
+package struct MemoryPlan {
   /// The memory of a node that cannot find out how much it has.
   static let assumedBytes = 4 << 30
 
@@ -43,5 +43,5 @@ package struct MemoryBudget {
 }
 
 extension NodeConfiguration {
-  package var memory: MemoryBudget { MemoryBudget(bytes: memoryBytes) }
+  package var memory: MemoryPlan { MemoryPlan(bytes: memoryBytes) }
 }

@@ -6,7 +6,7 @@ internal import SSE
 /// No event is lost, because the order is fixed: pass the events to the `EventSink`, flush it, store the cursor, read
 /// more. If the process is killed, the next run repeats at most the events that were flushed after the last stored
 /// cursor.
-public final class Subscriber {
+public final class ResumingSubscriber {
   /// The connection counts as failed after this time without input. By default, nodes send a heartbeat at least every
   /// 25 s.
   public static let maximumSilence = TimeSpan.seconds(45)
@@ -16,7 +16,7 @@ public final class Subscriber {
   static let maximumEventSize = 160 << 20
 
   private let client: HTTPClient
-  private let request: SubscriptionRequest
+  private let request: EventsQuery
   private let cursorFile: CursorFile?
   private let limit: Int?
   private let sink: any EventSink
@@ -32,12 +32,12 @@ public final class Subscriber {
 
   /// Creates a subscriber that stops after `limit` events. `seed` makes the delays between retries random.
   public init(
-    server: ServerURL, credentials: ClientCredentials? = nil, request: SubscriptionRequest,
+    server: ServerURL, credentials: ClientCredentials? = nil, request: EventsQuery,
     cursorFile: CursorFile? = nil, limit: Int? = nil, sink: any EventSink, seed: UInt64
   ) {
     client = HTTPClient(
-      server: server, credentials: credentials, timeout: Subscriber.connectTimeout,
-      maximumResponse: Subscriber.maximumProblemSize)
+      server: server, credentials: credentials, timeout: ResumingSubscriber.connectTimeout,
+      maximumResponse: ResumingSubscriber.maximumProblemSize)
     self.request = request
     self.cursorFile = cursorFile
     self.limit = limit
@@ -81,9 +81,9 @@ public final class Subscriber {
   /// Returns false if all topics are closed.
   private func streamOnce() throws(ClientError) -> Bool {
     hasTopicClosed = false
-    var decoder = SSEDecoder(lastEventID: cursor, maximumEventSize: Subscriber.maximumEventSize)
+    var decoder = SSEDecoder(lastEventID: cursor, maximumEventSize: ResumingSubscriber.maximumEventSize)
     let target = request.target(resumingAt: cursor.isEmpty ? nil : cursor.text)
-    return try client.streamEvents(at: target, maximumSilence: Subscriber.maximumSilence) {
+    return try client.streamEvents(at: target, maximumSilence: ResumingSubscriber.maximumSilence) {
       [self] bytes throws(ClientError) in
       backoff.reset()
       try processBody(bytes, &decoder)
