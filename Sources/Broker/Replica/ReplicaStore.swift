@@ -52,7 +52,7 @@ final class ReplicaStore {
 
   /// What the settings ask of this shard. Its state has the rules that are in force.
   var rules: RetentionRules {
-    // A shard without events keeps a single rule, under which it can count the messages of a gap.
+    // A shard without events keeps a single rule, which is cheaper to apply.
     let separatesEvents = state.expiry.rules.separatesEvents || (state.expiry.eventBytes > 0 && cluster.level >= .third)
     if let wantedRules, wantedRules.separatesEvents == separatesEvents { return wantedRules }
     let rules = RetentionRules(cluster, for: shard, in: map, separatesEvents: separatesEvents)

@@ -47,7 +47,9 @@ extension Identity {
     try TokenClaims.checkStart(of: claims, at: now)
     for member in claims.object?.members ?? [] {
       let texts = TokenClaims.texts(member.value)
-      if !texts.isEmpty { self.claims[Bytes(member.name)] = texts }
+      guard !texts.isEmpty else { continue }
+      // An item that is no string matches nothing, but still counts: `["acme", 5]` is not a claim with one value.
+      self.claims[Bytes(member.name)] = member.value.array?.map { $0.string ?? "" } ?? texts
     }
     permissions = try TokenPermissions.permissions(in: claims)
   }

@@ -5,11 +5,11 @@ internal import Synchronization
 public final class UserMeter: Sendable {
   public struct Usage: Sendable {
     public fileprivate(set) var connections = 0
-    public var messages = Bucket()
+    public var messages = Buckets()
     /// In bytes.
-    public var writes = Bucket()
+    public var writes = Buckets()
     /// What wills, subscriptions, closing and clearing have taken after `writes` was used up.
-    public var reserve = Bucket()
+    public var reserve = Buckets()
     /// The memory that the user's clients hold for their filters, and for their unfinished input and unsent output.
     public var filterBytes = 0
     public var outputBytes = 0
@@ -51,10 +51,42 @@ public final class UserMeter: Sendable {
   }
 }
 
+/// A token bucket for each rate. The clients of one account can have different rates, such as a tenant's old and new
+/// plan. In a shared bucket, what the higher rate allows would be a debt of months for the lower one.
+public struct Buckets: Sendable {
+  private var all: [(rate: Rate, bucket: Bucket)] = []
+
+  public init() {}
+
+  public mutating func charge(_ amount: Int, of rate: Rate, at now: Instant) {
+    let index = findOrAdd(rate, at: now)
+    all[index].bucket.charge(amount, of: rate, at: now)
+  }
+
+  public mutating func chargeGently(_ amount: Int, of rate: Rate, at now: Instant) {
+    let index = findOrAdd(rate, at: now)
+    all[index].bucket.chargeGently(amount, of: rate, at: now)
+  }
+
+  public mutating func wait(for rate: Rate, at now: Instant) -> Int? {
+    let index = findOrAdd(rate, at: now)
+    return all[index].bucket.wait(for: rate, at: now)
+  }
+
+  fileprivate func isFull(at now: Instant) -> Bool { all.allSatisfy { $0.bucket.isFull(at: now) } }
+
+  private mutating func findOrAdd(_ rate: Rate, at now: Instant) -> Int {
+    if let index = all.firstIndex(where: { $0.rate == rate }) { return index }
+    all.removeAll { $0.bucket.isFull(at: now) }
+    all.append((rate: rate, bucket: Bucket()))
+    return all.count - 1
+  }
+}
+
 /// A token bucket. A request is admitted while anything is left, and is then charged in full. So a bucket can be in
 /// debt.
 public struct Bucket: Sendable {
-  /// It counts what is missing and not what is left, so that it stays right when the operator changes the rate.
+  /// What is missing, so that a new bucket is full.
   private var used = 0.0
   private var perSecond = 0.0
   private var updatedAt = Instant.zero

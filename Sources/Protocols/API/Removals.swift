@@ -82,7 +82,9 @@ struct Removals {
   {
     let client = request.client
     let number = request.edge.requestNumbers.reserve(2)
-    try client.admitRequest(topic: topic) { () throws(Problem) in
+    // The marker, the event and the audit event each contain the topic. At the limit `writes`, they use its reserve.
+    let bytes = 3 * (RecordLayout.headerSize + topic.count)
+    try client.admitRequest(topic: topic, reserve: bytes) { () throws(Problem) in
       let change = removal.encoded
       var marker = NewMessage(topic: topic.bytes, properties: change.bytes, payload: RawSpan())
       marker.draft.flags = .noMessage

@@ -255,6 +255,56 @@ class WriteLimitTests(unittest.TestCase):
         self.assertEqual([self.post(b"x" * 2000, limited)[0] for _ in range(2)], [200, 429])
         self.assertEqual(self.post(b"x", bearer("bob", publish=["a"], writes=1000))[0], 401)
 
+    def test_two_rates(self):
+        """What guests write under their higher rate is no debt for the clients without a token"""
+        self.start("anyone publish #, writes 10KiB/day\nusers writes 10MiB/day\n")
+        guest = {"Authorization": f"Bearer {create_token(SECRET, None, 600)}"}
+        self.assertEqual(self.post(b"x" * (100 * KiB), guest)[0], 200)
+        self.assertEqual([self.post(b"x" * (20 * KiB))[0] for _ in range(2)], [200, 429])
+
+    def test_claim_with_several_values(self):
+        """A list is not the name of a tenant, even if only one of its items is a string"""
+        self.start("users publish #, writes 1MiB/day per org\n")
+        token = {"Authorization": f"Bearer {create_token(SECRET, 'ann', 600, org=['acme', 5])}"}
+        accounts = [limit["account"] for limit in self.node.json("/v1/access", token)["limits"]]
+        self.assertIn("org=(none)", accounts)
+
+    def test_at_the_limit(self):
+        """At the limit, a user can remove a message, and a refused consumer is told the limit and the real wait"""
+        self.start("users manage #, subscribe #, writes 10KiB/day\n")
+        ann = bearer("ann")
+        position = json.loads(self.post(b"x" * (20 * KiB), ann)[2])["position"]
+        status, headers, body = self.node.request("GET", "/v1/events?topic=a&consumer=c", None, ann)
+        self.assertEqual(status, 429)
+        self.assertIn("writes 10KiB/day", json.loads(body)["detail"])
+        self.assertGreater(int(headers["Retry-After"]), 80_000)
+        self.assertEqual(self.node.request("DELETE", f"/v1/history?topic=a&position={position}", None, ann)[0], 204)
+
+    def test_mqtt_3_is_told(self):
+        """MQTT 3.1.1 has no code for a quota, so a client beyond `connections` gets 'server unavailable'"""
+        self.start("users subscribe #, connections 1\n")
+        credentials = {"user": "ann", "password": create_token(SECRET, "ann", 600)}
+        self.addCleanup(wire.Client(self.mqtt, "first", **credentials).socket.close)
+        second = wire.RawConnection(self.mqtt, 4)
+        self.addCleanup(second.socket.close)
+        second.send(wire.connect("second", 4, **credentials))
+        self.assertEqual(second.socket.recv(4), wire.connack(3, version=4))
+
+    def test_gap_with_audit_events(self):
+        """A gap says how many messages were lost, also in a shard that has audit events"""
+        self.start("users publish #, subscribe #\n", "--retention", "24h,2MiB")
+        ann, root = bearer("ann"), bearer("root", admin=True, subscribe=["$tidings/access"])
+        self.node.request("DELETE", "/v1/clients?user=nobody", None, root)
+        until(lambda: self.node.json("/v1/history?topic=%24tidings/access", root)["events"], 20, "the audit event")
+        cursor = json.loads(self.post(b"first", ann)[2])["cursor"]
+        self.assertEqual({self.post(b"x" * (128 * KiB), ann)[0] for _ in range(32)}, {200})
+
+        def skipped():
+            page = self.node.json(f"/v1/events?topic=%23&limit=1&cursor={cursor}", ann)
+            return (page.get("gap") or {}).get("skipped")
+
+        until(skipped, 20, "a gap with the number of lost messages")
+
 
 if __name__ == "__main__":
     unittest.main()

@@ -52,9 +52,24 @@ struct RecentKeys: StateTable {
   /// Whether `insert` would have to evict the valid key of another owner, after the `pending` keys were inserted.
   func evictsAnotherKey(_ name: UnsafeRawBufferPointer, after pending: Quota.Amount, at now: WallTime) -> Bool {
     let needed = Quota.Amount(count: pending.count + 1, bytes: pending.bytes + name.count)
-    guard count > 0, !quota.hasRoom(for: needed), !isOldestExpired(at: now) else { return false }
+    guard count > 0, !hasRoomWithoutExpiredKeys(for: needed, at: now) else { return false }
     guard let owner = byOwner[Self.owner(of: name)]?.owner else { return true }
     return !owner.isImplicit && quota.amount(of: owner).bytes < name.count
+  }
+
+  /// Whether `needed` fits once the expired keys are removed. It visits only as many of them as it takes.
+  private func hasRoomWithoutExpiredKeys(for needed: Quota.Amount, at now: WallTime) -> Bool {
+    var rest = needed
+    var index = oldest
+    var visited = 0
+    while !quota.hasRoom(for: rest) {
+      guard visited < count, !limits.isValid(table[at: index], at: now) else { return false }
+      let length = table.withKey(at: index) { $0.count }
+      rest = Quota.Amount(count: rest.count - 1, bytes: rest.bytes - length)
+      index = order.next(after: index)
+      visited += 1
+    }
+    return true
   }
 
   /// Makes room for a key, and adds it.

@@ -310,9 +310,10 @@ public struct Expiry: Equatable, Sendable {
 
   /// The records of each rule up to these offsets have expired.
   public var starts: [Offset] { accounts.map(\.tally.start) }
-  /// Whether all expired messages lie before all others.
+  /// Whether all expired messages of applications lie before all their other messages.
   public var hasOnlyOneStart: Bool {
-    !rules.areSpecific && formerLosses.allSatisfy { $0.last <= accounts[0].tally.start }
+    let rule = rules.eventRuleCount
+    return accounts.count == rule + 1 && formerLosses.allSatisfy { $0.last <= accounts[rule].tally.start }
   }
   public func rule(of topic: UnsafeRawBufferPointer) -> Int { rules.index(of: topic) }
 

@@ -73,8 +73,11 @@ public struct RetentionRules: Equatable, Sendable {
     let own = settings.rules.first { $0.filter.covers(topic) }
     var limits = settings.limits(of: own)
     if own == nil { limits.bytes = limits.bytes.map(bytesForEvents) }
-    // See `Owner.refusalEvents`. The commands of administrators have no owner, so at least half remains for them.
-    if topic.description == EventTopics.access { limits.bytesPerUser = limits.bytes.map { $0 / 4 } }
+    // One account must not evict the audit events or the dead letters of the others. The commands of administrators and
+    // the dead letters of servers and webhooks have no owner, so this limit does not apply to them.
+    if topic.description != EventTopics.clients, limits.bytesPerUser == nil {
+      limits.bytesPerUser = limits.bytes.map { $0 / 10 }
+    }
     return ClusterSettings.Rule(topic, limits)
   }
 
@@ -94,6 +97,8 @@ public struct RetentionRules: Equatable, Sendable {
 
   /// Whether messages must be counted by their topic or their owner.
   public var areSpecific: Bool { all.count > 1 }
+  /// How many rules at the beginning of `all` are for the `EventTopics`.
+  @inline(__always) var eventRuleCount: Int { separatesEvents ? EventTopics.all.count : 0 }
   public var longestAgeMilliseconds: Int64 { all.reduce(0) { max($0, $1.ageMilliseconds) } }
   public var totalBytes: Int { all.reduce(0) { $0 > .max - $1.bytes ? .max : $0 + $1.bytes } }
 
@@ -123,7 +128,13 @@ public struct RetentionRules: Equatable, Sendable {
   public var sizes: [(filter: Filter?, bytes: Int)] { all.map { ($0.topics.filter, $0.bytes) } }
 
   @inline(__always) public func index(of topic: UnsafeRawBufferPointer) -> Int {
-    all.count == 1 ? 0 : all.firstIndex { $0.topics.filter?.matches(topic) != false } ?? 0
+    let last = all.count - 1
+    var index = separatesEvents && Topic.isSystem(topic) ? 0 : eventRuleCount
+    while index < last {
+      if all[index].topics.filter?.matches(topic) != false { return index }
+      index += 1
+    }
+    return last
   }
 }
 

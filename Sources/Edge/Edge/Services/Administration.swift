@@ -8,9 +8,11 @@ internal import ShardAPI
 struct Administration: AdministrationCommands {
   func record(_ command: String, by administrator: Client) {
     let access = administrator.access
+    let account = administrator.account
+    // Each owner has a limit on the audit topic. The commands of administrators have no owner, and are always stored.
+    let owner: Owner = administrator.isAdministrator ? .implicit : account.messageOwner
     administrator.connection.edge.access.record(
-      .command, user: access.identity.user, command, owner: administrator.isAdministrator ? .implicit : .userEvents,
-      paidBy: administrator.account)
+      .command, user: access.identity.user, command, owner: owner, paidBy: account)
   }
 
   func disconnect(_ client: Client) {

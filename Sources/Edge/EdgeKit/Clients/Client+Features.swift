@@ -2,6 +2,11 @@ public import Core
 internal import Security
 public import ShardAPI
 
+extension Problem {
+  /// Nil if the edge has refused the request itself. Its problem already names the limit and the time to wait.
+  fileprivate var shardError: ShardError? { cause == ShardError.writeLimit ? nil : cause }
+}
+
 /// Requests of a client to features.
 extension ClientCommands {
   /// Throws unless the client has the required access. `ask` checks this too, so call it only to refuse a request
@@ -36,7 +41,7 @@ extension ClientCommands {
       switch result {
       case .success(let reply):
         then((FeatureAnswer<Answer>(reply)?.result ?? .failure(.unknownOutcome)).mapError(explain))
-      case .failure(let problem): then(.failure(problem.cause.map(explain) ?? problem))
+      case .failure(let problem): then(.failure(problem.shardError.map(explain) ?? problem))
       }
     }
   }
@@ -52,7 +57,7 @@ extension ClientCommands {
     context.gather(from: select) { [self] (shard, reply: @escaping (Result<Answer?, ShardError>) -> Void) in
       guard refusal == nil, let operation = operation(shard) else { return reply(.success(nil)) }
       ask(shard, operation) { (result: Result<Answer, Problem>) in
-        if case .failure(let problem) = result, problem.cause == nil { refusal = problem }
+        if case .failure(let problem) = result, problem.shardError == nil { refusal = problem }
         reply(result.map(Optional.some).mapError { $0.cause ?? .unknownOutcome })
       }
     } then: { results in

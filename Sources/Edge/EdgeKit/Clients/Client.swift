@@ -142,7 +142,8 @@ public protocol ClientCommands: ClientState {
   /// Checks the user's limits once for the messages that `body` publishes, so that they do not cut a request in two.
   /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks. `body` can leave the
   /// rest to `runInTurn`; `writes` can refuse that rest if a later request of the user was admitted.
-  func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem)
+  /// For `reserve`, see `Account.checkWriteLimit`.
+  func admitRequest(topic: Bytes, reserve: Int?, _ body: () throws(Problem) -> Void) throws(Problem)
 
   // MARK: Reading
 
@@ -234,8 +235,8 @@ extension ClientCommands {
     throw accessProblem(detail, topic: Bytes(copying: topic))
   }
 
-  public func admitRequest(_ body: () throws(Problem) -> Void) throws(Problem) {
-    try admitRequest(topic: Bytes(), body)
+  public func admitRequest(topic: Bytes = Bytes(), _ body: () throws(Problem) -> Void) throws(Problem) {
+    try admitRequest(topic: topic, reserve: nil, body)
   }
 
   /// Throws if the user's limit `messages` admits no new request now. `publish` checks this itself. The problem is not
@@ -245,10 +246,10 @@ extension ClientCommands {
   public func checkWriteLimit() throws(Problem) { try account.checkWriteLimit(at: context.now) }
 
   /// Throws if the user's limits admit no request to publish.
-  public func checkLimits(topic: Bytes) throws(Problem) {
+  public func checkLimits(topic: Bytes, reserve: Int? = nil) throws(Problem) {
     do {
       try checkRateLimit()
-      try checkWriteLimit()
+      try account.checkWriteLimit(reserve: reserve, at: context.now)
     } catch {
       context.counters.publishErrors += 1
       throw recorded(error, topic: topic)

@@ -83,7 +83,7 @@ public final class GroupService: AttachedService {
   {
     try client.requireAccess(to: [name.filter])
     guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.account.standing) else {
-      throw client.recorded(Problem(.quotaExceeded), topic: name.filter.bytes)
+      throw client.recorded(Problem(ofGroup: .quotaExceeded), topic: name.filter.bytes)
     }
     let group = group(name)
     group.join(client.key, as: member)

@@ -278,7 +278,7 @@ extension Sequence<Position> {
 }
 
 extension Problem {
-  fileprivate init(ofGroup error: ShardError) {
+  init(ofGroup error: ShardError) {
     switch error {
     case .noSuchGroup: self.init(.notFound, "There is no group with this name and this filter.", cause: error)
     case .notInProgress:
@@ -287,10 +287,10 @@ extension Problem {
         cause: error)
     case .groupHasMembers: self.init(.conflict, "This group has members. Stop them first.", cause: error)
     case .quotaExceeded:
-      self.init(
-        .forbidden,
-        "You have as many groups as you may, or a shard has no room for more. Delete groups that you no longer need.",
-        cause: error)
+      let detail =
+        "The quota for consumer groups is used up. A user can have 10 % of a shard's \(GroupLimits.perShard) groups, and"
+        + " 0.1 % once 75 % is in use. Delete groups that you no longer need."
+      self.init(.forbidden, detail, cause: error)
     default: self.init(error)
     }
   }

@@ -126,7 +126,7 @@ extension MQTTReasonCode {
   /// ([MQTT-3.2.2-6] of 3.1.1).
   public var connectReturnCode: UInt8? {
     switch self {
-    case .serverBusy: MQTTReasonCode.serverUnavailable.connectReturnCode
+    case .serverBusy, .quotaExceeded: MQTTReasonCode.serverUnavailable.connectReturnCode
     case .badAuthenticationMethod, .banned: MQTTReasonCode.notAuthorized.connectReturnCode
     default: MQTTReasonCode.connectReturnCodes.firstIndex(of: self).map { UInt8($0) }
     }

@@ -86,9 +86,9 @@ extension MQTTSessionService {
       will.head = head
       will.conflicts += 1
       checkReturn(for: will)
-    // A will that its topic will never accept must go too: the wills of other clients wait behind it.
+    // A will that is refused for a lasting reason must go too: the wills of other clients wait behind it.
     case .accepted, .duplicate, .refused(.topicClosed), .refused(.memoryFull): remove(will)
-    case .refused(let error) where Problem(error).limit == .user:
+    case .refused(let error) where Problem(error).limit == .user || error == .keysFull:
       edge.record(error, ofRecordOf: will.owner)
       remove(will)
     case .refused: break

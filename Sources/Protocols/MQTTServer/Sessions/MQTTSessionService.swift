@@ -67,14 +67,11 @@ final class MQTTSessionService: AttachedService {
       if opening.expiry > 0 { session.publisher = opened.publisher }
       resumeSession(session, opened.kept, client, persistence)
     case .failure(.quotaExceeded), .failure(.overloaded):
-      // MQTT 3.1.1 has no code for a quota. This one indicates that the client can try again.
       let detail =
         "The quota for sessions is used up. A user can have 10 % of a shard's \(SessionTable.maximumCount) sessions or of their"
         + " memory, and 0.1 % once 75 % is in use."
       client.recordRefusal(.limit, detail)
-      rejectConnect(
-        session, client, session.channel.version == .v5 ? .quotaExceeded : .serverUnavailable,
-        detail)
+      rejectConnect(session, client, .quotaExceeded, detail)
     // Another node can send any kind of answer.
     case .success, .failure:
       client.recordRefusal(.unavailable, "The shard of the session is not available.")

@@ -75,11 +75,20 @@ private struct GatedShard {
   @Test("Refusals and the commands of users do not evict what administrators have done") func audit() throws {
     var shard = try GatedShard(size: 16 << 20)
     try shard.publish(EventTopics.access, bytes: 200, by: "")
-    for owner in [Owner.refusalEvents, .userEvents] {
+    for owner in [Owner.refusalEvents, Owner("user:eve")!] {
       for _ in 0..<200 { try shard.publish(EventTopics.access, bytes: 10_000, by: owner.description) }
     }
     #expect(!shard.hasExpiredMessages(on: EventTopics.access))
     #expect(try shard.publish(EventTopics.access, bytes: 200, by: "") != .ownerFull)
+    #expect(try shard.publish(EventTopics.access, bytes: 200, by: "user:ann") != .ownerFull)
+  }
+
+  @Test("One user does not evict the dead letters of another") func deadLetters() throws {
+    var shard = try GatedShard(size: 16 << 20)
+    try shard.publish(EventTopics.failures, bytes: 200, by: "user:ann")
+    for _ in 0..<200 { try shard.publish(EventTopics.failures, bytes: 10_000, by: "user:eve") }
+    #expect(!shard.hasExpiredMessages(on: EventTopics.failures))
+    #expect(try shard.publish(EventTopics.failures, bytes: 200, by: "user:ann") != .ownerFull)
   }
 }
 
@@ -97,6 +106,25 @@ private struct GatedShard {
     #expect(try shard.remembers("next", of: "user:ann") && shard.remembers("order-1", of: "user:backend"))
     shard.log.time.milliseconds += 10 * 60 * 1000
     #expect(try shard.publish("a", by: "user:late") != .keysFull)
+  }
+
+  @Test("One expired key does not make room for a whole batch") func oneExpiredKey() throws {
+    var memory = ShardMemory(bytes: 2 << 20)
+    memory.protectsKeys = true
+    var shard = try GatedShard(memory: memory)
+    try shard.publish("a", by: "user:early")
+    shard.log.time.milliseconds += 5 * 60 * 1000
+    _ = try #require(try (0..<5000).first { try shard.publish("a", by: "user:\($0)") == .keysFull })
+    shard.log.time.milliseconds += 5 * 60 * 1000
+    var refused = 0
+    for number in 0..<10 {
+      let record = shard.log.record("a", "x", key: Owner("user:new\(number)")!.qualify("key"))
+      let view = record.recordView
+      let decision = shard.gate.admit(view, expectedHead: nil, at: view.offset, time: view.time, over: &shard.state)
+      withExtendedLifetime(record) {}
+      if decision == .keysFull { refused += 1 }
+    }
+    #expect(refused >= 8)
   }
 }
 

@@ -14,8 +14,8 @@ extension Connection {
   /// The meter of the widest account, which numbers the admitted requests.
   private var admissionMeter: UserMeter { access.accounts.last?.meter ?? access.meter }
 
-  func admitRequest(topic: Bytes, _ body: () throws(Problem) -> Void) throws(Problem) {
-    try checkLimits(topic: topic)
+  func admitRequest(topic: Bytes, reserve: Int?, _ body: () throws(Problem) -> Void) throws(Problem) {
+    try checkLimits(topic: topic, reserve: reserve)
     let number = admissionMeter.update { $0.admit() }
     edge.publishing.admitted = (key, number, RequestLimits.admittedMessages)
     defer { edge.publishing.admitted = nil }

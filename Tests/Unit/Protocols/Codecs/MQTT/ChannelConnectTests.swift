@@ -220,7 +220,7 @@ import Testing
     #expect(refused(.v311, .badUserNameOrPassword) == ChannelResponse([0x20, 2, 0, 4], "close"))
     #expect(refused(.v311, .notAuthorized, "no") == ChannelResponse([0x20, 2, 0, 5], "close"))
     #expect(refused(.v31, .serverShuttingDown) == ChannelResponse([0x20, 2, 0, 3], "close"))
-    #expect(refused(.v311, .quotaExceeded) == ChannelResponse([], "close"))
+    #expect(refused(.v311, .quotaExceeded) == ChannelResponse([0x20, 2, 0, 3], "close"))
     #expect(
       refused(.v5, .notAuthorized, "no\0!") == ChannelResponse(wire(0x20, 9, 0, 0x87, 6, 0x1f, 0, 3, "no!"), "close"))
     #expect(

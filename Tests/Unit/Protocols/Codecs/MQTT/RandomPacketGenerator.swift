@@ -50,7 +50,7 @@ struct RandomPacketGenerator {
       if version == .v5 { return true }
       if type == .connectAck {
         return code.connectReturnCode != nil && code != .serverBusy && code != .banned
-          && code != .badAuthenticationMethod
+          && code != .badAuthenticationMethod && code != .quotaExceeded
       }
       return !code.isFailure || code == .unspecifiedError
     }
