@@ -65,8 +65,9 @@ struct ReadAdmission {
 
   var waitingCount: Int { lines.reduce(0) { $0 + $1.count } }
 
+  /// A request that must be sent again stays ahead of the later ones of its account.
   mutating func add(_ number: Int, _ kind: Kind, of account: AccountID) {
-    lines[kind.rawValue].append(number, for: account)
+    lines[kind.rawValue].insert(number, for: account)
   }
 
   mutating func keep(where isWaiting: (Int) -> Bool) {

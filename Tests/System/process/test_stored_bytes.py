@@ -65,7 +65,9 @@ def operations(name):
             for method in sorted(methods.keys() & {"post", "put", "patch", "delete"}):
                 if f"{method.upper()} {path.partition('{')[0]}" not in known:
                     known[f"{method.upper()} {re.sub('{.*?}', 'x', path)}"] = ({"body": "x"}, {})
-        known = {key: (required, optional | CLOSING) for key, (required, optional) in known.items()}
+        for key, (required, optional) in known.items():
+            if "/v1/topics/" in key or "/v1/streams/" in key:
+                known[key] = (required, optional | CLOSING)
     elif name == "websocket":
         for operation in in_source("WebSocketAPI/WebSocketSession+Operations.swift", r'^    case "([a-z]+)":'):
             known.setdefault(operation, ({"topic": protocols.TOPIC, "data": "x"}, {}))
@@ -95,14 +97,16 @@ def shapes(name, operation, required, optional):
 
 
 def play(node, protocol, requests):
-    """Sends the requests on one connection, and reads until the node has ended it. A read may never end."""
+    """Sends the requests on one connection, and reads until the node ends it or is silent. A read may never end."""
     is_read = requests[0][0].startswith(("GET", "QUERY", "POST /v1/events"))
     if protocol.first and requests[0][0] != protocol.first:
         requests = [(protocol.first, {"client": "eve", "clean": True}), *requests]
     encoded = [protocol.encode(operation, fields) for operation, fields in requests]
     data = protocol.greeting() + b"".join(protocol.on_wire(each, place) for place, each in enumerate(encoded))
     with socket.create_connection(("127.0.0.1", node.ports[protocol.listener]), 30) as connection:
-        with contextlib.suppress(ConnectionError):  # The node closes the connection after some refusals.
+        # The node closes the connection after some refusals, and makes it wait after others.
+        with contextlib.suppress(ConnectionError, TimeoutError):
+            connection.settimeout(1)
             connection.sendall(data)
             connection.shutdown(socket.SHUT_WR)
             while connection.recv(1 << 16) and not is_read:

@@ -38,7 +38,6 @@ struct PluginAPITests {
     "Listings.swift": "its callers leave out the rows that their client may not see",
     "MQTTSessionService.swift": "names only sessions of the client's own user, also after the client has gone",
     "ManagedAccessPlugin.swift": "copies the lists for the node",
-    "RosterService.swift": "counts what a subscriber causes as an announcement; the subscriber publishes it",
     "RosterPublisher.swift": "confirms announcements of the node",
     "SightingReporter.swift": "reports what the node has seen",
     "SubscriberCountService.swift": "joins the questions of many clients, each of which it has checked",

@@ -17,6 +17,13 @@ public struct FairQueue<Owner: Hashable, Element> {
     count += 1
   }
 
+  /// Like `append`, but keeps the elements of the owner in ascending order.
+  public mutating func insert(_ element: Element, for owner: Owner) where Element: Comparable {
+    guard let place = lines[owner]?.lowerBound({ $0 < element }) else { return append(element, for: owner) }
+    lines[owner]?.insert(element, at: place)
+    count += 1
+  }
+
   public mutating func popFirst() -> Element? {
     guard !turns.isEmpty else { return nil }
     let owner = turns.removeFirst()

@@ -100,8 +100,9 @@ import Testing
     var chat = try Chat(limit: 20_000)
     try chat.post(9999, by: 1, flags: .retain)
     _ = try chat.fill(by: 1)
-    #expect(try chat.post(9999, by: 1, size: 257, flags: flags) == .ownerFull)
-    #expect(try chat.post(9999, by: 1, size: 256, flags: flags) == nil)
+    // The type and the content type of the record add 11 bytes.
+    #expect(try chat.post(9999, by: 1, size: 257 - 11, flags: flags) == .ownerFull)
+    #expect(try chat.post(9999, by: 1, size: 256 - 11, flags: flags) == nil)
   }
 
   @Test("Deleting its topics gives a user all but a sixteenth of its limit back")

@@ -6,7 +6,7 @@ import Testing
 
 @testable import Edge
 
-@Suite("Visitors are divided by their addresses")
+@Suite("Anonymous clients are divided by their addresses")
 struct AnonymousClientTests {
   private static let memory = 64 << 20
   private static let rules = "anyone subscribe news/#, publish news"
@@ -176,7 +176,8 @@ struct AnonymousClientTests {
     for _ in 0..<15 { _ = try send(download, from: Self.attacker, reads: false) }
     first.advance(by: .milliseconds(5))
     #expect(first.loop.clientCounts[.socketBytes] <= room)
-    #expect(viewers.allSatisfy(isServed) && isReportedAsFull)
+    #expect(viewers.allSatisfy(isServed))
+    #expect(first.edge.report().plugins.notices.contains { $0.contains(" \(Self.attacker) ") })
   }
 
   @Test("Near its memory, a node closes a bounded number of connections in one step")

@@ -109,7 +109,8 @@ struct CatchUpTests {
     client.finishSending()
     harness.settle()
     let before = harness.edge.takeDeparture()
-    for _ in 0..<2 { harness.advance(by: .seconds(1)) }
+    // A timer that is set in one step fires in the step after its time.
+    for _ in 0..<22 { harness.advance(by: .milliseconds(100)) }
     let after = harness.edge.takeDeparture()
     #expect(!before && after)
   }

@@ -322,6 +322,7 @@ import Testing
       fixture.submit(
         ShardRequest(
           edge: EdgeReactorID(0), ticket: Ticket(number), account: AccountID(number <= 33 ? 1 : 2), .history(history)))
+      if number == 33 { fixture.flush() }
     }
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)
