@@ -7,7 +7,7 @@ internal import ShardAPI
 /// Subscribes, unsubscribes and delivers.
 ///
 /// ```
-///   SUBSCRIBE … ─▶ SubscriptionChange ─ commit ─┬─▶ the subscriptions have started ─┬─▶ confirmations, then messages
+///   SUBSCRIBE … ─▶ ChannelChange ─ commit ─┬─▶ the subscriptions have started ─┬─▶ confirmations, then messages
 ///                                               └─▶ the cluster counts them ────────┘
 /// ```
 extension RedisSession: Subscriber {
@@ -107,13 +107,13 @@ extension RedisSession: Subscriber {
 
   // MARK: Changes
 
-  private func openChange(isAdding: Bool) -> SubscriptionChange {
-    let change = subscriptions.change ?? SubscriptionChange(isAdding: isAdding)
+  private func openChange(isAdding: Bool) -> ChannelChange {
+    let change = subscriptions.change ?? ChannelChange(isAdding: isAdding)
     subscriptions.change = change
     return change
   }
 
-  private func add(_ subscription: CountedSubscription, _ change: SubscriptionChange, _ client: Client)
+  private func add(_ subscription: CountedSubscription, _ change: ChannelChange, _ client: Client)
     throws(RedisError)
   {
     if case .pattern = subscription, subscriptions.patterns.count >= RedisLimits.patterns {
@@ -139,7 +139,7 @@ extension RedisSession: Subscriber {
     change.subscriptions.append(subscription)
   }
 
-  private func remove(_ subscription: CountedSubscription, _ change: SubscriptionChange) {
+  private func remove(_ subscription: CountedSubscription, _ change: ChannelChange) {
     subscriptions.remove(subscription)
     switch subscription {
     case .channel(let topic): topic.bytes.withUnsafeBytes { _ = change.leavingChannels.insert($0, default: true) }
@@ -155,7 +155,7 @@ extension RedisSession: Subscriber {
     if let change = subscriptions.change, !change.isCommitted { commit(change, client) }
   }
 
-  private func commit(_ change: SubscriptionChange, _ client: Client) {
+  private func commit(_ change: ChannelChange, _ client: Client) {
     change.isCommitted = true
     if let request = change.request {
       change.awaited += 1
@@ -178,7 +178,7 @@ extension RedisSession: Subscriber {
 
   private var changeName: String { String(subscriptions.confirmedChanges + 1) }
 
-  private func answered(_ change: SubscriptionChange, _ client: Client) {
+  private func answered(_ change: ChannelChange, _ client: Client) {
     change.awaited -= 1
     guard change.awaited == 0 else { return }
     confirm(change, client)
@@ -187,7 +187,7 @@ extension RedisSession: Subscriber {
     if change.replies.isEmpty { resume(client) } else { pause = .nothing }
   }
 
-  private func confirm(_ change: SubscriptionChange, _ client: Client) {
+  private func confirm(_ change: ChannelChange, _ client: Client) {
     let before = format
     subscriptions.change = nil
     subscriptions.confirmedChanges += 1

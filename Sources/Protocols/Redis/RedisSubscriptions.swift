@@ -23,7 +23,7 @@ struct RedisSubscriptions {
   private(set) var patternSteps = 0
   private(set) var patternBytes = 0
   /// The change that is not confirmed yet.
-  var change: SubscriptionChange?
+  var change: ChannelChange?
   var confirmedChanges = 0
 
   /// Whether reading waits for the timer.
@@ -96,7 +96,7 @@ struct RedisSubscriptions {
 }
 
 /// A batch of channels and patterns that are subscribed, or unsubscribed, together. It can span several commands.
-final class SubscriptionChange {
+final class ChannelChange {
   let isAdding: Bool
   /// The confirmations and errors. They are sent when the subscriptions have started, and the whole cluster counts the
   /// change.

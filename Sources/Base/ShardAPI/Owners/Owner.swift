@@ -29,10 +29,9 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     bytes = Bytes(text)
   }
 
-  /// The owners of the audit events that report refusals, and of those that report commands of users who are no
-  /// administrators. Each has a limit on the audit topic, so that neither evicts what administrators have done.
+  /// The owner of the audit events that report refusals. Like a user, it has a limit on the audit topic, so that
+  /// refusals do not evict what administrators have done.
   public static let refusalEvents = Owner(bytes: Bytes("events:refusals"))
-  public static let userEvents = Owner(bytes: Bytes("events:users"))
 
   /// The owner of a stored name.
   public init(of name: UnsafeRawBufferPointer) { bytes = Bytes(copying: Owner.split(name).owner) }
