@@ -452,7 +452,7 @@ class AccessTests(ClientTest):
     def test_limit_beyond_retries(self):
         """Python: a limit that lasts longer than retry_for fails the publish at once, with an error of its own"""
         permissions = {"publish": ["limited"], "writes": "1KiB/day"}
-        token = create_token(b"new secret " * 3 + b"new secret", "thrifty", 600, tidings=permissions)
+        token = create_token(b"new secret " * 4, "thrifty", 600, tidings=permissions)
         client = self.connect(self.node.url, token=token)
         client.publish("limited", "x" * 2000)
         with self.assertRaisesRegex(tidings.LimitError, "writes 1KiB/day") as caught:
