@@ -21,7 +21,8 @@ public struct NodeState: Equatable, Sendable {
     case onThisNode
     /// Only other nodes of the cluster have had it. This one starts without it, but refuses clients.
     case onOtherNodes
-    /// An operator has run `tidings access open`. Only a node that starts with rules afterwards undoes that.
+    /// An operator has run `tidings access open`. Only a node that starts with rules afterwards undoes that, also
+    /// if this node hears of it from another broker.
     case opened
   }
 

@@ -133,3 +133,40 @@ def test_one_edge_with_rules_secures_the_others_and_the_brokers(rules):
         secured.publish("private", "secret", method="PUT")
         for node in cluster.nodes:
             assert_refuses(node)
+
+
+def open_one_by_one(cluster, rules):
+    for broker in cluster.brokers:
+        broker.kill()
+        succeed("access", "open", "--data", broker.data)
+        broker.options = tuple(option for option in broker.options if option not in rules)
+        broker.start()
+
+
+# The first broker was opened before the others started, and the last one after.
+@pytest.mark.parametrize("index", [0, 2])
+def test_an_opened_broker_that_was_down_while_the_cluster_was_secured_again(rules, index):
+    with Cluster(edges=0, options=(*SMALL, *rules)) as cluster:
+        open_one_by_one(cluster, rules)
+        cluster.wait_healthy(60)
+        absent = cluster.brokers[index]
+        absent.kill()
+        secured = cluster.add("secured", "edge", None, *SMALL, *rules).start()
+        secured.publish("private", "secret", method="PUT")
+        for broker in cluster.brokers:
+            if broker is not absent:
+                assert_refuses(broker)
+        secured.terminate()
+
+        # No node has rules now, so only the other brokers can tell it.
+        assert_refuses(absent.start(wait=False))
+
+        # All brokers remember the rules of that edge after a restart, and can still be opened one by one.
+        for broker in cluster.brokers:
+            broker.kill()
+        for broker in cluster.brokers:
+            assert_refuses(broker.start(wait=False))
+        open_one_by_one(cluster, rules)
+        cluster.wait_healthy(60)
+        for broker in cluster.brokers:
+            assert broker.get("/v1/topics/private")[2] == b"secret"

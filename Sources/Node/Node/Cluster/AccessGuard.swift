@@ -31,6 +31,9 @@ final class AccessGuard {
   /// Only on an edge, which has no disk and follows its brokers: whether the newest run of each is secured.
   private var brokers: [NodeID: (boot: UInt64, isSecured: Bool)] = [:]
 
+  /// Only on a broker: the newest run of each other broker that it has seen without access control.
+  private var openRuns: [NodeID: UInt64] = [:]
+
   /// The links whose other end has said nothing about access control.
   private var openLinks: [ConnectionID] = []
 
@@ -76,7 +79,12 @@ final class AccessGuard {
   private func followBrokers() { setRefusing(brokers.values.contains { $0.isSecured }) }
 
   private func remember(_ other: Announcement, in directory: DataDirectory) {
-    guard !plan.sharedState.lacksRules, Self.secures(other, directory.state) else { return }
+    if other.isBroker, other.control == nil { openRuns[other.node] = max(other.boot, openRuns[other.node] ?? 0) }
+    guard !plan.sharedState.lacksRules, secures(other, directory.state) else { return }
+    let finding = other.control == .onThisNode ? "runs with access rules" : "has seen a node with access rules"
+    plan.log.warning(
+      "access", "\(plan.sharedState.name(of: other.node)) \(finding), so the cluster has access control from now on.",
+      ["node": LogValue(other.node)])
     setRefusing(true)
     // This waits for the disk, once. After a crash, the broker must not have private messages without the mark.
     do throws(DataDirectoryError) { try directory.change { $0.access = .onOtherNodes } } catch {
@@ -89,10 +97,19 @@ final class AccessGuard {
     }
   }
 
-  /// After `tidings access open`, the nodes that still run have their old rules. One that starts later has new ones.
-  private static func secures(_ other: Announcement, _ state: NodeState) -> Bool {
-    guard state.access == .opened else { return other.control != nil }
-    return other.control == .onThisNode && other.boot > (state.openedSince ?? state.incarnation)
+  /// Brokers are opened one after the other. So an opened broker must ignore what the others have said since before
+  /// `tidings access open`, but nothing that may be newer.
+  private func secures(_ other: Announcement, _ state: NodeState) -> Bool {
+    guard let control = other.control else { return false }
+    let openedSince = state.openedSince ?? state.incarnation
+    guard state.access == .opened, other.boot <= openedSince else { return true }
+    switch control {
+    // A node gets its rules when it starts, so these are older than the opening.
+    case .onThisNode: return false
+    // A broker can hear of rules at any time. That is news if this broker has seen the same run without access control,
+    // and it may be news if this broker has been down since it was opened.
+    case .onOtherNodes: return openRuns[other.node] == other.boot || state.incarnation > openedSince
+    }
   }
 
   private func setRefusing(_ isRefusing: Bool) {
