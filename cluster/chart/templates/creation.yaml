@@ -1,6 +1,9 @@
 {{- $name := include "tidings.name" . }}
 {{- $labels := include "tidings.labels" (list . "hook") }}
-{{- $volume := lookup "v1" "PersistentVolumeClaim" .Release.Namespace (printf "data-%s-broker-0" $name) }}
+{{- $volume := false }}
+{{- range $index := until (int .Values.brokers.replicas) }}
+{{- if lookup "v1" "PersistentVolumeClaim" $.Release.Namespace (printf "data-%s-broker-%d" $name $index) }}{{ $volume = true }}{{ end }}
+{{- end }}
 {{- if not (or .Values.existingCluster $volume) -}}
 # A cluster keeps the name of its installation. As a hook, this is not touched by upgrades, and one of an older chart gets no name.
 apiVersion: v1
