@@ -102,6 +102,11 @@ open class LogReader {
   /// Whether this is the number of a read whose page the reader waits for.
   public final func waits(forRead number: UInt32) -> Bool { awaitedPages[number] != nil }
 
+  /// Whether this read asks for more last messages than fit into a usual page. The reader cannot drop such a page.
+  public final func asksForAllLastMessages(inRead number: UInt32) -> Bool {
+    awaitedPages[number]?.purpose == .allLastMessages
+  }
+
   /// Whether the cursors belong to the subscriptions of a WebSocket or MQTT client, rather than to one HTTP request.
   public final var hasSubscriptions: Bool { cursors.haveNames }
 
@@ -211,6 +216,22 @@ open class LogReader {
     guard awaitedPages.isEmpty else { return }
     inheritedPages = InheritedPages()
     for index in cursors.indices { cursors[index].dropPages() }
+  }
+
+  /// Takes a removed message out of the held pages. A page of last messages is never read again, so it would otherwise
+  /// keep the message for as long as the client is stalled.
+  public final func removeFromHeldPages(_ removed: Position) {
+    for index in cursors.indices {
+      guard let part = cursors[index].shardCursors.firstIndex(where: { $0.shard == removed.shard }),
+        let page = cursors[index].shardCursors[part].heldPage, removed.offset <= page.upTo
+      else { continue }
+      var records = RecordQueue(page.pieces)
+      while let record = records.first, record.offset < removed.offset { records.removeFirst() }
+      guard records.first?.offset == removed.offset else { continue }
+      let before = records.passed
+      records.removeFirst()
+      cursors[index].shardCursors[part].heldPage?.pieces = before + records.rest
+    }
   }
 
   /// A read has failed. The client decides whether the reader continues.

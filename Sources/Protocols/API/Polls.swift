@@ -100,7 +100,7 @@ final class Polls {
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
     let hasTag = !waits && isInHead
     // Many clients share the body of a live result, so it stays as it is.
-    let isCompressed = status == .ok && !result.isLive && request.wantsCompression(ofBytes: body.bytes.count)
+    let usesGzip = !result.isLive && request.wantsCompression(ofBytes: body.bytes.count)
     let (isBehind, sharedFilters) = (result.isBehind, poll.sharedFilters)
     func caching() -> Caching {
       // Another node may have the messages that this one lacks.
@@ -110,11 +110,12 @@ final class Polls {
     func fields(_ buffer: inout ByteBuffer) {
       if isInHead { HTTPFieldEncoder.field("Tidings-Cursor", bytes: cursor.bytes, into: &buffer) }
       buffer.appendBehindField(if: isBehind)
-      // A strong tag would promise the same bytes as those of the uncompressed response.
-      if hasTag { HTTPFieldEncoder.field("ETag", text: "\(isCompressed ? "W/" : "")\"\(cursor.text)\"", into: &buffer) }
+      // A strong tag would promise the same bytes as those of the uncompressed response. A 304 has the tag that a 200
+      // would have, or a cache could not tell which of its copies is still valid.
+      if hasTag { HTTPFieldEncoder.field("ETag", text: "\(usesGzip ? "W/" : "")\"\(cursor.text)\"", into: &buffer) }
       if !waits || edge.isDraining { HTTPFieldEncoder.field("Retry-After", decimal: 1, into: &buffer) }
     }
-    if isCompressed { return request.respond(compressing: body.bytes, caching: caching, fields: fields) }
+    if usesGzip, status == .ok { return request.respond(compressing: body.bytes, caching: caching, fields: fields) }
     // What only one client gets must be in its own output, which counts for its budget.
     if result.isLive {
       request.respond(status, sharing: body, caching: caching(), fields: fields)

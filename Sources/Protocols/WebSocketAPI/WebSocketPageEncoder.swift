@@ -7,8 +7,9 @@ internal import WebSocket
 /// Frames are compressed without reference to earlier ones, so an event of 150 bytes hardly shrinks alone. In a page, it
 /// takes about 12.
 final class WebSocketPageEncoder: PageEncoder {
-  /// Deflate looks back only 32 KiB, so larger pages would not be smaller. A slow client would just wait longer for each.
-  private static let largestPage = 128 << 10
+  /// A browser shows no sign of life until a frame is complete, and `tidings.js` can give up after 750 ms without one.
+  /// At 400 kbit/s, this size takes 650 ms even if it does not shrink. Larger pages would compress only a little better.
+  private static let largestPage = 32 << 10
   /// A larger message gains little from its neighbours. It keeps its own frame, which can be binary.
   private static let largestPayload = 16 << 10
 

@@ -5,6 +5,7 @@ And no read returns what has been removed.
 
 import contextlib
 import json
+import random
 
 import pytest
 
@@ -12,6 +13,7 @@ from harness import downloads
 from harness.node import Node, until
 from harness.sse import LINES, HTTPStream
 from harness.websocket import WebSocket
+from harness.wire import Wire, request
 
 
 @pytest.fixture(scope="module", params=[1, 4])
@@ -97,6 +99,49 @@ def test_too_many():
         for read in WAYS:
             gap, events = read(node, "sensors/#", 1)
             assert (gap["reason"], numbers(events)) == ("truncated", list(range(50, 10_050)))
+
+
+@pytest.mark.parametrize("headers", [{}, {"Accept-Encoding": "gzip"}, LINES], ids=["poll", "gzip", "stream"])
+def test_crowd_that_does_not_read(headers):
+    """Together they ask for more than their budget. Each gets its messages or an error, and none is disconnected"""
+    with Node("--user-memory", "16MiB") as node, contextlib.ExitStack() as stack:
+        texts = [random.Random(number).randbytes(50_000).hex() for number in range(30)]
+        downloads.publish(node, [{"topic": "large", "data": text} for text in texts], at_once=5)
+        crowd = [stack.enter_context(Wire(node.port, timeout=60, receive_buffer=4096)) for _ in range(16)]
+        for wire in crowd:
+            wire.send(request("GET", "/v1/events?topic=large&last=30", headers))
+        heads = [wire.head() for wire in crowd]
+        assert {head.status for head in heads} == {200, 503}
+        assert len(node.json("/v1/history?topic=large&limit=1")["events"]) == 1
+        for wire, head in zip(crowd, heads):
+            if head.status == 503:
+                assert head["Retry-After"]
+            elif head["Content-Length"]:
+                wire.read_exactly(int(head["Content-Length"]))
+            else:
+                for _ in texts:
+                    wire.read_until(b'"topic":"large"')
+        stack.close()
+        until(lambda: node.get("/v1/events?topic=large&last=30")[0] == 200, what="room for the next client")
+
+
+def test_stalled_client_does_not_get_a_removed_message(node):
+    """The edge holds all its last messages, and never reads them again"""
+    fill(node, ["stalled"] * 38, 100_000)
+    position = node.publish("stalled", "an insult")["position"]
+    node.publish("stalled", "the end")
+    with HTTPStream(node.port, "/v1/events?topic=stalled&last=40", LINES, timeout=60, receive_buffer=4096) as stream:
+        # The removal is pushed before this watcher's message.
+        with HTTPStream(node.port, "/v1/events?topic=stalled&last=1", LINES, timeout=60) as watcher:
+            assert node.request("DELETE", f"/v1/history?topic=stalled&position={position}")[0] == 204
+            node.publish("stalled", "live")
+            while json.loads(watcher.read_line()).get("data") != "live":
+                pass
+        received = []
+        while received[-1:] != ["live"]:
+            if data := json.loads(stream.read_line()).get("data"):
+                received.append(data if isinstance(data, str) else data["number"])
+    assert received == [*range(38), "the end", "live"]
 
 
 @pytest.mark.parametrize("deletes_room", [False, True])

@@ -5,6 +5,7 @@ import contextlib
 import gzip
 import json
 import random
+import threading
 import types
 
 import pytest
@@ -16,6 +17,7 @@ from harness.node import Node
 from harness.wire import Wire, fetch, request
 
 GZIP = {"Accept-Encoding": "gzip, deflate, br"}
+COMPRESSED_TEXT = 0xC1  # the first byte of such a frame
 
 
 @pytest.fixture(scope="module")
@@ -69,6 +71,63 @@ def test_javascript(node, events, project, story):
     assert sum(pieces) <= ALLOWED_FACTOR * downloads.size_with_gzip(events[story])
 
 
+def middles_of_pages(received):
+    """Returns the middle of each large compressed frame in what a WebSocket client has received, including the head."""
+    middles, start = [], received.find(b"\r\n\r\n") + 4
+    while start + 4 <= len(received):
+        header, length = 2, received[start + 1]
+        if length == 126:
+            header, length = 4, int.from_bytes(received[start + 2 : start + 4], "big")
+        if received[start] == COMPRESSED_TEXT and length > 1000:
+            middles.append(start + header + length // 2)
+        start += header + length
+    return middles
+
+
+def test_javascript_resumes_after_a_break_within_a_page(node, events, project):
+    """The first three connections end in the middle of their second page"""
+    breaks = []
+    # The balancer has a thread for each connection.
+    connection = threading.local()
+
+    def break_within_page(data):
+        before = getattr(connection, "received", b"")
+        connection.received = before + data
+        middles = middles_of_pages(connection.received)
+        if len(breaks) == 3 or len(middles) < 2 or middles[1] > len(connection.received):
+            return data
+        breaks.append(middles[1])
+        for client in list(link.connections):
+            client.sendall(connection.received[len(before) : middles[1]])
+        raise ConnectionAbortedError
+
+    with running(Balancer([node.port])) as link, javascript.NodeJS(project) as js:
+        link.edit = break_within_page
+        js.run(f"""
+          globalThis.got = [];
+          globalThis.client = connect("{link.url}", {{ WebSocket: Socket, transports: ["websocket"] }});
+          client.subscribe("answer", ({{ data }}) => got.push(data), {{ since: "earliest" }});
+        """)
+        js.until(f"got.length >= {len(events['answer'])}", 60)
+        assert js.evaluate("got") == [event["data"] for event in events["answer"]]
+        js.run("await client.close()")
+    assert len(breaks) == 3
+
+
+def test_a_page_arrives_quickly_on_a_slow_link(node):
+    """tidings.js can give up after 750 ms without a frame, in which 400 kbit/s bring 37,500 bytes"""
+    texts = [base64.b64encode(random.Random(number).randbytes(1500)).decode() for number in range(100)]
+    downloads.publish(node, [{"topic": "random", "data": text} for text in texts])
+    with contextlib.closing(CountingSocket(node, PAGES)) as socket:
+        socket.subscribe("random", since="earliest")
+        received = 0
+        while received < len(texts):
+            before = socket.size
+            received += sum(message["op"] == "event" for message in socket.messages())
+            assert socket.size - before <= 37_500
+        assert socket.pages > 0
+
+
 def test_history(node):
     plain, compressed = (fetch(node.port, "GET", "/v1/history?topic=chat&limit=1000", each) for each in ({}, GZIP))
     assert (plain["Content-Encoding"], compressed["Content-Encoding"]) == (None, "gzip")
@@ -92,7 +151,9 @@ def test_caches_can_tell_the_encodings_apart(node):
     plain, compressed = (fetch(node.port, "GET", path, each) for each in ({}, GZIP))
     assert "Accept-Encoding" in plain["Vary"]
     assert (compressed["Vary"], compressed["ETag"]) == (plain["Vary"], f"W/{plain['ETag']}")
-    assert fetch(node.port, "GET", path, GZIP | {"If-None-Match": compressed["ETag"]}).status == 304
+    for headers, stored in (({}, plain), (GZIP, compressed)):
+        unchanged = fetch(node.port, "GET", path, headers | {"If-None-Match": stored["ETag"]})
+        assert (unchanged.status, unchanged["ETag"]) == (304, stored["ETag"])
 
 
 def test_large_response_keeps_its_place_in_a_pipeline(node):
@@ -141,3 +202,20 @@ def test_client_that_never_reads(node):
             assert len(node.json("/v1/history?topic=chat&limit=10")["events"]) == 10
         assert node.metric("tidings_deliveries_total") - before < 1500
         assert len(socket.events(1900)) >= 1900
+
+
+def test_many_clients_that_never_read(node, events):
+    """Each holds only a little of the 6 MB that it has asked for, so none is closed, and others are served"""
+    downloads.publish(node, [{"topic": "static", "data": random.randbytes(5000).hex()} for _ in range(600)], 50)
+    before = node.metric("tidings_deliveries_total")
+    with contextlib.ExitStack() as stack:
+        crowd = [
+            stack.enter_context(contextlib.closing(CountingSocket(node, PAGES, receive_buffer=4096))) for _ in range(30)
+        ]
+        for socket in crowd:
+            socket.subscribe("static", since="earliest")
+        first = [len(socket.events(1)) for socket in crowd]
+        assert downloads.by_websocket(node, "chat", 913, PAGES)[0] == events["chat"]
+        assert node.metric("tidings_deliveries_total") - before - 913 < 200 * len(crowd)
+        for index in (0, -1):
+            assert first[index] + len(crowd[index].events(600 - first[index])) == 600

@@ -248,6 +248,18 @@ final class MemoryBudgets: EdgeService {
     if total > budget, !isOverdrawn(connection) { overdrawn.append((charge.user, budget)) }
   }
 
+  /// Whether the client may hold a large page that cannot be dropped. Refusing it now gives the client an error, whereas
+  /// an exceeded budget closes connections without one.
+  ///
+  /// Such pages get only half of the budget, because they grow when they are rendered. A user whose other connections
+  /// hold nothing gets its page even if its budget is smaller.
+  func hasRoom(forPage bytes: Int, of connection: Connection) -> Bool {
+    guard isServer(connection) || heldByNode + bytes <= settings.clientMemory else { return false }
+    let held = change(.output, of: meter(of: connection), by: 0)
+    let own = outputCharges[connection.key]?.bytes ?? 0
+    return held == own || held + bytes <= budget(of: connection) / 2
+  }
+
   /// Whether the client's user has exceeded its budget for input and output in this turn.
   func isOverdrawn(_ connection: Connection) -> Bool { overdrawn.contains { $0.user === meter(of: connection) } }
 

@@ -95,6 +95,26 @@ struct SharedReadsTests {
     #expect(count == 2)
   }
 
+  @Test("A page is not cached if one of its messages has its own time to live, because no push reports when that ends")
+  func expiringMessage() {
+    func isCached(timeToLive: UInt32) -> Bool {
+      var draft = RecordDraft()
+      draft.timeToLiveMilliseconds = timeToLive
+      var buffer = ByteBuffer()
+      RecordDraft().encode(topic: "codes", payload: [UInt8]([1]), into: &buffer)
+      draft.encode(topic: "codes", payload: [UInt8]([2]), into: &buffer)
+      let page = ReadReply.Page(pieces: [buffer.freeze()], upTo: Offset(2), committed: Offset(2))
+      var reads = SharedReads(ReadingLimits())
+      let key = SharedReads.Key(shard: ShardID(0), after: .zero, filters: [])
+      let ticket = Ticket(.connection(0), 1)
+      _ = reads.lookUp(to: key, ticket, in: noFeeds, at: .zero)
+      _ = reads.handleReply(ReadReply(shard: key.shard, ticket: ticket, result: .success(page)), at: .zero)
+      return reads.byteCount > 0
+    }
+    #expect(isCached(timeToLive: 0))
+    #expect(!isCached(timeToLive: 1000))
+  }
+
   @Test("A cached page is served only if the feed would have told of a removal since the page was read")
   func unwatchedPage() throws {
     let (feeds, filter, shard) = (noFeeds, try Filter("room"), ShardID(0))

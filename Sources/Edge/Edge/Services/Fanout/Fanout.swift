@@ -52,6 +52,8 @@ final class Fanout {
   var burst: Burst
   /// Whether messages were deleted that the edge may still have in a cache.
   var hasDeletions = false
+  /// The messages that were removed, and that readers may still have in their pages.
+  var removedMessages: [Position] = []
   /// Audiences with readers that have not joined yet.
   private var audiencesWithReaders: [Int] = []
   var counters = FanoutCounters()
@@ -216,6 +218,7 @@ final class Fanout {
         hasDeletions = true
       } else if let removal = MessageRemoval(in: record) {
         feeds[shard.index].forgetPushes(upTo: removal.offset)
+        removedMessages.append(Position(shard, removal.offset))
         hasDeletions = true
       }
       return feeds[shard.index].advance(to: record.offset)

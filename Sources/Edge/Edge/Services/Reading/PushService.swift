@@ -80,6 +80,7 @@ final class PushService: EdgeService {
     fanout.pause(endsBurst: isEmpty)
     if exchange(&hasDeliveredUnstored, with: false) { edge.reading.unstored.pause() }
     if exchange(&fanout.hasDeletions, with: false) { edge.reading.sharedReads.removePages() }
+    while let removed = fanout.removedMessages.popLast() { edge.reading.removeFromHeldPages(removed) }
     while let shard = advancedShards.popLast() { edge.reading.wakeReadersWaiting(on: shard) }
   }
 

@@ -100,6 +100,11 @@ extension ReadingService {
     case .failure(let error):
       reader.abandonReads()
       fail(reader, error, connection)
+    case .success(let page)
+    where reader.asksForAllLastMessages(inRead: reply.ticket.number)
+      && !edge.memory.hasRoom(forPage: page.byteCount, of: connection):
+      reader.abandonReads()
+      fail(reader, .tooManyReads, connection)
     case .success(var page):
       // The values of closed topics end before their last messages. An MQTT client would take those for new ones, at
       // each SUBSCRIBE.
@@ -108,6 +113,13 @@ extension ReadingService {
       connection.collectingPages { reader.receive(page, forRead: reply.ticket.number, connection) }
       if reader.heldBytes > 0 { watchPages(of: reader, connection) }
       edge.memory.count(connection)
+    }
+  }
+
+  func removeFromHeldPages(_ removed: Position) {
+    fanout.forEachAudienceWithReaders { audience in
+      guard audience.shardIndices[removed.shard.index] >= 0 else { return }
+      for key in audience.readers { connections[key]?.reader?.removeFromHeldPages(removed) }
     }
   }
 

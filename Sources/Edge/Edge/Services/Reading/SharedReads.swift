@@ -9,7 +9,7 @@ internal import ShardAPI
 ///
 /// A cached page stays correct until one of its messages is removed or expires. The event loop learns of that only from
 /// a push, and then drops all pages. So a page is served only if the feed has pushed all its filters ever since the page
-/// was read.
+/// was read. No push reports the end of a message's own time to live, so a page with such a message is not cached.
 struct SharedReads {
   struct Key: Hashable {
     var shard: ShardID
@@ -80,8 +80,15 @@ struct SharedReads {
     }
     let size = page.byteCount
     guard byteCount + size <= limits.sharedPageBytes, pages.count < limits.sharedPages else { return }
+    guard !page.pieces.contains(where: Self.hasTimeToLive) else { return }
     byteCount += size
     pages[key] = CachedPage(page: page, since: now)
+  }
+
+  private static func hasTimeToLive(_ piece: Bytes) -> Bool {
+    piece.withUnsafeBytes { bytes in
+      RecordSequence(trusting: bytes).contains(where: { $0.timeToLiveMilliseconds != 0 })
+    }
   }
 
   /// Removes all pages, because messages were deleted. A push can overtake a page, so those on their way can have the
