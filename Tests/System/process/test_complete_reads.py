@@ -4,6 +4,7 @@ And no read returns what has been removed.
 """
 
 import contextlib
+import itertools
 import json
 import random
 
@@ -101,28 +102,45 @@ def test_too_many():
             assert (gap["reason"], numbers(events)) == ("truncated", list(range(50, 10_050)))
 
 
-@pytest.mark.parametrize("headers", [{}, {"Accept-Encoding": "gzip"}, LINES], ids=["poll", "gzip", "stream"])
-def test_crowd_that_does_not_read(headers):
-    """Together they ask for more than their budget. Each gets its messages or an error, and none is disconnected"""
-    with Node("--user-memory", "16MiB") as node, contextlib.ExitStack() as stack:
+@pytest.fixture
+def small_node():
+    """Its last 30 messages take 3 MB, so its budget does not cover them for 16 clients."""
+    with Node("--user-memory", "16MiB") as node:
         texts = [random.Random(number).randbytes(50_000).hex() for number in range(30)]
         downloads.publish(node, [{"topic": "large", "data": text} for text in texts], at_once=5)
-        crowd = [stack.enter_context(Wire(node.port, timeout=60, receive_buffer=4096)) for _ in range(16)]
+        yield node
+
+
+LARGE = "/v1/events?topic=large&last=30"
+
+
+@pytest.mark.parametrize("encoding", ["identity", "gzip"])
+def test_crowd_of_polls_that_do_not_read(small_node, encoding):
+    """Each gets its messages or an error, and none is disconnected"""
+    with contextlib.ExitStack() as stack:
+        crowd = [stack.enter_context(Wire(small_node.port, timeout=60, receive_buffer=4096)) for _ in range(16)]
         for wire in crowd:
-            wire.send(request("GET", "/v1/events?topic=large&last=30", headers))
+            wire.send(request("GET", LARGE, {"Accept-Encoding": encoding}))
         heads = [wire.head() for wire in crowd]
-        assert {head.status for head in heads} == {200, 503}
-        assert len(node.json("/v1/history?topic=large&limit=1")["events"]) == 1
+        assert {(head.status, head["Retry-After"]) for head in heads} == {(200, "1"), (503, "1")}
+        assert len(small_node.json("/v1/history?topic=large&limit=1")["events"]) == 1
         for wire, head in zip(crowd, heads):
-            if head.status == 503:
-                assert head["Retry-After"]
-            elif head["Content-Length"]:
-                wire.read_exactly(int(head["Content-Length"]))
-            else:
-                for _ in texts:
-                    wire.read_until(b'"topic":"large"')
-        stack.close()
-        until(lambda: node.get("/v1/events?topic=large&last=30")[0] == 200, what="room for the next client")
+            wire.read_exactly(int(head["Content-Length"]))
+    until(lambda: small_node.get(LARGE)[0] == 200, what="room for the next client")
+
+
+def test_crowd_of_streams_that_do_not_read(small_node):
+    """A stream gets all its messages, or ends before the first, so that its client can simply ask again"""
+    with contextlib.ExitStack() as stack:
+        crowd = [
+            stack.enter_context(HTTPStream(small_node.port, LARGE, LINES, timeout=60, receive_buffer=4096))
+            for _ in range(16)
+        ]
+        messages = [(line for line in stream.lines() if b'"data"' in line) for stream in crowd]
+        admitted = [each for each in messages if next(each, None)]
+        assert 0 < len(admitted) < len(crowd)
+        for each in admitted:
+            assert len(list(itertools.islice(each, 29))) == 29
 
 
 def test_stalled_client_does_not_get_a_removed_message(node):

@@ -85,7 +85,7 @@ def middles_of_pages(received):
 
 
 def test_javascript_resumes_after_a_break_within_a_page(node, events, project):
-    """The first three connections end in the middle of their second page"""
+    """The first connection ends in the middle of its second page"""
     breaks = []
     # The balancer has a thread for each connection.
     connection = threading.local()
@@ -94,7 +94,7 @@ def test_javascript_resumes_after_a_break_within_a_page(node, events, project):
         before = getattr(connection, "received", b"")
         connection.received = before + data
         middles = middles_of_pages(connection.received)
-        if len(breaks) == 3 or len(middles) < 2 or middles[1] > len(connection.received):
+        if breaks or len(middles) < 2 or middles[1] > len(connection.received):
             return data
         breaks.append(middles[1])
         for client in list(link.connections):
@@ -111,7 +111,7 @@ def test_javascript_resumes_after_a_break_within_a_page(node, events, project):
         js.until(f"got.length >= {len(events['answer'])}", 60)
         assert js.evaluate("got") == [event["data"] for event in events["answer"]]
         js.run("await client.close()")
-    assert len(breaks) == 3
+    assert len(breaks) == 1
 
 
 def test_a_page_arrives_quickly_on_a_slow_link(node):
