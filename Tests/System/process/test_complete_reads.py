@@ -141,6 +141,7 @@ def test_crowd_of_streams_that_do_not_read(small_node):
         assert 0 < len(admitted) < len(crowd)
         for each in admitted:
             assert len(list(itertools.islice(each, 29))) == 29
+        assert small_node.metric("tidings_write_timeouts_total") == 0, "no client may be cut off for its memory"
 
 
 def test_stalled_client_does_not_get_a_removed_message(node):
