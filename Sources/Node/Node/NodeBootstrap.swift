@@ -133,7 +133,7 @@ final class NodeBootstrap {
       event: "data-directory",
       message:
         "The data directory is empty, and the node has --bootstrap manual. Nothing was changed. If it had data, mount its volume"
-        + " again, or restore a backup with 'tidings restore'. To start empty on purpose, run 'tidings init --data \(path)'.",
+        + " again, or restore a backup with 'tidings restore --data DIR PLACE'. To start empty on purpose, run 'tidings init --data \(path)'.",
       fields: ["path": LogValue(path)], isConfiguration: true)
   }
 
