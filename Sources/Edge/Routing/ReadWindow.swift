@@ -65,9 +65,13 @@ struct ReadAdmission {
 
   var waitingCount: Int { lines.reduce(0) { $0 + $1.count } }
 
-  /// A request that must be sent again stays ahead of the later ones of its account.
   mutating func add(_ number: Int, _ kind: Kind, of account: AccountID) {
-    lines[kind.rawValue].insert(number, for: account)
+    lines[kind.rawValue].append(number, for: account)
+  }
+
+  /// Adds a request that must be sent again. It has already waited for its turn, so it does not go to the end.
+  mutating func putBack(_ number: Int, _ kind: Kind, of account: AccountID) {
+    lines[kind.rawValue].putBack(number, for: account)
   }
 
   mutating func keep(where isWaiting: (Int) -> Bool) {

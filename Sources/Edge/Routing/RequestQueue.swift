@@ -13,6 +13,7 @@ struct RequestQueue {
     var routed: RoutedRequest?
     /// Whether its number waits in `admission`.
     var isInLine = false
+    var wasAdmitted = false
   }
 
   /// Larger tables are freed when the queue is empty.
@@ -63,9 +64,13 @@ struct RequestQueue {
       } else {
         waiting += 1
         guard !exchange(&slots[index].isInLine, with: true) else { continue }
-        admission.add(slots[index].number, kind, of: account)
+        if !slots[index].wasAdmitted { admission.add(slots[index].number, kind, of: account) }
         lined.append(index)
       }
+    }
+    // Each goes to the front, so the oldest is put back last.
+    for index in lined.reversed() where slots[index].wasAdmitted {
+      admission.putBack(slots[index].number, self[index].kind, of: self[index].request.account)
     }
     // The numbers of requests that were withdrawn or have timed out stay in their lines until here.
     var lines = exchange(&admission, with: ReadAdmission())
@@ -73,6 +78,7 @@ struct RequestQueue {
     lines.fill(window, holders: holders, arePagesPaused: arePagesPaused) { number in
       guard let index = index(of: number) else { return nil }
       slots[index].isInLine = false
+      slots[index].wasAdmitted = true
       admitted.append(index)
       waiting -= 1
       return self[index].request.account

@@ -17,10 +17,12 @@ public struct FairQueue<Owner: Hashable, Element> {
     count += 1
   }
 
-  /// Like `append`, but keeps the elements of the owner in ascending order.
-  public mutating func insert(_ element: Element, for owner: Owner) where Element: Comparable {
-    guard let place = lines[owner]?.lowerBound({ $0 < element }) else { return append(element, for: owner) }
-    lines[owner]?.insert(element, at: place)
+  /// Returns an element that has already had its turn. It goes before the owner's greater elements, and if the owner has
+  /// no others, the owner is next.
+  public mutating func putBack(_ element: Element, for owner: Owner) where Element: Comparable {
+    if lines[owner] == nil { turns.insert(owner, at: 0) }
+    let place = lines[owner]?.lowerBound { $0 < element } ?? 0
+    lines[owner, default: Queue()].insert(element, at: place)
     count += 1
   }
 
