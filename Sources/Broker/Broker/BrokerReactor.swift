@@ -53,7 +53,7 @@ public final class BrokerReactor {
   private var indexPace = IndexPace()
   private let jobs: Jobs
   private let commitSlice: TimeSlice
-  private let readClock: () -> Instant
+  private let leaseClock: LeaseClock
   private var hasCommitBacklog = false
   private var commitTurns = 0
   /// The times of the turn in which the jobs run.
@@ -94,6 +94,7 @@ public final class BrokerReactor {
   ///   - onFact: Called on this reactor's thread.
   public init(
     shards: [ShardID], store: BrokerStore, settings: BrokerSettings, seed: UInt64, clock: @escaping () -> Instant,
+    suspendedTime: @escaping () -> TimeSpan,
     postToSelf: @escaping @Sendable (BrokerMessage) -> Void,
     postToSlot: @escaping @Sendable (Int, BrokerMessage) -> Void,
     postToEdge: @escaping (EdgeReactorID, [ShardReply]) -> Void,
@@ -116,7 +117,7 @@ public final class BrokerReactor {
     self.onFact = onFact
     jobs = Jobs(slice: settings.jobTime, clock: clock)
     commitSlice = TimeSlice(settings.commitTime, clock: clock)
-    readClock = clock
+    leaseClock = LeaseClock(clock: clock, suspendedTime: suspendedTime)
     journals = store.journals.group { results in postToSelf(.written(results)) }
   }
 
@@ -147,7 +148,7 @@ public final class BrokerReactor {
   func register(_ shard: HostedShard) {
     journals.attach(shard.directory, as: shard.id.index)
     shard.replica.limitReads(to: jobs.slice)
-    shard.replica.checkLease(against: readClock)
+    shard.replica.checkLease(against: leaseClock.read)
     shard.replica.limitCommits(to: commitSlice)
     shard.replica.learn(settings.cluster)
     shard.replica.learn(settings.shardMap)
@@ -306,6 +307,7 @@ public final class BrokerReactor {
 
   /// Call this every 50 ms. `finishTurn` must follow in the same turn.
   public func tick(at now: Instant, running: RunningInstant, wall: WallTime) {
+    leaseClock.noticeSuspension()
     let elapsed = running - (exchange(&tickedAt, with: running) ?? running)
     var erasing = hosted.first { $0.replica.isErasing }?.id
     var isEncoding = hosted.contains { $0.replica.isEncodingSnapshot }

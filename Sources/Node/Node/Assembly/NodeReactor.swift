@@ -138,6 +138,7 @@ final class NodeReactor: EventLoopApplication {
     settings.ownEdge = EdgeReactorID(UInt32(index))
     let broker = BrokerReactor(
       shards: shards, store: store, settings: settings, seed: plan.seed, clock: { [loop] in loop.readClock() },
+      suspendedTime: { [plan] in plan.machine.suspendedTime() },
       postToSelf: { mailbox.post(.broker($0)) },
       postToSlot: { [plan] slot, message in plan.mailboxes[plan.owner(ofSlot: slot)].post(.broker(message)) },
       postToEdge: { [unowned self] edge, replies in
