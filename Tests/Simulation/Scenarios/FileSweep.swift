@@ -139,6 +139,9 @@ private final class UsedCluster {
   {
     let cluster = SimulatedCluster(plan)
     cluster.ledger = ledger
+    // The guarantee of fresh reads needs an intact copy. A damaged standalone node serves what it can still read, and
+    // only its status says that messages are missing. `checkStandalone` checks that.
+    if !plan.isClustered { cluster.ledger.newestAcknowledged = [:] }
     for (broker, disk) in zip(cluster.brokers, [first] + disks.dropFirst().map { $0.copy() }) {
       broker.disk = disk
       broker.isHeld = true
