@@ -80,7 +80,7 @@ class CurrentValueTests(unittest.TestCase):
                 return node.request("PUT", f"/v1/topics/{topic}", b"x" * 100_000)
 
             self.assertEqual([put(topic)[0] for topic in "abac"], [200, 200, 200, 507])
-            self.assertIn(b"no memory", put("c")[2])
+            self.assertIn(b"quota for topics and current values", put("c")[2])
             node.publish("c", b"x" * 1500)
             self.assertEqual(node.request("DELETE", "/v1/topics/a")[0] // 100, 2)
             self.assertEqual(put("c")[0], 200)

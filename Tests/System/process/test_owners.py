@@ -184,7 +184,7 @@ class ValueQuotaTests(OwnerTestCase):
         )
         status, problem = self.call("greedy", "PUT", "/v1/topics/c", self.VALUE)
         self.assertEqual(status, 507)
-        self.assertIn("your share", problem["detail"])
+        self.assertIn("quota for topics and current values", problem["detail"])
         self.assertEqual(self.put("modest", "m"), 200)
         events = self.call("modest", "GET", "/v1/history?topic=a")[1]["events"]
         self.assertEqual(len(events), 2)
