@@ -276,11 +276,11 @@ public final class PresenceService: TopicHolder {
     let detail =
       switch reason {
       case .topicFull:
-        "'\(seat.topic)' has \(PresenceLimits.topicMembers) members, or you have used your share of them. You did not enter it."
+        "Cannot enter '\(seat.topic)': it has \(PresenceLimits.topicMembers) members, or your quota of them is used up."
       case .shardFull where isWatch:
-        "The shard of '\(seat.topic)' has no room for more of yours. You do not watch the topic."
+        "Cannot watch '\(seat.topic)': your presence quota in its shard is used up. Stop watching other topics first."
       case .shardFull:
-        "The shard of '\(seat.topic)' has no room for more members of yours, or for their data. You did not enter the topic."
+        "Cannot enter '\(seat.topic)': your presence quota in its shard is used up. Leave other topics, or send less data."
       }
     if let answer = seat.answer { return answer(.failure(Problem(.tooManyRequests, detail))) }
     let notice = Notice("presence") { json in
