@@ -12,7 +12,8 @@ enum PublicKeys {
   }
 
   static func p256(x: [UInt8], y: [UInt8]) -> OpaquePointer? {
-    let point = [UInt8(POINT_CONVERSION_UNCOMPRESSED.rawValue)] + x + y
+    // The first byte says that both coordinates follow (SEC 1, section 2.3.3).
+    let point: [UInt8] = [4] + x + y
     return tidings_new_p256_public_key(point, point.count)
   }
 
