@@ -38,7 +38,14 @@ struct StorageScenarios {
       try cluster.fillSegments()
       let processes = cluster.brokers.map(\.process)
       for broker in cluster.brokers { broker.disk.faults = [DiskFault(cause: .noDescriptors)] }
-      for broker in cluster.brokers { try cluster.wait(until: broker, logs: "Disk writes are paused") }
+      // Each broker begins its segments at its own offsets. Once a majority has paused, nothing more is committed, so the
+      // last broker may never need a new file.
+      try cluster.wait(until: "a majority of the brokers reports the shortage") {
+        let reporting = cluster.brokers.filter { broker in
+          broker.process?.logLines.contains { $0.contains("Disk writes are paused") } == true
+        }
+        return reporting.count > cluster.brokers.count / 2
+      }
       cluster.request("GET", "/v1/events?topic=h/%23&since=earliest", to: cluster.machines[cluster.machines.count - 1])
       { _ in }
       try cluster.wait(.seconds(5))
