@@ -210,8 +210,10 @@ private final class UsedCluster {
     // The group log keeps its content under another name. Its writes may be added to the files.
     let after = node.disk.dataFiles
     for (old, file) in before.dataFiles where old.hasSuffix(".log") && (old == path || !before.hasGroupLog) {
-      // An intact segment loses its footer when the next one begins.
-      let least = file.writtenBytes.count - (old == path ? 0 : AppendFooter.size)
+      // An intact segment loses its footer when the next one begins. `writtenBytes` then also leaves out the zeros with
+      // which its last entry ends.
+      let entries = file.writtenBytes.dropLast(old == path ? 0 : AppendFooter.size)
+      let least = (entries.lastIndex { $0 != 0 } ?? -1) + 1
       let isKept = after.contains { $0.path.hasPrefix(old) && $0.file.writtenBytes.count >= least }
       // Erasing can replace an intact segment by a copy without its deleted messages, but never the damaged one. If it
       // joins neighbours, the copy has the number of the first.
