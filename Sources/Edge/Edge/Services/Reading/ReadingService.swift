@@ -131,6 +131,9 @@ extension ReadingService {
   // MARK: Advancing
 
   /// Advances the reader as far as possible without waiting.
+  ///
+  /// Any call to the client can end the connection or replace its reader, so only the connection's present reader goes
+  /// on to the next step.
   private func advance(_ reader: Reader, of connection: Connection) {
     if let format = reader.wantedFormat, !findAudience(format, for: reader, connection) {
       return reader.poll == nil ? connection.report(.overBudget) : fail(reader, .overloaded, connection)
@@ -138,10 +141,26 @@ extension ReadingService {
     // Its selection was too slow for the burst, and would make each turn of the burst longer.
     if let audience = reader.audience, audience.isBarred, audience.format.selection != nil { return }
     reader.poll?.collectExcerpt()
-    // Nothing is read for a connection with a full socket. The reader keeps its cursor and continues when the socket
-    // drains.
-    guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return }
-    if reader.hasSubscriptions, connection.subscriber?.canRead(connection) == false { return }
+    guard canDeliver(from: reader, to: connection), let outcome = deliver(from: reader, to: connection) else { return }
+    if reader.isWaitingForPages {
+      headStarts.used += reader.requestMoreStarts(atMost: headStarts.remaining, connection)
+    }
+    switch outcome {
+    case .waiting: suspend(reader, of: connection)
+    case .awaitsSplit: awaitSplit(for: reader, connection)
+    case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
+    case .caughtUp: finishCatchingUp(reader, of: connection)
+    }
+  }
+
+  /// If not, the reader keeps its cursor, and is scheduled again when a page arrives or the socket drains.
+  private func canDeliver(from reader: Reader, to connection: Connection) -> Bool {
+    guard !reader.isWaitingForPages, !reader.isParked, !connection.isBlocked, !connection.isFull else { return false }
+    return !reader.hasSubscriptions || connection.subscriber?.canRead(connection) != false
+  }
+
+  /// Delivers the messages that the reader has in memory. Returns nil if it is no longer the connection's reader.
+  private func deliver(from reader: Reader, to connection: Connection) -> LogReader.Outcome? {
     let own = reader.audience?.own
     if let audience = reader.audience {
       let isLive = own != nil ? reader.areFiltersLive(in: fanout.feedClients) : fanout.isLive(audience)
@@ -149,40 +168,38 @@ extension ReadingService {
     }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
     let outcome = connection.collectingPages { reader.advance(for: connection) }
-    counters.cacheReads += reader.cacheReads
-    reader.cacheReads = 0
-    // What was delivered may have ended the connection, or have changed its subscriptions.
-    guard connection.reader === reader else { return }
+    counters.cacheReads += exchange(&reader.cacheReads, with: 0)
+    guard connection.reader === reader else { return nil }
     if let own { reader.indexLevelCursors(keepingNames: own.countsRepetitions, fanout.feedClients) }
-    if reader.isWaitingForPages {
-      headStarts.used += reader.requestMoreStarts(atMost: headStarts.remaining, connection)
+    return outcome
+  }
+
+  /// The reader needs a page from a shard, or its feed is not live yet.
+  private func suspend(_ reader: Reader, of connection: Connection) {
+    waitForFeed(reader, connection)
+    if let poll = reader.poll {
+      if reader.isWaitingForPages { edge.polls.finishIfOverdue(poll, reader, connection) }
+    } else if connection.wantsNewest, !reader.isWaitingForPages, !connection.isReaderScheduled {
+      // A feed can take long to open, and no newer message is at hand.
+      connection.sendNewest(reader)
     }
-    switch outcome {
-    case .waiting:
+  }
+
+  /// The reader has reached the end of the log. A subscriber joins the live stream, and a poll answers or waits.
+  private func finishCatchingUp(_ reader: Reader, of connection: Connection) {
+    if connection.mayHaveWaiting, !connection.deliverWaiting(reader) {
+      if let poll = reader.poll, reader.limitReached { edge.polls.finish(poll, reader, connection) }
+      return
+    }
+    connection.dropsUnstored = false
+    if let poll = reader.poll {
+      edge.polls.caughtUp(poll, reader, connection)
+    } else if reader.audience?.isBarred == true {
       waitForFeed(reader, connection)
-      // A feed can take long, and no newer message is at hand.
-      if connection.wantsNewest, reader.poll == nil, !reader.isWaitingForPages, !connection.isReaderScheduled {
-        connection.sendNewest(reader)
-      }
-      if let poll = reader.poll, reader.isWaitingForPages { edge.polls.finishIfOverdue(poll, reader, connection) }
-    case .awaitsSplit: awaitSplit(for: reader, connection)
-    case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
-    case .caughtUp:
-      if connection.mayHaveWaiting, !connection.deliverWaiting(reader) {
-        if let poll = reader.poll, reader.limitReached { edge.polls.finish(poll, reader, connection) }
-        return
-      }
-      connection.dropsUnstored = false
-      switch reader.goal {
-      case .subscribe where reader.audience?.isBarred == true: waitForFeed(reader, connection)
-      case .subscribe:
-        if let subscriptions = connection.subscriptionSet {
-          subscriptions.caughtUp(reader)
-        } else {
-          connection.caughtUp(reader)
-        }
-      case .poll(let poll): edge.polls.caughtUp(poll, reader, connection)
-      }
+    } else if let subscriptions = connection.subscriptionSet {
+      subscriptions.caughtUp(reader)
+    } else {
+      connection.caughtUp(reader)
     }
   }
 
