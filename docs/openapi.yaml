@@ -3054,6 +3054,7 @@ components:
         batch: {type: integer, minimum: 1, maximum: 10000, default: 1, description: "The maximum number of messages in a request. Above 1, the body has a line for each."}
         attempts: {type: integer, minimum: 0, maximum: 1000, default: 10, description: A message that is refused this often goes to the dead-letter queue; never with 0.}
         newSecret: {type: boolean, default: false, description: Replace the secret.}
+        release: {type: boolean, default: false, description: Let a held webhook post.}
     Webhook:
       type: object
       required: [name, url, topics, batch, attempts, cursor, created, updated, state, lagSeconds, delivered, givenUp, failedAttempts, gaps]
@@ -3069,7 +3070,7 @@ components:
         cursor: {$ref: "#/components/schemas/Cursor"}
         created: {$ref: "#/components/schemas/Time"}
         updated: {$ref: "#/components/schemas/Time"}
-        state: {enum: [ok, lagging, failing]}
+        state: {enum: [ok, lagging, failing, held]}
         node: {type: string, description: The node that posts.}
         lagSeconds: {type: integer, minimum: 0, description: The age of the oldest message that waits.}
         delivered: {type: integer, minimum: 0}

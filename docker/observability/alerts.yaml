@@ -239,7 +239,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "A message has waited {{ $value | humanizeDuration }} for a webhook: find it with `tidings webhooks`, and speed up its receiver"
-          description: A webhook posts one message of each topic at a time. If the receiver cannot be faster, use more topics.
+          description: A webhook posts one message of each topic at a time. If the receiver cannot be faster, use more topics. A webhook that is held since a restore waits for `tidings webhooks release`.
 
       - alert: TidingsMessagesGivenUp
         expr: sum by (job) (increase(tidings_messages_given_up_total[1h])) > 0

@@ -28,6 +28,9 @@ public struct Webhook: Sendable {
   public var batch = 1
   /// How many failed attempts send a message to the dead-letter topic. 0 means never. See `Retries`.
   public var attempts = 10
+  /// A held webhook posts nothing, and its messages wait in the log. Only a restore sets this, and an administrator
+  /// clears it. It needs `FormatLevel.third`, because an older node would post.
+  public var isHeld = false
   /// The key of the signatures.
   public var secret: Bytes
   /// A random number that changes with each change by an administrator.
@@ -44,6 +47,18 @@ public struct Webhook: Sendable {
     self.secret = secret
     self.revision = revision
     self.progress = progress
+  }
+
+  public enum State: String, Sendable {
+    case ok, lagging, failing, held
+  }
+
+  /// A takeover or an election causes less lag than this.
+  private static let laggingAfterSeconds = 10
+
+  public func state(at time: WallTime) -> State {
+    if isHeld { return .held }
+    return progress.failures > 0 ? .failing : progress.lagSeconds(at: time) >= Self.laggingAfterSeconds ? .lagging : .ok
   }
 }
 
@@ -76,17 +91,6 @@ public struct WebhookProgress: Sendable, Equatable {
   /// The age of the oldest message that waits.
   public func lagSeconds(at time: WallTime) -> Int {
     waitingSince.map { Int(max(0, time.milliseconds &- $0.milliseconds) / 1000) } ?? 0
-  }
-
-  public enum State: String, Sendable {
-    case ok, lagging, failing
-  }
-
-  /// A takeover or an election causes less lag than this.
-  private static let laggingAfterSeconds = 10
-
-  public func state(at time: WallTime) -> State {
-    failures > 0 ? .failing : lagSeconds(at: time) >= Self.laggingAfterSeconds ? .lagging : .ok
   }
 }
 
@@ -152,6 +156,7 @@ extension Webhook: Coded {
     webhook.attempts = c.number(attempts, atMost: Self.maximumAttempts)
     webhook.created = c.value(created)
     webhook.updated = c.value(updated)
+    webhook.isHeld = c.added(1, isHeld ? true : nil, blank: true) { $0 } ?? false
     return webhook
   }
 }

@@ -64,6 +64,7 @@ extension Webhook: Row {
     headers = new.headers
     batch = new.batch
     attempts = new.attempts
+    isHeld = new.isHeld
     secret = new.secret
     revision = new.revision
     updated = time

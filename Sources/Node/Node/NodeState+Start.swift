@@ -43,7 +43,7 @@ extension NodeState {
           "This data directory belongs to \(ClusterName.describe(clusterName)), but the node was started for"
           + " \(ClusterName.describe(configuration.clusterName)). Nothing was changed. Start it"
           + " \(clusterName.map { "with --cluster-name \($0)" } ?? "without --cluster-name"), or make a separate cluster"
-          + " from its data: 'tidings restore --data NEW \(path)'.",
+          + " from its data: 'tidings restore --data NEW --hold-webhooks \(path)'.",
         fields: ["path": LogValue(path)], isConfiguration: true)
     }
     if access == .onThisNode, configuration.access.isEmpty {

@@ -20,6 +20,7 @@ extension Restoration {
       for consumer in source.state.tables[ConsumerTable.self].all { copy(consumer) }
       for var webhook in source.state.tables[WebhookTable.self].all {
         webhook.progress.cursor = cursor(of: webhook.filters, after: webhook.progress.cursor)
+        if holdsWebhooks { webhook.isHeld = true }
         _ = targets[Webhook.shard.index].add(webhook, to: WebhookTable.self)
       }
       let sessions = source.state.tables[SessionTable.self]
@@ -50,6 +51,12 @@ extension Restoration {
         targets[target.index].add(start: moved, of: topic)
       }
     }
+  }
+
+  /// How many of the written webhooks are held, and how many will post.
+  public var webhookCounts: (held: Int, posting: Int) {
+    let all = targets[Webhook.shard.index].state.tables[WebhookTable.self].all
+    return (all.count(where: \.isHeld), all.count { !$0.isHeld })
   }
 
   private func shard(storing name: Bytes) -> Int { newShards.shard(storing: name).index }

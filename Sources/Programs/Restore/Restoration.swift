@@ -28,6 +28,9 @@ public final class Restoration {
   let base: Offset
   /// Set by `countDeletions`.
   private var deletions: (preview: DeletionPreview, oldRules: RetentionRules, time: WallTime)?
+  public private(set) var firstStart: FirstStartExpiry?
+  /// Set this before `write`. Webhooks that were held in the backup stay held in any case.
+  public var holdsWebhooks = false
 
   /// `sources` are all shards of the backup, in order.
   public init(
@@ -106,8 +109,9 @@ public final class Restoration {
     return targets.reduce(0) { $0 + $1.state.messages }
   }
 
-  /// Call this before `write`, to get `deletedMessages`.
+  /// Call this before `write`, to get `deletedMessages` and `firstStart`.
   public func countDeletions(by new: ClusterSettings, replacing old: ClusterSettings, at time: WallTime) {
+    firstStart = FirstStartExpiry(of: new, in: newShards, at: time)
     guard !keepsPositions || new.rules != old.rules else { return }
     let oldRules = RetentionRules(old, for: ShardID(0), in: ShardMap(1))
     deletions = (DeletionPreview(of: new, restoringInto: newShards, at: time), oldRules, time)
@@ -195,6 +199,7 @@ public final class Restoration {
       let new = RecordView(trusting: copy.readPointer)
       targets[target].add(new, isCurrentValue: source.state.isCurrentValue(old))
       try logs[target].add(new)
+      firstStart?.add(new)
       if let now = deletions?.time, deletions?.oldRules.isTooOld(new, at: now) == false {
         deletions?.preview.add(new, now: now)
       }

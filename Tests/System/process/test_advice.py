@@ -40,6 +40,7 @@ FOLLOWED_BY = {
     "topics": "test_management_commands.test_topics",
     "upgrade": "operate/upgrading.md",
     "upgrade finish": "operate/upgrading.md",
+    "webhooks release": "test_first_start.test_held_webhooks_post_nothing_until_they_are_released",
     "webhooks show": "test_management_commands.test_webhooks",
 }
 # Of curl, psql and Docker.

@@ -152,7 +152,9 @@ def test_a_directory_that_belongs_elsewhere(tmp_path):
         assert "'production'" in error and "'staging'" in error and state(copy) == before
 
         alone = Node(data=copy.data)
-        assert advice(refusal(alone), "restore") == advice(error, "restore")
+        # Only a separate cluster runs beside production, and must not post to its receivers.
+        *command, directory = advice(refusal(alone), "restore")
+        assert advice(error, "restore") == [*command, "--hold-webhooks", directory]
         alone.stop()
 
         copy.data = str(tmp_path / "new")

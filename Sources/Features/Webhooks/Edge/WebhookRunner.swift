@@ -223,6 +223,8 @@ final class WebhookRunner: ClientProtocol {
   }
 
   private func sendReady(_ client: Client) {
+    // A held webhook still reads, so that its lag shows how long its oldest message has waited.
+    guard !webhook.isHeld else { return }
     let now = client.context.now
     queue.wake(at: now)
     var wakeAt = queue.nextRetry

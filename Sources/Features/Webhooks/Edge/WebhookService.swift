@@ -65,6 +65,11 @@ public final class WebhookService {
   )
     throws(Problem)
   {
+    guard !webhook.isHeld else {
+      throw Problem(
+        .conflict,
+        "The webhook is held, so nothing was posted. First release it with 'tidings webhooks release \(webhook.name)'.")
+    }
     guard repeats < Self.maximumRepeats else {
       throw Problem(
         .tooManyRequests, "This node is already resending \(repeats) messages. Try again when one has finished.")
@@ -118,6 +123,9 @@ public final class WebhookService {
       counters.gaps)
     report.notices += runners.filter(\.keepsFailing).map {
       "the webhook '\($0.webhook.name)' keeps failing; see 'tidings webhooks show \($0.webhook.name)'"
+    }
+    report.notices += runners.map(\.webhook).filter(\.isHeld).map {
+      "the webhook '\($0.name)' is held since a restore; to let it post, run 'tidings webhooks release \($0.name)'"
     }
   }
 }

@@ -45,6 +45,7 @@ enum RestoreCommand {
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
+      OptionDescription(switch: "hold-webhooks", "let no webhook post until you release it; for trials and copies"),
       Consent.option(before: "--shards or --topic-retention delete messages"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
@@ -144,6 +145,7 @@ enum RestoreCommand {
       try Folder.sync(path)
     }
     try Folder.remove(unfinished)
+    FirstStartNotes.show(for: restoration)
     return (messages, state.shardMap.count, source.time)
   }
 
@@ -164,10 +166,13 @@ enum RestoreCommand {
     let old = source.shardMap.completed()
     var settings = source.settings ?? .unknown
     settings.level = max(settings.level, source.level)
+    // An older release must refuse the directory, because its nodes would post.
+    if options.holdsWebhooks { settings.level = max(settings.level, .third) }
     if let parent = source.cluster { settings.descend(from: Ancestor(cluster: parent)) }
     options.setRules(in: &settings)
     let restoration = try Restoration(
       source.shards, from: old, to: options.map(replacing: old), cluster: cluster, settings)
+    restoration.holdsWebhooks = options.holdsWebhooks
     restoration.countDeletions(by: settings, replacing: source.settings ?? .unknown, at: SystemClock.wall())
     if options.count != nil || !settings.isSplitting(old) { settings.plannedMap = restoration.newShards }
     return (restoration, source.settings == nil ? nil : settings)

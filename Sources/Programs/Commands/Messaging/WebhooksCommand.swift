@@ -42,6 +42,8 @@ enum WebhooksCommand {
         Action("change", "NAME", options: changes + options) {
           try write(.put, $1[0], url: $0.text("to"), filters: $0.texts("topic"), $0)
         },
+        Action(
+          "release", "[NAME…]", options: [OptionDescription(switch: "all", "release every held webhook")], run: release),
         Action("skip", "NAME") { arguments, words in
           let response = try NodeConnection.client(arguments).send(.post, path(words[0]) + "/skip")
           return Output.done(
@@ -54,7 +56,8 @@ enum WebhooksCommand {
       ],
       notes: [
         "'add' prints the secret with which the posts are signed. You cannot see it again. After 'change', also without options, a failing webhook "
-          + "tries again at once. 'tidings failures' lists the dead-letter queue."
+          + "tries again at once. 'tidings failures' lists the dead-letter queue.",
+        "A webhook that was restored with --hold-webhooks posts nothing until you release it.",
       ],
       examples: [
         "tidings webhooks add billing https://billing.example/hook 'orders/#'",
@@ -68,6 +71,25 @@ enum WebhooksCommand {
     let topic = error?["topic"]?.string.map { ", \($0)" } ?? ""
     return error?["reason"]?.string.map { "\(PagedListing.relativeTime(error?["time"]))\(topic): \($0)".printable() }
       ?? ""
+  }
+
+  private static func release(_ arguments: Arguments, _ given: [String]) throws -> Int32 {
+    guard arguments.has("all") == given.isEmpty else {
+      throw UsageError("'release' needs either names or --all", hint: "the list of webhooks shows which are held")
+    }
+    let client = try NodeConnection.client(arguments)
+    var names = given
+    if names.isEmpty {
+      // One page has room for all webhooks of a cluster.
+      let all = try client.send(.get, "/v1/webhooks?limit=1000").document()["items"]?.array ?? []
+      names = all.filter { $0["state"]?.string == "held" }.compactMap { $0["name"]?.string }
+      if names.isEmpty { Console.printNotice("no webhook is held") }
+    }
+    for name in names {
+      let response = try client.send(.put, path(name), json: Bytes.object { $0.member("release", true) })
+      _ = Output.done("'\(name.printable())' was released", arguments, json: response.body)
+    }
+    return ExitCode.ok
   }
 
   private static func write(

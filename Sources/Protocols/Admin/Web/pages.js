@@ -716,6 +716,17 @@ const skip = (name) =>
     },
   );
 
+const release = (name, url) =>
+  ask(
+    `Release ${name}?`,
+    `The webhook posts its waiting messages to ${url}. If this cluster is a copy, change the URL first.`,
+    {
+      verb: "Release",
+      run: () => request("PUT", `/v1/webhooks/${name}`, {}, { json: { release: true } }),
+      done: `Released ${name}.`,
+    },
+  );
+
 const WEBHOOKS = {
   path: "/v1/webhooks",
   key: ({ name }) => name,
@@ -726,7 +737,7 @@ const WEBHOOKS = {
     [
       "State",
       ({ state, node, gaps }) => [
-        badge(state, state === "ok" ? "good" : "bad"),
+        badge(state, { ok: "good", held: "wait" }[state] ?? "bad"),
         node && small("on ", node),
         gaps > 0 && small(`${many(gaps, "gap")} by retention`),
       ],
@@ -750,8 +761,9 @@ const WEBHOOKS = {
     ],
     [
       "",
-      ({ name, state }) =>
+      ({ name, url, state }) =>
         actions(
+          state === "held" && button("Release", () => release(name, url)),
           state === "failing" && [button("Retry", () => retry(name)), button("Skip", () => skip(name))],
           button("Change", () => editWebhook(name)),
           button("Delete", () =>

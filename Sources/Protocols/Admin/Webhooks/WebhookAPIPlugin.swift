@@ -115,7 +115,7 @@ public struct WebhookAPIPlugin: Plugin {
         body.applyOptions(to: &new, from: old)
         try formats.check(new)
         request.send(.change(new, of: old.revision, moves: body.hasStart)) { webhook in
-          request.client.recordCommand("change webhook \(name)")
+          request.client.recordCommand("\(old.isHeld && !webhook.isHeld ? "release" : "change") webhook \(name)")
           request.respond(.ok, webhook, withSecret: body.wantsNewSecret)
         }
       }
@@ -211,7 +211,7 @@ extension JSONBuilder {
     member("cursor", progress.cursor.withoutNotes.description)
     member("created", webhook.created)
     member("updated", webhook.updated)
-    member("state", progress.state(at: time).rawValue)
+    member("state", webhook.state(at: time).rawValue)
     if !progress.node.isEmpty { member("node", progress.node) }
     member("lagSeconds", progress.lagSeconds(at: time))
     member("delivered", Int(clamping: progress.delivered))

@@ -13,6 +13,7 @@ struct WebhookBody {
   private var headers: [(name: String, value: String)]?
   private var batch: Int?
   private var attempts: Int?
+  private var releases = false
   private(set) var wantsNewSecret = false
   private(set) var hasStart = false
   private var parameters = ReadParameters()
@@ -60,15 +61,19 @@ struct WebhookBody {
     case "headers": headers = try Self.headers(in: value)
     case "batch": batch = try Self.number(name, value, in: 1...Webhook.maximumBatch)
     case "attempts": attempts = try Self.number(name, value, in: 0...Webhook.maximumAttempts)
-    case "newSecret":
-      guard let flag = value.boolean else { throw Problem(.badRequest, "'newSecret' must be true or false.") }
-      wantsNewSecret = flag
+    case "newSecret": wantsNewSecret = try Self.flag(name, value)
+    case "release": releases = try Self.flag(name, value)
     default:
       throw Problem(
         .badRequest,
-        "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, headers, batch, attempts, since, cursor and newSecret."
+        "Unknown field '\(name.prefix(64))'. A webhook has url, topics, format, headers, batch, attempts, since, cursor, newSecret and release."
       )
     }
+  }
+
+  private static func flag(_ name: String, _ value: JSONValue) throws(Problem) -> Bool {
+    guard let flag = value.boolean else { throw Problem(.badRequest, "'\(name)' must be true or false.") }
+    return flag
   }
 
   private static func number(_ name: String, _ value: JSONValue, in range: ClosedRange<Int>) throws(Problem) -> Int {
@@ -111,6 +116,7 @@ struct WebhookBody {
     webhook.headers = headers ?? old.headers
     webhook.batch = batch ?? old.batch
     webhook.attempts = attempts ?? old.attempts
+    webhook.isHeld = old.isHeld && !releases
   }
 
   /// Where a webhook with these filters starts.
