@@ -24,7 +24,7 @@ from harness.mqtt import wire
 from harness.node import until
 from harness.users import HASH, basic
 
-RULES = "anyone status\nuser ann admin, publish #, subscribe #\nusers publish sensors/{user}/#, subscribe commands/{user}\nuser control-room subscribe plant/#\n"
+RULES = "anyone status\nuser ann admin, publish #, subscribe #, writes unlimited\nusers publish sensors/{user}/#, subscribe commands/{user}, writes 10MiB/day\nuser control-room subscribe plant/#\n"
 ANN = basic("ann")
 JSON = {"Content-Type": "application/json"}
 # Messages in each fifth of a second.

@@ -13,6 +13,15 @@ from harness.users import TestWithUsers, basic
 RULES = "user ann admin, subscribe #\nuser bob manage plant/#, subscribe plant/#\n"
 # Markup, and a character that would reverse the text after it.
 NAME, SHOWN = "<img src=x>\u202e7", "<img src=x>\\u{202e}7"
+LINES_OF_EACH_TEXT = """
+  const texts = document.createTreeWalker(document.querySelector("#page tbody"), NodeFilter.SHOW_TEXT);
+  const [range, lines] = [new Range(), {}];
+  while (texts.nextNode()) {
+    range.selectNode(texts.currentNode);
+    lines[texts.currentNode.data] = range.getClientRects().length;
+  }
+  return lines;
+"""
 
 
 class ManagementTests(BrowserTestCase, TestWithUsers):
@@ -235,7 +244,7 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
 
     def test_long_names(self):
         """Beside long subscriptions, short names stay on one line, and very long names wrap instead of widening the page"""
-        node = self.start(RULES + "users subscribe plant/#\n", "--node", "edge-1")
+        node = self.start(RULES + "users subscribe plant/#\nuser ann publish #\n", "--node", "edge-1")
 
         def connect(name, user):
             device = wire.Client(node.mqtt, name, user=user, password=self.token(user), keep_alive=0)
@@ -246,20 +255,24 @@ class ManagementTests(BrowserTestCase, TestWithUsers):
         dashboard = Dashboard(self.browser.open(node.url + "/#/clients", size=(1280, 800)))
         dashboard.sign_in("ann", "secret")
         dashboard.wait_for("hallhall", "#page tr")
-        lines = dashboard.page.run("""
-          const texts = document.createTreeWalker(document.querySelector("#page tbody"), NodeFilter.SHOW_TEXT);
-          const [range, lines] = [new Range(), {}];
-          while (texts.nextNode()) {
-            range.selectNode(texts.currentNode);
-            lines[texts.currentNode.data] = range.getClientRects().length;
-          }
-          return lines;
-        """)
+        lines = dashboard.page.run(LINES_OF_EACH_TEXT)
         self.assertEqual([lines[name] for name in ("sensor-17", "acme.ann", "edge-1")], [1, 1, 1])
 
         connect("c" * 100, "u" * 60)
         dashboard.wait_for("u" * 60, "#page tr")
         self.assertLessEqual(dashboard.page.evaluate("document.documentElement.scrollWidth"), 1280)
+
+        topic = "plant/" + "hall" * 50
+        node.publish(topic, "x", basic("ann"))
+        self.assertEqual(node.get(f"/v1/events?consumer=billing&topic={topic}", basic("ann"))[0], 200)
+        dashboard.click("Consumers")
+        dashboard.wait_for("billing", "#page tr")
+        self.assertEqual(dashboard.page.run(LINES_OF_EACH_TEXT)["user:ann"], 1)
+
+        phone = Dashboard(self.browser.open(f"{node.url}/#/topic?name={topic}", size=(390, 844)))
+        phone.sign_in("ann", "secret")
+        phone.wait_for(topic, "#page h1")
+        self.assertLessEqual(phone.page.evaluate("document.documentElement.scrollWidth"), 390)
 
     def test_every_page(self):
         """The node answers the requests of every page. A trace is started and deleted, and a webhook is created and shows why it fails"""

@@ -29,8 +29,6 @@ const found = (words) => words && link(words, "find", { search: words });
 const hostOf = (address) => address?.replace(/^\[(.*)\]:\d+$|^([^:]*):\d+$/, "$1$2");
 const transportOf = ({ transport, protocolVersion }) =>
   [TRANSPORTS[transport] ?? transport, protocolVersion].filter(Boolean).join(" ");
-/** Keeps a name on one line in a table, unless the name is very long. */
-const unbroken = (name) => name && element("div", "unbroken", name);
 const someFilters = ({ filters, subscriptions }) =>
   filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
 const allFilters = (filters) =>
@@ -78,16 +76,14 @@ const CLIENTS = {
     [
       "Client",
       (client) =>
-        unbroken(
-          client.transport === "mqtt"
-            ? link(client.clientId, "device", { name: client.clientId, owner: client.owner })
-            : link(nameOf(client), "client", { id: client.id }),
-        ),
+        client.transport === "mqtt"
+          ? link(client.clientId, "device", { name: client.clientId, owner: client.owner })
+          : link(nameOf(client), "client", { id: client.id }),
     ],
-    ["User", ({ user }) => unbroken(user)],
+    ["User", ({ user }) => user],
     ["Address", ({ address }) => address, "short"],
     ["Transport", transportOf, "short"],
-    ["Node", ({ node }) => unbroken(node)],
+    ["Node", ({ node }) => node],
     ["Connected", ({ since }) => when(since), "short"],
     ["Subscriptions", someFilters, "long"],
     ["Behind", behindOf, "short"],
@@ -157,7 +153,7 @@ const REFUSALS = {
   key: ({ time, count, ...rest }) => rest,
   empty: "Nothing was refused.",
   columns: [
-    ["Client", (refusal) => unbroken(whoOf(refusal))],
+    ["Client", (refusal) => whoOf(refusal)],
     ["When", (refusal) => [when(refusal.time), refusal.count > 1 && small(`${count(refusal.count)} times`)], "short"],
     ["Reason", ({ reason }) => badge(reason, "wait")],
     ["Why", ({ detail }) => detail, "long"],
@@ -230,7 +226,7 @@ const traces = () => [
       key: ({ id }) => id,
       empty: "There are no traces.",
       columns: [
-        ["Of", (trace) => link(subjectOf(trace), "trace", { id: trace.id })],
+        ["Subject", (trace) => link(subjectOf(trace), "trace", { id: trace.id })],
         ["State", ({ running }) => (running ? badge("running", "good") : badge("ended"))],
         ["Started", ({ started }) => when(started), "short"],
         ["End", ({ until }) => when(until), "short"],
@@ -270,7 +266,7 @@ async function trace({ id, search }) {
           ["Topic", ({ topic }) => topic, "long"],
           ["Details", (event) => [event.detail ?? event.reason, payload(event.payload)], "long"],
           ["Size", (event) => event.bytes !== undefined && bytes(event.bytes), "number"],
-          ["Node", ({ node }) => unbroken(node)],
+          ["Node", ({ node }) => node],
         ],
       },
       { search },

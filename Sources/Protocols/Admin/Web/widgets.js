@@ -200,6 +200,11 @@ export function list(
     });
   }
 
+  function fill(cell, content) {
+    update(cell, content);
+    cell.dataset.length = cell.textContent.length > 16 ? "long" : "short"; // dashboard.css wraps only long texts
+  }
+
   const makeRow = () =>
     element(
       "tr",
@@ -233,7 +238,7 @@ export function list(
         items,
         (item) => JSON.stringify(key(item)),
         makeRow,
-        (row, item) => columns.forEach(([, content], place) => update(row.children[place], content(item))),
+        (row, item) => columns.forEach(([, content], place) => fill(row.children[place], content(item))),
       );
       update(above, summary?.(page, parameters));
       table.hidden = items.length === 0;
