@@ -13,7 +13,7 @@ import tempfile
 
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 
-from harness.bursts import BURST, batch, http, mqtt, subscribe
+from harness.bursts import BURST, PAYLOAD, batch, http, mqtt, receive, subscribe
 from harness.node import BINARY, Node, free_port
 
 BURSTS = 100
@@ -63,6 +63,18 @@ class CountedNode(Node):
         )
 
 
+def fan_out(node, count):
+    subscribers = [subscribe(node, "many") for _ in range(count)]
+    publish = http(node, ["many"] * BURST)
+
+    def publish_burst():
+        publish()
+        for subscriber in subscribers:
+            receive(subscriber, PAYLOAD, BURST)
+
+    return publish_burst
+
+
 def main(folder):
     with CountedNode(folder) as node:
         node.count("HTTP, one topic", http(node, ["one"] * BURST))
@@ -73,6 +85,7 @@ def main(folder):
             f"HTTP, {BURST} topics with one SSE subscriber each",
             http(node, topics, [subscribe(node, topic) for topic in topics]),
         )
+        node.count("HTTP, one topic with 100 SSE subscribers", fan_out(node, 100))
 
 
 if __name__ == "__main__":
