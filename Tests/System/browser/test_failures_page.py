@@ -58,7 +58,7 @@ class FailureTests(BrowserTestCase, TestWithUsers):
                 "position"
             ]
             until(
-                lambda: len(accepted) == 199 and self.webhook()["givenUp"] == 1,
+                lambda: len(dict(accepted)) == 199 and self.webhook()["givenUp"] == 1,
                 60,
                 "the good readings, and the failure",
             )

@@ -266,4 +266,4 @@ class Hostile(MQTTTest):
                 client.send(sent)
                 client.read_to_end()
         self.raw_connection().send(b"\xc0\x00").read_to_end()
-        until(lambda: errors() >= before + 4, 3, "four more counted errors")
+        until(lambda: errors() >= before + 4, what="four more counted errors")

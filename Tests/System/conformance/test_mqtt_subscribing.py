@@ -2,6 +2,8 @@
 
 import time
 
+import pytest
+
 from harness.node import until
 from harness.mqtt_packets import (
     NO_LOCAL,
@@ -257,6 +259,7 @@ class Subscribing(MQTTTest):
         self.assert_message(client.receive(), qos=1, subscription_identifier=None)
         client.expect_nothing()
 
+    @pytest.mark.alone
     def test_expiry(self):
         """The message expiry interval is reduced by the waiting time, and expired messages are not delivered [MQTT-3.3.2-5] [MQTT-3.3.2-6]"""
         client = self.client("expiring")

@@ -88,11 +88,12 @@ class NodeTestCase(unittest.TestCase):
 class ClusterTestCase(unittest.TestCase):
     """Starts one cluster for all tests of a class. `ports` are the edges' ports for MQTT."""
 
+    brokers = 3
     shards = None
 
     @classmethod
     def setUpClass(cls):
-        cls.cluster = Cluster(shards=cls.shards)
+        cls.cluster = Cluster(brokers=cls.brokers, shards=cls.shards)
         cls.addClassCleanup(cls.cluster.stop)
         cls.ports = cls.cluster.serve_mqtt()
         cls.cluster.start()

@@ -305,14 +305,14 @@ def shared_subscription(visit):
 
 @way("Webhooks")
 def webhook(visit):
-    """Different topics are posted at the same time, so they have no order."""
+    """Different topics are posted at the same time, so they have no order. A repeated post has the same identifier."""
     with receiver() as (url, accepted):
         visit.call("POST", f"/v1/webhooks/{visit.name}", {"url": url, "topics": [visit.filter], "cursor": visit.cursor})
         try:
-            until(lambda: len(accepted) >= len(visit.missed), TIMEOUT, "all messages to be posted")
+            until(lambda: len(dict(accepted)) >= len(visit.missed), TIMEOUT, "all messages to be posted")
         finally:
             visit.call("DELETE", f"/v1/webhooks/{visit.name}")
-    return sorted(number for _, event in accepted for number in traffic.numbers_in(event["data"].encode()))
+    return sorted(number for event in dict(accepted).values() for number in traffic.numbers_in(event["data"].encode()))
 
 
 # -- Other protocols

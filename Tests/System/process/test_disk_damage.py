@@ -75,7 +75,7 @@ class ClusterTests(unittest.TestCase):
                 acknowledged |= try_to_publish(edge, "between")
             whole.start(wait=False)
             cluster.wait_healthy(60)
-            self.assertIn("repaired", damaged.whole_log())
+            damaged.wait_for_event("repaired")
             forgotten = {topic for topic, shard in acknowledged.items() if shard in affected}
             self.assertEqual(
                 forgotten, set(), "acknowledged by a broker that had lost messages and one that was behind"

@@ -89,7 +89,7 @@ def test_broker_that_the_majority_needs_with_every_small_file_damaged():
             broker.start(wait=False)
         until(lambda: summary(edge)["publishing"] == "ok", 60, "the two brokers to serve")
         assert len(read(edge, "+/orders")) == len(TOPICS)
-        assert "has rewritten its state files" in damaged.whole_log()
+        assert damaged.events("state", "warning")
 
 
 @pytest.mark.parametrize("brokers", [1, 3])

@@ -107,7 +107,7 @@ class DivergenceTests(unittest.TestCase):
                 publish_until_acknowledged(edge, "other/topic", "continues")
                 second.kill()
                 second.start()
-            self.assertIn("diverged", second.whole_log())
+            second.wait_for_event("diverged")
             self.assertNotIn("repairing", second.whole_log())
 
     def test_rescue(self):

@@ -151,10 +151,10 @@ def test_a_receiver_that_is_down(status):
             "four attempts for each topic",
         )
         is_up.set()
-        until(lambda: len(accepted) == 15, 60, "all messages")
+        until(lambda: len(dict(accepted)) == 15, 60, "all messages")
         assert failures(node) == []
         assert all(
-            [event["data"] for _, event in accepted if event["topic"] == f"devices/{device}"] == [0, 1, 2]
+            [event["data"] for event in dict(accepted).values() if event["topic"] == f"devices/{device}"] == [0, 1, 2]
             for device in range(5)
         )
 
@@ -275,22 +275,27 @@ def test_a_job_that_kills_its_workers():
     """Its attempts are counted across nodes. Sent again, it reaches only its own group"""
 
     def poll(node, group, wait):
-        status, _, body = node.get(f"/v1/events?group={group}&topic=jobs/%23&ackWait=1&attempts=3&limit=5&wait={wait}")
+        is_poisonous = group == "printers" and not is_repaired
+        options = f"ackWait={1 if is_poisonous else 60}&attempts=3&limit=5&wait={wait}"
+        status, _, body = node.get(f"/v1/events?group={group}&topic=jobs/%23&{options}")
         events = json.loads(body)["events"] if status == 200 else []
-        if done := [
-            event["position"] for event in events if event["data"] != "poison" or is_repaired or group == "audit"
-        ]:
+        if done := [event["position"] for event in events if event["data"] != "poison" or not is_poisonous]:
             call(node, "POST", f"/v1/groups/{group}/ack?topic=jobs/%23", 204, positions=done)
         return [event["data"] for event in events]
 
     def work(group, count):
+        """A good job comes again if a busy machine delays its acknowledgement. So it counts only once."""
         got = []
+
+        def counted():
+            return sorted([*(set(got) - {"poison"}), *(job for job in got if job == "poison")])
+
         until(
-            lambda: got.extend(poll(cluster.edges[len(got) % 2], group, 2)) or len(got) >= count,
+            lambda: got.extend(poll(cluster.edges[len(got) % 2], group, 2)) or len(counted()) >= count,
             60,
             f"{count} deliveries",
         )
-        return sorted(got)
+        return counted()
 
     is_repaired = False
     with Cluster(brokers=1, edges=2, shards=2) as cluster:

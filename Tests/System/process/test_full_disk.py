@@ -166,7 +166,7 @@ class ClusterTests(unittest.TestCase):
         edge.publish("kept", "1")
         for number in range(160):
             until(lambda: publish(edge, f"old/{number % 8}") == 200, 10, "a publish")
-        self.assertIn("disk-full", full.whole_log())
+        full.wait_for_event("disk-full")
         delete(edge)
         until(lambda: max(log_bytes(broker) for broker in cluster.brokers) < 6 << 20, 60, "the space to be free")
         cluster.wait_healthy()

@@ -107,11 +107,11 @@ class GroupTests(AccessTestCase):
             worker = wire.Client(port, timeout=60)
             self.enterContext(worker.socket)
             worker.subscribe(*[(f"$share/g{number}/eve/#", 0) for number in range(100)])
-            links = edge.whole_log().count("linked")
+            links = len(edge.events("linked"))
             edge.publish("eve/large", b"x" * 1_000_000)
             for _ in range(100):
                 self.assertEqual(len(worker.message().payload), 1_000_000)
-            self.assertEqual(edge.whole_log().count("linked"), links)
+            self.assertEqual(len(edge.events("linked")), links)
 
 
 class HostileUserTests(AccessTestCase):

@@ -1,7 +1,6 @@
 """The $SYS topics: what a node and a cluster report about themselves, read with mosquitto's tools and paho."""
 
 import subprocess
-import time
 import unittest
 
 from paho.mqtt.packettypes import PacketTypes
@@ -101,13 +100,13 @@ class NodeTests(NodeTestCase):
             while not watcher.messages.empty():
                 message = watcher.messages.get()
                 seen.setdefault(message.topic.removeprefix("$SYS/broker/"), []).append(
-                    (message.payload.decode(), message.retain, message.qos, time.monotonic())
+                    (message.payload.decode(), message.retain, message.qos)
                 )
             return seen.get(name, [])
 
         until(lambda: received("bytes/sent"), what="the first values")
         first = {name: value[-1][0] for name, value in seen.items()}
-        self.assertTrue(all(retain and qos == 0 for each in seen.values() for _, retain, qos, _ in each))
+        self.assertTrue(all(retain and qos == 0 for each in seen.values() for _, retain, qos in each))
         others = [self.client() for _ in range(6)]
         for other in others:
             other.subscribe("counted/#", 1)
@@ -131,12 +130,12 @@ class NodeTests(NodeTestCase):
         self.assertGreater(grew("bytes/received"), 200)
         self.assertGreater(grew("bytes/sent"), 200)
         later = [value for each in seen.values() for value in each[1:]]
-        self.assertFalse(any(retain for _, retain, _, _ in later))
+        self.assertFalse(any(retain for _, retain, _ in later))
         # Every ten seconds, only changed values are published.
         self.assertEqual((len(seen["version"]), len(seen["heap/current"]) > 0), (1, True))
         for each in seen.values():
             self.assertTrue(all(one[0] != next[0] for one, next in zip(each, each[1:])))
-        first, second = (value[3] for value in seen["uptime"][1:3])
+        first, second = (int(value[0].split()[0]) for value in seen["uptime"][1:3])
         self.assertAlmostEqual(second - first, 10, delta=2)
 
     def test_filters(self):

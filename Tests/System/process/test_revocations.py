@@ -114,6 +114,7 @@ def test_reconnecting_at_once(access):
             connection.close()
 
 
+@pytest.mark.alone
 def test_devices(access):
     """Devices have their own permissions, are listed without their secrets, and can use the old secret for a while"""
     port = free_port()

@@ -23,8 +23,18 @@ def upper_bounds(function):
             yield [condition.left, *condition.comparators][-2]
 
 
+def is_short_wait(node):
+    """Whether this is a call of `until` that allows less than five seconds."""
+    if not isinstance(node, ast.Call) or not ast.unparse(node.func).endswith("until"):
+        return False
+    limits = [*node.args[1:2], *(each.value for each in node.keywords if each.arg == "seconds")]
+    return any(isinstance(getattr(limit, "value", None), (int, float)) and limit.value < 5 for limit in limits)
+
+
 def bounds_wall_time(function):
-    """Whether the function asserts that a time which it has measured is short."""
+    """Whether the function asserts that a time which it has measured is short, or waits only briefly."""
+    if any(map(is_short_wait, ast.walk(function))):
+        return True
     clock = ["monotonic", "perf_counter"]
     for node in ast.walk(function):
         if isinstance(node, (ast.Assign, ast.Expr)) and re.search(rf"\b({'|'.join(clock)})\b", ast.unparse(node)):
@@ -66,9 +76,15 @@ def test_the_rules_find_violations():
 def check(self): took = time.monotonic() - began; self.assertTrue(1 < took < 2)
 def test_direct(): assert time.monotonic() - began < 2
 def test_through_helper(self): self.check()
+def test_short_wait(): until(is_ready, 2)
+def test_long_wait(): until(is_ready, 20)
 def test_lower_bound(): assert 2 < time.monotonic() - began; until(lambda: "up" in node.log())
 @pytest.mark.alone
 def test_marked(): assert time.monotonic() - began < 2
 """)
-    assert [test.name for test in unmarked_timed_tests(tree)] == ["test_direct", "test_through_helper"]
+    assert [test.name for test in unmarked_timed_tests(tree)] == [
+        "test_direct",
+        "test_through_helper",
+        "test_short_wait",
+    ]
     assert len(waits_for_log_text(tree)) == 1

@@ -211,7 +211,7 @@ def test_a_broker_that_stands_still_again_and_again_gets_no_shards_back():
         until(
             lambda: not any(leads_after_a_pause() for _ in range(2)), PATIENCE, f"{pausing.name} to stay without shards"
         )
-        assert "stalls repeatedly" in pausing.whole_log()
+        assert pausing.events("pauses")
         publisher.check_stored()
 
 
@@ -239,4 +239,4 @@ def test_two_brokers_of_three_are_neither_healthy_nor_safe():
 
 def test_new_nodes_are_not_logged_as_restarted():
     with Cluster(edges=1, shards=1) as cluster:
-        assert not [node.name for node in cluster.nodes if "node-restarted" in node.whole_log()]
+        assert not [node.name for node in cluster.nodes if node.events("node-restarted")]

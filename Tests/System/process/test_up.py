@@ -111,7 +111,9 @@ def status(port):
 
 
 def publish(port, topic, text):
-    command = ["curl", "-s", "--max-time", "10", "-d", text, f"http://127.0.0.1:{port}/v1/topics/{topic}"]
+    """A publish that has failed may have been stored. With its key, it can be repeated."""
+    address = f"http://127.0.0.1:{port}/v1/topics/{topic}"
+    command = ["curl", "-s", "--max-time", "10", "-H", f"Idempotency-Key: {text.encode().hex()}", "-d", text, address]
     return subprocess.run(command, capture_output=True, text=True).stdout
 
 

@@ -169,7 +169,7 @@ def test_a_receiver_with_few_workers():
             "POST", "/v1/publish", json.dumps([{"topic": f"news/{number}", "data": number} for number in range(600)])
         )
         call(node, "POST", "few", 201, url=url, topics=["news/#"], since="earliest")
-        until(lambda: len(accepted) == 600, 60, "all messages")
+        until(lambda: len(dict(accepted)) == 600, 60, "all messages")
         assert node.metric('tidings_webhook_attempts_total{result="failed"}') < 40
 
 
