@@ -13,11 +13,11 @@ public enum BrokerMessage: Sendable {
   indirect case message(ShardID, from: NodeID, ReplicaMessage)
   /// A placement order for a shard on this node.
   indirect case order(ShardID, PlacementOrder)
-  /// See `ShardReplica.fitterBrokers`.
-  case fitterBrokers([[NodeID]])
+  /// See `ShardReplica.healthierBrokers`.
+  case healthierBrokers([[NodeID]])
   /// The memory of the smallest broker.
   case memory(bytes: Int)
-  /// See `FitnessJudge.isReachable`.
+  /// See `HandOverPolicy.isReachable`.
   case reachable(Bool)
   /// The result of creating a new replica's files. The replica is nil if a split has created it in the meantime.
   indirect case created(ShardID, Result<CreatedReplica?, BrokerError>)

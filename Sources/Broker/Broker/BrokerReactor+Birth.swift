@@ -16,7 +16,7 @@ internal import Synchronization
 extension BrokerReactor {
   /// How long to wait for the parent's replica to reach the split. After that, the child is copied from its leader
   /// instead.
-  private static let birthPatience = TimeSpan.seconds(10)
+  private static let birthTimeout = TimeSpan.seconds(10)
 
   func beginBirth(from parent: HostedShard, at now: Instant) {
     // Wait until the node has started. An event loop that is still opening its shards would open the child a second
@@ -81,7 +81,7 @@ extension BrokerReactor {
     if nearest == 1, prospect.hasSplit, !settings.shardMap.hasCompleted(id) { return true }
     let since = awaitedBirths[id] ?? now
     awaitedBirths[id] = since
-    return now - since < Self.birthPatience
+    return now - since < Self.birthTimeout
   }
 }
 

@@ -67,7 +67,7 @@ public final class BrokerReactor {
   /// True until all reactors have opened their shards, and the node accepts connections.
   public var isNodeStarting = true
   private var isReachable = true
-  private var fitterBrokers: [[NodeID]] = []
+  private var healthierBrokers: [[NodeID]] = []
   private var memoryBytes: Int
   private var tickedAt: RunningInstant?
   /// Called on this reactor's thread when a replica is created or deleted while the node runs.
@@ -187,7 +187,7 @@ public final class BrokerReactor {
       shard.replica.receive(message, from: node, at: now, into: &output)
       collectOutput(of: shard)
     case .order(let id, let order): execute(order, for: id, at: now)
-    case .fitterBrokers(let brokers): fitterBrokers = brokers
+    case .healthierBrokers(let brokers): healthierBrokers = brokers
     case .memory(let bytes):
       memoryBytes = bytes
       for shard in hosted { shard.replica.use(memoryBytes: bytes) }
@@ -330,7 +330,7 @@ public final class BrokerReactor {
       shard.replica.isTimeUsable = isTimeUsable
       shard.replica.timeDoubtedSince = timeDoubtedSince
       shard.replica.isReachable = isReachable && !isNodeStarting
-      shard.replica.fitterBrokers = fitterBrokers
+      shard.replica.healthierBrokers = healthierBrokers
       shard.countDiskWait(elapsed)
       shard.replica.listen(for: elapsed)
       shard.replica.tick(at: now, wall: wall, into: &output)

@@ -202,8 +202,8 @@ public final class DataDirectory: Sendable {
     let ours = replaced + replaced.map { $0 + DirectoryHandle.temporarySuffix } + [DirectoryLock.name, "lost+found"]
     let names = try mappingDiskErrors(root.path) { () throws(DiskError) in try root.entries.list().map(\.name) }
     if names.contains(shardsName) { throw .lostState(root.path) }
-    if let stranger = names.filter({ !ours.contains($0) }).min() {
-      throw .notADataDirectory(root.path, holds: stranger)
+    if let foreignName = names.filter({ !ours.contains($0) }).min() {
+      throw .notADataDirectory(root.path, holds: foreignName)
     }
     return copies
   }

@@ -120,7 +120,7 @@ public final class DiskReserve: Sendable {
       // applies only for 10 s, because there may be nothing more to delete.
       let needsDistance = space.level != .ample && checksWithSpace.load(ordering: .relaxed) < Self.checksUntilAmple
       let wanted = 2 * logBytes + (needsDistance ? logBytes / 4 : 0)
-      let found: DiskLevel = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .scarce
+      let found: DiskLevel = spare >= wanted ? .ample : spare >= logBytes / 2 ? .low : .critical
       level.store(found.rawValue, ordering: .relaxed)
       freeBytes.store(max(0, spare - logBytes), ordering: .relaxed)
     }

@@ -35,7 +35,7 @@ final class JournalWriter {
   static let shortageReportInterval = TimeSpan.seconds(10)
   /// After this many consecutive rounds with a single submission each, the writer assumes that there is only one
   /// publisher.
-  static let patientRounds = 4
+  static let maximumRoundsAlone = 4
   /// The maximum delay before the next round.
   static let maximumPause = TimeSpan(nanoseconds: 500_000)
   /// If no publisher waits for a round, this pause saves most syncs.
@@ -161,7 +161,7 @@ final class JournalWriter {
     deliverResults()
     if !isAwaited {
       expected = (.max, machine.monotonicTime() + Self.pauseUnlessAwaited)
-    } else if recent.size > 1, roundsAlone < Self.patientRounds {
+    } else if recent.size > 1, roundsAlone < Self.maximumRoundsAlone {
       // Publishers that have just received their results usually send again at once, so wait briefly for them.
       // Otherwise the first publisher would get a sync of its own, and all others would wait behind it. A single
       // publisher is not delayed.

@@ -85,9 +85,9 @@ public final class ShardReplica {
 
   /// The brokers that would be better leaders than this one, the best first. Those in one list are equally good. The
   /// owner keeps it up to date.
-  public var fitterBrokers: [[NodeID]] {
-    get { health.fitterBrokers }
-    set { health.fitterBrokers = newValue }
+  public var healthierBrokers: [[NodeID]] {
+    get { health.healthierBrokers }
+    set { health.healthierBrokers = newValue }
   }
 
   /// Takes the shard's part of the memory of the smallest broker. A leader accepts only what every broker can load.

@@ -7,7 +7,7 @@ struct HealthAssessment {
   private let nodes: [NodeView]
   private let liveEdges: [NodeView]
   private let states: [NodeID: NodeView]
-  private let viewer: NodeID?
+  private let observer: NodeID?
   private var byShard: [[ReplicaView]]
 
   private(set) var refusingPublishes: [Int] = []
@@ -17,16 +17,16 @@ struct HealthAssessment {
   private(set) var progress: [ShardID: (committed: Offset, replicated: Offset)] = [:]
   /// Shards for which no broker that stores them reports a status.
   private(set) var unreported: [Int] = []
-  /// Shards whose leader is unreachable for the viewer (the node that asks), or for all edges.
+  /// Shards whose leader is unreachable for the observer (the node that asks), or for all edges.
   private(set) var outOfReach: [Int] = []
-  /// How many of those leaders the viewer itself cannot reach.
-  private(set) var outOfViewersReach = 0
+  /// How many of those leaders the observer itself cannot reach.
+  private(set) var unreachableFromObserver = 0
   /// Shards that have a leader, but too few replicas that can write.
   private var stalled: [Int] = []
   /// Shards that have not proved that they commit, although no reason is known.
   private var unproven: [Int] = []
   /// The voters that the shards in `underReplicated` cannot count on, each with the first reason found.
-  private var unfitVoters: [NodeID: Unfitness] = [:]
+  private var unhealthyVoters: [NodeID: UnhealthyReason] = [:]
   /// The fewest voters that a shard has.
   private var fewestVoters = Int.max
   /// Shards whose leader is known but has not reported its status to this node.
@@ -34,8 +34,8 @@ struct HealthAssessment {
   /// Brokers that are still voters of a shard.
   private var currentVoters: Set<NodeID> = []
 
-  init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], viewer: NodeID?) {
-    self.viewer = viewer
+  init(shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], observer: NodeID?) {
+    self.observer = observer
     self.shards = shards
     self.replicas = replicas
     self.nodes = nodes.sorted { ($0.name, $0.id) < ($1.name, $1.id) }
@@ -91,9 +91,10 @@ struct HealthAssessment {
       refuse(shard, outOfReach: leader.node)
     }
     if status.isChanging { isChangingMembers = true }
-    let unfit = status.completed(with: replicas) { isResponding($0) ? states[$0]?.fitness.disk : nil }.unfitVoters
-    if !unfit.isEmpty || status.voters.count < self.replicas { underReplicated.append(shard) }
-    for voter in unfit where unfitVoters[voter.node] == nil { unfitVoters[voter.node] = voter.reason }
+    let unhealthy = status.completed(with: replicas) { isResponding($0) ? states[$0]?.health.disk : nil }
+      .unhealthyVoters
+    if !unhealthy.isEmpty || status.voters.count < self.replicas { underReplicated.append(shard) }
+    for voter in unhealthy where unhealthyVoters[voter.node] == nil { unhealthyVoters[voter.node] = voter.reason }
   }
 
   /// The running broker that the replicas follow, unless it says itself that it does not serve.
@@ -112,26 +113,26 @@ struct HealthAssessment {
 
   private mutating func refuse(_ shard: Int, outOfReach leader: NodeID) {
     outOfReach.append(shard)
-    if isOutOfViewersReach(leader) { outOfViewersReach += 1 }
+    if isUnreachableFromObserver(leader) { unreachableFromObserver += 1 }
     refusingPublishes.append(shard)
   }
 
-  private func isOutOfViewersReach(_ leader: NodeID) -> Bool {
-    viewer.flatMap { states[$0] }?.unreachable.contains(leader) == true
+  private func isUnreachableFromObserver(_ leader: NodeID) -> Bool {
+    observer.flatMap { states[$0] }?.unreachable.contains(leader) == true
   }
 
   private func isOutOfReach(_ leader: NodeID) -> Bool {
-    if isOutOfViewersReach(leader) { return true }
+    if isUnreachableFromObserver(leader) { return true }
     return !liveEdges.isEmpty && liveEdges.allSatisfy { $0.unreachable.contains(leader) }
   }
 
-  /// Whether the voter can store entries. A voter that the viewer cannot reach may still be working for its leader.
+  /// Whether the voter can store entries. A voter that the observer cannot reach may still be working for its leader.
   private func canWrite(_ voter: NodeID, _ shard: ShardStatus) -> Bool {
-    guard isResponding(voter) else { return shard.unfitness(of: voter) == nil }
+    guard isResponding(voter) else { return shard.unhealthyReason(of: voter) == nil }
     return !hangs(voter) && byShard[shard.shard.index].allSatisfy { $0.node != voter || $0.condition == .ok }
   }
 
-  private func hangs(_ node: NodeID) -> Bool { states[node]?.fitness.disk == .hangs }
+  private func hangs(_ node: NodeID) -> Bool { states[node]?.health.disk == .hangs }
 
   // MARK: Describing the problems
 
@@ -190,7 +191,7 @@ struct HealthAssessment {
     }
     if !underReplicated.isEmpty {
       let lack = "\(count(underReplicated.count)) \(underReplicated.count == 1 ? "lacks" : "lack") a replica"
-      let voters = unfitVoters.map { describe($0.key, $0.value) }.sorted().joined(separator: ", ")
+      let voters = unhealthyVoters.map { describe($0.key, $0.value) }.sorted().joined(separator: ", ")
       reasons.append(voters.isEmpty ? lack : "\(lack) on \(voters)")
     }
     if fewestVoters < replicas, liveBrokers < replicas {
@@ -201,7 +202,7 @@ struct HealthAssessment {
     return reasons
   }
 
-  private func describe(_ voter: NodeID, _ reason: Unfitness) -> String {
+  private func describe(_ voter: NodeID, _ reason: UnhealthyReason) -> String {
     guard states[voter]?.wasSeen == true else {
       let broker = states[voter]?.name ?? "broker \(voter)"
       return "\(broker) (not running; if its disk is lost, remove it with 'tidings leave \(name(voter))')"
@@ -229,7 +230,7 @@ struct HealthAssessment {
   /// The disks that keep these shards from storing messages, and what to do.
   private func diskCause(of shards: [Int]) -> String? {
     let full = Set(shards.flatMap { byShard[$0].filter { $0.condition == .full }.map(\.node) })
-    let withoutInodes = full.filter { states[$0]?.fitness.lacksInodes == true }
+    let withoutInodes = full.filter { states[$0]?.health.lacksInodes == true }
     if !withoutInodes.isEmpty {
       return "\(names(withoutInodes)) cannot create files for lack of inodes; delete files there"
     }

@@ -47,18 +47,20 @@ public struct ClusterHealth: Sendable {
   ///   - shards: The number of shards of the cluster.
   ///   - replicas: The number of replicas that each shard should have.
   ///   - notes: Other problems that nodes report, such as a wrong clock.
-  ///   - viewer: The node that asks. A shard whose leader it cannot reach refuses the publishes of its clients.
+  ///   - observer: The node that asks. A shard whose leader it cannot reach refuses the publishes of its clients.
   ///   - unproven: The shards that have not confirmed a recent commit to that node. They count as stopped, whatever the
   ///     reports say.
   public init(
-    shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [], viewer: NodeID? = nil,
+    shards: Int, replicas: Int, nodes: [NodeView], reports: [ReplicaView], notes: [String] = [],
+    observer: NodeID? = nil,
     unproven: [ShardID] = []
   ) {
     var assessment = HealthAssessment(
-      shards: shards, replicas: replicas, nodes: nodes, reports: reports, viewer: viewer)
+      shards: shards, replicas: replicas, nodes: nodes, reports: reports, observer: observer)
     assessment.refuse(unproven: unproven)
     lacksLeaders = !assessment.leaderless.isEmpty || !assessment.unreported.isEmpty || !assessment.outOfReach.isEmpty
-    lacksAllLeaders = assessment.leaderless.count + assessment.unreported.count + assessment.outOfViewersReach == shards
+    lacksAllLeaders =
+      assessment.leaderless.count + assessment.unreported.count + assessment.unreachableFromObserver == shards
     reasons = notes + assessment.reasons
     refusingPublishes = assessment.refusingPublishes.count
     leaderless = assessment.leaderless.map { ShardID($0) }
@@ -98,13 +100,13 @@ public struct NodeView: Sendable, Hashable {
   public var unreachable: [NodeID]
   /// Brokers that it has a link to, but over a path that fails now or has failed repeatedly. See `PathWatch`.
   public var unsteady: [NodeID]
-  public var fitness: BrokerFitness
-  /// False for a broker that has not run since the viewer started, but that a shard still lists.
+  public var health: BrokerHealth
+  /// False for a broker that has not run since the observer started, but that a shard still lists.
   public var wasSeen: Bool
 
   public init(
     id: NodeID, name: String, isBroker: Bool = true, state: State = .alive, unreachable: [NodeID] = [],
-    unsteady: [NodeID] = [], fitness: BrokerFitness = BrokerFitness(), wasSeen: Bool = true
+    unsteady: [NodeID] = [], health: BrokerHealth = BrokerHealth(), wasSeen: Bool = true
   ) {
     self.id = id
     self.name = name
@@ -112,7 +114,7 @@ public struct NodeView: Sendable, Hashable {
     self.state = state
     self.unreachable = unreachable
     self.unsteady = unsteady
-    self.fitness = fitness
+    self.health = health
     self.wasSeen = wasSeen
   }
 }

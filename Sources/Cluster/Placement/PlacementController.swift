@@ -9,13 +9,13 @@ public struct BrokerObservation: Sendable, Hashable {
   public var isLeaving: Bool
   /// Another broker uses its address or has succeeded it under its name, so its disk is lost permanently.
   public var isReplaced: Bool
-  public var fitness = BrokerFitness()
+  public var health = BrokerHealth()
   /// The room for new replicas on its disk.
   public var freeBytes = UInt64.max
 
   /// Whether the broker is alive and its disk works. Replicas on a failing disk protect no new message, so they are
   /// replaced like those of a dead broker.
-  var works: Bool { isAlive && fitness.disk == .works }
+  var works: Bool { isAlive && health.disk == .works }
 
   public init(
     id: NodeID, rack: String = "", isAlive: Bool = true, isDraining: Bool = false, isLeaving: Bool = false,
@@ -59,7 +59,7 @@ public struct PlacementController: Sendable {
     brokers: [BrokerObservation], reports: [ReplicaView], transfers: inout TransferWatch, at now: Instant
   ) -> [(to: NodeID, shard: ShardID, order: PlacementOrder)] {
     let leaders = Self.newestLeaders(reports)
-    var shards = judge(leaders.values.compactMap(\.leaderStatus), brokers: brokers, reports: reports)
+    var shards = assess(leaders.values.compactMap(\.leaderStatus), brokers: brokers, reports: reports)
     findLostVoters(in: &shards, at: now)
     findOverfilledBrokers(in: shards, at: now)
     let brokerStatuses = statuses(of: brokers, holding: shards, at: now)
@@ -89,16 +89,16 @@ public struct PlacementController: Sendable {
     return brokers.contains { $0.id == leader.node && !$0.isDraining && !$0.isLeaving }
   }
 
-  private func judge(_ shards: [ShardStatus], brokers: [BrokerObservation], reports: [ReplicaView]) -> [ShardStatus] {
-    let disks = Dictionary(brokers.filter(\.isAlive).map { ($0.id, $0.fitness.disk) }) { first, _ in first }
+  private func assess(_ shards: [ShardStatus], brokers: [BrokerObservation], reports: [ReplicaView]) -> [ShardStatus] {
+    let disks = Dictionary(brokers.filter(\.isAlive).map { ($0.id, $0.health.disk) }) { first, _ in first }
     let replicas = Dictionary(grouping: reports, by: \.shard)
-    // A broker with a larger handicap than another hands its shards over. If balancing gave them back, they would move
+    // A broker with a larger impairment than another hands its shards over. If balancing gave them back, they would move
     // back and forth, and publishers would wait each time.
-    let least = brokers.filter(\.works).map(\.fitness.handicap).min() ?? Handicap()
-    let handicapped = Set(brokers.filter { $0.fitness.handicap > least }.map(\.id))
+    let least = brokers.filter(\.works).map(\.health.impairment).min() ?? Impairment()
+    let impaired = Set(brokers.filter { $0.health.impairment > least }.map(\.id))
     return shards.sorted { $0.shard < $1.shard }.map { reported in
       var shard = reported.completed(with: replicas[reported.shard] ?? []) { disks[$0] }
-      shard.slowVoters += shard.voters.filter(handicapped.contains)
+      shard.slowVoters += shard.voters.filter(impaired.contains)
       return shard
     }
   }
@@ -108,7 +108,7 @@ public struct PlacementController: Sendable {
   private mutating func findLostVoters(in shards: inout [ShardStatus], at now: Instant) {
     let before = exchange(&stoppedSince, with: [:])
     for index in shards.indices {
-      for voter in shards[index].unfitVoters where [.failed, .full, .silent].contains(voter.reason) {
+      for voter in shards[index].unhealthyVoters where [.failed, .full, .silent].contains(voter.reason) {
         let replica = Replica(shard: shards[index].shard, node: voter.node)
         let since = before[replica] ?? now
         stoppedSince[replica] = since
@@ -121,7 +121,7 @@ public struct PlacementController: Sendable {
     let longestPause = TimeSpan.seconds(600)
     overfilled = overfilled.filter { now < ($0.value.dueAt ?? now) + longestPause }
     for shard in shards {
-      for learner in shard.learners.map(\.id) where shard.unfitness(of: learner) == .full {
+      for learner in shard.learners.map(\.id) where shard.unhealthyReason(of: learner) == .full {
         var retry = overfilled[learner] ?? RetrySchedule(first: .seconds(5), longest: longestPause)
         if retry.isDue(at: now) { retry.failed(at: now) }
         overfilled[learner] = retry

@@ -71,11 +71,11 @@ public struct ShardStatus: Sendable, Hashable {
   public var isChanging: Bool
   /// The size of its log, which is the cost of moving and serving it.
   public var load: UInt64
-  public var unfit: [UnfitMember]
+  public var unhealthy: [UnhealthyMember]
   /// Fit voters that would be slower leaders than others. A transfer to such a voter stops the shard's writes until it
   /// fails, or until the new leader hands over again.
   public var slowVoters: [NodeID] = []
-  /// Voters that have been unfit for so long that they are replaced. `PlacementController` finds them.
+  /// Voters that have been unhealthy for so long that they are replaced. `PlacementController` finds them.
   var lostVoters: [NodeID] = []
   /// The newest committed entry, and the newest entry that every voter has on disk.
   public var committed = Offset.zero
@@ -83,9 +83,9 @@ public struct ShardStatus: Sendable, Hashable {
 
   public init(
     shard: ShardID, voters: [NodeID], learners: [LearnerStatus] = [], leader: NodeID? = nil,
-    isChanging: Bool = false, load: UInt64 = 0, unfit: [UnfitMember] = []
+    isChanging: Bool = false, load: UInt64 = 0, unhealthy: [UnhealthyMember] = []
   ) {
-    self.unfit = unfit
+    self.unhealthy = unhealthy
     self.shard = shard
     self.voters = voters
     self.learners = learners

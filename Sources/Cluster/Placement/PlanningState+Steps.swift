@@ -35,15 +35,15 @@ extension PlanningState {
     return removal(from: index, where: { self.brokers[$0].isLeaving })
   }
 
-  /// Removes one voter that is no longer wanted. Dead and unfit voters come first, because they reduce the margin of
+  /// Removes one voter that is no longer wanted. Dead and unhealthy voters come first, because they reduce the margin of
   /// the majority.
   private func removal(from index: Int, where isEligible: (Int) -> Bool) -> PlacementStep? {
     let shard = shards[index]
     let unwanted = shard.voters.filter { !targets[index].contains($0) && isEligible($0) }
-    func worth(_ voter: Int) -> Int { isFit(voter, for: index) ? 2 : isLive(voter) ? 1 : 0 }
+    func worth(_ voter: Int) -> Int { isHealthy(voter, for: index) ? 2 : isLive(voter) ? 1 : 0 }
     for voter in unwanted.sorted(by: { (worth($0), $0) < (worth($1), $1) }) {
       let rest = shard.voters.filter { $0 != voter }
-      guard hasLiveMajority(rest), worth(voter) < 2 || hasFitMajority(rest, of: index) || brokers[voter].isLeaving
+      guard hasLiveMajority(rest), worth(voter) < 2 || hasHealthyMajority(rest, of: index) || brokers[voter].isLeaving
       else { continue }
       guard voter == shard.leader else { return .remove(shard.id, brokers[voter].id) }
       if let successor = nextLeader(of: index) { return .transferLeadership(shard.id, to: brokers[successor].id) }
@@ -51,7 +51,7 @@ extension PlanningState {
     return nil
   }
 
-  /// The next leader: of the wanted voters, the one that leads the fewest shards. An unfit voter is the last choice, so
+  /// The next leader: of the wanted voters, the one that leads the fewest shards. An unhealthy voter is the last choice, so
   /// that a broker can be drained even if all disks are full.
   private func nextLeader(of index: Int) -> Int? {
     let leading = leaderCounts()
@@ -73,8 +73,8 @@ extension PlanningState {
     voters.count(where: isLive) * 2 > voters.count
   }
 
-  private func hasFitMajority(_ voters: [Int], of shard: Int) -> Bool {
-    voters.count { isFit($0, for: shard) } * 2 > voters.count
+  private func hasHealthyMajority(_ voters: [Int], of shard: Int) -> Bool {
+    voters.count { isHealthy($0, for: shard) } * 2 > voters.count
   }
 
   /// Balances the leaderships among shards that have no other step. A broker may hand over through others: a

@@ -18,7 +18,7 @@ extension PlanningState {
   }
 
   /// Removes replicas above the wanted number, which exist during a move or after the number was lowered. Dead brokers
-  /// go first, then unfit replicas, then those that share a rack, then the broker with the most replicas.
+  /// go first, then unhealthy replicas, then those that share a rack, then the broker with the most replicas.
   mutating func removeExcessReplicas() {
     for shard in shards.indices {
       while targets[shard].count > policy.replicas {
@@ -33,7 +33,7 @@ extension PlanningState {
 
   private func isWorse(_ a: Int, than b: Int, in shard: Int) -> Bool {
     if isLive(a) != isLive(b) { return !isLive(a) }
-    if isFit(a, for: shard) != isFit(b, for: shard) { return !isFit(a, for: shard) }
+    if isHealthy(a, for: shard) != isHealthy(b, for: shard) { return !isHealthy(a, for: shard) }
     let sharingA = rackConflicts(shard, a)
     let sharingB = rackConflicts(shard, b)
     if sharingA != sharingB { return sharingA > sharingB }

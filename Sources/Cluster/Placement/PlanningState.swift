@@ -27,8 +27,8 @@ struct PlanningState {
     let learners: [Int]
     let caughtUp: [Int]
     /// The members that protect no new message. A learner that is still copying is not among them.
-    let unfit: [Int]
-    /// The voters that should not lead, which includes the unfit ones.
+    let unhealthy: [Int]
+    /// The voters that should not lead, which includes the unhealthy ones.
     let poorLeaders: [Int]
     /// Members on running brokers that are replaced.
     let lost: [Int]
@@ -68,14 +68,14 @@ struct PlanningState {
       let voters = shard.voters.map { index(of: $0, &indexByID) }
       let learners = shard.learners.map { index(of: $0.id, &indexByID) }
       let caughtUp = zip(learners, shard.learners).filter { $0.1.isCaughtUp }.map(\.0)
-      let stuckLearners = shard.learners.map(\.id).filter { [.full, .failed].contains(shard.unfitness(of: $0)) }
-      let unfit = (shard.unfitVoters.map(\.node) + stuckLearners).compactMap { indexByID[$0] }
+      let stuckLearners = shard.learners.map(\.id).filter { [.full, .failed].contains(shard.unhealthyReason(of: $0)) }
+      let unhealthy = (shard.unhealthyVoters.map(\.node) + stuckLearners).compactMap { indexByID[$0] }
       let slow = shard.slowVoters.compactMap { indexByID[$0] }
       let lost = (shard.lostVoters + stuckLearners).compactMap { indexByID[$0] }
       shards.append(
         Shard(
-          id: shard.shard, voters: voters, learners: learners, caughtUp: caughtUp, unfit: unfit,
-          poorLeaders: unfit + slow, lost: lost,
+          id: shard.shard, voters: voters, learners: learners, caughtUp: caughtUp, unhealthy: unhealthy,
+          poorLeaders: unhealthy + slow, lost: lost,
           leader: shard.leader.map { index(of: $0, &indexByID) }, isChanging: shard.isChanging, load: shard.load))
     }
     targets = Array(repeating: [], count: shards.count)
@@ -120,7 +120,7 @@ struct PlanningState {
 
   func isLive(_ broker: Int) -> Bool { brokers[broker].isAlive }
 
-  func isFit(_ broker: Int, for shard: Int) -> Bool { isLive(broker) && !shards[shard].unfit.contains(broker) }
+  func isHealthy(_ broker: Int, for shard: Int) -> Bool { isLive(broker) && !shards[shard].unhealthy.contains(broker) }
 
   /// Whether the broker can get a replica of this shard. A third of its room must stay free: a copy that only just fits
   /// would take the place of a good replica, and then be full.

@@ -4,7 +4,7 @@ public import Core
 ///
 /// If all disks are slow, the target's election can time out while the votes are being saved. The shard then has no
 /// leader for seconds, another broker wins, and the planner orders the same transfer again. No broker is worse than the
-/// others, so none has a `Handicap`. That is why the pause applies to all shards and all targets.
+/// others, so none has an `Impairment`. That is why the pause applies to all shards and all targets.
 public struct TransferWatch: Sendable {
   private static let longestPause = TimeSpan.seconds(600)
   /// A leader that still reports its term this long after an order has refused it. A later election has another cause.
@@ -35,7 +35,7 @@ public struct TransferWatch: Sendable {
   mutating func admitTransfer(from leader: ReplicaView, to target: BrokerObservation, at now: Instant) -> Bool {
     // While the target's disk is still slow, another attempt would cause another outage. Wait until the backoff is
     // reset.
-    if retry.dueAt != nil, let syncs = target.fitness.syncTimes, syncs.shortest >= NodeView.slowSync { return false }
+    if retry.dueAt != nil, let syncs = target.health.syncTimes, syncs.shortest >= NodeView.slowSync { return false }
     guard retry.isDue(at: now) else { return false }
     ordered[leader.shard] = (target.id, leader.term, now)
     return true

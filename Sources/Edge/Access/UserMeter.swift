@@ -63,9 +63,9 @@ public struct Buckets: Sendable {
     all[index].bucket.charge(amount, of: rate, at: now)
   }
 
-  public mutating func chargeGently(_ amount: Int, of rate: Rate, at now: Instant) {
+  public mutating func chargeUpToHalf(_ amount: Int, of rate: Rate, at now: Instant) {
     let index = findOrAdd(rate, at: now)
-    all[index].bucket.chargeGently(amount, of: rate, at: now)
+    all[index].bucket.chargeUpToHalf(amount, of: rate, at: now)
   }
 
   public mutating func wait(for rate: Rate, at now: Instant) -> Int? {
@@ -99,7 +99,7 @@ public struct Bucket: Sendable {
   }
 
   /// Uses up at most half of the bucket.
-  public mutating func chargeGently(_ amount: Int, of rate: Rate, at now: Instant) {
+  public mutating func chargeUpToHalf(_ amount: Int, of rate: Rate, at now: Instant) {
     refill(rate, at: now)
     used = max(used, min(used + Double(amount), Double(rate.amount) / 2))
   }

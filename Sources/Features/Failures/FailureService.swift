@@ -41,7 +41,7 @@ public final class FailureService {
     // A client is charged, because a user who may only subscribe could otherwise evict the copies of all others.
     do { try account.checkWriteLimit(at: edge.now) } catch { return then(.failure(error)) }
     let name = key.map { Bytes($0) } ?? randomKey()
-    let copy = failure.copy(of: record, key: account.standing == .server ? name : account.storedKey(name))
+    let copy = failure.copy(of: record, key: account.tier == .server ? name : account.storedKey(name))
     account.charge(messages: 0, bytes: copy.count, at: edge.now)
     publish(copy) { [self] result in
       if case .success = result { stored = (stored.count + 1, edge.now) }

@@ -18,7 +18,7 @@ public enum InspectionLimits {
   /// The time between two steps or measurements of an event loop.
   static let pause = TimeSpan.milliseconds(1)
   /// If a shard fails after a list of topics has taken this long, the remaining shards count as missing too.
-  static let patience = TimeSpan.seconds(5)
+  static let timeout = TimeSpan.seconds(5)
   /// How many bytes of messages are counted exactly in one shard. Beyond that, the lag is estimated.
   static let countedBytes = 256 << 10
   /// A measurement looks at the topics before it reads the log, unless their number times the filters with wildcards

@@ -180,7 +180,7 @@ final class Relay: ClientProtocol {
         if found.changesDatabase { outcome = found }
         if !found.markedGaps.isEmpty { nextGapAt = edge.now + Self.gapInterval }
         if !found.refused.isEmpty { upkeepAt = .zero }
-        if let problem = ended.hindrance { return fail(problem) }
+        if let problem = ended.reasonToWait { return fail(problem) }
         proceed(since: began, atOnce: reply.hasMore, client)
       }
     }

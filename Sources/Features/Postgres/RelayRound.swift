@@ -42,7 +42,7 @@ final class RelayRound {
   private var newest: [Position] = []
   private(set) var publishedCount = 0
   /// Why some rows must wait for another round.
-  private(set) var hindrance: Problem?
+  private(set) var reasonToWait: Problem?
 
   init(
     _ reply: Exchange.Reply, requestedAt: Instant, _ filters: [Filter], _ client: Client, _ authority: any NodeAuthority
@@ -276,7 +276,7 @@ final class RelayRound {
       // These concern one message, so a later one of its topic may be stored already.
       case .headMoved, .topicClosed, .invalid, .memoryFull, .ownerFull, .userLimitReached, .quotaExceeded, .feature:
         refused.append((row.stamp, Problem(error).detail))
-      default: hindrance = Problem(error)
+      default: reasonToWait = Problem(error)
       }
     }
     if unanswered.isEmpty { readToEnd() }

@@ -363,7 +363,7 @@ struct GroupAssignments {
     guard offset > overtaking.position else { return .skip }
     let position = pendingIndex(of: offset)
     let isKnown = position < pending.count && pending[position].offset == offset
-    if offset <= scanned || isKnown || overtaking.givesWay(publisher) || doneAhead.contains(offset)
+    if offset <= scanned || isKnown || overtaking.isDeprioritized(publisher) || doneAhead.contains(offset)
       || progress.isDone(offset)
     {
       overtaking.move(to: offset)

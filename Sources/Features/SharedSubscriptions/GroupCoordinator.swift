@@ -117,7 +117,7 @@ struct GroupCoordinator {
     for index in entries.indices {
       let owner = entries[index].owner
       // Free the page while memory is low. It is read again when a member can accept messages.
-      if !entries[index].readAhead.isEmpty, !entries[index].assignments.canAssign, before.isScarce(for: owner) {
+      if !entries[index].readAhead.isEmpty, !entries[index].assignments.canAssign, before.isNearlyFull(for: owner) {
         entries[index].readAhead = Queue()
       }
       memory.add(entries[index].heldBytes, for: owner)
@@ -133,7 +133,7 @@ struct GroupCoordinator {
     else {
       return nil
     }
-    guard !memory.isScarce(for: entry.owner) || entry.heldBytes == 0 else { return nil }
+    guard !memory.isNearlyFull(for: entry.owner) || entry.heldBytes == 0 else { return nil }
     guard memory.hasRoom(for: entry.lastPageBytes, of: entry.owner) else { return nil }
     memory.add(entry.lastPageBytes, for: entry.owner)
     lastRead += 1

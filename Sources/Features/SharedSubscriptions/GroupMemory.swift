@@ -37,9 +37,9 @@ struct GroupMemory {
 
   /// Whether half of the capacity, or of the owner's share, is used. A group then reads only when it holds nothing, so
   /// that busy groups do not read ahead into the room that others need for their first page.
-  func isScarce(for owner: Owner) -> Bool { 2 * total >= capacity || 2 * (held[owner] ?? 0) >= share(of: owner) }
+  func isNearlyFull(for owner: Owner) -> Bool { 2 * total >= capacity || 2 * (held[owner] ?? 0) >= share(of: owner) }
 
   private func share(of owner: Owner) -> Int {
-    max(Self.smallestShare, Quota.share(of: capacity, total: 0, for: owner.standing))
+    max(Self.smallestShare, Quota.share(of: capacity, total: 0, for: owner.tier))
   }
 }

@@ -15,7 +15,7 @@ internal import ShardAPI
 ///
 /// Only the leader's memory has this. A new leader begins in the order of the log again.
 struct Overtaking {
-  static let failuresToGiveWay = 3
+  static let failuresToDeprioritize = 3
   /// Beyond this number, the failures of further publishers are not counted.
   static let maximumPublishers = 1024
   /// After this many, the first scan gets a place, so that a group that always has a backlog starves no publisher.
@@ -51,12 +51,14 @@ struct Overtaking {
   /// Whether the first scan must leave the free places to this one.
   var hasPrecedence: Bool { state != .idle && assignedInRow < Self.maximumInRow }
 
-  func givesWay(_ publisher: UInt64?) -> Bool { publisher.flatMap { failures[$0] } ?? 0 >= Self.failuresToGiveWay }
+  func isDeprioritized(_ publisher: UInt64?) -> Bool {
+    publisher.flatMap { failures[$0] } ?? 0 >= Self.failuresToDeprioritize
+  }
 
   mutating func countFailure(of publisher: UInt64) {
     guard failures[publisher] != nil || failures.count < Self.maximumPublishers else { return }
     failures[publisher, default: 0] += 1
-    guard !isActive, givesWay(publisher) else { return }
+    guard !isActive, isDeprioritized(publisher) else { return }
     isActive = true
     state = .reading
   }

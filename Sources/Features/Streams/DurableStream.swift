@@ -128,9 +128,9 @@ public struct DurableStream: Sendable, Hashable {
 
   /// Whether the owner can have another producer.
   private func hasRoom(for owner: Bytes, counting isCounted: (ProducerProgress) -> Bool) -> Bool {
-    let standing = owner.withUnsafeBytes(Owner.standing)
+    let tier = owner.withUnsafeBytes(Owner.tier)
     func allows(_ own: Int, of all: Int) -> Bool {
-      Quota.allows(own + 1, total: all + 1, of: StreamLimits.producers, for: standing)
+      Quota.allows(own + 1, total: all + 1, of: StreamLimits.producers, for: tier)
     }
     if allows(producers.count, of: producers.count) { return true }
     var all = 0

@@ -111,7 +111,7 @@ public struct StreamTable: TopicTable {
   func hasRoom(for owner: Bytes) -> Bool {
     Quota.allows(
       createdBy[owner, default: 0] + 1, total: created + 1, of: StreamLimits.streams,
-      for: owner.withUnsafeBytes(Owner.standing))
+      for: owner.withUnsafeBytes(Owner.tier))
   }
 
   private mutating func addStreams(_ number: Int, of owner: Bytes?) {

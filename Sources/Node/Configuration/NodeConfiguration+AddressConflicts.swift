@@ -20,25 +20,26 @@ extension NodeConfiguration {
 
   /// Addresses that the node would bind twice.
   package func addressConflicts(_ resolve: (Endpoint) -> [SocketAddress]) -> [UsageError] {
-    var doors: [ListenAddress] = []
+    var listeners: [ListenAddress] = []
     for address in clientAddresses {
-      let door = ListenAddress(
+      let listener = ListenAddress(
         option: address.flag, endpoint: address.endpoint, addresses: resolve(address.endpoint),
         hintToTurnOff: address.hintToTurnOff)
-      if !address.isOptional || !doors.contains(where: door.conflicts) { doors.append(door) }
+      if !address.isOptional || !listeners.contains(where: listener.conflicts) { listeners.append(listener) }
     }
     if isClustered {
-      doors.append(ListenAddress(option: "--cluster", endpoint: clusterEndpoint, addresses: resolve(clusterEndpoint)))
+      listeners.append(
+        ListenAddress(option: "--cluster", endpoint: clusterEndpoint, addresses: resolve(clusterEndpoint)))
     }
     var found: [UsageError] = []
-    for (index, door) in doors.enumerated() {
-      guard let other = doors[..<index].first(where: door.conflicts) else { continue }
-      let way = door.endpoint == other.endpoint ? "are the same address" : "overlap"
-      let off = door.hintToTurnOff.isEmpty ? other.hintToTurnOff : door.hintToTurnOff
+    for (index, listener) in listeners.enumerated() {
+      guard let other = listeners[..<index].first(where: listener.conflicts) else { continue }
+      let way = listener.endpoint == other.endpoint ? "are the same address" : "overlap"
+      let off = listener.hintToTurnOff.isEmpty ? other.hintToTurnOff : listener.hintToTurnOff
       found.append(
         UsageError(
-          "\(other.option) \(other.endpoint) and \(door.option) \(door.endpoint) \(way)",
-          hint: "give \(door.option) another port\(off)"))
+          "\(other.option) \(other.endpoint) and \(listener.option) \(listener.endpoint) \(way)",
+          hint: "give \(listener.option) another port\(off)"))
     }
     return found
   }

@@ -37,8 +37,8 @@ import Testing
     situation.load = random.next()
     situation.committed = Offset(random.next())
     situation.replicated = Offset(random.next())
-    situation.unfit = (0..<random.below(3)).map { _ in
-      UnfitMember(NodeID(random.next()), Unfitness.allCases[random.below(6)])
+    situation.unhealthy = (0..<random.below(3)).map { _ in
+      UnhealthyMember(NodeID(random.next()), UnhealthyReason.allCases[random.below(6)])
     }
     situation.slowVoters = (0..<random.below(3)).map { _ in NodeID(random.next()) }
     return situation

@@ -30,7 +30,7 @@ struct ReadingConstantTests {
     "Beyond it, a reader gets a gap that may be needless. Simulated clients accept no such gap.": [
       "maximumCount", "mostSteps", "signaturesPerStep",
     ],
-    "Beyond it, a read is refused. Simulated clients must be served.": ["longestQueue", "longestWait", "patience"],
+    "Beyond it, a read is refused. Simulated clients must be served.": ["longestQueue", "longestWait", "timeout"],
     "It only concerns a metric.": ["longestMilliseconds"],
     "Beyond it, a subscription is refused.": [
       "maximumRepetitions", "maximumStoredCursors", "maximumNewest", "maximumWithSameFilter",

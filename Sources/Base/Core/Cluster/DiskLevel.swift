@@ -5,7 +5,7 @@ public enum DiskLevel: UInt8, Comparable, Sendable {
   /// Messages are refused.
   case low
   /// Everything except deletions is refused.
-  case scarce
+  case critical
   /// The log cannot grow. Only a journal reports this level, after a request for space has failed.
   case exhausted
 

@@ -209,13 +209,13 @@ public final class ShardMap: Sendable {
   /// The shards that can have messages for the filter, in ascending order. There is at least one.
   public func shards(of filter: Filter) -> [ShardID] {
     guard filter.hasWildcard, count > 1 else { return [shard(of: filter.bytes)] }
-    var judge = Judge(filter)
+    var evaluator = FilterEvaluator(filter)
     var found = [ShardID]()
     var reached = [0]
     while let shard = reached.popLast() {
       var child = branches[shard].firstChild
       while child != 0 {
-        let passes = judge.passes(branches[child], tests)
+        let passes = evaluator.passes(branches[child], tests)
         if passes != false { reached.append(child) }
         if passes == true { break }
         child = branches[child].nextSibling
@@ -235,17 +235,17 @@ public final class ShardMap: Sendable {
   /// Whether `shards(of: filter)` contains the shard.
   public func overlaps(_ filter: Filter, _ shard: ShardID) -> Bool {
     guard filter.hasWildcard, count > 1 else { return self.shard(of: filter.bytes) == shard }
-    var judge = Judge(filter)
+    var evaluator = FilterEvaluator(filter)
     var current = shard.index
     var cameFrom = 0
     while true {
       var child = branches[current].firstChild
       while child != cameFrom {
-        if judge.passes(branches[child], tests) == true { return false }
+        if evaluator.passes(branches[child], tests) == true { return false }
         child = branches[child].nextSibling
       }
       guard current != 0 else { return true }
-      guard judge.passes(branches[current], tests) != false else { return false }
+      guard evaluator.passes(branches[current], tests) != false else { return false }
       cameFrom = current
       current = splits[current - 1].parent.index
     }
@@ -255,7 +255,7 @@ public final class ShardMap: Sendable {
   public func filters(_ filters: [Filter], in shard: ShardID) -> [Filter] { filters.filter { overlaps($0, shard) } }
 
   /// Evaluates the tests of splits for a wildcard filter, that is, for all topics that the filter matches at once.
-  private struct Judge {
+  private struct FilterEvaluator {
     private let filter: Filter
     /// The hash of the key that all matching topics share, or nil if their keys can differ.
     private var hash: UInt64?

@@ -54,13 +54,13 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
 
   /// The name does not say whether a user is a server. Otherwise a user would lose its consumers and sessions when the
   /// operator makes it one. Each request says so, see `AccountID.isServer` and `PublishEntry.isFromServer`.
-  public static func standing(of owner: UnsafeRawBufferPointer) -> Quota.Standing {
+  public static func tier(of owner: UnsafeRawBufferPointer) -> Quota.Tier {
     if owner.isEmpty { return .server }
     if owner.starts(with: "anonymous".utf8) { return .anonymous }
     return isOfApplication(owner) ? .application : .user
   }
 
-  public var standing: Quota.Standing { bytes.withUnsafeBytes(Self.standing) }
+  public var tier: Quota.Tier { bytes.withUnsafeBytes(Self.tier) }
 
   public var isImplicit: Bool { bytes.isEmpty }
   public var description: String { bytes.text }

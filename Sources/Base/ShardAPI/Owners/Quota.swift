@@ -27,7 +27,7 @@ public struct Quota: Sendable {
   }
 
   /// What decides about the share of an owner.
-  public enum Standing: Sendable {
+  public enum Tier: Sendable {
     case user, anonymous
     /// What many clients of one application hold together.
     case application
@@ -51,9 +51,9 @@ public struct Quota: Sendable {
   }
 
   /// How much of `capacity` one owner can have if all together have `total`.
-  public static func share(of capacity: Int, total: Int, for standing: Standing) -> Int {
-    if standing != .server, total > capacity - capacity / 4 { return max(1, capacity / 1000) }
-    return switch standing {
+  public static func share(of capacity: Int, total: Int, for tier: Tier) -> Int {
+    if tier != .server, total > capacity - capacity / 4 { return max(1, capacity / 1000) }
+    return switch tier {
     case .user: max(1, capacity / 10)
     case .anonymous: max(1, capacity / 2)
     case .application, .server: capacity
@@ -61,15 +61,15 @@ public struct Quota: Sendable {
   }
 
   /// The part of `capacity` that only servers can use.
-  public static func reserve(of capacity: Int, against standing: Standing) -> Int {
-    standing == .server ? 0 : capacity / 16
+  public static func reserve(of capacity: Int, against tier: Tier) -> Int {
+    tier == .server ? 0 : capacity / 16
   }
 
   /// Whether an owner can have `own` while all together have `total`. Both include what it wants to add. No share is
   /// smaller than `least`.
-  public static func allows(_ own: Int, total: Int, of capacity: Int, for standing: Standing, least: Int = 1) -> Bool {
-    total <= capacity - reserve(of: capacity, against: standing)
-      && own <= max(least, share(of: capacity, total: total, for: standing))
+  public static func allows(_ own: Int, total: Int, of capacity: Int, for tier: Tier, least: Int = 1) -> Bool {
+    total <= capacity - reserve(of: capacity, against: tier)
+      && own <= max(least, share(of: capacity, total: total, for: tier))
   }
 
   /// What an owner has in the table. The implicit owner is not counted.
@@ -82,29 +82,29 @@ public struct Quota: Sendable {
 
   /// Whether the owner may add this. A change that does not need more is always allowed.
   public func allows(_ change: Amount, for owner: Owner) -> Bool {
-    hasRoom(for: change, of: standing(of: owner)) && isWithinShare(change, of: owner)
+    hasRoom(for: change, of: tier(of: owner)) && isWithinShare(change, of: owner)
   }
 
-  private func standing(of owner: Owner) -> Standing { memory.isForServer ? .server : owner.standing }
+  private func tier(of owner: Owner) -> Tier { memory.isForServer ? .server : owner.tier }
 
-  public func hasRoom(for change: Amount, of standing: Standing = .server) -> Bool {
-    func room(in capacity: Int) -> Int { capacity - Self.reserve(of: capacity, against: standing) }
+  public func hasRoom(for change: Amount, of tier: Tier = .server) -> Bool {
+    func room(in capacity: Int) -> Int { capacity - Self.reserve(of: capacity, against: tier) }
     let total = total + change
     return (change.count <= 0 || total.count <= room(in: capacity.count))
       && (change.bytes <= 0 || total.bytes <= room(in: capacity.bytes))
-      && (memory(of: change) <= 0 || memory(of: total) <= memory.room(for: standing))
+      && (memory(of: change) <= 0 || memory(of: total) <= memory.room(for: tier))
   }
 
   public func isWithinShare(_ change: Amount, of owner: Owner) -> Bool {
-    let standing = standing(of: owner)
-    if standing == .server { return true }
+    let tier = tier(of: owner)
+    if tier == .server { return true }
     if owner.isAddress { return isWithinShare(change, of: .anonymous) && isWithinShare(change, ofAddress: owner) }
     let own = held[owner, default: Amount()] + change
     let total = total + change
-    return (change.count <= 0 || own.count <= Self.share(of: capacity.count, total: total.count, for: standing))
-      && (change.bytes <= 0 || own.bytes <= Self.share(of: capacity.bytes, total: total.bytes, for: standing))
+    return (change.count <= 0 || own.count <= Self.share(of: capacity.count, total: total.count, for: tier))
+      && (change.bytes <= 0 || own.bytes <= Self.share(of: capacity.bytes, total: total.bytes, for: tier))
       && (memory(of: change) <= 0
-        || memory(of: own) <= max(entryBytes, memory.share(used: memory(of: total), for: standing)))
+        || memory(of: own) <= max(entryBytes, memory.share(used: memory(of: total), for: tier)))
   }
 
   private func isWithinShare(_ change: Amount, ofAddress address: Owner) -> Bool {

@@ -90,16 +90,16 @@ public struct MemoryLimit: Equatable, Sendable {
   public func isInReserve(_ used: Int) -> Bool { used > bytes - bytes / 4 }
 
   /// How much the shard can hold after an owner has added something.
-  public func room(for standing: Quota.Standing) -> Int { bytes - Quota.reserve(of: bytes, against: standing) }
+  public func room(for tier: Quota.Tier) -> Int { bytes - Quota.reserve(of: bytes, against: tier) }
 
   /// How much one owner can have if the shard holds `used` bytes.
-  public func share(used: Int, for standing: Quota.Standing) -> Int {
-    standing == .server ? bytes : Quota.share(of: bytes, total: used, for: standing)
+  public func share(used: Int, for tier: Quota.Tier) -> Int {
+    tier == .server ? bytes : Quota.share(of: bytes, total: used, for: tier)
   }
 
   /// With many shards, one value can be larger than a shard's part. A shard that is nearly empty accepts it anyway, if a
   /// single shard would.
-  public func accepts(oneOf size: Int, besides used: Int, for standing: Quota.Standing) -> Bool {
-    whole > bytes && used < bytes / 4 && size <= Quota.share(of: whole, total: 0, for: standing)
+  public func accepts(oneOf size: Int, besides used: Int, for tier: Quota.Tier) -> Bool {
+    whole > bytes && used < bytes / 4 && size <= Quota.share(of: whole, total: 0, for: tier)
   }
 }

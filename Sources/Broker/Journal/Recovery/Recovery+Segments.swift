@@ -106,10 +106,10 @@ extension Recovery {
       try disk.read(segment.file, at: start, count: TailCheck.sector, into: &sector)
       beginsInHole = sector.withUnsafeBytes { $0.countWithoutTrailingZeroes == 0 }
     }
-    let judgement = rest.withUnsafeBytes {
+    let tail = rest.withUnsafeBytes {
       TailCheck(rest: $0, position: segment.end, beginsInHole: beginsInHole, expected: next, witness: provenDurable)
     }
-    switch judgement {
+    switch tail {
     case .clean: return true
     case .unfinished(let bytes):
       verdict = .tornTail(segment.file, at: segment.end, bytes: bytes)

@@ -53,10 +53,10 @@ struct DamagedMembers {
   /// As a damaged leader: transfers the leadership to an intact voter. If there is none and the damaged entries are
   /// needed, it tries another damaged voter, whose damage may be in other entries.
   mutating func handOverLeadership(
-    of group: inout RaftGroup, avoiding unfit: [UnfitMember], at now: Instant, _ consensus: inout RaftOutput
+    of group: inout RaftGroup, avoiding unhealthy: [UnhealthyMember], at now: Instant, _ consensus: inout RaftOutput
   ) {
     guard handOver.isDue(at: now) else { return }
-    let able = Self.workingVoters(of: group, avoiding: unfit)
+    let able = Self.workingVoters(of: group, avoiding: unhealthy)
     let intact = able.filter { !contains($0.node) }
     // Damaged voters take turns, so that each is tried.
     let own = group.node
@@ -72,11 +72,11 @@ struct DamagedMembers {
   /// As an intact leader: makes one damaged voter a learner, if the shard can do without it. Returns true if it needs a
   /// new entry to find that out.
   mutating func removeVote(
-    in group: inout RaftGroup, avoiding unfit: [UnfitMember], at now: Instant, _ consensus: inout RaftOutput
+    in group: inout RaftGroup, avoiding unhealthy: [UnhealthyMember], at now: Instant, _ consensus: inout RaftOutput
   ) -> Bool {
     let membership = group.membership
     guard !membership.isJoint, membership.learners.isEmpty else { return false }
-    let working = Self.workingVoters(of: group, avoiding: unfit)
+    let working = Self.workingVoters(of: group, avoiding: unhealthy)
     guard spareVoter(of: membership, given: working.map(\.node) + [group.node]) != nil else { return false }
     guard let proof, now - proof.at < Self.proofValidity else {
       self.proof = (group.last.next, now)
@@ -97,10 +97,11 @@ struct DamagedMembers {
   }
 
   /// The other voters that can store new entries, even if some of their old entries are damaged.
-  private static func workingVoters(of group: borrowing RaftGroup, avoiding unfit: [UnfitMember]) -> [RaftStatus.Member]
+  private static func workingVoters(of group: borrowing RaftGroup, avoiding unhealthy: [UnhealthyMember]) -> [RaftStatus
+    .Member]
   {
     group.status.members.filter { member in
-      member.isVoter && !unfit.contains { $0.node == member.node && $0.reason != .damaged }
+      member.isVoter && !unhealthy.contains { $0.node == member.node && $0.reason != .damaged }
     }
   }
 }

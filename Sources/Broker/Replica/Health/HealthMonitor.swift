@@ -31,20 +31,20 @@ final class HealthMonitor {
 
   // MARK: Members
 
-  var fitterBrokers: [[NodeID]] {
-    get { handOver.fitterBrokers }
-    set { handOver.fitterBrokers = newValue }
+  var healthierBrokers: [[NodeID]] {
+    get { handOver.healthierBrokers }
+    set { handOver.healthierBrokers = newValue }
   }
 
-  /// The members that the leader considers unhealthy, with the reasons. See `Unfitness`.
-  var unfitMembers: [UnfitMember] {
+  /// The members that the leader considers unhealthy, with the reasons. See `UnhealthyReason`.
+  var unhealthyMembers: [UnhealthyMember] {
     let others = role.group.status.members.compactMap { member in
-      unfitness(of: member).map { UnfitMember(member.node, $0) }
+      unhealthyReason(of: member).map { UnhealthyMember(member.node, $0) }
     }
-    return others + (check.segmentDamage == nil ? [] : [UnfitMember(role.node, .damaged)])
+    return others + (check.segmentDamage == nil ? [] : [UnhealthyMember(role.node, .damaged)])
   }
 
-  private func unfitness(of member: RaftStatus.Member) -> Unfitness? {
+  private func unhealthyReason(of member: RaftStatus.Member) -> UnhealthyReason? {
     if role.now - member.heardAt > Self.longestSilence { return .silent }
     if role.space.fullMembers.contains(member.node) { return .full }
     // A member that has confirmed nothing to this leader may be gone, however short the log is.
@@ -59,8 +59,8 @@ final class HealthMonitor {
   func repairRequested(by node: NodeID) { damagedMembers.remove(node) }
 
   func tickHandOver() {
-    let unfit = handOver.fitterBrokers.isEmpty ? [] : unfitMembers
-    handOver.tick(&role.group, excluding: unfit, at: role.now, into: &role.consensus)
+    let unhealthy = handOver.healthierBrokers.isEmpty ? [] : unhealthyMembers
+    handOver.tick(&role.group, excluding: unhealthy, at: role.now, into: &role.consensus)
   }
 
   func tickSpace(into output: inout ReplicaOutput) {
@@ -97,8 +97,10 @@ final class HealthMonitor {
     check.tick(at: role.now, into: &output)
     guard let damage = check.segmentDamage else {
       guard role.isServing, !damagedMembers.isEmpty else { return }
-      let unfit = unfitMembers
-      guard damagedMembers.removeVote(in: &role.group, avoiding: unfit, at: role.now, &role.consensus) else { return }
+      let unhealthy = unhealthyMembers
+      guard damagedMembers.removeVote(in: &role.group, avoiding: unhealthy, at: role.now, &role.consensus) else {
+        return
+      }
       if role.appendRefusal == nil { service.writer.appendEmptyEntry(into: &output) }
       return
     }
@@ -108,8 +110,8 @@ final class HealthMonitor {
     }
     damagedMembers.report(to: role.group, at: role.now, into: &output)
     if role.group.role == .leader {
-      let unfit = unfitMembers
-      damagedMembers.handOverLeadership(of: &role.group, avoiding: unfit, at: role.now, &role.consensus)
+      let unhealthy = unhealthyMembers
+      damagedMembers.handOverLeadership(of: &role.group, avoiding: unhealthy, at: role.now, &role.consensus)
     } else {
       damagedMembers.isDataNeeded = false
     }

@@ -96,7 +96,7 @@ final class Eraser {
   /// The offset that both snapshots must have passed before erasing can go on; nil if it does not wait for that.
   var awaitedSnapshot: Offset? { range != nil && store.snapshots.olderOffset < commandOffset ? commandOffset : nil }
 
-  var isOverwhelmed: Bool { store.log.bookkeepingBytes >= max(Self.mostBookkeeping, store.log.retainedBytes / 4 * 3) }
+  var isFarBehind: Bool { store.log.bookkeepingBytes >= max(Self.mostBookkeeping, store.log.retainedBytes / 4 * 3) }
 
   /// Where the log may still have the messages of other shards.
   var firstUndivided: Offset? {
@@ -160,7 +160,7 @@ final class Eraser {
     if pace.bytes >= settings.erasedBytesPerRest {
       pace = (0, now + .milliseconds(pace.bytes * 1000 / Self.bytesPerSecond))
     }
-    return now < pace.restsUntil && !isSpaceNeeded && !isOverwhelmed && firstUndivided == nil
+    return now < pace.restsUntil && !isSpaceNeeded && !isFarBehind && firstUndivided == nil
   }
 
   private func noteCommands(at now: Instant) {

@@ -28,7 +28,7 @@ public struct MaintenanceAllowance: Sendable {
 final class ReplicaMaintenance {
   /// How long a replica waits for a new entry that allows another snapshot, or for the other shards of a split to catch
   /// up.
-  private static var patience: TimeSpan { .seconds(30) }
+  private static var longestWait: TimeSpan { .seconds(30) }
   /// A segment is closed at 1/8 of the log's size limit or age limit, so that retention frees space in small steps.
   private static var segmentsPerLimit: Int { 8 }
 
@@ -42,7 +42,7 @@ final class ReplicaMaintenance {
   var needsHardStateSave = false
   /// Whether the commands of clients must wait, because erasing is far behind and bookkeeping entries fill at least 75
   /// % of the log.
-  private(set) var isOverwhelmed = false
+  private(set) var isFarBehind = false
   private var hasClosed = false
   private var lastTrimAt: Instant
   private var lastCleaningAt: Instant
@@ -91,7 +91,7 @@ final class ReplicaMaintenance {
     let isTrimming = allowance.mayTrim && now - lastTrimAt >= settings.trimEvery
     if isTrimming {
       lastTrimAt = now
-      isOverwhelmed = eraser.isOverwhelmed
+      isFarBehind = eraser.isFarBehind
       if !store.isSharedWithNewShard { freeSpace(before: keepFrom(), at: now, wall: wall, into: &output.disk) }
       if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
     }
@@ -133,7 +133,7 @@ final class ReplicaMaintenance {
   private func waitsForOtherHeirs(at now: Instant) -> Bool {
     let isAhead = allowance.firstUndivided.flatMap { slowest in eraser.firstUndivided.map { $0 > slowest } } == true
     let since = waitsForHeirsSince ?? now
-    waitsForHeirsSince = isAhead && now - since < Self.patience ? since : nil
+    waitsForHeirsSince = isAhead && now - since < Self.longestWait ? since : nil
     return waitsForHeirsSince != nil
   }
 
@@ -188,7 +188,7 @@ final class ReplicaMaintenance {
       return idle = nil
     }
     if idle?.committed != store.committed { idle = (now, store.committed) }
-    if let idle, now - idle.since >= Self.patience { store.removeFallbackSnapshot(into: &output) }
+    if let idle, now - idle.since >= Self.longestWait { store.removeFallbackSnapshot(into: &output) }
   }
 
   /// Whether the other shards of the event loop must wait. A snapshot may not fit until another shard has erased.

@@ -31,11 +31,11 @@ struct FinishedRead {
     self.plan = plan
     isUnreadable = if case .failure(let error) = result { error.kind == .unreadable } else { false }
     cost = if case .success(let read) = result { read.cost } else { ReadCost() }
-    let found = cuts == log.counters.cuts ? Self.judge(result, of: plan) : .outdated
+    let found = cuts == log.counters.cuts ? Self.classify(result, of: plan) : .outdated
     if case .damaged = found, log.lastOffset(in: plan.file) == nil { outcome = .outdated } else { outcome = found }
   }
 
-  private static func judge(_ result: Result<CheckedRead, DiskError>, of plan: ReadPlan) -> Outcome {
+  private static func classify(_ result: Result<CheckedRead, DiskError>, of plan: ReadPlan) -> Outcome {
     switch result {
     case .failure(let error):
       return error.kind == .missing ? .damaged("\(error)", offset: plan.from) : .unavailable("\(error)")

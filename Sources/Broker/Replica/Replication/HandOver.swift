@@ -7,43 +7,44 @@ internal import Raft
 struct HandOver {
   /// How long a successor may take to catch up. The shard accepts no writes meanwhile. The time doubles with each
   /// failed attempt.
-  private static var firstPatience: TimeSpan { .milliseconds(500) }
-  private static var longestPatience: TimeSpan { .seconds(4) }
-  /// The time from one attempt to the next, in multiples of the patience, so that the shard serves most of the time.
+  private static var firstTimeout: TimeSpan { .milliseconds(500) }
+  private static var longestTimeout: TimeSpan { .seconds(4) }
+  /// The time from one attempt to the next, in multiples of the timeout, so that the shard serves most of the time.
   private static var attemptSpacing: Int64 { 4 }
   /// A leader that has a healthier alternative resigns if it has not committed its first entry within this time. It may
   /// be unable to read the entries that its followers lack.
   private static var longestOpening: TimeSpan { .seconds(5) }
 
-  var fitterBrokers: [[NodeID]] = []
-  private var patience = HandOver.firstPatience
+  var healthierBrokers: [[NodeID]] = []
+  private var timeout = HandOver.firstTimeout
   private var nextAttemptAt = Instant.zero
   private var openingSince: Instant?
 
   mutating func tick(
-    _ group: inout RaftGroup, excluding unfit: [UnfitMember], at now: Instant, into output: inout RaftOutput
+    _ group: inout RaftGroup, excluding unhealthy: [UnhealthyMember], at now: Instant, into output: inout RaftOutput
   ) {
-    group.campaignsLast = !fitterBrokers.isEmpty && fitterBrokers.joined().contains(where: group.membership.isVoter)
+    group.campaignsLast =
+      !healthierBrokers.isEmpty && healthierBrokers.joined().contains(where: group.membership.isVoter)
     guard group.campaignsLast, group.role == .leader else {
       openingSince = nil
-      // After a failed transfer, this replica campaigns and leads again. If that reset the patience, a successor with a
+      // After a failed transfer, this replica campaigns and leads again. If that reset the timeout, a successor with a
       // slow disk would never get enough time.
-      if group.role != .candidate { patience = Self.firstPatience }
+      if group.role != .candidate { timeout = Self.firstTimeout }
       return
     }
     openingSince = group.isReadyToServe ? nil : openingSince ?? now
     if let openingSince, now - openingSince >= Self.longestOpening { return group.resign(at: now, into: &output) }
-    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: unfit),
-      group.transferLeadership(to: successor, within: patience, evenIfJoint: true, at: now, into: &output) == .started
+    guard now >= nextAttemptAt, let successor = successor(in: group.status, excluding: unhealthy),
+      group.transferLeadership(to: successor, within: timeout, evenIfJoint: true, at: now, into: &output) == .started
     else { return }
-    nextAttemptAt = now + TimeSpan(nanoseconds: Self.attemptSpacing * patience.nanoseconds)
-    patience = min(TimeSpan(nanoseconds: 2 * patience.nanoseconds), Self.longestPatience)
+    nextAttemptAt = now + TimeSpan(nanoseconds: Self.attemptSpacing * timeout.nanoseconds)
+    timeout = min(TimeSpan(nanoseconds: 2 * timeout.nanoseconds), Self.longestTimeout)
   }
 
-  /// Returns the healthy voter with the longest log, among the brokers with the smallest handicap.
-  private func successor(in status: RaftStatus, excluding unfit: [UnfitMember]) -> NodeID? {
-    let able = status.members.filter { member in member.isVoter && !unfit.contains { $0.node == member.node } }
-    return fitterBrokers.lazy.compactMap { equals in
+  /// Returns the healthy voter with the longest log, among the brokers with the smallest impairment.
+  private func successor(in status: RaftStatus, excluding unhealthy: [UnhealthyMember]) -> NodeID? {
+    let able = status.members.filter { member in member.isVoter && !unhealthy.contains { $0.node == member.node } }
+    return healthierBrokers.lazy.compactMap { equals in
       able.filter { equals.contains($0.node) }.max { $0.match < $1.match }
     }.first?.node
   }

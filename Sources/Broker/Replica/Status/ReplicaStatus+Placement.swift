@@ -12,13 +12,13 @@ extension ReplicaStatus {
     guard isServing else { return nil }
     let learners = raft.membership.learners.map { learner in
       let match = raft.members.first { $0.node == learner }?.match ?? .zero
-      let isFit = !unfitMembers.contains { $0.node == learner }
+      let isHealthy = !unhealthyMembers.contains { $0.node == learner }
       let isNear = match >= first && match.value + Self.caughtUpWithin >= committed.value
-      return LearnerStatus(id: learner, isCaughtUp: isFit && isNear)
+      return LearnerStatus(id: learner, isCaughtUp: isHealthy && isNear)
     }
     var status = ShardStatus(
       shard: shard, voters: raft.membership.voters, learners: learners, leader: node,
-      isChanging: raft.membership.isJoint, load: UInt64(bytes), unfit: unfitMembers)
+      isChanging: raft.membership.isJoint, load: UInt64(bytes), unhealthy: unhealthyMembers)
     status.slowVoters = raft.members.filter { $0.isVoter && $0.isBehind }.map(\.node)
     status.committed = committed
     // A slow disk can make the leader itself the last one.
@@ -29,7 +29,7 @@ extension ReplicaStatus {
   /// Whether a replica is missing, as far as the leader knows.
   public func lacksReplica(of replicas: Int, on node: NodeID) -> Bool {
     guard isWorking, let shard = situation(on: node) else { return false }
-    return !shard.unfitVoters.isEmpty || shard.voters.count < replicas
+    return !shard.unhealthyVoters.isEmpty || shard.voters.count < replicas
   }
 
   public var reportedCondition: ReplicaView.Condition {

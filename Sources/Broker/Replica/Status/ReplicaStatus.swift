@@ -47,7 +47,7 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var isServing: Bool
   public var raft: RaftStatus
   /// As far as this replica knows. Only a leader knows about the others.
-  public var unfitMembers: [UnfitMember]
+  public var unhealthyMembers: [UnhealthyMember]
   public var first: Offset
   public var committed: Offset
   /// The size of the log on the disk.

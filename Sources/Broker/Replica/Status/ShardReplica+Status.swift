@@ -9,7 +9,7 @@ extension ShardReplica {
   public var status: ReplicaStatus {
     ReplicaStatus(
       shard: store.shard, condition: condition, isServing: role.isServing, raft: role.group.status,
-      unfitMembers: health.unfitMembers, first: store.log.first, committed: store.committed,
+      unhealthyMembers: health.unhealthyMembers, first: store.log.first, committed: store.committed,
       bytes: store.log.retainedBytes,
       pendingBytes: max(store.pendingBytes, store.log.undurableBytes), topics: store.state.topics.count,
       retainedValues: store.state.topics.retainedCount, keys: store.state.keys.count, feeds: service.feeds.count,

@@ -125,7 +125,7 @@ final class LogWriter {
     let refusal: ShardError? =
       switch purpose {
       case .client:
-        role.appendRefusal ?? role.space.refusal(from: .scarce) ?? (maintenance.isOverwhelmed ? .overloaded : overload)
+        role.appendRefusal ?? role.space.refusal(from: .critical) ?? (maintenance.isFarBehind ? .overloaded : overload)
       case .removal: role.appendRefusal ?? overload
       case .upkeep: nil
       }

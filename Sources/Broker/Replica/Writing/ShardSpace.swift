@@ -115,7 +115,7 @@ struct ShardSpace {
         node == own.node ? own.level <= level : present.contains { $0.node == node } && known.level(of: node) <= level
       }
     }
-    majorityLevel = hasMajority(atMost: .ample) ? .ample : hasMajority(atMost: .low) ? .low : .scarce
+    majorityLevel = hasMajority(atMost: .ample) ? .ample : hasMajority(atMost: .low) ? .low : .critical
     if own.level != .ample, majorityLevel == .ample {
       successor = present.filter { $0.isVoter && known.level(of: $0.node) == .ample }.max { $0.match < $1.match }?.node
     }
@@ -124,7 +124,7 @@ struct ShardSpace {
     guard
       let stuck = known.reports.filter({ $0.level == .exhausted && bytes < $0.logBytes / 8 * 7 }).min(by: {
         $0.node < $1.node
-      }), !membership.isJoint, membership.learners.allSatisfy({ $0 == stuck.node }), hasMajority(atMost: .scarce)
+      }), !membership.isJoint, membership.learners.allSatisfy({ $0 == stuck.node }), hasMajority(atMost: .critical)
     else { return }
     output.send(.startOver(term: group.term), to: stuck.node)
   }
@@ -134,7 +134,7 @@ struct ShardSpace {
   func refuseMessages(of batch: PublishBatch, _ refusal: ShardError) -> (rest: PublishBatch, refused: [PublishResult]) {
     let rest = PublishBatch()
     let entries = batch.entries
-    let acceptsChanges = self.refusal(from: .scarce) == nil
+    let acceptsChanges = self.refusal(from: .critical) == nil
     var results: [PublishResult] = []
     batch.records.withUnsafeBytes { memory in
       for (index, record) in zip(entries.indices, RecordSequence(trusting: memory)) {

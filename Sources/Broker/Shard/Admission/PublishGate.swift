@@ -213,8 +213,8 @@ public struct PublishGate {
     growth.add(accountMemory)
     if isNewTopic, !isAnnounced(record, over: &state) { growth.add(TopicHeads.memory(ofTopic: record.topic)) }
     if MessageRemoval(in: record) != nil { growth.add(ShardState.removalBytes) }
-    let standing = isFromServer ? .server : Owner.standing(of: record.owner)
-    return hasRoom(for: growth, of: record, standing, over: &state) ? growth : nil
+    let tier = isFromServer ? .server : Owner.tier(of: record.owner)
+    return hasRoom(for: growth, of: record, tier, over: &state) ? growth : nil
   }
 
   /// Whether a record only renews or ends a lease or a stream whose topic has no message yet. The topic looks new, but
@@ -227,19 +227,19 @@ public struct PublishGate {
 
   /// Applies the rule of `Quota`. Only the leader decides, so the limit need not be in the log.
   private mutating func hasRoom(
-    for growth: PendingValues.Growth, of record: RecordView, _ standing: Quota.Standing,
+    for growth: PendingValues.Growth, of record: RecordView, _ tier: Quota.Tier,
     over state: inout ShardState
   ) -> Bool {
     // The cluster keeps its list of brokers as a current value. Clients must not be able to prevent a change of it.
     if Topic.isSystem(record.topic) { return true }
     let total = state.topicMemory + older.values.growth + newer.values.growth + growth.total
     let limit = memory.topics
-    if limit.accepts(oneOf: growth.total, besides: total - growth.total, for: standing) { return true }
-    if growth.total > 0, total > limit.room(for: standing) { return false }
+    if limit.accepts(oneOf: growth.total, besides: total - growth.total, for: tier) { return true }
+    if growth.total > 0, total > limit.room(for: tier) { return false }
     let owner = record.owner
-    guard growth.own > 0, standing != .server else { return true }
+    guard growth.own > 0, tier != .server else { return true }
     let pending = (older.values.growthByOwner[owner] ?? 0) + (newer.values.growthByOwner[owner] ?? 0)
-    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, for: standing)
+    return state.topics.accounts.bytes(of: owner) + pending + growth.own <= limit.share(used: total, for: tier)
   }
 
   @inline(never) private func limitedAccount(of record: RecordView) -> (name: Bytes, limit: Int)? {

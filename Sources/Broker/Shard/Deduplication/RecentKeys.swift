@@ -86,7 +86,7 @@ struct RecentKeys: StateTable {
     var freed = 0
     while !hasExpiredKeys, freed < name.count, let own = byOwner[Self.owner(of: name)],
       !quota.isWithinShare(amount, of: own.owner)
-        || (protectsKeys && !quota.hasRoom(for: amount, of: own.owner.standing))
+        || (protectsKeys && !quota.hasRoom(for: amount, of: own.owner.tier))
     {
       freed += remove(at: own.oldest)
     }

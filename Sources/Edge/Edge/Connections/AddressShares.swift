@@ -76,7 +76,7 @@ final class AddressShares: EdgeService {
   // MARK: Giving way
 
   /// Whether it is for this event loop to make room.
-  func hasMost(_ resource: Resource) -> Bool {
+  func hasHeaviestAddress(_ resource: Resource) -> Bool {
     largest(resource) > 0 && 2 * largest(resource) >= largestOnOtherLoops(resource)
   }
 
@@ -86,12 +86,12 @@ final class AddressShares: EdgeService {
     return largest(resource) > wanted || largestOnOtherLoops(resource) > 2 * wanted
   }
 
-  /// Closes connections of the addresses that have most, while `isScarce`. `closed` runs after each.
-  func makeRoom(_ resource: Resource, while isScarce: () -> Bool, closed: (Audience?) -> Void = { _ in }) {
+  /// Closes connections of the addresses that have most, while `isNearlyFull`. `closed` runs after each.
+  func makeRoom(_ resource: Resource, while isNearlyFull: () -> Bool, closed: (Audience?) -> Void = { _ in }) {
     for _ in 0..<Self.closedPerTurn {
-      guard count(resource) > 0, isScarce(), hasMost(resource), let next = next(resource) else { return }
+      guard count(resource) > 0, isNearlyFull(), hasHeaviestAddress(resource), let next = next(resource) else { return }
       let audience = next.sharedAudience
-      displace(next, for: resource)
+      evict(next, for: resource)
       closed(audience)
       // That turn tells the other event loops, and continues if more must go.
       host.requestImmediateTurn()
@@ -103,7 +103,7 @@ final class AddressShares: EdgeService {
     holdings[resource.rawValue].largest.flatMap { connections[slot: Int($0.slot)] }
   }
 
-  func displace(_ connection: Connection, for resource: Resource) {
+  func evict(_ connection: Connection, for resource: Resource) {
     // A change of the rules can have made it a server.
     if connection.access.countsAsUser, connection.isServer { return connection.updatePlace() }
     noteUsedUp(resource)

@@ -39,7 +39,7 @@ final class ConnectionBudget: EdgeService {
     /// A server, or its carrier.
     case server
 
-    var isDisplaceable: Bool { self == .pending || self == .anonymous }
+    var isEvictable: Bool { self == .pending || self == .anonymous }
     fileprivate var isEstablished: Bool { self != .none && self != .pending }
 
     fileprivate var resource: AddressShares.Resource? {
@@ -93,14 +93,14 @@ final class ConnectionBudget: EdgeService {
       if edge.pressure.isHigh { most = 0 }
     } else if count >= limit, pendingCount + anonymousCount > 0 {
       most += Self.extraPending
-      if shares.hasMost(.pending) || count >= most { displacePending(except: sockets.carrier(of: socket)) }
+      if shares.hasHeaviestAddress(.pending) || count >= most { evictPending(except: sockets.carrier(of: socket)) }
     }
     return acquire(.regular, upTo: most) ?? (servesHealthChecks ? acquire(.reserve, upTo: Self.reserve) : nil)
   }
 
-  private func displacePending(except carrier: Connection?) {
+  private func evictPending(except carrier: Connection?) {
     if let carrier, shares.next(.pending) === carrier { shares.set(.pending, of: carrier, to: 1) }
-    if let next = shares.next(.pending), next !== carrier { shares.displace(next, for: .pending) }
+    if let next = shares.next(.pending), next !== carrier { shares.evict(next, for: .pending) }
   }
 
   // MARK: Places
@@ -138,7 +138,7 @@ final class ConnectionBudget: EdgeService {
   }
 
   private func add(_ place: Place, times change: Int, within carrier: Connection?) {
-    if place.isDisplaceable { _ = host.changeClientCount(place == .pending ? .pending : .anonymous, by: change) }
+    if place.isEvictable { _ = host.changeClientCount(place == .pending ? .pending : .anonymous, by: change) }
     guard place.isEstablished else { return }
     carrier?.changeExtras { extras in
       extras.carried.established += change
@@ -192,7 +192,7 @@ final class ConnectionBudget: EdgeService {
     guard shareOfUser == nil, shares.largest(.users) > max(Self.smallestShare, shares.count(.users) / 2),
       let next = shares.next(.users), next.address.network != connection.address.network
     else { return }
-    shares.displace(next, for: .users)
+    shares.evict(next, for: .users)
   }
 }
 
@@ -201,7 +201,7 @@ extension Connection {
   var countsForAddress: Bool { !access.countsAsUser && edge.connectionBudget.place(of: self) != .none }
 
   /// Whether a full node can close this connection for another one.
-  var isDisplaceable: Bool { edge.connectionBudget.place(of: self).isDisplaceable }
+  var isEvictable: Bool { edge.connectionBudget.place(of: self).isEvictable }
 
   func updatePlace() { edge.connectionBudget.updatePlace(of: self) }
 }

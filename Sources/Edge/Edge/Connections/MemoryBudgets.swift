@@ -28,7 +28,7 @@ final class MemoryBudgets: EdgeService {
   private static let streamInputAllowance = 4 << 10
   private static let smallestAllowance = Reservation.freeBytes
   /// The part of its budget that a user keeps in a full node.
-  private static let scarceBudgetDivisor = 32
+  private static let budgetDivisorWhenFull = 32
 
   /// The largest message, encoded as text.
   private static let largestResponse = RecordView.maximumLength
@@ -109,7 +109,7 @@ final class MemoryBudgets: EdgeService {
   private func isServer(_ connection: Connection) -> Bool { edge.isAccessEnforced && connection.isServer }
 
   private func budget(isServer: Bool) -> Int {
-    settings.userMemory / (heldByNode > settings.clientMemory && !isServer ? Self.scarceBudgetDivisor : 1)
+    settings.userMemory / (heldByNode > settings.clientMemory && !isServer ? Self.budgetDivisorWhenFull : 1)
   }
 
   private func budget(of connection: Connection) -> Int { budget(isServer: isServer(connection)) }

@@ -161,7 +161,7 @@ final class MemoryPressure: EdgeService {
       let bytes = known + Self.connectionBytes
       let place = edge.connectionBudget.place(of: connection)
       var candidate = Candidate(
-        connection: connection, isOfAddress: place.isDisplaceable || place == .carrier, bytes: bytes,
+        connection: connection, isOfAddress: place.isEvictable || place == .carrier, bytes: bytes,
         isLarge: known >= Self.largeConnectionBytes, weight: known)
       if candidate.isOfAddress {
         networks[connection.address.network, default: 0] += bytes

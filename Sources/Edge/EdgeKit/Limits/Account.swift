@@ -30,7 +30,7 @@ public struct Account {
     return access.owner.bytes.withUnsafeBytes { AccountID(name: $0, isServer: access.permissions.allows(.server)) }
   }
 
-  public var standing: Quota.Standing {
+  public var tier: Quota.Tier {
     guard let access, !access.permissions.allows(.server) else { return .server }
     return access.isAnonymous ? .anonymous : .user
   }
@@ -58,7 +58,7 @@ public struct Account {
 
   /// Whose quota something uses that ends with the connection, such as a member. A server has no quota.
   public var connectionOwner: Owner {
-    switch standing {
+    switch tier {
     case .server: .implicit
     case .anonymous: Owner(anonymousAt: network.networkText)
     case .user, .application: messageOwner
@@ -114,7 +114,9 @@ public struct Account {
     let bytes = RecordLayout.headerSize + ((try? request.encoded())?.count ?? 0)
     guard request.effect == .releases else { return charge(messages: 0, bytes: bytes, at: now) }
     for account in access.accounts {
-      if let rate = account.limits.writes { account.meter.update { $0.writes.chargeGently(bytes, of: rate, at: now) } }
+      if let rate = account.limits.writes {
+        account.meter.update { $0.writes.chargeUpToHalf(bytes, of: rate, at: now) }
+      }
     }
   }
 }

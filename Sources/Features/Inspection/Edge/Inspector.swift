@@ -96,7 +96,7 @@ public final class Inspector {
           if steps.count > 1 { listing.remaining.append((shard, steps.dropFirst())) }
         } else {
           listing.missing.append(shard)
-          if edge.now - listing.began > InspectionLimits.patience {
+          if edge.now - listing.began > InspectionLimits.timeout {
             listing.missing += exchange(&listing.remaining, with: []).map(\.shard)
           }
         }

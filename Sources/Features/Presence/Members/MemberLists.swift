@@ -44,7 +44,7 @@ final class MemberLists {
   func hasRoom(for member: Holding) -> Bool {
     guard let list = self[member.topic] else { return true }
     guard list.rows.count < capacity else { return false }
-    let share = Quota.share(of: capacity, total: list.rows.count + 1, for: member.owner.standing)
+    let share = Quota.share(of: capacity, total: list.rows.count + 1, for: member.owner.tier)
     let half = Quota.share(of: capacity, total: 0, for: .anonymous)
     func shareOfAddress(among anonymous: Int) -> Int {
       member.owner.isAddress ? Quota.share(of: half, total: anonymous + 1, for: .application) : capacity

@@ -56,9 +56,9 @@ public struct PresenceOptions {
 
   /// Returns the member ID, or nil if `text` is not valid.
   public static func parseID(_ text: String, atMost limit: Int = PresenceLimits.idBytes) -> Bytes? {
-    let isWell =
+    let isValid =
       (1...limit).contains(text.utf8.count) && text.utf8.allSatisfy { $0 >= 0x20 && $0 != 0x7f }
-    return isWell ? Bytes(text) : nil
+    return isValid ? Bytes(text) : nil
   }
 
   public static func idRule(_ name: String) -> String {

@@ -35,7 +35,7 @@ final class RosterPublisher {
       guard let message = announcers[change.row.announcer]?(change.row) else { continue }
       let ticket = edge.makePresenceTicket()
       // It pays for the topic of the message.
-      let owner = Owner(application: change.row.application, forAnonymous: change.row.owner.standing == .anonymous)
+      let owner = Owner(application: change.row.application, forAnonymous: change.row.owner.tier == .anonymous)
       let record = message.encoded(key: Bytes(owner.qualify(change.id)))
       announcements[ticket.number] = (round, change.row.owner)
       attempt.unanswered += 1

@@ -8,7 +8,7 @@ internal import ShardAPI
 /// No result comes for a client that has gone.
 public final class RosterService {
   /// How long a client waits for a leader that has the reports of its edge.
-  private static let patience = TimeSpan.seconds(10)
+  private static let timeout = TimeSpan.seconds(10)
 
   /// By `Holding.announcer`. They run on the leader's node, and must depend on nothing but the changed row.
   public var announcers: [UInt8: (Holding) -> RosterMessage?] = [:]
@@ -58,7 +58,7 @@ public final class RosterService {
 
   /// Calls `then`, possibly at once, when lists on all nodes contain the rows that this event loop has in the topic.
   public func confirm(_ topic: Topic, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void) {
-    confirm(Filter(topic), until: edge.now + Self.patience, client, then)
+    confirm(Filter(topic), until: edge.now + Self.timeout, client, then)
   }
 
   private func confirm(
@@ -96,7 +96,7 @@ public final class RosterService {
     _ filter: Filter, _ operation: RosterOperation, _ client: Client, while isWanted: @escaping () -> Bool,
     _ then: @escaping (Result<Roster, Problem>) -> Void
   ) {
-    confirm(filter, until: edge.now + Self.patience, client) { [self] confirmation in
+    confirm(filter, until: edge.now + Self.timeout, client) { [self] confirmation in
       if case .failure(let problem) = confirmation { return then(.failure(problem)) }
       // A page that unsubscribes at once has dropped its grant. Asking now would record a refusal that it has not earned.
       guard isWanted() else { return then(.failure(Problem(.gone, "The subscription has ended."))) }

@@ -82,7 +82,7 @@ public final class GroupService: AttachedService {
     -> SharedGroup
   {
     try client.requireAccess(to: [name.filter])
-    guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.account.standing) else {
+    guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.account.tier) else {
       throw client.recorded(Problem(ofGroup: .quotaExceeded), topic: name.filter.bytes)
     }
     let group = group(name)
@@ -116,8 +116,8 @@ public final class GroupService: AttachedService {
 
   /// The shards would refuse further groups, but thousands of such joins make a long turn. The factor leaves room for
   /// groups that are ending.
-  private func hasRoom(for owner: Owner, _ standing: Quota.Standing) -> Bool {
-    let share = Quota.share(of: GroupLimits.perShard, total: 0, for: standing)
+  private func hasRoom(for owner: Owner, _ tier: Quota.Tier) -> Bool {
+    let share = Quota.share(of: GroupLimits.perShard, total: 0, for: tier)
     return memberships[owner, default: 0] < 2 * share * edge.shardMap.count
   }
 

@@ -73,7 +73,7 @@ struct Retries {
   func retryTime(of lane: WebhookPost.Lane) -> Instant? { troubles[lane]?.retryAt }
   func failures(of lane: WebhookPost.Lane) -> Int { troubles[lane]?.failures ?? 0 }
   /// The maximum size of a batch that contains this post.
-  func batch(of post: WebhookPost) -> Int { givesWay(post.publisher) ? 1 : troubles[post.lane]?.batch ?? .max }
+  func batch(of post: WebhookPost) -> Int { isDeprioritized(post.publisher) ? 1 : troubles[post.lane]?.batch ?? .max }
   /// Whether the post has failed alone, or probably will.
   func isFailing(_ post: WebhookPost) -> Bool { batch(of: post) == 1 }
 
@@ -81,7 +81,7 @@ struct Retries {
   ///
   /// Rejected content causes no pause, so such a publisher is deprioritized only once other messages have been
   /// accepted. A gateway may be the only publisher, and the evidence must then come from its own later messages.
-  func givesWay(_ publisher: Owner) -> Bool {
+  func isDeprioritized(_ publisher: Owner) -> Bool {
     guard let known = publishers[publisher], known.failingSince != nil else { return false }
     return !known.wasRefused || hasAccepted(since: known.failingSince)
   }

@@ -40,7 +40,7 @@ final class WebhookRunner: ClientProtocol {
   private var idlePosters: [(poster: any WebPoster, since: Instant)] = []
   /// The requests in flight, including messages that are being dead-lettered, and the number of posts in the requests.
   private var running = (requests: 0, posts: 0)
-  /// How many running requests are retries, or belong to a deprioritized publisher (see `Retries.givesWay`).
+  /// How many running requests are retries, or belong to a deprioritized publisher (see `Retries.isDeprioritized`).
   private var runningRetries = 0
   /// The deprioritized publishers with a request in flight. They get no second request.
   private var busyPublishers: Set<Owner> = []
@@ -179,7 +179,7 @@ final class WebhookRunner: ClientProtocol {
   private func add(_ post: WebhookPost, _ client: Client) {
     queue.append(
       post, at: client.context.now, retryAt: retries.retryTime(of: post.lane),
-      givesWay: retries.givesWay(post.publisher))
+      givesWay: retries.isDeprioritized(post.publisher))
     if webhook.batch > 1 { client.setTimer(after: .zero) } else { sendReady(client) }
   }
 
@@ -249,7 +249,7 @@ final class WebhookRunner: ClientProtocol {
   }
 
   private func isRetry(_ post: WebhookPost) -> Bool {
-    retries.isTroubled(post.lane) || retries.givesWay(post.publisher)
+    retries.isTroubled(post.lane) || retries.isDeprioritized(post.publisher)
   }
 
   private func send(_ posts: [WebhookPost], _ client: Client) {
@@ -264,7 +264,7 @@ final class WebhookRunner: ClientProtocol {
     let poster = idlePosters.popLast()?.poster ?? edge.node.webPoster(to: webhook.url)
     let retry = isRetry(posts[0]) ? 1 : 0
     runningRetries += retry
-    let busy = retries.givesWay(posts[0].publisher) ? [posts[0].publisher] : []
+    let busy = retries.isDeprioritized(posts[0].publisher) ? [posts[0].publisher] : []
     busyPublishers.formUnion(busy)
     running = (running.requests + 1, running.posts + posts.count)
     poster.post(request.body, headers: request.headers) { [self] result in

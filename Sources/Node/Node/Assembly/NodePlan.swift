@@ -343,7 +343,7 @@ final class NodeSharedState: Sendable {
     var clockProblem: String?
     var isClockSettled = false
     var history = StatusHistory()
-    var fitness = OwnFitness()
+    var health = OwnHealth()
   }
 
   private let state = Mutex(State())
@@ -409,8 +409,8 @@ final class NodeSharedState: Sendable {
     }
   }
 
-  var fitness: OwnFitness { state.withLock { $0.fitness } }
-  func setFitness(_ fitness: OwnFitness) { state.withLock { $0.fitness = fitness } }
+  var health: OwnHealth { state.withLock { $0.health } }
+  func setHealth(_ health: OwnHealth) { state.withLock { $0.health = health } }
 
   /// Whether a reactor of a stopping node has no clients left.
   func setIdle(_ isIdle: Bool, at index: Int) {

@@ -17,7 +17,7 @@ extension NodeReactor {
   func report(withGauges: Bool) -> ReactorReport {
     let usedMap = self.edge.shardMap.count < shardMap.count ? self.edge.shardMap : shardMap
     let edge = edge.report()
-    let stalled = routing.shards(stalledFor: PublishingEvidence.patience, at: loop.now)
+    let stalled = routing.shards(stalledFor: PublishingEvidence.timeout, at: loop.now)
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
@@ -43,7 +43,7 @@ extension NodeReactor {
   func shareReport() {
     collectReports { [unowned self] reports in
       clusterService?.timekeeper.voters = Set(reports.flatMap { $0.shards.flatMap(\.raft.membership.voters) })
-      clusterService?.fitness.observe(reports.flatMap(\.shards))
+      clusterService?.healthService.observe(reports.flatMap(\.shards))
       let report = makeNodeReport(reports)
       clusterService?.shareReport(report)
       if plan.sharedState.history.isDue(at: loop.now) {
@@ -193,7 +193,7 @@ extension NodeReactor: NodeServices {
         "The node is waiting for the revocations and devices of its cluster, so clients cannot sign in. Shard 0 needs a leader."
     }
     if plan.sharedState.awaitsEvidence { return "The node is starting, and is testing whether it can publish." }
-    return plan.sharedState.fitness.notReadyReason
+    return plan.sharedState.health.notReadyReason
   }
 
   var isDraining: Bool { plan.sharedState.isDraining }

@@ -47,7 +47,7 @@ final class ClusterPort {
   private var resolvingSince: RunningInstant?
   private var hasReportedResolver = false
   private var areAllSeedsResolved = false
-  private static let resolverPatience = TimeSpan.seconds(3)
+  private static let resolverTimeout = TimeSpan.seconds(3)
 
   init(_ plan: Plan, of node: NodePlan, loop: EventLoop<NodeReactor>, host: any LinkHost) {
     self.plan = plan
@@ -162,7 +162,7 @@ final class ClusterPort {
 
   /// The resolver cannot be interrupted. If it hangs, a broker still finds the others where they were before.
   func tick() {
-    guard let since = resolvingSince, loop.runningTime - since >= Self.resolverPatience else { return }
+    guard let since = resolvingSince, loop.runningTime - since >= Self.resolverTimeout else { return }
     resolvingSince = loop.runningTime
     areAllSeedsResolved = false
     if !exchange(&hasReportedResolver, with: true) {

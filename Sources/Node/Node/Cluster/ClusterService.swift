@@ -26,7 +26,7 @@ final class ClusterService: LinkHost, GossipHost {
   let peers: Peers
   let membership: MembershipService
   let timekeeper: Timekeeper
-  let fitness: FitnessService
+  let healthService: HealthService
   let settings: SettingsService
   let saver: KnowledgeSaver
   private let plan: NodePlan
@@ -48,7 +48,7 @@ final class ClusterService: LinkHost, GossipHost {
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
     accessGuard = AccessGuard(peers)
-    fitness = FitnessService(peers)
+    healthService = HealthService(peers)
     settings = SettingsService(peers)
     saver = KnowledgeSaver(plan)
     placement = PlacementService(peers, membership)
@@ -78,7 +78,7 @@ final class ClusterService: LinkHost, GossipHost {
     joining.tick()
     membership.tick()
     peers.tick()
-    fitness.tick()
+    healthService.tick()
     port?.tick()
     if saver.saved?.settings != plan.settings.file || saver.saved?.shardMap != peers.shardMap { saveKnowledge() }
   }
@@ -107,7 +107,7 @@ final class ClusterService: LinkHost, GossipHost {
     guard plan.hasCluster else { return }
     let status = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers)
     let health = status.health
-    fitness.update(status, health)
+    healthService.update(status, health)
     if plan.store != nil { peers.postToAll(.broker(.memory(bytes: memories.smallest(after: status)))) }
     leaderLog.update(from: report, health, of: plan, at: peers.now)
   }

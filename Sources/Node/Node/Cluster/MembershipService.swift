@@ -161,9 +161,10 @@ final class MembershipService {
       )
     }
     // Placement gives no replica to a broker whose disk does not work.
-    var unfit = Set(peers.reports.fresh(at: peers.now).filter { $0.fitness.disk != .works }.map(\.node))
-    if plan.sharedState.fitness.reported.disk != .works { unfit.insert(plan.node) }
-    let successors = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !unfit.contains($0.id) }.map(\.id)
+    var unhealthy = Set(peers.reports.fresh(at: peers.now).filter { $0.health.disk != .works }.map(\.node))
+    if plan.sharedState.health.reported.disk != .works { unhealthy.insert(plan.node) }
+    let successors = known.filter { $0.isBroker && $0.isLive && $0.id != node.id && !unhealthy.contains($0.id) }.map(
+      \.id)
     let command: MembershipCommand =
       switch request {
       case .drain: .drain(node.id)

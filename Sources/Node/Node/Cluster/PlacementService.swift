@@ -82,7 +82,7 @@ final class PlacementService {
     let reports = Dictionary(peers.reports.fresh(at: peers.now).map { ($0.node, $0) }) { first, _ in first }
     for index in sightings.indices {
       guard let report = reports[sightings[index].id] else { continue }
-      sightings[index].fitness = report.fitness
+      sightings[index].health = report.health
       if let disk = report.disk { sightings[index].freeBytes = disk.isFull ? 0 : disk.freeBytes }
     }
     return sightings

@@ -327,15 +327,15 @@ struct MetricsPage {
 
   private func disk(_ writer: inout MetricsWriter) {
     guard let disk = plan.disk(at: now) else { return }
-    let fitness = plan.sharedState.fitness.reported
+    let health = plan.sharedState.health.reported
     writer.write(
       .gauge("tidings_disk_working", "0 while the disk hangs, or its reads or writes fail."),
-      fitness.disk == .works ? 1 : 0)
+      health.disk == .works ? 1 : 0)
     writer.write(
       .gauge(
         "tidings_disk_sync_seconds",
         "Time to write and sync one sector: the shortest of the last four tries, one per second."),
-      Double(fitness.syncTimes?.shortest.nanoseconds ?? 0) / 1e9)
+      Double(health.syncTimes?.shortest.nanoseconds ?? 0) / 1e9)
     writer.write(.gauge("tidings_disk_free_bytes", "Disk space that messages can use."), disk.freeBytes)
     writer.write(
       .gauge("tidings_disk_full_in_seconds", "Time until the disk is full, if it keeps filling as in the last hour."),

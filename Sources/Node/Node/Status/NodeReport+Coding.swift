@@ -31,7 +31,7 @@ extension NodeReport: Coded {
       latencies: latencies.coded(by: c),
       totals: c.list(totals, atMost: mostNames, blank: ("", 0)) {
         (c.text($0.name, atMost: unlimited), c.number($0.value))
-      }, retained: c.number(retained), unreachable: c.nodes(unreachable), fitness: fitness.coded(by: c),
+      }, retained: c.number(retained), unreachable: c.nodes(unreachable), health: health.coded(by: c),
       memory: c.number(memory),
       notices: c.list(notices, atMost: unlimited, blank: "") { c.text($0, atMost: unlimited) },
       unsteady: c.nodes(unsteady), fingerprints: c.list(fingerprints, atMost: mostNames),
@@ -72,8 +72,8 @@ extension ShardStatus {
   fileprivate func coded(by c: Coder) -> Self {
     var status = self
     status.voters = c.nodes(voters)
-    status.unfit = c.list(unfit, atMost: unlimited, blank: UnfitMember(.blank, .absent)) {
-      UnfitMember(c.value($0.node), c.choice($0.reason))
+    status.unhealthy = c.list(unhealthy, atMost: unlimited, blank: UnhealthyMember(.blank, .absent)) {
+      UnhealthyMember(c.value($0.node), c.choice($0.reason))
     }
     status.slowVoters = c.nodes(slowVoters)
     status.isChanging = c.flag(isChanging)
@@ -87,23 +87,23 @@ extension ShardStatus {
   }
 }
 
-extension BrokerFitness {
+extension BrokerHealth {
   fileprivate func coded(by c: Coder) -> Self {
     func time(_ span: TimeSpan) -> TimeSpan {
       TimeSpan(nanoseconds: Int64(c.number(UInt32(clamping: span.nanoseconds / 1000))) * 1000)
     }
-    var fitness = self
-    fitness.disk = c.choice(disk)
-    fitness.lacksInodes = c.flag(lacksInodes)
-    fitness.syncTimes = c.optional(syncTimes, blank: SyncTimes(shortest: .zero, longest: .zero)) {
+    var health = self
+    health.disk = c.choice(disk)
+    health.lacksInodes = c.flag(lacksInodes)
+    health.syncTimes = c.optional(syncTimes, blank: SyncTimes(shortest: .zero, longest: .zero)) {
       SyncTimes(shortest: time($0.shortest), longest: time($0.longest))
     }
-    fitness.handicap.hasBadDisk = c.flag(handicap.hasBadDisk)
-    fitness.handicap.unreachedBy = c.number(handicap.unreachedBy, atMost: unlimited)
-    fitness.handicap.hasSlowDisk = c.flag(handicap.hasSlowDisk)
-    fitness.handicap.keepsPausing = c.flag(handicap.keepsPausing)
-    fitness.handicap.hasFailedLately = c.flag(handicap.hasFailedLately)
-    return fitness
+    health.impairment.hasBadDisk = c.flag(impairment.hasBadDisk)
+    health.impairment.unreachedBy = c.number(impairment.unreachedBy, atMost: unlimited)
+    health.impairment.hasSlowDisk = c.flag(impairment.hasSlowDisk)
+    health.impairment.keepsPausing = c.flag(impairment.keepsPausing)
+    health.impairment.hasFailedLately = c.flag(impairment.hasFailedLately)
+    return health
   }
 }
 

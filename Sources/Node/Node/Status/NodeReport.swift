@@ -57,7 +57,7 @@ struct NodeReport: Sendable {
   var retained: UInt64 = 0
   /// Brokers that are alive according to gossip, but to which this node has no link.
   var unreachable: [NodeID] = []
-  var fitness = BrokerFitness()
+  var health = BrokerHealth()
   var memory: UInt64 = 0
   /// What an operator should know, although the node works as it was told to.
   var notices: [String] = []
@@ -94,7 +94,7 @@ struct NodeReport: Sendable {
   /// Whether at most numbers differ. Such changes are sent with the next second, not immediately.
   func hasSameStatus(as other: NodeReport) -> Bool {
     problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady
-      && fitness.handicap == other.fitness.handicap && shards.count == other.shards.count
+      && health.impairment == other.health.impairment && shards.count == other.shards.count
       && mapVersion == other.mapVersion && lacksRules == other.lacksRules
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition

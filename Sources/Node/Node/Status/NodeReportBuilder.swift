@@ -31,7 +31,7 @@ struct NodeReportBuilder {
   let clock: WallTime
 
   private let shards: [ReplicaStatus]
-  private let fitness: OwnFitness
+  private let health: OwnHealth
   /// For all reactors together, in tenths of a message per second.
   private let publishRate: UInt64
   private let deliverRate: UInt64
@@ -42,7 +42,7 @@ struct NodeReportBuilder {
     self.now = now
     self.clock = clock
     shards = reports.flatMap(\.shards).sorted { $0.shard < $1.shard }
-    fitness = plan.sharedState.fitness
+    health = plan.sharedState.health
     publishRate = NodeReportBuilder.tenths(reports, \.published)
     deliverRate = NodeReportBuilder.tenths(reports, \.delivered)
   }
@@ -67,11 +67,11 @@ struct NodeReportBuilder {
     report.ignoredOptions = plan.settings.ignoredOptions
     report.notices = [evictionNotice, memoryNotice, readerNotice ?? queueNotice, indexNotice].compactMap { $0 }
     report.notices += limitNotices
-    report.notices += fitness.setAsideFolders.map(setAsideNotice)
+    report.notices += health.setAsideFolders.map(setAsideNotice)
     report.notices += loadNotices
     report.notices += Set(reports.flatMap(\.edge.plugins.notices)).sorted().map { "\(plan.configuration.name): \($0)" }
     report.memory = UInt64(plan.configuration.memoryBytes)
-    report.fitness = fitness.reported
+    report.health = health.reported
     report.mapVersion = plan.hasCluster ? reports.map(\.mapVersion).min() : nil
     report.disk = (plan.store?.directory).map {
       NodeReport.Disk(
@@ -113,7 +113,7 @@ struct NodeReportBuilder {
     var explanation: [String] = shards.compactMap { status in
       switch status.condition {
       case .ok: nil
-      case .full where fitness.reported.lacksInodes:
+      case .full where health.reported.lacksInodes:
         "\(prefix)shard \(status.shard): the file system has no free inodes"
       case .full: "\(prefix)shard \(status.shard): the disk is full"
       case .damaged(let reason): "\(prefix)shard \(status.shard): \(reason); see 'Damage' in docs/operate/operations.md"
@@ -125,7 +125,7 @@ struct NodeReportBuilder {
     }
     explanation += Set(reports.flatMap(\.edge.plugins.problems)).sorted().map { "\(plan.configuration.name): \($0)" }
     explanation += lateDeliveries
-    if let problem = fitness.diskProblem { explanation.append(problem) }
+    if let problem = health.diskProblem { explanation.append(problem) }
     if let missing = plan.missingBrokers ?? plan.wrongBrokers { explanation.append(missing) }
     if let trouble = plan.sharedState.clockProblem { explanation.append(trouble) }
     for certificate in plan.certificates?.summaries ?? [] {
@@ -281,7 +281,7 @@ struct NodeReportBuilder {
         json.object("disk") { json in
           json.member("free", disk.freeBytes)
           if let seconds = disk.secondsUntilFull { json.member("fullIn", seconds) }
-          if let syncTimes = fitness.reported.syncTimes {
+          if let syncTimes = health.reported.syncTimes {
             json.member("syncMilliseconds", syncTimes.shortest.milliseconds)
           }
         }

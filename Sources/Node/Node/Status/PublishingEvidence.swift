@@ -9,10 +9,10 @@ internal import ShardAPI
 /// path as a publish: through a router and a link to the shard's leader. See `CommitProof`.
 ///
 /// A congested link can let a small request through now and then while publishes time out. So each event loop also
-/// reports a shard as unproven if a publish has waited for it longer than `patience`.
+/// reports a shard as unproven if a publish has waited for it longer than `timeout`.
 struct PublishingEvidence {
   private struct Shard {
-    /// When the last confirmation expires, which is `patience` after the next request is due.
+    /// When the last confirmation expires, which is `timeout` after the next request is due.
     var provenUntil = Instant.zero
     var askedAt = Instant.zero
     /// When to send the next request. Nil while one is pending: the router answers every request, at the latest when a
@@ -22,11 +22,11 @@ struct PublishingEvidence {
   }
 
   /// How long an answer may take. An election ends sooner.
-  static let patience = TimeSpan.seconds(5)
+  static let timeout = TimeSpan.seconds(5)
   private static let owner = Ticket.Owner.feature(ProofRequest.feature)
 
   /// How long a starting node waits for the first answers before it is ready without them.
-  private static let patienceAtStart = TimeSpan.seconds(2)
+  private static let timeoutAtStart = TimeSpan.seconds(2)
 
   private var shards: [Shard] = []
 
@@ -59,8 +59,8 @@ struct PublishingEvidence {
       let askedAt = shards[index].askedAt
       // The next request cannot be sent before this answer, and needs its full timeout on a slow disk. But a late
       // answer may have spent that time in a link, so it proves nothing about the present.
-      let nextAt = now - askedAt < Self.patience ? max(now, askedAt + interval) : askedAt + interval
-      shards[index] = Shard(provenUntil: nextAt + Self.patience, askAt: nextAt)
+      let nextAt = now - askedAt < Self.timeout ? max(now, askedAt + interval) : askedAt + interval
+      shards[index] = Shard(provenUntil: nextAt + Self.timeout, askAt: nextAt)
     } else {
       shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
     }
@@ -71,7 +71,7 @@ struct PublishingEvidence {
   /// Whether a starting node should still wait for its first answers before it reports that it is ready. Otherwise a
   /// script that waits for readiness could get a status that says publishing is stopped.
   func isAwaited(after uptime: TimeSpan) -> Bool {
-    uptime < Self.patienceAtStart && (shards.isEmpty || !shards.allSatisfy(\.hasAnswered))
+    uptime < Self.timeoutAtStart && (shards.isEmpty || !shards.allSatisfy(\.hasAnswered))
   }
 
   func unproven(at now: Instant) -> [ShardID] {

@@ -82,7 +82,7 @@ struct StatusPage {
     guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
     return ClusterHealth(
       shards: map.count, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
-      notes: notes + reports.flatMap(\.problems), viewer: own.node, unproven: own.unproven)
+      notes: notes + reports.flatMap(\.problems), observer: own.node, unproven: own.unproven)
   }
 
   /// All nodes, this one first.
@@ -93,7 +93,7 @@ struct StatusPage {
       return NodeView(
         id: report.node, name: member?.name ?? plan.configuration.name,
         isBroker: member.map(\.isBroker) ?? (plan.store != nil), state: member?.status ?? .alive,
-        unreachable: report.unreachable, unsteady: report.unsteady, fitness: report.fitness)
+        unreachable: report.unreachable, unsteady: report.unsteady, health: report.health)
     }
     let silent = membersWithoutReport.map {
       NodeView(id: $0.node, name: $0.name, isBroker: $0.isBroker, state: $0.status, wasSeen: $0.wasSeen)

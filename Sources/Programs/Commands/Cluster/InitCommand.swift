@@ -29,7 +29,7 @@ enum InitCommand {
     guard let path = arguments.text("data") ?? ProcessEnvironment.setting("TIDINGS_DATA"), !path.isEmpty else {
       throw UsageError("--data is missing", hint: "name the data directory of one broker with --data DIR")
     }
-    let patience = try arguments.duration("wait", in: TimeSpan.zero...TimeSpan.seconds(3600)) ?? .seconds(30)
+    let timeout = try arguments.duration("wait", in: TimeSpan.zero...TimeSpan.seconds(3600)) ?? .seconds(30)
     let files = LinuxFiles()
     if try Folder.list(path) != nil, let state = try DataDirectory.storedState(at: path, in: files),
       let cluster = state.cluster
@@ -46,15 +46,15 @@ enum InitCommand {
         $0.member("created", false)
       }
     }
-    return try awaitCluster(request, at: path, for: patience, arguments)
+    return try awaitCluster(request, at: path, for: timeout, arguments)
   }
 
   private static func awaitCluster(
-    _ request: InitRequest, at path: String, for patience: TimeSpan, _ arguments: Arguments
+    _ request: InitRequest, at path: String, for timeout: TimeSpan, _ arguments: Arguments
   )
     throws -> Int32
   {
-    let deadline = ClientClock.now + patience
+    let deadline = ClientClock.now + timeout
     while true {
       if case .refused(let reason) = try request.read() {
         Console.show(problem: reason, hint: "")

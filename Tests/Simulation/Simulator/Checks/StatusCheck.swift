@@ -53,27 +53,27 @@ struct StatusCheck {
       let node = nodes[index]
       // A node that waits for its disk on an event loop says nothing, which is no lie.
       guard let claims else {
-        if truth.isFit(node) { return "\(node.name) does not answer" }
+        if truth.isHealthy(node) { return "\(node.name) does not answer" }
         continue
       }
-      if truth.isFit(node), !claims.isAlive { return "\(node.name) works, but says that it is stuck" }
+      if truth.isHealthy(node), !claims.isAlive { return "\(node.name) works, but says that it is stuck" }
       let isServed = acknowledged[index] == service.topics.count
       // On very slow disks, a publish can have stalled or timed out although those of this check got through.
-      // If no node is unfit, its shard is the cause, and the status is right to say so.
-      let hasOtherFailed = truth.unfit.isEmpty && start < cluster.lastUnconfirmedPublish + Self.newsTime
+      // If no node is unhealthy, its shard is the cause, and the status is right to say so.
+      let hasOtherFailed = truth.unhealthy.isEmpty && start < cluster.lastUnconfirmedPublish + Self.newsTime
       let wasLucky = isServed && (hasOtherFailed || truth.erratic.contains { $0 === node })
       // Balancing can move a leader at any time, and a report from that moment truly has none. It is replaced within
       // seconds. This excuses only a status that is worse than the service, and the caller bounds the elections.
       let isAfterElection = start < cluster.lastElection + Self.newsTime
       // Lost packets can cost a fit majority its leader. A publish that has failed before the next one was elected says
       // nothing about the status, which was read afterwards.
-      let hasRecovered = !isServed && truth.hasFitMajority && truth.isFit(node) && start < cluster.lastElection
+      let hasRecovered = !isServed && truth.hasHealthyMajority && truth.isHealthy(node) && start < cluster.lastElection
       let aboutService = checkService(
         claims, isServed: isServed, isReplaceable: isAnyServed && servesClients(node),
         mustSayOK: areEdgesServed && !isAfterElection)
       let problem =
         (wasLucky || hasRecovered ? nil : aboutService)
-        ?? checkRedundancy(claims, isInformed: truth.isFit(node), hadTrouble: isAfterElection || hasOtherFailed)
+        ?? checkRedundancy(claims, isInformed: truth.isHealthy(node), hadTrouble: isAfterElection || hasOtherFailed)
         ?? checkMetrics(claims)
       if let problem {
         return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))"
@@ -106,7 +106,7 @@ struct StatusCheck {
       if claims.state == "healthy" || claims.isSafe {
         return "says that a broker can stop, but a shard lacks a fit replica"
       }
-    } else if truth.unfit.isEmpty, !hadTrouble, claims.state != "healthy" {
+    } else if truth.unhealthy.isEmpty, !hadTrouble, claims.state != "healthy" {
       // The leader must first see a quicker write, and then report that.
       let isTrue = lag.brokers(within: Self.newsTime + Self.newsTime).contains {
         claims.reasons.contains("\($0) (it is far behind)")

@@ -3,7 +3,7 @@ internal import Hosting
 internal import Raft
 internal import Replica
 
-/// A fault that does not end by itself. Most of them make one broker unfit, and leave its process running.
+/// A fault that does not end by itself. Most of them make one broker unhealthy, and leave its process running.
 public enum LastingFault: String, CaseIterable, Sendable {
   case hungDisk = "hung disk"
   case slowDisk = "disk far slower than the others"
@@ -23,7 +23,7 @@ public enum LastingFault: String, CaseIterable, Sendable {
   case faultyEdge = "edge that reaches only one broker"
   case removal = "dead broker that is removed"
   case restartOfAll = "restart of all brokers on slow disks"
-  /// No fit majority is left. Nobody need be served, but the status must say so.
+  /// No healthy majority is left. Nobody need be served, but the status must say so.
   case hungMajority = "hung disks on most brokers"
   case failingMajority = "writes or syncs that fail on most brokers"
 
@@ -71,19 +71,19 @@ struct LastingFaults {
 
 /// What the simulator has done to the cluster, and therefore knows.
 struct FaultTruth {
-  /// Nodes that cannot do all their work. The others are the fit majority, and the edges that reach it.
-  var unfit: [SimulatedMachine] = []
+  /// Nodes that cannot do all their work. The others are the healthy majority, and the edges that reach it.
+  var unhealthy: [SimulatedMachine] = []
   /// Brokers that the status must name, as long as a shard depends on them.
   var suspects: [SimulatedMachine] = []
   /// Nodes whose publishes get through now and then. They should not be ready, whatever became of the last ones.
   var erratic: [SimulatedMachine] = []
-  var hasFitMajority = true
+  var hasHealthyMajority = true
   var removed: SimulatedMachine?
 
-  func isFit(_ machine: SimulatedMachine) -> Bool { !unfit.contains { $0 === machine } }
+  func isHealthy(_ machine: SimulatedMachine) -> Bool { !unhealthy.contains { $0 === machine } }
 }
 
-/// Chooses a fit majority, gives the other nodes faults that stay, and requires service and a true status meanwhile.
+/// Chooses a healthy majority, gives the other nodes faults that stay, and requires service and a true status meanwhile.
 extension SimulatedCluster {
   /// For how long the status and the leaders are watched after the cluster has adapted.
   private static let calmTime = TimeSpan.seconds(10)
@@ -110,8 +110,8 @@ extension SimulatedCluster {
     }
     let start = now
     let lag = LagWatch(self)
-    let entrances = machines.filter { truth.isFit($0) && (!$0.isBroker || plan.brokersServeClients) }
-    if truth.hasFitMajority {
+    let entrances = machines.filter { truth.isHealthy($0) && (!$0.isBroker || plan.brokersServeClients) }
+    if truth.hasHealthyMajority {
       service.keepLease(through: entrances)
       try service.requirePublishing(through: entrances, until: start + faults.bound)
     }
@@ -120,7 +120,7 @@ extension SimulatedCluster {
     if let broker = truth.removed, let identity = broker.disk.nodeID {
       try require(202, "POST", "/v1/cluster/nodes/\(identity)/leave?confirm=true")
     }
-    if truth.hasFitMajority {
+    if truth.hasHealthyMajority {
       try service.requireReadingAndWorkers(through: entrances, until: start + faults.bound + faults.bound)
     }
     try wait(max(.zero, start + faults.bound - now))
@@ -128,7 +128,7 @@ extension SimulatedCluster {
     let termsBefore = termSum
     try StatusCheck(cluster: self, service: service, truth: truth, committed: committed, lag: lag).run(
       for: Self.calmTime)
-    if truth.hasFitMajority {
+    if truth.hasHealthyMajority {
       // Balancing can still move each shard once.
       let elections = termSum - termsBefore
       guard elections <= shards.count else {
@@ -179,13 +179,13 @@ extension SimulatedCluster {
       broker.disk.faults.append(diskFault)
       // The broker's probe uses these too.
       let isNoticed = [nil, .open, .read].contains(diskFault.operation) || diskFault.stopsAllWrites
-      guard isNoticed else { return truth.unfit.append(broker) }
+      guard isNoticed else { return truth.unhealthy.append(broker) }
     case .wrongClock: broker.clockError = -900_000
     case .narrowLinks:
       // Whether it falls behind depends on the load.
       broker.linkBytesPerSecond = 1000
       truth.erratic.append(broker)
-      return truth.unfit.append(broker)
+      return truth.unhealthy.append(broker)
     case .pause: broker.process?.pausedUntil = now + .seconds(3600)
     case .stop:
       broker.isHeld = true
@@ -201,7 +201,7 @@ extension SimulatedCluster {
       flap(network.partitions[network.partitions.count - 1])
     case .faultyEdge where !edges.isEmpty:
       cut(edges[0], from: brokers.filter { $0 !== broker })
-      return truth.unfit.append(edges[0])
+      return truth.unhealthy.append(edges[0])
     case .cutFromBrokers: cut(broker, from: brokers.filter { $0 !== broker })
     case .cutFromOneBroker, .cutFromEdges, .cutFromOneEdge, .flappingPath, .faultyEdge:
       cut(broker, from: [fitBrokers[random.below(fitBrokers.count)]])
@@ -210,16 +210,16 @@ extension SimulatedCluster {
       for broker in brokers { start(broker) }
       return
     case .hungMajority, .failingMajority:
-      truth.hasFitMajority = false
-      truth.unfit = brokers.count == 1 ? brokers : brokers.filter { $0 !== broker }
-      truth.suspects = truth.unfit
+      truth.hasHealthyMajority = false
+      truth.unhealthy = brokers.count == 1 ? brokers : brokers.filter { $0 !== broker }
+      truth.suspects = truth.unhealthy
       let fault = diskFault.stopsAllWrites ? diskFault : DiskFault(operation: .sync, cause: .noSpace)
-      for unfit in truth.unfit {
-        if kind == .hungMajority { unfit.isDiskHung = true } else { unfit.disk.faults = [fault] }
+      for unhealthy in truth.unhealthy {
+        if kind == .hungMajority { unhealthy.isDiskHung = true } else { unhealthy.disk.faults = [fault] }
       }
       return
     }
-    truth.unfit.append(broker)
+    truth.unhealthy.append(broker)
     truth.suspects.append(broker)
   }
 

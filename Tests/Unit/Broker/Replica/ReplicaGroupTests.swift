@@ -104,29 +104,29 @@ import Testing
     let old = try group.elect()
     group.stop(old)
     let new = try group.elect()
-    #expect(new.replica?.status.situation(on: new.node)?.unfitVoters.map(\.node) == [old.node])
+    #expect(new.replica?.status.situation(on: new.node)?.unhealthyVoters.map(\.node) == [old.node])
     try group.start(old)
     #expect(group.run { new.replica?.status.lacksReplica(of: 3, on: new.node) == false })
   }
 
-  @Test("A leader reports a voter as unfit to lead while its disk is full, or while it lacks even one entry for long")
-  func unfitVoters() throws {
+  @Test("A leader reports a voter as unhealthy while its disk is full, or while it lacks even one entry for long")
+  func unhealthyVoters() throws {
     let group = try ReplicaGroupHarness(3)
     let leader = try group.elect()
     let follower = try #require(group.members.first { $0 !== leader })
-    func unfitAfterTwoSeconds() throws -> [NodeID]? {
+    func unhealthyAfterTwoSeconds() throws -> [NodeID]? {
       _ = try group.publishUntilAccepted("at \(group.now)")
       group.run(milliseconds: 2000)
-      return leader.replica?.status.situation(on: leader.node).map { $0.unfitVoters.map(\.node) + $0.slowVoters }
+      return leader.replica?.status.situation(on: leader.node).map { $0.unhealthyVoters.map(\.node) + $0.slowVoters }
     }
     follower.replica?.diskSpace.level = .low
-    #expect(try unfitAfterTwoSeconds() == [follower.node])
+    #expect(try unhealthyAfterTwoSeconds() == [follower.node])
     follower.replica?.diskSpace.level = .ample
-    #expect(try unfitAfterTwoSeconds() == [])
+    #expect(try unhealthyAfterTwoSeconds() == [])
     follower.isStalled = true
-    #expect(try unfitAfterTwoSeconds() == [follower.node])
+    #expect(try unhealthyAfterTwoSeconds() == [follower.node])
     follower.isStalled = false
-    #expect(try unfitAfterTwoSeconds() == [])
+    #expect(try unhealthyAfterTwoSeconds() == [])
   }
 
   @Test("Without a majority nothing is acknowledged, and the messages of the majority replace what was appended")

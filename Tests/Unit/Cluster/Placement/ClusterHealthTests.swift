@@ -63,7 +63,7 @@ import Testing
 
   @Test("A replica counts as missing if it does not answer its leader or lacks part of the log")
   mutating func behind() {
-    changeLeaders { if $0.shard == ShardID(1) { $0.unfit = [UnfitMember(NodeID(3), .behind)] } }
+    changeLeaders { if $0.shard == ShardID(1) { $0.unhealthy = [UnhealthyMember(NodeID(3), .behind)] } }
     #expect(health.reasons == ["1 of 3 shards lacks a replica on broker-3 (it is far behind)"])
     #expect(!health.isSafeToContinue)
   }
@@ -73,7 +73,7 @@ import Testing
     changeLeaders {
       if $0.shard == ShardID(1) {
         $0.isChanging = true
-        $0.unfit = [UnfitMember(NodeID(9), .silent)]
+        $0.unhealthy = [UnhealthyMember(NodeID(9), .silent)]
       }
     }
     #expect(
@@ -111,10 +111,10 @@ import Testing
     "A broker whose disk hangs counts as a missing replica, and two of three stop publishing although every shard has a leader"
   )
   mutating func hungDisks() {
-    nodes[1].fitness.disk = .hangs
+    nodes[1].health.disk = .hangs
     #expect(health.reasons == ["3 of 3 shards lack a replica on broker-2 (its disk fails)"])
     #expect(health.refusingPublishes == 0)
-    nodes[2].fitness.disk = .hangs
+    nodes[2].health.disk = .hangs
     #expect(health.state == .unavailable)
     #expect(health.reasons.first == "publishing is stopped: the disks of broker-2 and broker-3 hang")
   }
@@ -166,11 +166,11 @@ import Testing
   @Test("A broker that is cut off has no leader, even if one of its replicas remembers one")
   mutating func rememberedLeader() {
     nodes[0].unreachable = [NodeID(2), NodeID(3)]
-    #expect(!ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, viewer: NodeID(1)).lacksAllLeaders)
+    #expect(!ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, observer: NodeID(1)).lacksAllLeaders)
     reports = (0..<3).map {
       ReplicaView(node: NodeID(1), shard: ShardID($0), term: 1, leaderStatus: nil, leader: $0 == 1 ? NodeID(2) : nil)
     }
-    #expect(ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, viewer: NodeID(1)).lacksAllLeaders)
+    #expect(ClusterHealth(shards: 3, replicas: 3, nodes: nodes, reports: reports, observer: NodeID(1)).lacksAllLeaders)
   }
 
   @Test("A path that keeps failing is named, but publishing counts as working")

@@ -101,7 +101,7 @@ struct PlannerTests {
   }
 
   @Test("A voter that is full or behind gets no leadership, unless a draining broker has no other successor")
-  func unfitVoters() {
+  func unhealthyVoters() {
     var cluster = Cluster(brokers: 3, shards: 6)
     func leads() -> [Int] {
       cluster.settle()

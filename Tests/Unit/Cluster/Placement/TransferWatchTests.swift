@@ -35,13 +35,13 @@ import Testing
 
   @Test("After a failure, a target with a slow disk waits until that recovers, or for ten more minutes")
   mutating func slowDisk() {
-    brokers[1].fitness.syncTimes = .init(shortest: .milliseconds(300), longest: .milliseconds(300))
+    brokers[1].health.syncTimes = .init(shortest: .milliseconds(300), longest: .milliseconds(300))
     #expect(orders(term: 1, at: 0) == 1)
     #expect(orders(term: 3, at: 10) == 0)
     #expect(orders(term: 3, at: 639) == 0)
     #expect(orders(term: 3, at: 640) == 1)
     #expect(orders(term: 5, at: 650) == 0)
-    brokers[1].fitness.syncTimes?.shortest = .milliseconds(1)
+    brokers[1].health.syncTimes?.shortest = .milliseconds(1)
     #expect(orders(term: 5, at: 680) == 1)
   }
 

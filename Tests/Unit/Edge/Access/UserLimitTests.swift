@@ -98,7 +98,7 @@ struct UserMeterTests {
   func gentle() {
     var bucket = Bucket()
     let rate = Rate(100, per: .second)
-    for _ in 0..<100 { bucket.chargeGently(10, of: rate, at: .zero) }
+    for _ in 0..<100 { bucket.chargeUpToHalf(10, of: rate, at: .zero) }
     bucket.charge(49, of: rate, at: .zero)
     #expect(bucket.wait(for: rate, at: .zero) == nil)
     bucket.charge(1, of: rate, at: .zero)

@@ -73,15 +73,15 @@ struct RetriesTests {
 
   @Test("A publisher whose topics fail gives way, unless its own later messages may be the only evidence")
   func givingWay() {
-    func givesWay(_ publisher: String, _ kind: Problem.Kind, besides other: String? = nil) -> Bool {
+    func isDeprioritized(_ publisher: String, _ kind: Problem.Kind, besides other: String? = nil) -> Bool {
       var receiver = Receiver()
       receiver.failFive(by: publisher, kind)
       if let other { receiver.accept(by: other) }
-      return receiver.retries.givesWay(Owner(publisher)!)
+      return receiver.retries.isDeprioritized(Owner(publisher)!)
     }
-    #expect(givesWay("eve", .internalError) && givesWay("eve", .badRequest, besides: "ann"))
-    #expect(!givesWay("eve", .badRequest) && !givesWay("eve", .internalError, besides: "eve"))
-    #expect(!givesWay("", .internalError) && !givesWay("eve", .tooManyRequests))
+    #expect(isDeprioritized("eve", .internalError) && isDeprioritized("eve", .badRequest, besides: "ann"))
+    #expect(!isDeprioritized("eve", .badRequest) && !isDeprioritized("eve", .internalError, besides: "eve"))
+    #expect(!isDeprioritized("", .internalError) && !isDeprioritized("eve", .tooManyRequests))
   }
 
   @Test("A refusal keeps counting once the receiver has accepted another message")

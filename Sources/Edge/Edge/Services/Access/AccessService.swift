@@ -297,7 +297,7 @@ final class AccessService: EdgeService, SignInCommands {
     if access.permissions.allows(.server) || !access.countsAsUser { return access.limits.connections }
     // A proxy sends the requests of many users over one connection, which takes no further room. Monitoring must be
     // able to see why a node is full.
-    let isNew = connection.isDisplaceable && !access.isMonitor
+    let isNew = connection.isEvictable && !access.isMonitor
     if isNew { edge.connectionBudget.makeRoom(forUser: connection) }
     let share = edge.connectionBudget.shareOfUser
     guard !isNew || (share != nil && !edge.pressure.isHigh) else {

@@ -113,7 +113,7 @@ final class PublishingService {
     let isOwned = hasOwner || !message.key.isEmpty
     if isOwned {
       let owner = hasOwner ? message.owner ?? owner() : .implicit
-      let account = charged == .anonymous && owner.standing == .user ? charged : owner
+      let account = charged == .anonymous && owner.tier == .user ? charged : owner
       if message.key.isEmpty {
         edgeKey.withNext { account.qualify($0, into: &ownedKey) }
       } else if account == owner {

@@ -17,7 +17,7 @@ internal import ShardAPI
 /// After an interruption, the feeds read what is missing, and subscribers do not notice it.
 final class PushService: EdgeService {
   /// What changes a feed. One must not overtake another.
-  enum Arrival {
+  enum Incoming {
     case stored(FeedPush)
     case unstored(FeedPush)
     /// The shard pushes the messages that match further filters.
@@ -30,7 +30,7 @@ final class PushService: EdgeService {
   }
 
   unowned(unsafe) let edge: EdgeReactor
-  private var waiting = Queue<(arrival: Arrival, bytes: Int)>()
+  private var waiting = Queue<(incoming: Incoming, bytes: Int)>()
   private var waitingBytes = 0
   /// The shards whose `ended` waits. The router expects their feeds to begin again, so these send nothing until then.
   private var endingShards: [ShardID] = []
@@ -51,16 +51,16 @@ final class PushService: EdgeService {
   /// Whether the publishers of this event loop should wait, long before anything is dropped.
   var isCongested: Bool { waitingBytes > settings.fanout.waitingBytes / 8 }
 
-  func add(_ arrival: Arrival) {
+  func add(_ incoming: Incoming) {
     var bytes = 0
-    switch arrival {
+    switch incoming {
     case .stored(let push), .unstored(let push):
       counters.pushes += 1
       bytes = push.pieces.reduce(0) { $0 + $1.count }
     case .ended(let shard): endingShards.append(shard)
     case .interest, .page, .missed: break
     }
-    waiting.append((arrival, bytes))
+    waiting.append((incoming, bytes))
     waitingBytes += bytes
   }
 
@@ -97,7 +97,7 @@ final class PushService: EdgeService {
     if let audience = fanout.burst.audiencesToDetach.popLast() {
       return edge.reading.detachWithUnstored(from: audience)
     }
-    switch waiting[0].arrival {
+    switch waiting[0].incoming {
     case .stored(var push):
       // No cache may serve what has expired. The shard tells a reader which messages those are.
       if push.expiredUpTo > fanout.feeds[push.shard.index].cache.floor {
@@ -110,14 +110,14 @@ final class PushService: EdgeService {
         // The last filter can have gone while the selections were asked about its next record.
         fanout.endSelecting()
       } else if !deliver(&push) {
-        return waiting[0].arrival = .stored(push)
+        return waiting[0].incoming = .stored(push)
       }
       removeFirst()
     case .unstored(var push):
-      guard deliver(unstored: &push) else { return waiting[0].arrival = .unstored(push) }
+      guard deliver(unstored: &push) else { return waiting[0].incoming = .unstored(push) }
       removeFirst()
     case .missed(var push):
-      guard deliver(&push) else { return waiting[0].arrival = .missed(push) }
+      guard deliver(&push) else { return waiting[0].incoming = .missed(push) }
       removeFirst()
       finishCatchUp(push.shard)
     case .interest(let reply):
@@ -190,9 +190,9 @@ final class PushService: EdgeService {
   private func dropAll() {
     var shards = Set(exchange(&endingShards, with: []))
     let droppedBefore = counters.unstoredDropped
-    while let arrival = waiting.first?.arrival {
+    while let incoming = waiting.first?.incoming {
       removeFirst()
-      switch arrival {
+      switch incoming {
       case .stored(let push), .missed(let push): shards.insert(push.shard)
       case .interest(let reply): shards.insert(reply.shard)
       case .page(let reply): shards.insert(reply.shard)
@@ -225,7 +225,7 @@ final class PushService: EdgeService {
       }
       if fanout.feeds[index].hasChange { host.requestImmediateTurn() }
       // The next page begins where this one ends.
-      if case .missed(let push) = waiting.first?.arrival, push.shard.index == index { continue }
+      if case .missed(let push) = waiting.first?.incoming, push.shard.index == index { continue }
       if let read = fanout.feeds[index].nextCatchUpRead(for: id, settings.reading, among: sharing, at: now) {
         ask(ShardID(index), read)
       }

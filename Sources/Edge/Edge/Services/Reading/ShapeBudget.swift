@@ -20,7 +20,7 @@ struct ShapeBudget {
       return shapes.reduce(0) { $0 + $1.deepLevels }
     }
     let own = levels(of: owner, adding: load.shapes.keys)
-    guard owner.standing == .anonymous else { return own <= FilterShape.mostDeepLevels }
+    guard owner.tier == .anonymous else { return own <= FilterShape.mostDeepLevels }
     // Anonymous clients have one budget, and some more for the addresses that have little. A shape that exists adds no time.
     let all = levels(of: .anonymous, adding: load.shapes.keys)
     return all == levels(of: .anonymous, adding: [FilterShape]())
@@ -28,7 +28,7 @@ struct ShapeBudget {
   }
 
   mutating func charge(_ load: FilterLoad, ofAudience index: Int, to owner: Owner) {
-    let owners = owner.standing == .anonymous ? [owner, .anonymous] : [owner]
+    let owners = owner.tier == .anonymous ? [owner, .anonymous] : [owner]
     charges[index] = (owners, Array(load.shapes.keys))
     for owner in owners {
       for shape in load.shapes.keys { audiences[owner, default: [:]][shape, default: []].insert(index) }

@@ -9,7 +9,7 @@ internal import ShardAPI
 /// that does not know the shard yet. It waits for the new map, instead of being refused.
 struct SplitWaiter {
   /// A loop adopts a split a second after it has heard of it, at the latest.
-  static let patience = TimeSpan.seconds(2)
+  static let timeout = TimeSpan.seconds(2)
 
   let connection: SlotKey
   let shard: ShardID
@@ -41,7 +41,7 @@ extension ReadingService {
       guard let connection = connections[waiter.connection], !connection.isClosed else { continue }
       if !edge.isAwaited(waiter.shard) {
         connection.runInTurn { waiter.then(.success(())) }
-      } else if now - waiter.since >= SplitWaiter.patience {
+      } else if now - waiter.since >= SplitWaiter.timeout {
         connection.runInTurn { waiter.then(.failure(Problem(.split))) }
       } else {
         splitWaiters.append(waiter)

@@ -79,7 +79,7 @@ private struct Group {
   func backlog() {
     var group = Group(messages(10, of: Group.eve) + messages(1000, of: Group.ann))
     let order = group.work()
-    #expect(order.dropFirst(Overtaking.failuresToGiveWay).firstIndex(of: Group.eve) == 3 + Overtaking.maximumInRow)
+    #expect(order.dropFirst(Overtaking.failuresToDeprioritize).firstIndex(of: Group.eve) == 3 + Overtaking.maximumInRow)
     #expect(order.count == 1010 && group.isDone)
   }
 
@@ -88,6 +88,6 @@ private struct Group {
     var overtaking = Overtaking()
     let count = UInt64(Overtaking.maximumPublishers)
     for publisher in 0...count { for _ in 0..<3 { overtaking.countFailure(of: publisher) } }
-    #expect(overtaking.givesWay(count - 1) && !overtaking.givesWay(count))
+    #expect(overtaking.isDeprioritized(count - 1) && !overtaking.isDeprioritized(count))
   }
 }

@@ -3,11 +3,11 @@ import Testing
 
 @testable import Placement
 
-/// The judge of broker-1, in a cluster of three brokers and two edges.
-@Suite("Fitness")
-struct FitnessTests {
+/// The policy of broker-1, in a cluster of three brokers and two edges.
+@Suite("Health")
+struct BrokerHealthTests {
   private var nodes = (1...5).map { NodeView(id: NodeID(UInt64($0)), name: "node-\($0)", isBroker: $0 <= 3) }
-  private var judge = FitnessJudge()
+  private var policy = HandOverPolicy()
   private var now = Instant.zero
 
   /// Lets time pass, and returns the brokers to which broker-1 then hands over.
@@ -15,32 +15,33 @@ struct FitnessTests {
   private mutating func pass(seconds: Int = 3) -> [[UInt64]] {
     for _ in 0..<seconds {
       now = now + .seconds(1)
-      judge.update(own: nodes[0], nodes: nodes, successors: Array(nodes[1...2]), leadsShards: true, at: now)
+      policy.update(own: nodes[0], nodes: nodes, successors: Array(nodes[1...2]), leadsShards: true, at: now)
     }
-    return judge.fitterBrokers.map { $0.map(\.value) }
+    return policy.healthierBrokers.map { $0.map(\.value) }
   }
 
   private mutating func setSyncTimes(_ milliseconds: [ClosedRange<Int>]) {
     for (index, range) in milliseconds.enumerated() {
-      nodes[index].fitness.syncTimes = .init(
+      nodes[index].health.syncTimes = .init(
         shortest: .milliseconds(range.lowerBound), longest: .milliseconds(range.upperBound))
     }
   }
 
-  @Test("A broker whose disk hangs hands over, first to the brokers without a handicap, but not for a moment's trouble")
+  @Test(
+    "A broker whose disk hangs hands over, first to the brokers without an impairment, but not for a moment's trouble")
   mutating func hungDisk() {
-    nodes[0].fitness.disk = .hangs
-    nodes[1].fitness.handicap.hasSlowDisk = true
+    nodes[0].health.disk = .hangs
+    nodes[1].health.impairment.hasSlowDisk = true
     #expect(pass(seconds: 1) == [])
     #expect(pass() == [[3], [2]])
   }
 
   @Test("Brokers that are equally bad keep their shards")
   mutating func equallyBad() {
-    nodes[0].fitness.disk = .fails
+    nodes[0].health.disk = .fails
     for index in 1...2 {
-      nodes[index].fitness.disk = .fails
-      nodes[index].fitness.handicap.hasBadDisk = true
+      nodes[index].health.disk = .fails
+      nodes[index].health.impairment.hasBadDisk = true
     }
     #expect(pass(seconds: 30) == [])
   }
@@ -48,7 +49,7 @@ struct FitnessTests {
   @Test("The penalties of brokers that are well again delay a hand-over only by seconds")
   mutating func penaltiesOfOthers() {
     nodes[3].unreachable = [NodeID(1)]
-    for index in 1...2 { nodes[index].fitness.handicap.hasBadDisk = true }
+    for index in 1...2 { nodes[index].health.impairment.hasBadDisk = true }
     #expect(pass() == [])
     #expect(pass(seconds: 4) == [[2, 3]])
   }
@@ -96,23 +97,23 @@ struct FitnessTests {
   mutating func excusedSilence() {
     nodes[3].unsteady = [NodeID(1)]
     pass(seconds: 1)
-    #expect(!judge.isReachable)
+    #expect(!policy.isReachable)
     pass(seconds: 6)
-    #expect(!judge.isReachable)
+    #expect(!policy.isReachable)
     pass(seconds: 1)
-    #expect(judge.isReachable)
+    #expect(policy.isReachable)
   }
 
-  @Test("A handicap that keeps returning is reported for longer each time, so that the shards do not return with it")
+  @Test("An impairment that keeps returning is reported for longer each time, so that the shards do not return with it")
   mutating func penalty() {
     for seconds in [10, 20, 40] {
-      nodes[0].fitness.disk = .hangs
+      nodes[0].health.disk = .hangs
       pass()
-      nodes[0].fitness.disk = .works
+      nodes[0].health.disk = .works
       #expect(pass(seconds: seconds - 1) == [])
-      #expect(judge.handicap.hasBadDisk)
+      #expect(policy.impairment.hasBadDisk)
       pass(seconds: 1)
-      #expect(judge.handicap == Handicap())
+      #expect(policy.impairment == Impairment())
     }
   }
 }

@@ -8,8 +8,8 @@ internal import Placement
 internal import Replica
 
 /// A node's assessment of its own health, shared with all its event loops.
-struct OwnFitness: Sendable {
-  var reported = BrokerFitness()
+struct OwnHealth: Sendable {
+  var reported = BrokerHealth()
   /// What is wrong with the disk, as a sentence without a full stop.
   var diskProblem: String?
   var setAsideFolders: [String] = []
@@ -22,9 +22,9 @@ struct OwnFitness: Sendable {
 ///
 /// ```
 ///   disk probe, pending reads and writes ─▶ disk ─┐
-///   reports of all nodes ─────────────────────────┴─▶ FitnessJudge ─▶ this node's report; the fitter brokers, for its shards
+///   reports of all nodes ─────────────────────────┴─▶ HandOverPolicy ─▶ this node's report; the healthier brokers, for its shards
 /// ```
-final class FitnessService {
+final class HealthService {
   /// The disk counts as hanging if a probe takes longer than this, and also longer than `syncsPerHang` times a recent
   /// sync.
   private static let probeLimit = TimeSpan.milliseconds(2500)
@@ -40,14 +40,14 @@ final class FitnessService {
   private static let probation = TimeSpan.seconds(20)
 
   private let peers: Peers
-  private var own = OwnFitness()
-  private var judge = FitnessJudge()
+  private var own = OwnHealth()
+  private var policy = HandOverPolicy()
   private var pauses = PauseWatch()
   private var probeCount = 0
   /// When the last probe finished.
   private var probedAt: RunningInstant
   /// A disk problem that the shards have found, even if the probe succeeds.
-  private var shardProblem: (disk: BrokerFitness.Disk, text: String)?
+  private var shardProblem: (disk: BrokerHealth.Disk, text: String)?
   private var hasFailedLately = false
   private var isSlow = false
   private var repairedProblem: String?
@@ -85,8 +85,10 @@ final class FitnessService {
     } else {
       setDisk(.works, nil)
     }
-    // The judge decides with the next report, which is due at once then.
-    if let due = judge.confirmsAt, judge.fitterBrokers.isEmpty, peers.now >= due { plan.sharedState.statusChanged() }
+    // The policy decides with the next report, which is due at once then.
+    if let due = policy.confirmsAt, policy.healthierBrokers.isEmpty, peers.now >= due {
+      plan.sharedState.statusChanged()
+    }
   }
 
   func observe(_ shards: [ReplicaStatus]) {
@@ -123,12 +125,12 @@ final class FitnessService {
     own.setAsideFolders = findings.setAsideFolders
     own.reported.lacksInodes = plan.store?.directory.reserve.lacksInodes ?? false
     recordSyncTimes(findings.times)
-    plan.sharedState.setFitness(own)
+    plan.sharedState.setHealth(own)
   }
 
   private func recordSyncTimes(_ times: [TimeSpan]) {
     guard times.count == DiskProbe.keptTimes, let shortest = times.min(), let longest = times.max() else { return }
-    own.reported.syncTimes = BrokerFitness.SyncTimes(shortest: shortest, longest: longest)
+    own.reported.syncTimes = BrokerHealth.SyncTimes(shortest: shortest, longest: longest)
     let fields: KeyValuePairs<String, LogValue> = ["milliseconds": LogValue(shortest.milliseconds)]
     if !isSlow, shortest >= NodeView.slowSync {
       isSlow = true
@@ -142,11 +144,11 @@ final class FitnessService {
     }
   }
 
-  private func setDisk(_ disk: BrokerFitness.Disk, _ text: String?) {
+  private func setDisk(_ disk: BrokerHealth.Disk, _ text: String?) {
     guard disk != own.reported.disk else { return }
     own.reported.disk = disk
     own.diskProblem = text.map { "the disk of \(name) \($0)" }
-    plan.sharedState.setFitness(own)
+    plan.sharedState.setHealth(own)
     plan.sharedState.statusChanged()
     guard let text else { return plan.log.info("disk-works", "The disk of \(name) works again.") }
     let effect =
@@ -160,25 +162,25 @@ final class FitnessService {
   /// Runs with every report of this node.
   func update(_ status: StatusPage, _ health: ClusterHealth) {
     guard plan.configuration.isClustered else { return }
-    if plan.store != nil { judgeLeadership(status) }
-    judgeReadiness(status, health)
-    plan.sharedState.setFitness(own)
+    if plan.store != nil { updateLeadership(status) }
+    updateReadiness(status, health)
+    plan.sharedState.setHealth(own)
   }
 
-  private func judgeLeadership(_ status: StatusPage) {
+  private func updateLeadership(_ status: StatusPage) {
     let nodes = status.nodes
-    // Without a report, the handicap of a broker is unknown.
+    // Without a report, the impairment of a broker is unknown.
     let successors = nodes.prefix(status.reports.count).dropFirst().filter {
       $0.isBroker && status.peers.member($0.id)?.isDraining == false
     }
-    let before = judge.fitterBrokers
-    let wasReachable = judge.isReachable
+    let before = policy.healthierBrokers
+    let wasReachable = policy.isReachable
     let leadsShards = status.own.shards.contains(where: \.isLeader)
-    judge.update(own: nodes[0], nodes: nodes, successors: successors, leadsShards: leadsShards, at: peers.now)
-    reportHandicap()
-    if judge.isReachable != wasReachable { peers.postToAll(.broker(.reachable(judge.isReachable))) }
-    guard judge.fitterBrokers != before else { return }
-    peers.postToAll(.broker(.fitterBrokers(judge.fitterBrokers)))
+    policy.update(own: nodes[0], nodes: nodes, successors: successors, leadsShards: leadsShards, at: peers.now)
+    reportImpairment()
+    if policy.isReachable != wasReachable { peers.postToAll(.broker(.reachable(policy.isReachable))) }
+    guard policy.healthierBrokers != before else { return }
+    peers.postToAll(.broker(.healthierBrokers(policy.healthierBrokers)))
     guard before.isEmpty, leadsShards else { return }
     let apart = nodes.filter { $0.unreachable.contains(plan.node) || $0.unsteady.contains(plan.node) }.map(\.name)
     let path = apart.isEmpty ? nil : "\(apart.joined(separator: ", ")) cannot reach it; check the network between them"
@@ -186,20 +188,20 @@ final class FitnessService {
     plan.log.warning("hands-over", "\(name) hands its shards over to other brokers, because \(reason).")
   }
 
-  private func reportHandicap() {
-    var handicap = judge.handicap
-    handicap.keepsPausing = pauses.keepsPausing
-    handicap.hasFailedLately = hasFailedLately
-    let before = exchange(&own.reported.handicap, with: handicap)
-    if handicap != before { plan.sharedState.statusChanged() }
-    guard handicap.keepsPausing, !before.keepsPausing else { return }
+  private func reportImpairment() {
+    var impairment = policy.impairment
+    impairment.keepsPausing = pauses.keepsPausing
+    impairment.hasFailedLately = hasFailedLately
+    let before = exchange(&own.reported.impairment, with: impairment)
+    if impairment != before { plan.sharedState.statusChanged() }
+    guard impairment.keepsPausing, !before.keepsPausing else { return }
     plan.log.warning(
       "pauses",
       "\(name) stalls repeatedly, so other brokers are preferred as leaders. Check the processors and memory of its machine."
     )
   }
 
-  private func judgeReadiness(_ status: StatusPage, _ health: ClusterHealth) {
+  private func updateReadiness(_ status: StatusPage, _ health: ClusterHealth) {
     let reason = reasonToUseAnotherNode(status, health)
     unservedSince = reason == nil ? nil : unservedSince ?? peers.now
     let delay = peers.now < probationEnd && !status.own.unproven.isEmpty ? .zero : Self.readinessDelay

@@ -1,7 +1,7 @@
 public import Core
 
 /// A broker's report on its own health, which decides whether it should lead shards.
-public struct BrokerFitness: Hashable, Sendable {
+public struct BrokerHealth: Hashable, Sendable {
   public enum Disk: UInt8, CaseIterable, Sendable {
     case works
     /// Reads or writes end with errors.
@@ -26,15 +26,15 @@ public struct BrokerFitness: Hashable, Sendable {
   public var lacksInodes = false
   /// Nil until enough syncs were measured.
   public var syncTimes: SyncTimes?
-  /// The current handicap, or a larger recent one that is still reported as a penalty. See `FitnessJudge.firstPenalty`.
-  public var handicap = Handicap()
+  /// The current impairment, or a larger recent one that is still reported as a penalty. See `HandOverPolicy.firstPenalty`.
+  public var impairment = Impairment()
 
   public init() {}
 }
 
 /// The problems that make a broker a worse leader, ordered by severity. A leader transfers its shards only to a broker
-/// with a smaller handicap, so equally affected brokers keep their shards.
-public struct Handicap: Hashable, Comparable, Sendable {
+/// with a smaller impairment, so equally affected brokers keep their shards.
+public struct Impairment: Hashable, Comparable, Sendable {
   public var hasBadDisk = false
   /// The number of nodes that cannot reach the broker reliably, without those that are at fault themselves.
   public var unreachedBy = 0
@@ -50,7 +50,7 @@ public struct Handicap: Hashable, Comparable, Sendable {
 
   public init() {}
 
-  public static func < (a: Handicap, b: Handicap) -> Bool { a.rank < b.rank }
+  public static func < (a: Impairment, b: Impairment) -> Bool { a.rank < b.rank }
 
   /// The sort key, most severe problem first: a failing disk cannot even save a vote, while a slow disk still serves
   /// all clients.
@@ -59,12 +59,12 @@ public struct Handicap: Hashable, Comparable, Sendable {
   }
 }
 
-extension Handicap {
-  /// The present handicap of `broker`. `nodes` includes it.
+extension Impairment {
+  /// The present impairment of `broker`. `nodes` includes it.
   init(of broker: NodeView, among nodes: [NodeView]) {
     let alive = nodes.filter { $0.state == .alive }
     let brokers = alive.count(where: \.isBroker)
-    hasBadDisk = broker.fitness.disk != .works
+    hasBadDisk = broker.health.disk != .works
     func accusers(of node: NodeView) -> [NodeView] { alive.filter { $0.blames(node.id, brokers: brokers) } }
     // A broker with little bandwidth loses contact with whichever leader sends it the most. If its complaint counted,
     // it would chase the shards from one healthy broker to the next. So between two brokers, the fault lies with the
@@ -95,9 +95,9 @@ extension NodeView {
   /// broker's fastest sync is compared with the other's slowest. So a single slow sync does not count, and neither does
   /// the moment when all disks become slow.
   public func slowDiskReason(among nodes: [NodeView]) -> String? {
-    guard let own = fitness.syncTimes?.shortest, own >= Self.slowSync else { return nil }
-    let working = nodes.filter { $0.state == .alive && $0.fitness.disk == .works }
-    guard let best = working.compactMap(\.fitness.syncTimes?.longest).min(),
+    guard let own = health.syncTimes?.shortest, own >= Self.slowSync else { return nil }
+    let working = nodes.filter { $0.state == .alive && $0.health.disk == .works }
+    guard let best = working.compactMap(\.health.syncTimes?.longest).min(),
       own.nanoseconds / Self.slowFactor >= best.nanoseconds
     else { return nil }
     return
@@ -109,35 +109,35 @@ extension NodeView {
 ///
 /// Each broker decides for itself, from the reports of all nodes, because a central decision might not reach a broker
 /// that is partly cut off.
-public struct FitnessJudge: Sendable {
+public struct HandOverPolicy: Sendable {
   /// How long another broker must be healthier before this one transfers its leaderships. In this time, links can
   /// reconnect, and other brokers with the same problem can report it.
   public static let confirmationTime = TimeSpan.milliseconds(1250)
-  /// How long a broker keeps reporting a handicap that made it give up shards, after the problem has ended. The penalty
+  /// How long a broker keeps reporting an impairment that made it give up shards, after the problem has ended. The penalty
   /// doubles each time the problem returns, so a flapping disk or link causes fewer and fewer elections. It is reset
-  /// after `longestPenalty` without a handicap.
+  /// after `longestPenalty` without an impairment.
   static let firstPenalty = TimeSpan.seconds(10)
   static let longestPenalty = TimeSpan.seconds(640)
 
   /// After this long with a bad disk or with nodes that cannot reach it, a broker ignores the penalties of the others
   /// and compares their current state. Otherwise a leader whose disk fails might find no successor, because a broker
-  /// that has recovered still reports its old handicap.
-  static let longestSuffering = TimeSpan.seconds(4)
+  /// that has recovered still reports its old impairment.
+  static let longestImpairment = TimeSpan.seconds(4)
   /// If a broker still leads after it has had its problem for this long, it has found no successor.
-  static let longestHandOver = TimeSpan(nanoseconds: longestSuffering.nanoseconds + 2 * confirmationTime.nanoseconds)
+  static let longestHandOver = TimeSpan(nanoseconds: longestImpairment.nanoseconds + 2 * confirmationTime.nanoseconds)
 
-  /// The handicap that the broker reports, including any penalty.
-  public private(set) var handicap = Handicap()
-  /// The brokers to transfer leaderships to, grouped by handicap, the smallest first.
-  public private(set) var fitterBrokers: [[NodeID]] = []
+  /// The impairment that the broker reports, including any penalty.
+  public private(set) var impairment = Impairment()
+  /// The brokers to transfer leaderships to, grouped by impairment, the smallest first.
+  public private(set) var healthierBrokers: [[NodeID]] = []
   /// When the next `update` can confirm a hand-over.
   public private(set) var confirmsAt: Instant?
   /// False while some nodes cannot reach the broker and it may be about to transfer its shards. The shards then do not
   /// declare silent edges lost: the edges' clients are still there, and the next leader will hear from them.
   public private(set) var isReachable = true
-  private var suffersSince: Instant?
-  private var held: (handicap: Handicap, until: Instant)?
-  private var penalty = FitnessJudge.firstPenalty
+  private var impairedSince: Instant?
+  private var held: (impairment: Impairment, until: Instant)?
+  private var penalty = HandOverPolicy.firstPenalty
   private var releasedAt = Instant.zero
 
   public init() {}
@@ -146,31 +146,31 @@ public struct FitnessJudge: Sendable {
   public mutating func update(
     own: NodeView, nodes: [NodeView], successors: [NodeView], leadsShards: Bool, at now: Instant
   ) {
-    let present = Handicap(of: own, among: nodes)
-    suffersSince = present.hasBadDisk || present.unreachedBy > 0 ? suffersSince ?? now : nil
-    let suffering = now - (suffersSince ?? now)
-    isReachable = present.unreachedBy == 0 || suffering >= Self.longestHandOver
-    let ignoresPenalties = suffering >= Self.longestSuffering
-    let fitter = successors.filter { other in
+    let present = Impairment(of: own, among: nodes)
+    impairedSince = present.hasBadDisk || present.unreachedBy > 0 ? impairedSince ?? now : nil
+    let impairedFor = now - (impairedSince ?? now)
+    isReachable = present.unreachedBy == 0 || impairedFor >= Self.longestHandOver
+    let ignoresPenalties = impairedFor >= Self.longestImpairment
+    let healthier = successors.filter { other in
       other.state == .alive
-        && (other.fitness.handicap < present || (ignoresPenalties && Handicap(of: other, among: nodes) < present))
+        && (other.health.impairment < present || (ignoresPenalties && Impairment(of: other, among: nodes) < present))
     }
-    confirmsAt = fitter.isEmpty ? nil : confirmsAt ?? now + Self.confirmationTime
-    let confirmed = confirmsAt.map { now >= $0 } == true ? fitter : []
-    fitterBrokers = Dictionary(grouping: confirmed, by: \.fitness.handicap).sorted { $0.key < $1.key }.map {
+    confirmsAt = healthier.isEmpty ? nil : confirmsAt ?? now + Self.confirmationTime
+    let confirmed = confirmsAt.map { now >= $0 } == true ? healthier : []
+    healthierBrokers = Dictionary(grouping: confirmed, by: \.health.impairment).sorted { $0.key < $1.key }.map {
       $0.value.map(\.id).sorted()
     }
     updatePenalty(present, isHandingOver: leadsShards && !confirmed.isEmpty, at: now)
-    handicap = max(present, held?.handicap ?? present)
+    impairment = max(present, held?.impairment ?? present)
   }
 
-  private mutating func updatePenalty(_ present: Handicap, isHandingOver: Bool, at now: Instant) {
-    guard let (handicap, until) = held else {
+  private mutating func updatePenalty(_ present: Impairment, isHandingOver: Bool, at now: Instant) {
+    guard let (impairment, until) = held else {
       if now - releasedAt >= Self.longestPenalty { penalty = Self.firstPenalty }
       if isHandingOver { held = (present, now + penalty) }
       return
     }
-    if present >= handicap {
+    if present >= impairment {
       held = (present, now + penalty)
     } else if now >= until {
       held = nil

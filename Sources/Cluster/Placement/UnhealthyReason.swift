@@ -1,11 +1,11 @@
 public import Core
 
-/// Why a shard cannot rely on one of its replicas. A replica without such a reason is healthy, or *fit*.
+/// Why a shard cannot rely on one of its replicas. A replica without such a reason is healthy.
 ///
-/// All decisions share this definition. A leader transfers only to a fit replica, the planner removes unfit replicas
+/// All decisions share this definition. A leader transfers only to a healthy replica, the planner removes unhealthy replicas
 /// first, the status names them, and stopping a broker is safe only while there are none. With separate definitions,
 /// one component could keep a full replica that another knows to be useless.
-public enum Unfitness: UInt8, CaseIterable, Sendable {
+public enum UnhealthyReason: UInt8, CaseIterable, Sendable {
   /// Its broker does not run, or does not answer anybody.
   case absent
   /// Its disk hangs or returns errors.
@@ -20,36 +20,38 @@ public enum Unfitness: UInt8, CaseIterable, Sendable {
 }
 
 /// An unhealthy member of a shard, and the reason.
-public struct UnfitMember: Hashable, Sendable {
+public struct UnhealthyMember: Hashable, Sendable {
   public var node: NodeID
-  public var reason: Unfitness
+  public var reason: UnhealthyReason
 
-  public init(_ node: NodeID, _ reason: Unfitness) {
+  public init(_ node: NodeID, _ reason: UnhealthyReason) {
     self.node = node
     self.reason = reason
   }
 }
 
 extension ShardStatus {
-  public func unfitness(of member: NodeID) -> Unfitness? { unfit.first { $0.node == member }?.reason }
+  public func unhealthyReason(of member: NodeID) -> UnhealthyReason? { unhealthy.first { $0.node == member }?.reason }
 
   /// Merges the members' own reports into what their leader has observed. `disk` returns nil for an absent broker.
-  func completed(with replicas: some Collection<ReplicaView>, disk: (NodeID) -> BrokerFitness.Disk?) -> ShardStatus {
-    func reason(_ member: NodeID) -> Unfitness? {
+  func completed(with replicas: some Collection<ReplicaView>, disk: (NodeID) -> BrokerHealth.Disk?) -> ShardStatus {
+    func reason(_ member: NodeID) -> UnhealthyReason? {
       guard let disk = disk(member) else { return .absent }
       let condition = replicas.first { $0.node == member }?.condition
       if disk != .works || condition == .failed { return .failed }
-      return condition == .full ? .full : unfitness(of: member)
+      return condition == .full ? .full : unhealthyReason(of: member)
     }
     // A voter that is being removed is not in `voters`, but it counts for the old majority until the change is
     // committed.
     let members = voters + learners.map(\.id)
-    let all = members + unfit.map(\.node).filter { !members.contains($0) }
+    let all = members + unhealthy.map(\.node).filter { !members.contains($0) }
     var status = self
-    status.unfit = all.compactMap { member in reason(member).map { UnfitMember(member, $0) } }
+    status.unhealthy = all.compactMap { member in reason(member).map { UnhealthyMember(member, $0) } }
     return status
   }
 
-  /// The unfit members that have a vote.
-  public var unfitVoters: [UnfitMember] { unfit.filter { member in !learners.contains { $0.id == member.node } } }
+  /// The unhealthy members that have a vote.
+  public var unhealthyVoters: [UnhealthyMember] {
+    unhealthy.filter { member in !learners.contains { $0.id == member.node } }
+  }
 }
