@@ -13,8 +13,8 @@ public enum ShardReply: Sendable {
   case push(FeedPush)
   /// Unstored messages. They follow the stored ones up to `upTo`, and move no feed.
   case unstored(FeedPush)
-  /// Why the broker wants no unstored messages; nil if it leads the shard and has pushed all earlier ones. With
-  /// `electing`, it leads, but edges may still be opening their feeds.
+  /// The reason why the broker accepts no unstored messages; nil if it leads the shard and has pushed all earlier ones.
+  /// `electing` means that it leads, but edges may still be opening their feeds.
   indirect case unstoredAnswer(ShardID, ShardError?)
   /// The feed and all its filters have ended. The edge must open it again, at the leader that the error names.
   indirect case feedEnded(ShardID, ShardError)
@@ -108,7 +108,7 @@ public enum ShardError: Error, Sendable, Equatable {
   indirect case userLimitReached(UserLimitRefusal)
 }
 
-/// What a publisher learns when it has reached the limit `/user` of a retention rule.
+/// The details that a publisher gets when it has reached the limit `/user` of a retention rule.
 public struct UserLimitRefusal: Sendable, Equatable {
   /// How much the publisher has stored under the rule in this shard, and the limit.
   public let ownBytes: UInt64
@@ -222,13 +222,13 @@ public struct ReadGap: Sendable, Equatable {
   private var manyFilters: [Filter]?
 
   private static let longestShortList = 16
-  /// With more bytes of filters, the page might not fit into a frame of its link. The gap is then for all.
+  /// With more bytes of filters, the page might not fit into a frame of its link. The gap then applies to all filters.
   private static let mostBytesOfFilters = 512 << 10
 
   /// Those of the read's filters that may have lost messages; nil if all of them.
   public var lostFilters: [Filter]? { manyFilters ?? (filters.isEmpty ? nil : filters) }
 
-  /// Without `filters`, it is for all those of the read.
+  /// Without `filters`, the gap applies to all filters of the read.
   public init(reason: Reason, from: Offset, to: Offset, skipped: UInt64? = nil, filters: [Filter] = []) {
     if filters.count <= Self.longestShortList {
       self.filters = filters
@@ -290,7 +290,7 @@ public struct InterestReply: Sendable {
   }
 }
 
-/// Committed records that match a feed's filters, and how far the shard has come.
+/// Committed records that match a feed's filters, and the offset that the shard has reached.
 public struct FeedPush: Sendable {
   public var shard: ShardID
   /// The matching records in order. Each piece contains complete records.

@@ -20,8 +20,8 @@ public struct ShardRequest: Sendable {
   public var ticket: Ticket
   public var account: AccountID
   public var operation: Operation
-  /// For a publish: an earlier batch of this edge is unanswered. A shard that has asked for that one again must not
-  /// store this one before it.
+  /// For a publish: an earlier batch of this edge is unanswered. If the shard has asked the edge to resend that batch,
+  /// it must not store this batch first.
   public var followsUnanswered = false
 
   /// All cases are one reference, so that a copy is cheap.
@@ -108,7 +108,7 @@ public struct PublishEntry: Sendable {
   public var wantsAnswer: Bool
   /// The message belongs to the same request as the previous one. They must reach the shard in one batch.
   public var continuesRequest: Bool
-  /// A new topic or value may use what the `Quota` keeps for servers.
+  /// A new topic or value may use the capacity that the `Quota` reserves for servers.
   public var isFromServer: Bool
 
   public init(
@@ -157,7 +157,8 @@ public struct ReadRequest: Sendable {
   public var filters: [Filter]
   public var start: ReadStart
   public var maximumBytes: Int
-  /// What the shard had lost when its log ended here is no gap; see `Cursor.known`.
+  /// Messages that the shard had already lost when its log ended at this offset are not reported as a gap again; see
+  /// `Cursor.known`.
   public var known: Offset
   /// Only edges of 0.3.0 set this, and only brokers of 0.3.0 use it.
   package var due = Offset.zero

@@ -47,7 +47,7 @@ public final class BrokerReactor {
   /// Selects the shards that apply their retention in this tick. Each has its turn about once a second.
   private var trimTurn = 0
   private static let ticksPerTrim = 20
-  /// With more free disk space than this, the appends in progress cannot matter.
+  /// With more free disk space than this, the appends in progress are too small to matter.
   private static let watchedFreeBytes = 4 << 30
   private var checkPace = CheckPace()
   private var indexPace = IndexPace()
@@ -76,7 +76,8 @@ public final class BrokerReactor {
   var shardsWaitingForFiles: Set<ShardID> = []
   /// Replicas that could not be created.
   var creationRetries: [ShardID: RetrySchedule] = [:]
-  /// Since when other replicas have been calling for children that may still be born here.
+  /// For each child of a split that this broker may still create from the parent: since when other replicas have been
+  /// asking for it.
   var awaitedBirths: [ShardID: Instant] = [:]
   /// Replicas whose files could not be deleted.
   var deletionRetries: [ShardID: RetrySchedule] = [:]
@@ -161,7 +162,7 @@ public final class BrokerReactor {
     collectOutput(of: shard)
   }
 
-  /// Afterwards, nothing reaches the replica, and nothing of its output is carried out.
+  /// Afterwards, the replica gets no events, and its output is no longer carried out.
   func unregister(_ shard: HostedShard) {
     hosted.removeAll { $0 === shard }
     shardsByNumber[shard.id.index] = nil
@@ -221,7 +222,8 @@ public final class BrokerReactor {
     }
   }
 
-  /// The disk does not know of the appends that are on their way to it. A burst of them must not use the reserve.
+  /// The reported free space does not include the appends that are still queued. They are subtracted, so that a burst
+  /// cannot use up the reserve.
   private func withoutPendingWrites(_ space: DiskSpace) -> DiskSpace {
     let pending = hosted.reduce(0) { $0 + $1.replica.undurableBytes }
     let hasUsedShare = pending > space.freeBytes / store.directory.reserve.userCount
@@ -259,7 +261,8 @@ public final class BrokerReactor {
     turn = (now, wall)
     commitSlice.renew()
     if exchange(&hasCommitBacklog, with: false) {
-      // The first one can use up the slice, which leaves one append for each of the others. So they take turns at that.
+      // The first shard can use up the time slice, which leaves only one append for each of the others. So the shards
+      // take turns at being first.
       let waiting = hosted.filter { $0.replica.hasCommitBacklog }
       commitTurns += 1
       for number in waiting.indices {
@@ -271,7 +274,7 @@ public final class BrokerReactor {
     jobs.run()
   }
 
-  /// The queue of a shard is one job. Within it, the accounts of reads and the node's own loops take turns.
+  /// The read queue of a shard is one job. Within that job, the accounts of readers and the node's own work take turns.
   private func startReading(_ shard: HostedShard) {
     jobs.start(for: shard) { [unowned self] in
       guard self.shard(shard.id) === shard else { return false }

@@ -17,7 +17,7 @@ public import Journal
 /// ```
 public final class DataDirectory: Sendable {
   public let path: String
-  /// What this start has found wrong with a copy of the state, and has repaired.
+  /// Describes damage to a copy of the state that this start has repaired.
   public let repairedProblem: String?
   /// The result of replaying the group logs after a crash. Their writes are in the journals now.
   package let replayResult: GroupLogReplayResult
@@ -27,7 +27,7 @@ public final class DataDirectory: Sendable {
   private let newestLevel: FormatLevel
   /// Event loops read the state, so it is not locked while the disk works.
   private let current: Mutex<NodeState>
-  /// Locked during a write. After a failed one, the files can have either version.
+  /// Locked during a write. After a failed write, the files can contain the old or the new state.
   private let stored: Mutex<(number: UInt64, isCurrent: Bool)>
 
   static let shardsName = "shards"
@@ -72,7 +72,7 @@ public final class DataDirectory: Sendable {
     if version.state.cluster != nil { try settleShards() }
   }
 
-  /// What is durable.
+  /// The state as it is stored on disk.
   public var state: NodeState { current.withLock { $0 } }
 
   /// The only way to store anything outside the logs. The change is durable on return, so this waits for the disk.

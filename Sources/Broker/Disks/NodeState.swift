@@ -38,13 +38,13 @@ public struct NodeState: Equatable, Sendable {
   public var shards = ShardList()
   /// The first shards were created. If one of them is empty later, data was lost.
   public var hasCreatedShards = false
-  /// What the node has agreed to while its cluster was formed, as the node encodes it. Empty if there is nothing.
+  /// The node's promises from the formation of its cluster, as the node encodes them. Empty if there are none.
   public var formation = Bytes()
   /// The newest settings of the cluster that the node knows.
   public var settings: ClusterSettings?
   /// Shows which options for settings have changed since the last start.
   public var optionDigests: [UInt64] = []
-  /// That of the last start. The next start uses a higher one, even if the clock went back.
+  /// The incarnation of the last start. The next start uses a higher one, even if the clock went back.
   public var incarnation: UInt64 = 0
   /// The number of brokers in the cluster, as far as this one knew.
   public var brokerCount = 0
@@ -83,7 +83,8 @@ public struct ShardList: Equatable, Sendable {
   var unfinished: Set<ShardID> = []
   /// The children of splits that were stored here earlier.
   var earlier: Set<ShardID> = []
-  /// They had a folder although they were not held, so the broker cannot tell what it has promised in them.
+  /// Shards that had a folder although they were not `held`. The broker cannot tell which votes and acknowledgements it
+  /// has given in them.
   public internal(set) var doubted: Set<ShardID> = []
 
   /// For the child of a split: whether this broker can have voted or acknowledged in it.

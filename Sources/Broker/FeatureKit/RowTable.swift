@@ -5,17 +5,17 @@ public import ShardAPI
 public protocol Row: Coded {
   associatedtype Key: Hashable
 
-  /// What the rows of a shard may use together. Each owner has a share of it.
+  /// The limits for all rows of a shard together. Each owner has a share of them.
   static var quota: Quota { get }
 
   var key: Key { get }
   /// The name, which begins with the `Owner`, and the topic or filter if it is part of the key.
   var label: (name: Bytes, topic: Bytes) { get }
-  /// What it counts in the quota. That must not change.
+  /// The row's usage of the quota. It must not change.
   var amount: Quota.Amount { get }
   /// If an anonymous client has created it, the account whose quota it uses. That must not change either.
   var anonymousAccount: AccountID? { get }
-  /// What an administrator's list tells besides the label.
+  /// The details that an administrator's list shows besides the label.
   var detail: Bytes { get }
 }
 

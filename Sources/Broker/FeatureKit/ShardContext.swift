@@ -1,23 +1,23 @@
 public import Core
 public import ShardAPI
 
-/// All that a feature sees of its replica. The closures that it passes here may keep the context, and each is called
-/// once.
+/// A feature's interface to its replica. The closures that a feature passes here may keep the context, and each is
+/// called once.
 public struct ShardContext<Table: FeatureTable> {
   let feature: FeatureTag
   let host: any FeatureHost
 
   public var id: ShardID { host.shard }
   public var now: Instant { host.moment.now }
-  /// The clock for the silence of edges. It stops while the leader cannot hear them: it is paused, it starts, or it is
-  /// about to hand over because they cannot reach it.
+  /// The clock that measures how long an edge has been silent. It stops while the leader cannot hear edges: while the
+  /// leader is paused, is starting, or is about to hand over because edges cannot reach it.
   public var listeningTime: RunningInstant { host.listeningTime }
   public var time: WallTime { host.moment.time }
   public var term: UInt64 { host.moment.term }
   /// The offsets between which the log has committed entries. Messages up to `expired` may be gone.
   public var log: (trimmed: Offset, expired: Offset, committed: Offset) { host.log }
 
-  /// For what only the leader keeps. A table gets its limit with `limit(to:)`.
+  /// The memory limits for state that only the leader keeps. A table gets its limit with `limit(to:)`.
   public var memory: ShardMemory { host.memory }
 
   /// The table after all committed commands. Do not store it: the next command would have to copy it.

@@ -1,8 +1,8 @@
 public import Core
 public import ShardAPI
 
-/// A feature in one replica of one shard. The object contains what only the leader knows, in memory. What all replicas
-/// know is in its `Table`.
+/// A feature in one replica of one shard. The object holds the in-memory state of the leader. The replicated state is
+/// in its `Table`.
 public protocol ShardFeature: AnyObject, SendableMetatype {
   associatedtype Operation: FeatureValue
   /// What `ShardContext.reply` and `ShardContext.push` send.
@@ -10,12 +10,13 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   associatedtype Push: FeatureValue = Answer
   associatedtype Table: FeatureTable = NoTable
 
-  /// A replica that does not meet it refuses all requests to the feature, and the edge sends them to the leader.
+  /// A replica that does not meet this requirement refuses all requests to the feature, and the edge sends them to the
+  /// leader.
   static var requirement: ShardRequirement { get }
   /// The metrics for which `measure` returns values.
   static var gauges: [FeatureGauge] { get }
 
-  /// How long an edge may be absent until it is lost. A feature that has none gets no `EdgeEvent`.
+  /// How long an edge may be absent before it counts as lost. A feature without a grace period gets no `EdgeEvent`.
   static var grace: TimeSpan? { get }
   /// Its requests and commands are refused until the cluster has this level, because older brokers cannot apply them.
   static var level: FormatLevel { get }
@@ -62,7 +63,7 @@ public enum ShardEvent {
 public enum EdgeEvent {
   /// The edge may have missed pushes, and now reports everything that it holds.
   case attached(EdgeIdentity)
-  /// The edge no longer holds what it has not reported since `attached`.
+  /// The edge has finished its report. It no longer holds anything that it has not reported since `attached`.
   case reported(EdgeIdentity)
   /// The edge was absent for the feature's `grace`. If it returns, it is `attached` again.
   case lost(EdgeIdentity)

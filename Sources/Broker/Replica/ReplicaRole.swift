@@ -5,8 +5,8 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// Where a replica stands in its shard at the current event, and what it may therefore do. All parts ask here, so they
-/// refuse a request for the same reasons.
+/// A replica's role in its shard at the current event, and what that role allows. All parts of the replica ask this
+/// type, so they refuse a request for the same reasons.
 ///
 /// Only the leader handles publishes, features and feeds. If no leader is known, any replica with the log answers
 /// single reads. Committed messages remain valid, but other replicas may have newer ones.
@@ -15,7 +15,7 @@ final class ReplicaRole {
   let store: ReplicaStore
   let repair: ReplicaRepair
   var group: RaftGroup
-  /// What `group` has requested, and the `Replicator` has not done yet. Empty between events.
+  /// The output of `group` that the `Replicator` has not carried out yet. Empty between events.
   var consensus = RaftOutput()
   var space = ShardSpace()
   /// Why the replica has stopped for good.

@@ -14,9 +14,10 @@ public struct ReplicaSettings: Sendable {
   /// afterwards.
   public var isClustered = false
   public var raft: RaftSettings
-  /// What the node knows when it opens the replica. Later ones come through `ShardReplica.learn`.
+  /// The cluster's settings as the node knows them when it opens the replica. Later versions come through
+  /// `ShardReplica.learn`.
   public var cluster = ClusterSettings()
-  /// The same for the map. It contains the shard.
+  /// The shard map as the node knows it when it opens the replica. It contains the shard.
   public var shardMap: ShardMap { didSet { raft.inherited = shardMap.inherited(by: shard) } }
   /// The level of the data directory. It follows that of the cluster as soon as the disk allows.
   public var savedLevel: @Sendable () -> FormatLevel = { .newest }
@@ -49,24 +50,24 @@ public struct ReplicaSettings: Sendable {
   public var snapshotEvery = TimeSpan.seconds(600)
   /// A larger state is encoded, decoded and divided as `BackgroundWork`. Only an owner that runs it sets a limit.
   public var largestStateInTurn = Int.max
-  /// Gets the snapshot of such a state on the other thread, before the journal is asked to write it. With nil, the
-  /// last one is no longer needed.
+  /// Receives the snapshot of a large state on the background thread, before the journal is asked to write it. Nil
+  /// means that the last snapshot is no longer needed.
   public var prepareSnapshot: (@Sendable (Snapshot?) -> Void)?
   /// See `ShardContext.runJob`.
   public var rowsPerStep = Jobs.rowsPerStep
   /// The time between two checks of the retention.
   public var trimEvery = TimeSpan.seconds(1)
 
-  /// The disk space of deleted messages is released when they are at least an eighth of the log and have this size, or
+  /// Deleted messages are erased from the disk when they have this size and are at least 12.5 % of the log, or else
   /// after `eraseAfter`.
   public var smallestErasure = 1 << 20
   public var eraseAfter = TimeSpan.seconds(3600)
-  /// Expired messages and the entries that are not messages are erased when they have this size, or a quarter of the
-  /// retention, and are an eighth of the log.
+  /// Expired messages and entries that are not messages are erased when they are at least 12.5 % of the log, and have
+  /// this size or 25 % of the retention size.
   public var garbageBytes = 16 << 20
   /// How much of the log is read at a time for erasing.
   public var examinedBytesPerErasure = 1 << 20
-  /// Erasing deleted messages rests after the segment with which it has read this much.
+  /// Erasing deleted messages pauses at the end of the segment in which it has read this many bytes.
   public var erasedBytesPerRest = 16 << 20
 
   /// The most that is read at a time for the index by topic.

@@ -17,7 +17,7 @@ final class ReplicaStore {
   var tail: RecentTail
   /// The newest settings that this replica knows, from its node or from its log.
   var cluster: ClusterSettings { didSet { wantedRules = nil } }
-  /// The same for the map.
+  /// The newest shard map that this replica knows.
   var map: ShardMap { didSet { wantedRules = nil } }
   private var wantedRules: RetentionRules?
   var births = PendingBirths()
@@ -28,12 +28,13 @@ final class ReplicaStore {
   private var pendingSplits = 0
   /// Without limit, until the owner of the replica shares one among its shards.
   var commitSlice = TimeSlice.unlimited
-  /// Whether committed entries wait for the next turn. Until then, the replica is as if it had not learned of their commit.
+  /// Whether committed entries wait for the next turn. Until then, the replica behaves as if they were not committed
+  /// yet.
   var hasCommitBacklog = false
   /// The orderly shutdown has begun.
   var isClosing = false
   var counters = ReplicaCounters()
-  /// What the owner has not taken yet.
+  /// The work for other threads that the owner of the replica has not collected yet.
   var backgroundWork: [any BackgroundWork] = []
   let largestStateInTurn: Int
   private var lastTicket: UInt64 = 0
@@ -50,7 +51,7 @@ final class ReplicaStore {
     largestStateInTurn = settings.largestStateInTurn
   }
 
-  /// What the settings ask of this shard. Its state has the rules that are in force.
+  /// The retention rules that the settings demand of this shard. The rules in force are in `state`.
   var rules: RetentionRules {
     // A shard without events keeps a single rule, which is cheaper to apply.
     let separatesEvents = state.expiry.rules.separatesEvents || (state.expiry.eventBytes > 0 && cluster.level >= .third)
@@ -207,7 +208,7 @@ final class ReplicaStore {
 
   func forgetRead(_ ticket: ReadTicket) { reads.removeAll { $0.ticket == ticket } }
 
-  /// Judges the result of a read. Returns nil if this replica has not requested it.
+  /// Classifies the result of a read. Returns nil if this replica has not requested it.
   func finishRead(_ ticket: ReadTicket, _ result: Result<CheckedRead, DiskError>) -> FinishedRead? {
     guard let index = reads.firstIndex(where: { $0.ticket == ticket }) else { return nil }
     let read = reads.remove(at: index)

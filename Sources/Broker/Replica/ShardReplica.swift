@@ -23,9 +23,9 @@ public import ShardAPI
 /// A single replica runs the same code, and commits what its journal reports as durable. If it does not wait for the
 /// disk, it commits what was appended, at the end of the turn.
 ///
-/// This type only receives the events and decides the order of the work. Each of its parts knows only those that are
-/// declared before it. A part that causes work for a later one leaves it in an output, and `Replicator.processEvents`
-/// does it before the event ends.
+/// This type only receives the events and decides the order of the work. Each of its parts refers only to the parts
+/// that are declared before it. A part that has work for a later part leaves the work in an output, and
+/// `Replicator.processEvents` does the work before the event ends.
 public final class ShardReplica {
   let store: ReplicaStore
   let role: ReplicaRole
@@ -90,7 +90,8 @@ public final class ShardReplica {
     set { health.healthierBrokers = newValue }
   }
 
-  /// Takes the shard's part of the memory of the smallest broker. A leader accepts only what every broker can load.
+  /// Sets the shard's share of the memory of the smallest broker. A leader accepts only as much state as every broker
+  /// can load.
   public func use(memoryBytes: Int) { service.writer.memory = ShardMemory(bytes: memoryBytes, shards: store.map.count) }
 
   /// Uses these settings, unless it knows newer ones.
@@ -111,7 +112,8 @@ public final class ShardReplica {
   public func endTurn(at now: Instant, wall: WallTime, into output: inout ReplicaOutput) {
     role.advance(to: now, wall: wall)
     service.endTurn(into: &output) { replicator.processEvents(into: &$0) }
-    // A split always waits. If a power cut undid it, the same shard could be born again at another offset.
+    // A split always waits for the disk. If a power cut undid the split, the same child could be created again at
+    // another offset.
     if !store.cluster.waitsForDisk, role.isParticipating, !store.hasUnappliedSplit {
       role.group.persisted(upTo: store.lastAppended, generation: role.group.generation, at: now, into: &role.consensus)
       replicator.processEvents(into: &output)
@@ -216,7 +218,7 @@ public final class ShardReplica {
     role.advance(to: now, wall: wall)
     guard var read = store.finishRead(ticket, result) else { return }
     guard !maintenance.indexer.handle(read, at: now) else { return }
-    // What the index in memory has answered says nothing about the disk.
+    // A read that was answered from the index in memory says nothing about the disk.
     let wasForCheck = (read.entries == nil || read.cost.calls > 0) && health.examine(&read, into: &output)
     if !wasForCheck, !read.hasFailed || !failedReads.hold(read, at: now) { deliver(read, into: &output) }
     replicator.processEvents(into: &output)
@@ -291,8 +293,8 @@ public final class ShardReplica {
     let wall = role.time
     if role.failure == nil { role.repair.saveDivergenceIfDue(at: role.now, into: &output.disk) }
     guard role.isParticipating else { return maintenance.finishClosing(into: &output) }
-    // Messages expire by a log entry. If a majority of the disks is too full for that entry, they would stay full for
-    // ever. The replica then deletes what the entry would let expire.
+    // Messages expire through a log entry. If a majority of the disks is too full for that entry, they would stay full
+    // for ever. So in that case the replica deletes the messages that the entry would expire.
     let isStuck = role.space.blocksCommits(store, role.group)
     let hasTrimmed = maintenance.run(
       &role.group, diskLevel: role.space.disk.level, at: role.now, wall: wall,
@@ -325,6 +327,6 @@ public final class ShardReplica {
     replicator.processEvents(into: &output)
   }
 
-  /// Call this before a new replica takes the place of this failed one, so that no edge goes on waiting for it.
+  /// Call this before a new replica replaces this failed one, so that no edge keeps waiting for an answer.
   public func retire(into output: inout ReplicaOutput) { service.retire(into: &output) }
 }

@@ -5,10 +5,10 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// The side of a replica that edges see. It passes each request to its part, and begins and ends the service of all
-/// parts together: after an election, at a split, for a repair and after a failure.
+/// The side of a replica that edges see. It passes each request to the part that handles it. It also starts and stops
+/// all parts together: after an election, at a split, for a repair and after a failure.
 final class ShardService {
-  /// Handles all that a request has caused, so that the next request sees it.
+  /// Processes all events that a request has caused, so that the next request sees their effects.
   typealias EventProcessor = (inout ReplicaOutput) -> Void
 
   private let store: ReplicaStore
@@ -153,7 +153,7 @@ final class ShardService {
     features.host.announce(.steppedDown(role.readRefusal))
     features.host.detachAll(role.readRefusal)
     writer.stopLeading(role.readRefusal)
-    // The refusals go first. When its feed has ended, a router no longer believes those of this broker.
+    // The refusals are sent first. Once its feed has ended, a router ignores the refusals of this broker.
     features.sendReplies(into: &output)
     feeds.endAll(into: &output)
     output.facts.append(.steppedDown(term: role.group.term))

@@ -13,7 +13,7 @@ public struct ShardState {
   public internal(set) var topics = TopicHeads()
   public internal(set) var visibility = RecordVisibility()
   public internal(set) var deletions = Deletions()
-  /// The replica removes those that it begins to erase.
+  /// The replica removes deletions from this list when it begins to erase them.
   public var recentDeletions = RecentDeletions()
   public internal(set) var expiry = Expiry()
   public internal(set) var keys = IdempotencyKeys()
@@ -40,9 +40,9 @@ public struct ShardState {
   var gapMarks = GapMarks()
   private var keyName: [UInt8] = []
 
-  /// What a topic that begins with a change takes in the `TopicTable`, besides its name.
+  /// The memory of a row in the `TopicTable` without its name. A topic that begins with a `TopicChange` has such a row.
   private static var rowBytes: Int { 640 }
-  /// What the shard remembers of a removed message.
+  /// The memory for remembering one removed message.
   static var removalBytes: Int { 64 }
 
   public init(tables: FeatureTables = FeatureTables()) { self.tables = tables }
@@ -202,8 +202,8 @@ public struct ShardState {
       use(new)
       return .success(())
     case .useRules(let rules):
-      // A sweep must write into every topic what the old rules have let expire. One that is under way has passed some
-      // topics without doing so, and must start again.
+      // A sweep must record in every topic which messages have expired under the old rules. A sweep that is already
+      // running has passed some topics without doing so, and must start again.
       let wasChanging = expiry.isChanging
       expiry.use(rules, after: applied, at: time)
       if expiry.isChanging, !wasChanging { forgetting = nil }

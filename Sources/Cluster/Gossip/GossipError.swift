@@ -14,7 +14,7 @@ public enum GossipError: FieldReaderError, Hashable, Sendable {
   case restoredCluster(ClusterID)
   /// The sender has this name for its cluster, and this node has another.
   case otherClusterName(String?)
-  /// This node has no cluster yet, and its seeds have not led it to that of the sender.
+  /// This node has no cluster yet, and none of its seeds belongs to the sender's cluster.
   case uninvited
   /// The packet is for a node that had this address before.
   case misdirected

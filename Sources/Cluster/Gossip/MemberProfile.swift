@@ -17,7 +17,7 @@ public struct MemberProfile: Hashable, Sendable {
     case onOtherNodes = 1
   }
 
-  /// Where a broker without a cluster stands, if it has `--bootstrap manual` or has had `tidings init`.
+  /// The state of a broker without a cluster that has `--bootstrap manual`, or on which `tidings init` was run.
   public enum Bootstrap: UInt8, Sendable {
     case awaitsInit = 0
     /// This allows all brokers that see it to create a cluster.

@@ -21,7 +21,7 @@ public struct LinkIssue: Hashable, Sendable, CustomStringConvertible {
     case replaced
     /// The other node does not read its responses.
     case tooSlow
-    /// Live messages for the other node have found no room.
+    /// The queue of live messages for the other node is full.
     case behind
     /// Data was changed in transit.
     case invalidFrame
@@ -33,11 +33,11 @@ public struct LinkIssue: Hashable, Sendable, CustomStringConvertible {
     case undecryptableGossip
     /// A node of another cluster has the same secret.
     case foreignGossip
-    /// The same, if that node is known to be a broker.
+    /// Like `foreignGossip`, if the other node is known to be a broker.
     case foreignBroker
     /// A node with another `--cluster-name` has the same secret.
     case otherClusterName
-    /// A cluster calls a node that has not asked to join it.
+    /// A cluster contacts a node that has not asked to join it.
     case uninvited
     /// An address in `--join` belongs to the node itself.
     case ownJoinAddress

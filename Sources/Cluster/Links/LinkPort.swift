@@ -195,7 +195,7 @@ public final class LinkPort {
     usedBudget += queued - exchange(&connection.budgetedBytes, with: queued)
   }
 
-  /// Unstored messages get only a quarter of their lane.
+  /// Unstored messages get only 25 % of their lane.
   @inline(__always) private func hasRoom(for message: NodeMessage, on connection: LinkConnection) -> Bool {
     let lane = message.lane
     let queued = connection.channel!.queued(lane)

@@ -9,8 +9,8 @@ public struct SafetyCheckQueue<Request> {
   /// Longer than it takes until a leader notices a silent broker (1 s), reports it (1 s), and the report reaches the
   /// edges (1 s).
   public var confirmationTime = TimeSpan.seconds(4)
-  /// How old the offsets in a report can be. Only a report that arrives this much later has all that was committed at
-  /// the time of a request.
+  /// How old the offsets in a report can be. Only a report that arrives this long after a request covers everything
+  /// that was committed at the time of the request.
   private static var reportAge: TimeSpan { .milliseconds(2250) }
 
   public enum Answer: Sendable, Equatable {

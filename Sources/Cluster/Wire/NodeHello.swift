@@ -3,7 +3,7 @@ public import Gossip
 
 /// The first message of each side after the link is encrypted. It describes the sender.
 public struct NodeHello: Hashable, Sendable {
-  /// The levels that the program of the node supports. That of its cluster is in `settings`.
+  /// The format levels that the node's release supports. The level of its cluster is in `settings`.
   public var levels: ClosedRange<FormatLevel>
   /// Nil if the node does not belong to a cluster yet.
   public var cluster: ClusterID?

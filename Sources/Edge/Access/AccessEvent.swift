@@ -1,12 +1,12 @@
 public import Core
 internal import JSON
 
-/// What happens to the access of clients, as a message on a topic that administrators can subscribe to.
+/// An audit event about the access of clients, as a message on a topic that administrators can subscribe to.
 public struct AccessEvent: Sendable, Hashable {
   public static let topic = EventTopics.access
   /// Connects and disconnects have a topic of their own, because they are many.
   public static let clientsTopic = EventTopics.clients
-  /// The topic of the messages that the node has given up delivering.
+  /// The dead-letter queue: the topic of the messages that could not be delivered.
   public static let failuresTopic = EventTopics.failures
   /// The topics that administrators may read, and that a backup has.
   public static let administrativeTopics = [topic, clientsTopic, failuresTopic]
@@ -29,7 +29,7 @@ public struct AccessEvent: Sendable, Hashable {
   public var node: String
   /// How many clients or requests it concerns.
   public var count = 1
-  /// The last of them; nil for a client that has not signed in, or whose name is not known.
+  /// The user of the last such client; nil if it has not signed in, or its name is not known.
   public var user: String?
   public var detail: String
 

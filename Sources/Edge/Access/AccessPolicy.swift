@@ -1,7 +1,8 @@
 public import Core
 public import Security
 
-/// Decides what a client may do, from the access file and the client's identity. What nothing allows is refused.
+/// Decides what a client may do, from the access file and the client's identity. Anything that is not allowed
+/// explicitly is refused.
 public struct AccessPolicy: Sendable {
   private let file: AccessFile
   /// The rules for single users, by name, and all others. So a client's permissions do not depend on the number of
@@ -36,7 +37,7 @@ public struct AccessPolicy: Sendable {
     identity.application == nil ? rules(for: identity) : []
   }
 
-  /// Without those that all users or all clients have.
+  /// The client's permissions, without those that all users or all clients have.
   private func ownPermissions(of identity: Identity) -> [Permission] {
     rules(for: identity).filter { $0.subject != .anyone && $0.subject != .users }.flatMap(\.permissions)
       + identity.permissions
@@ -191,7 +192,7 @@ extension Permissions {
       case .limit, .sharedLimit: break
       }
     }
-    // Who administers the cluster sees what happens to its access and its clients.
+    // Administrators may subscribe to the audit log, the events of clients and the dead letters.
     if privileges.contains(.admin) { subscribe += AccessEvent.administrativeTopics }
     self.init(
       publish: publish, subscribe: subscribe, manage: manage, enterAsAnyone: enterAsAnyone, stamp: stamp,

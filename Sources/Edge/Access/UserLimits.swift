@@ -1,6 +1,6 @@
 internal import Core
 
-/// How much an account may use on each node; nil: as much as it wants.
+/// How much an account may use on each node. Nil means unlimited.
 public struct UserLimits: Hashable, Sendable {
   /// The highest number of connections or messages that can be set.
   static let highest = 1_000_000_000
@@ -82,7 +82,7 @@ public enum UserLimit: Hashable, Sendable, CustomStringConvertible {
   }
 }
 
-/// An amount that can be used at once, and that returns evenly over a period.
+/// The size of a token bucket: an amount that can be used at once, and that refills evenly over a period.
 public struct Rate: Hashable, Sendable {
   public enum Period: String, Sendable {
     case second = "s"

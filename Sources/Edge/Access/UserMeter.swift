@@ -8,7 +8,7 @@ public final class UserMeter: Sendable {
     public var messages = Buckets()
     /// In bytes.
     public var writes = Buckets()
-    /// What wills, subscriptions, closing and clearing have taken after `writes` was used up.
+    /// The bytes that wills, subscriptions, closing and clearing have used after `writes` was used up.
     public var reserve = Buckets()
     /// The memory that the user's clients hold for their filters, and for their unfinished input and unsent output.
     public var filterBytes = 0
@@ -42,7 +42,7 @@ public final class UserMeter: Sendable {
     usage.withLock { change(&$0) }
   }
 
-  /// Whether a new meter would allow the user nothing that this one refuses.
+  /// Whether the meter can be discarded, because a new one would allow the user nothing more.
   fileprivate func isIdle(at now: Instant) -> Bool {
     update {
       $0.connections == 0 && $0.messages.isFull(at: now) && $0.writes.isFull(at: now)
@@ -52,7 +52,7 @@ public final class UserMeter: Sendable {
 }
 
 /// A token bucket for each rate. The clients of one account can have different rates, such as a tenant's old and new
-/// plan. In a shared bucket, what the higher rate allows would be a debt of months for the lower one.
+/// plan. In a shared bucket, traffic that the higher rate allows would put the lower rate into debt for months.
 public struct Buckets: Sendable {
   private var all: [(rate: Rate, bucket: Bucket)] = []
 
@@ -86,7 +86,7 @@ public struct Buckets: Sendable {
 /// A token bucket. A request is admitted while anything is left, and is then charged in full. So a bucket can be in
 /// debt.
 public struct Bucket: Sendable {
-  /// What is missing, so that a new bucket is full.
+  /// The tokens that are used, rather than those that are left, so that a new bucket is full.
   private var used = 0.0
   private var perSecond = 0.0
   private var updatedAt = Instant.zero
@@ -98,13 +98,13 @@ public struct Bucket: Sendable {
     used += Double(amount)
   }
 
-  /// Uses up at most half of the bucket.
+  /// Charges the amount, but stops when half of the bucket is used.
   public mutating func chargeUpToHalf(_ amount: Int, of rate: Rate, at now: Instant) {
     refill(rate, at: now)
     used = max(used, min(used + Double(amount), Double(rate.amount) / 2))
   }
 
-  /// In how many seconds something is left again; nil if it is now.
+  /// The seconds until the bucket has a token again; nil if it has one now.
   public mutating func wait(for rate: Rate, at now: Instant) -> Int? {
     refill(rate, at: now)
     let missing = used + 1 - Double(rate.amount)
@@ -123,7 +123,7 @@ public struct Bucket: Sendable {
   }
 }
 
-/// The meters of a node. A user is forgotten only when it gains nothing by that.
+/// The meters of all accounts on a node. A meter is removed only when a new one would allow its user nothing more.
 public final class UserMeters: Sendable {
   private static let firstCleanup = 1000
 

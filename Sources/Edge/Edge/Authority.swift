@@ -4,7 +4,7 @@ internal import EdgeKit
 internal import Security
 internal import ShardAPI
 
-/// It is not the reactor itself, so that a plug-in cannot get it by casting its `EdgeContext`.
+/// This is a separate object, and not the reactor itself, so that a plug-in cannot get it by casting its `EdgeContext`.
 final class Authority: NodeAuthority {
   private unowned let edge: EdgeReactor
 

@@ -28,8 +28,7 @@ public protocol EdgeHost: AnyObject {
   func residentBytes() -> Int
   func containerBytes(ifLimitedTo limit: Int) -> Int?
   func releaseFreeMemory()
-  /// A number that reveals nothing about the others. A node takes it from the system's generator, the simulator from
-  /// its seed.
+  /// An unpredictable number. A node takes it from the system's generator, the simulator from its seed.
   func randomNumber() -> UInt64
 }
 
@@ -60,7 +59,7 @@ public protocol SocketHost: AnyObject {
   func applicationProtocol(of socket: ClientSocket) -> String?
   /// Why a TLS handshake that the client has begun is not complete; nil if there is none.
   func handshakeFailure(of socket: ClientSocket) -> String?
-  /// About what TLS keeps for the client in addition to the usual: an unfinished handshake, or records to send.
+  /// The approximate extra memory that TLS holds for the client: an unfinished handshake, or records to send.
   func heldBytes(of socket: ClientSocket) -> Int
   /// Reads what a proxy sends before the TLS handshake.
   func receiveUnencrypted(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput
@@ -99,8 +98,8 @@ public enum ClientCount: Int, CaseIterable, Sendable {
   case reservedConnections
   /// The connections without a user, which can be closed to make room; see `ConnectionBudget.Place`.
   case pending, anonymous
-  /// What the node holds for all clients; see `MemoryBudgets`.
+  /// The memory that the process holds for all clients; see `MemoryBudgets`.
   case heldBytes
-  /// What the kernel holds for them; see `SocketMemory`.
+  /// The memory that the kernel holds for all clients; see `SocketMemory`.
   case socketBytes
 }

@@ -30,8 +30,8 @@ extension EdgeReactor {
   var allSlots: Range<Int> { 0..<max(connections.slotCount, fanout.audiences.count) }
   var usedSlotCount: Int { max(connections.count, fanout.audienceCount) }
 
-  /// Credentials expire during a pause, but the timer of the maintenance stops. In the rest of its second, their clients
-  /// would catch up on all that was published in the pause.
+  /// Credentials expire during a pause of the node, but the maintenance timer stops. Without this call, clients with
+  /// expired credentials would have up to a second to catch up on everything that was published during the pause.
   func visitIfOverdue() {
     if now - visitedAt > .seconds(2) { visitDueSlots() }
   }

@@ -6,8 +6,8 @@ internal import Reading
 internal import Security
 public import ShardAPI
 
-/// The clients of one event loop. It passes on what happens to their sockets, the replies of the shards, and the
-/// timers, and ends each turn.
+/// Serves the clients of one event loop. It dispatches socket events, the replies of shards and timers, and flushes
+/// requests and output at the end of each turn.
 ///
 /// ```
 ///   socketReady ─▶ Connection ─▶ ClientProtocol ─▶ publishing, reading, … ─ flushRequests ─▶ shards
@@ -29,7 +29,7 @@ public final class EdgeReactor: EdgeState {
   unowned let shards: any ShardTransport
   unowned let nodeServices: any NodeServices
 
-  /// Whether publishes need a closer look, because there are unstored topics or an observer.
+  /// Whether publishes must take the slow path, because there are unstored topics or an observer.
   private(set) var examinesPublishes = false
   let publishing: PublishingService
   let fanout: Fanout
@@ -71,7 +71,8 @@ public final class EdgeReactor: EdgeState {
   static let readBufferSize = 128 << 10
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
   static let readsPerTurn = 8
-  /// A turn can bring the events of thousands of sockets. Their input waits in `turns`, but writes and ends do not.
+  /// The most socket events in one turn that resume a blocked write or close a connection. A turn can bring the events of
+  /// thousands of sockets, and `turns` limits only their input.
   private static let costlyEventsPerTurn = 512
 
   public init(
@@ -148,7 +149,7 @@ public final class EdgeReactor: EdgeState {
 
   // MARK: Splits
 
-  /// Passes on what was sorted by the current map. The router divides the publishes.
+  /// Sends the requests that were sorted by the current map. The router divides the publishes.
   public func prepareForSplit(of parent: ShardID, at offset: Offset) {
     reading.prepareForSplit(of: parent, at: offset)
     publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) }
@@ -168,8 +169,8 @@ public final class EdgeReactor: EdgeState {
 
   // MARK: Access
 
-  /// Call this after each change of `settings.access`. Connected clients lose what they no longer may, a few in each
-  /// turn.
+  /// Call this after each change of `settings.access`. Connected clients lose what they are no longer allowed, a few
+  /// clients in each turn.
   public func accessChanged() { access.applyChanges() }
 
   /// The result of `NodeServices.check`.
@@ -177,7 +178,7 @@ public final class EdgeReactor: EdgeState {
     access.credentialsChecked(number, result)
   }
 
-  /// A password that waited may be tried now.
+  /// A throttled password attempt may be checked now.
   public func beginTurn(_ turn: PasswordGate.Turn) { access.beginTurn(turn) }
 
   /// A client has sent a new token for an event stream, which may belong to another event loop.
@@ -364,7 +365,7 @@ public final class EdgeReactor: EdgeState {
     if publishing.hasMessages { requestTurnForPublishes() }
   }
 
-  /// Takes back the room that any event loop has given to others.
+  /// Evicts anonymous clients that exceed a limit, because any event loop has admitted others.
   func trimAnonymous() {
     addressShares.announce()
     connectionBudget.trim()
@@ -375,13 +376,14 @@ public final class EdgeReactor: EdgeState {
     guard !jobs.isEmpty else { return }
     jobs.run()
     flushWrites()
-    // Jobs call clients too, but have a time of their own.
+    // Jobs call clients too, but have their own time slice.
     turns.slice.renew()
     // Also after their last step, because they leave requests and heartbeats to send.
     host.requestImmediateTurn()
   }
 
-  /// Until when publishes wait for those of other clients. The node may stop soon after it begins to drain.
+  /// Until when publishes are held back, to be batched with those of other clients. A draining node does not wait,
+  /// because it may stop soon.
   private var publishWaitEnd: Instant? { isDraining || publishing.isFull ? nil : publishing.returning.waitEnd(at: now) }
 
   private func requestTurnForPublishes() {

@@ -8,7 +8,7 @@ public import ShardAPI
 /// needs a `Client`, or the `NodeAuthority`.
 public typealias EdgeContext = any EdgeCommands
 
-/// The part of an edge that is read without a call.
+/// The fields of an edge that a service reads directly, without a dynamic call.
 open class EdgeState {
   public let id: EdgeReactorID
   public let settings: EdgeSettings
@@ -78,7 +78,7 @@ public protocol EdgeClock: AnyObject {
   func schedule(_ timer: TimerKey, after span: TimeSpan)
   /// Requests another turn without sleeping.
   func requestImmediateTurn()
-  /// A number that reveals nothing about the others. It is the only source of randomness.
+  /// An unpredictable number. This is the edge's only source of randomness.
   func randomNumber() -> UInt64
 }
 

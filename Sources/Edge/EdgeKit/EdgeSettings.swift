@@ -32,17 +32,17 @@ public struct EdgeSettings: Sendable {
   public var userMemory = 128 << 20
   /// The size that the process must not reach; see `MemoryPressure`.
   public var memory = Int.max
-  /// For the credentials that one event loop remembers, and again for grants.
+  /// The memory for the credentials that one event loop remembers, and again for its grants.
   public var credentialCacheBytes = 16 << 20
-  /// What the node holds for the clients of all users together, before their allowances and budgets shrink.
+  /// The memory that the node holds for all clients together before their allowances and budgets shrink.
   public var clientMemory = 1 << 30
-  /// With more bytes of an event loop's publishes on their way to the shards, the users that publish much must wait.
+  /// With more bytes of an event loop's publishes in flight to the shards, the users that publish much are throttled.
   public var unansweredBytes = 256 << 20
   /// With more bytes of pages that an event loop has not delivered yet, further reads wait.
   public var waitingPageBytes = 32 << 20
   /// How long the input of all clients may take in one turn; see `InputTurns`.
   public var inputTime = TimeSpan.milliseconds(4)
-  /// The same for `Jobs`.
+  /// How long `Jobs` may take in one turn.
   public var jobTime = Jobs.shortestSlice
   /// The filters of all subscriptions of one connection.
   public var maximumFilters = 100_000

@@ -27,8 +27,8 @@ extension Plugin {
   public static var applicationSettings: (any ApplicationSettings.Type)? { nil }
 }
 
-/// What the plug-ins of one event loop offer, and what they do in its turns. The edge runs it in the order of
-/// registration, and knows none of them.
+/// The services, listeners and callbacks that the plug-ins of one event loop have registered. The edge calls them in
+/// the order of registration, and knows no plug-in by name.
 public final class Registry {
   /// Work that collects during a turn.
   public struct Batch {
@@ -188,9 +188,9 @@ public final class Transport {
   }
 }
 
-/// A feature that keeps something for clients, for topics that they need a permission for.
+/// A feature that keeps state for clients on topics that they need a permission for.
 public protocol TopicHolder: AnyObject {
-  /// The topics that the client uses, but could not now. It may also have become another user.
+  /// The topics that the client uses but is no longer allowed to use, for example because it has become another user.
   func forbiddenTopics(of client: Client) -> [Topic]
   func remove(_ topics: [Topic], of client: Client)
   func clientEnded(_ client: Client)

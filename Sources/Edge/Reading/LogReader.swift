@@ -405,7 +405,7 @@ open class LogReader {
     var filters = cursors.filters(of: aligned)
     if let index = cursors.index(of: aligned), purpose != .withoutIndex { filters += index.filters(in: aligned.shard) }
     let offset = cursors.offset(of: aligned)
-    // A loss that is old news for one subscription can be a gap for another that began earlier.
+    // A loss that one subscription already knows of can be a gap for another subscription that began earlier.
     let known = aligned.reduce(Offset(.max)) { min($0, cursors[$1].known) }
     let read = Read(
       shard: aligned.shard, start: start, filters: filters,

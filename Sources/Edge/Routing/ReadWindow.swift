@@ -11,8 +11,8 @@ public struct ReadWindow: Sendable {
   public var histories = 8
   /// The bulk requests of features, such as lists.
   public var lists = 64
-  /// Further places of each kind, for accounts that have none. Without them, a request would wait until one of the slow
-  /// reads of another account has ended.
+  /// Extra places of each kind, for accounts that have no request in progress. Without them, a request would wait until
+  /// a slow read of another account has ended.
   public var spare = 16
 
   public init() {}
@@ -27,7 +27,7 @@ public struct ReadWindow: Sendable {
   }
 }
 
-/// Gives the places of a `ReadWindow` to the requests of a shard. The accounts that wait take turns.
+/// Assigns the places of a `ReadWindow` to the requests of a shard, round-robin by account.
 struct ReadAdmission {
   /// The answer that a request asks for.
   enum Kind: Int, CaseIterable {
@@ -90,7 +90,7 @@ struct ReadAdmission {
       switch kind {
       case .pageOfReader where arePagesPaused, .start where arePagesPaused, .pageOfFeed, .small: continue
       case .pageOfReader: places = window.pages - holders[Kind.start.rawValue].count
-      // Some places remain for starts, so that a new subscriber does not wait for a crowd that catches up.
+      // Some places are reserved for starts, so that a new subscriber does not wait for the subscribers that catch up.
       case .start: places = max(1, window.pages / 8, window.pages - holders[Kind.pageOfReader.rawValue].count)
       case .history: places = window.histories
       case .list: places = window.lists

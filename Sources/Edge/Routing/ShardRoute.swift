@@ -84,7 +84,8 @@ struct ShardRoute {
     leaderlessSince.map { now - $0 >= (isNewborn ? settings.requestTimeout : settings.electionTimeout) } ?? false
   }
 
-  /// A timeout empties the queue, but is no recovery: the client that it sends to the status must find the stall there.
+  /// A timeout empties the queue, but the shard still counts as stalled. The error tells the client to look at the
+  /// status, which must show the stall.
   func isStalled(for span: TimeSpan, at now: Instant) -> Bool {
     if let timedOutAt, now - timedOutAt < .seconds(1) { return true }
     return !publishes.isEmpty && now - publishes[0].requestedAt >= span
@@ -345,12 +346,13 @@ struct RoutedRequest {
   var openAttempts = 0
   /// Whether other reads have delayed it.
   var hasWaited = false
-  /// `ShardRoute.lastPageAt` when a broker first failed to serve it. The pages of others then give it no more time, because
-  /// its part of the log may be unreadable.
+  /// `ShardRoute.lastPageAt` when a broker first failed to serve this request. Pages for other readers then no longer
+  /// extend its timeout, because its part of the log may be unreadable.
   var failsSince: Instant?
-  /// The last failure. Those of an election do not count against a read that has been waiting for its turn since.
+  /// The time of the last failure. Failures during an election do not count against a read that has been queued since.
   var failedAt = Instant.zero
-  /// Nobody waits for it. It keeps its place until its broker has stopped working on it.
+  /// No client waits for the request. It keeps its place in the `ReadWindow` until its broker has stopped working on
+  /// it.
   var isWithdrawn = false
   /// What the pages of a backward read have returned so far.
   private var earlierPages: ShardReply?

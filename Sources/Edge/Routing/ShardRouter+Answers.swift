@@ -136,7 +136,7 @@ extension ShardRouter {
     }
     let kind = routes[index].requests[position].kind
     if refusal == nil, kind.isOfReader { routes[index].lastPageAt = now }
-    // Without a leader, the whole window would go from broker to broker, and keep them from their election.
+    // Without a leader, all reads of the window would bounce from broker to broker, and slow down their election.
     if routes[index].reads == .waiting, refusal?.isRetryable ?? reply.isFromNonLeader { routes[index].reads = .paced }
     guard !routes[index].requests[position].isWithdrawn else {
       _ = routes[index].requests.remove(at: position)

@@ -20,7 +20,7 @@ public struct ShardRouter: ~Copyable {
   /// The map of the edge, and the newest known one.
   var map: ShardMap
   public internal(set) var newestMap: ShardMap
-  /// What shards have announced in an epoch that the edge has not reached.
+  /// Announcements of shards from an epoch that the edge has not reached yet.
   var earlyReplies: [(reply: ShardReply, broker: NodeID)] = []
   let identity: EdgeIdentity
   private var nextHeartbeat = Instant.zero
@@ -346,8 +346,9 @@ public struct RouterSettings: Sendable {
   public var maximumHeldBytes = 16 << 20
   /// The maximum number of other unanswered requests of one shard; see `AccountID.hasRoom`.
   public var maximumRequests = 16_384
-  /// With only the limits above, a cluster with one shard would refuse a burst that one with 16 shards accepts. So these
-  /// are divided among the shards, and each may use its part if that is larger.
+  /// With only the limits above, a cluster with one shard would refuse a burst that a cluster with 16 shards accepts.
+  /// So the following limits are divided among the shards, and each shard may use its part if that is larger than the
+  /// limit above.
   public var sharedHeldBytes = 0
   public var sharedRequests = 0
   public var reads = ReadWindow()

@@ -13,7 +13,7 @@ public struct FailurePlugin: Plugin {
   }
 }
 
-/// Writes the topic of failures. Its callers bound how many writes they have under way.
+/// Writes to the dead-letter queue. Its callers limit how many writes they have in flight.
 public final class FailureService {
   public typealias Completion = (Result<Void, Problem>) -> Void
 
@@ -32,8 +32,8 @@ public final class FailureService {
 
   /// Stores a copy of a message. Only after a success may its receiver go on without it.
   ///
-  /// A receiver that can give up the same message again, for example after an election, passes a `key` that is the same
-  /// each time. The copy is then stored only once.
+  /// A receiver that can dead-letter the same message again, for example after an election, passes a `key` that is the
+  /// same each time. The copy is then stored only once.
   public func store(
     _ record: RecordView, _ failure: Failure, key: String? = nil, paidBy account: Account, then: @escaping Completion
   ) {

@@ -4,8 +4,8 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Tells the shard when one event loop has seen a device. It keeps at most one sighting of each device, and has one
-/// request on its way.
+/// Reports to the shard when one event loop has last seen each device. It keeps at most one sighting of each device,
+/// and has at most one request in flight.
 final class SightingReporter {
   /// Sightings are collected for this time, so that a fleet that reconnects needs few entries of the log.
   private static let delay = TimeSpan.milliseconds(250)

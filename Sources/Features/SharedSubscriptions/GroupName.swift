@@ -34,7 +34,7 @@ public enum GroupLimits {
   /// to this number.
   public static let reassigned = 4096
   /// Messages of one group and shard for which the log remembers the session that has received them. When there are
-  /// more, a quarter is removed, the oldest messages first.
+  /// more, 25 % is removed, the oldest messages first.
   public static let claims = 4096
   /// Unanswered requests to join, from one edge to one shard. Thousands at once would make a long turn, so the others
   /// wait, and their owners take turns.

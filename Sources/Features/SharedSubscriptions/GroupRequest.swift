@@ -6,7 +6,7 @@ public import Core
 ///  edge ── join(members) ───────────▶ leader     ◀── push: messages that are now assigned to this edge
 ///       ── acknowledge(offsets) ────▶ log        the messages are permanently done
 ///       ── release(offsets) ────────▶            the messages are assigned to other members
-///       ── countFailure(offsets) ───▶            workers had these messages in vain; the next push says how often
+///       ── countFailure(offsets) ───▶            these deliveries to workers have failed; the next push says how often
 ///       ── claim(session, offsets) ─▶            a session will deliver these messages, unless another member has received them
 ///       ── extendExpiry(seconds) ───▶ log        a session in the group outlives its connections
 ///       ── leave ───────────────────▶            the group keeps its progress, but ends if the last member left permanently

@@ -3,22 +3,24 @@ internal import ShardAPI
 
 /// Lets the messages of other publishers overtake those of a publisher whose messages fail.
 ///
-/// A bad message keeps a worker busy for all its attempts. In the order of the log, thousands of them would stop a group
-/// for hours. So a second scan runs ahead of the first, and assigns only the messages of the others. The first scan
-/// gets the places that it leaves, and skips what it has assigned.
+/// A bad message keeps a worker busy for all its attempts. In the order of the log, thousands of them would stop a
+/// group for hours. So their publisher is deprioritized: a second scan runs ahead of the first, and assigns only the
+/// messages of other publishers. The first scan gets the places that the second scan leaves, and skips the messages
+/// that the second scan has assigned.
 ///
 /// ```
 ///   cursor ········ scanned ························ position ········ committed
 ///                           done, assigned, or of a
-///                           publisher that gives way
+///                           deprioritized publisher
 /// ```
 ///
-/// Only the leader's memory has this. A new leader begins in the order of the log again.
+/// This state is only in the leader's memory. A new leader begins in the order of the log again.
 struct Overtaking {
   static let failuresToDeprioritize = 3
   /// Beyond this number, the failures of further publishers are not counted.
   static let maximumPublishers = 1024
-  /// After this many, the first scan gets a place, so that a group that always has a backlog starves no publisher.
+  /// After this many messages in a row, the first scan gets a place, so that a group that always has a backlog starves
+  /// no publisher.
   static let maximumInRow = 256
   /// Each message that is passed over can add a range to the group's progress. The first scan needs the rest.
   static let maximumRanges = GroupLimits.doneRanges - GroupLimits.pending
@@ -33,7 +35,7 @@ struct Overtaking {
 
   /// For lookups only.
   private var failures: [UInt64: Int] = [:]
-  /// Whether any publisher gives way.
+  /// Whether any publisher is deprioritized.
   private(set) var isActive = false
   var state = State.idle
   private(set) var position = Offset.zero

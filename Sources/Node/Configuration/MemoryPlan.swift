@@ -17,8 +17,8 @@ package struct MemoryPlan {
   package func clients(perUser: Int) -> Int { max(bytes / 4, 4 * perUser) }
   /// The default of `--max-connections`. A connection takes up to 32 KiB with TLS and its part of the kernel.
   var connections: Int { part(32 << 10, within: 4096...1_000_000) }
-  /// For the publishes of one event loop that wait for their shards. Users must wait before a shard's queue is full, or
-  /// they would get each other refused.
+  /// The limit for the publishes of one event loop that wait for their shards. Users must be throttled before a shard's
+  /// queue is full, or one user's flood would get other users refused.
   package func unanswered(loops: Int, hasUsers: Bool) -> Int {
     part(16 * loops, within: 8 << 20...(hasUsers ? 8 << 20 : .max))
   }

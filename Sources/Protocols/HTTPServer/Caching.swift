@@ -9,7 +9,7 @@ public enum Caching {
   case never
   /// The client may keep it, but must ask before each use.
   case validated
-  /// The same for all caches. Only for what is part of the program.
+  /// Like `validated`, but for shared caches too. Only for files that are embedded in the program.
   case embeddedFile
   case messages(Messages)
 

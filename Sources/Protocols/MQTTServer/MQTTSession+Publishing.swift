@@ -206,8 +206,8 @@ extension MQTTSession {
     publishes?.pending.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
   }
 
-  /// Sends a publish that was held until its number had been saved. `writes` can still refuse it: held messages are
-  /// not charged yet, so any number of them pass the check at their arrival.
+  /// Sends a publish that was held until its number had been saved. `writes` can still refuse it: held messages are not
+  /// charged yet, so any number of them pass the check when they arrive.
   func send(_ held: MQTTSessionPersistence.HeldPublish, _ client: Client) {
     send(held.request, MQTTRecordFields(held.request.userProperties), number: held.number, client)
   }

@@ -8,7 +8,7 @@ internal import ShardAPI
 /// Publishes run together, and so do consecutive commands that subscribe or unsubscribe. Any other command waits for
 /// those before it. A command that waits, or that needs several steps, stays in the input and is passed again.
 final class RedisSession: ClientProtocol {
-  /// What further input waits for.
+  /// The reason why further input waits.
   enum Pause {
     case nothing
     /// All publishes have their replies.

@@ -1,9 +1,9 @@
-/// What must be the same on all nodes, and can change while they run. The log of shard 0 decides each change, and a
-/// higher version always wins.
+/// The settings that must be the same on all nodes, and that can change while the nodes run. The log of shard 0 decides
+/// each change, and a higher version always wins.
 public struct ClusterSettings: Hashable, Sendable {
-  /// How much is kept of the topics of a rule, or of all others.
+  /// The retention limits of one rule, or of all topics without a rule.
   public struct Limits: Hashable, Sendable {
-    /// The age of a rule that does not take that of `retention`, and has no limit either.
+    /// The age that means "no limit". A rule needs it to override the age in `retention`.
     public static var forever: TimeSpan { TimeSpan(nanoseconds: .max) }
 
     public var age: TimeSpan?
@@ -30,23 +30,23 @@ public struct ClusterSettings: Hashable, Sendable {
 
   public static let replicaRange = 1...9
   public static let messageRange = 1024...64 << 20
-  /// Of `rules`, and of `unstored`. Each publish compares its topic with all of them.
+  /// The most filters in `rules`, and again in `unstored`. Each publish compares its topic with all of them.
   public static let maximumFilters = 64
-  /// Of the filters of each of these lists together.
+  /// The total size of the filters in `rules`, and again in `unstored`.
   public static let maximumFilterBytes = 4096
-  /// Of all settings that are coded with `Coder.added`, in this release or a later one.
+  /// The total size of the settings that are coded with `Coder.added`, in this release or a later one.
   public static let maximumAddedBytes = 4096
-  /// Of the encoded settings.
+  /// The maximum size of the encoded settings.
   public static let maximumLength = (16 << 10) + ShardMap.maximumLength
 
-  /// It is 1 in a new cluster, and 0 on a broker that has lost its copy.
+  /// The version is 1 in a new cluster, and 0 on a broker that has lost its copy.
   public var version: UInt64 = 1
-  /// It never goes down.
+  /// The format level never goes down.
   public var level = FormatLevel.first
   public var retention = Limits(age: .seconds(24 * 3600), bytes: 16 << 30)
-  /// The first one that matches applies.
+  /// The first rule that matches a topic applies.
   public var rules: [Rule] = []
-  /// The map that the cluster will have when all splits that were asked for are made. Each shard's leader makes its own.
+  /// The shard map after all requested splits. The leader of each shard carries out the splits of that shard.
   public var plannedMap = ShardMap(1)
   /// The plan is carried out up to this number of shards. The leader of shard 0 raises it by one after each split. So a
   /// leader that has not heard of a cancellation cannot begin a split that another plan has given to another shard.
@@ -83,8 +83,8 @@ public struct ClusterSettings: Hashable, Sendable {
 
   public func isSplitting(_ map: ShardMap) -> Bool { !map.isComplete || plannedMap.count > map.count }
 
-  /// The limits of a rule, or of the topics without one. What a rule leaves out is taken from `retention`; what that
-  /// leaves out has no limit.
+  /// The limits of a rule, or of the topics without a rule. A limit that the rule omits is taken from `retention`. If
+  /// `retention` omits it too, there is no limit.
   public func limits(of rule: Rule?) -> Limits {
     guard let own = rule?.limits else { return retention }
     return Limits(age: own.age ?? retention.age, bytes: own.bytes ?? retention.bytes, bytesPerUser: own.bytesPerUser)

@@ -1,7 +1,8 @@
 /// One number for the formats of data directories, backups and links.
 ///
-/// A new program is not yet a new format. It writes and sends only what the level of its cluster allows, so that the
-/// previous program can take its place again. `tidings upgrade finish` raises the level. See docs/internals/formats.md.
+/// Installing a new release does not change any format. A node writes and sends only what the level of its cluster
+/// allows, so that the operator can roll back to the previous release. `tidings upgrade finish` raises the level. See
+/// docs/internals/formats.md.
 public struct FormatLevel: Sendable {
   public let number: UInt32
   /// The first release that has this level. It travels with the number, because an older program could not name it.
@@ -24,7 +25,7 @@ public struct FormatLevel: Sendable {
     guard isReleased, self <= own else { throw FormatLevelError(found: self, own: own) }
   }
 
-  /// Completes "… needs", for something of this level that is used too early.
+  /// The end of the error message "… needs", for a feature of this level that is used before the upgrade is finished.
   public var requirement: String {
     "format level \(number): run release \(release) or newer on all nodes, and then 'tidings upgrade finish'"
   }
@@ -50,7 +51,7 @@ extension FormatLevel: Coded {
   }
 }
 
-/// This program cannot read something. The description follows the name of that thing.
+/// Data has a format level that this release cannot read. The description is meant to follow the name of that data.
 public struct FormatLevelError: Error, Hashable, Sendable, CustomStringConvertible {
   let found: FormatLevel
   let own: FormatLevel

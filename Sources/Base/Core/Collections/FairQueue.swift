@@ -1,5 +1,5 @@
-/// A queue in which owners take turns. However much one owner has added, the next element of another waits for only one
-/// of them.
+/// A queue that serves its owners round-robin. However many elements one owner has added, the next element of another
+/// owner waits for only one of them.
 public struct FairQueue<Owner: Hashable, Element> {
   private var lines: [Owner: Queue<Element>] = [:]
   /// The owners that have elements, each once. The first one is next.

@@ -12,7 +12,7 @@ public struct EdgeIdentity: Hashable, Coded {
   public func coded(by c: Coder) -> Self { Self(c.number(value)) }
 }
 
-/// The bond between an edge and the leader of a shard, for features in which the leader remembers the edge.
+/// A session between an edge and the leader of a shard, for features in which the leader keeps state about the edge.
 ///
 /// Within one attachment, requests and pushes arrive in order and once. If one is missing, or the link or the leader
 /// changes, the attachment ends. The router then begins the next one, and the edge reports what it holds.
@@ -30,11 +30,11 @@ public enum Attachment {
   public static let heartbeatInterval = TimeSpan.seconds(1)
   /// A leader ends an attachment that is silent for this long. Usually the link has closed before.
   public static let timeout = TimeSpan.seconds(5)
-  /// The size of the pushes that may be on their way. One large message can become a push for each of a
-  /// thousand groups, which would overflow the link.
+  /// The most bytes of pushes that may be in flight. One large message can become a push for each of a thousand groups,
+  /// which would overflow the link.
   public static let windowBytes = 512 << 10
 
-  /// The place of a request or of a push.
+  /// The sequence number of a request or of a push.
   public struct Stamp: Equatable, Coded {
     public static let blanks = [Stamp(edge: .blank)]
 
@@ -64,8 +64,8 @@ public enum Attachment {
   /// The leader confirms the first two by pushing them back. A refusal ends the attachment.
   public enum Signal: FeatureValue, Equatable {
     case attach
-    /// The leader says how many bytes it has pushed, and the edge returns that number at once. So the leader knows how
-    /// much is still on its way, see `windowBytes`.
+    /// The leader sends the number of bytes that it has pushed, and the edge echoes that number at once. So the leader
+    /// knows how many bytes are still in flight; see `windowBytes`.
     case heartbeat(receivedBytes: UInt32)
     case reportBegins
     case reportEnds

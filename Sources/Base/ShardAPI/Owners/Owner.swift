@@ -1,7 +1,6 @@
 public import Core
 
-/// Whom something belongs to that a client has created: a user, a token without a user, or all clients that have not
-/// signed in.
+/// The owner of something that a client has created: a user, a token without a user, or all anonymous clients together.
 ///
 /// Edges put the owner and a zero byte before each name that a client chooses: the name of a consumer or of a shared
 /// subscription, a client identifier, an idempotency key. None of these can contain a zero byte. So a client cannot
@@ -37,13 +36,14 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
   public init(of name: UnsafeRawBufferPointer) { bytes = Bytes(copying: Owner.split(name).owner) }
   public init(of name: Bytes) { self = name.withUnsafeBytes { Owner(of: $0) } }
 
-  /// The owner of what the node stores for the clients of an application together. No client is this owner, so the key
+  /// The owner of what the node stores on behalf of all clients of an application. No client has this owner, so the key
   /// of a message shows that the node has written it.
   public init(application name: String, forAnonymous isAnonymous: Bool = false) {
     self = Owner((isAnonymous ? "anonymous:" : "application:") + name) ?? .anonymous
   }
 
-  /// The anonymous clients at one IP address, for what ends with their connections. It also counts for `anonymous`.
+  /// The anonymous clients at one IP address. This owner is charged for state that ends with their connections. Its
+  /// usage also counts for `anonymous`.
   public init(anonymousAt address: String) { self = Owner("anonymous@" + address) ?? .anonymous }
 
   public var isAddress: Bool { bytes.withUnsafeBytes { $0.starts(with: "anonymous@".utf8) } }

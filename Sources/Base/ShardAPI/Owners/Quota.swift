@@ -2,11 +2,11 @@
 ///
 /// Take a table with room for 16,000 rows:
 ///
-/// - One user must not fill it, so a user can have a tenth: 1,600 rows. All anonymous clients together can have half.
-///   An application stands for many clients, and has no such limit.
-/// - Ten users could still fill it. So when three quarters are in use, an owner can grow only to a thousandth: 16 rows.
-///   Large owners keep what they have, and a newcomer still gets its first rows.
-/// - Hundreds of newcomers could fill the rest. So only the operator's servers can use the last sixteenth.
+/// - One user must not fill it, so a user can have 10 %: 1,600 rows. All anonymous clients together can have 50 %. An
+///   application stands for many clients, and has no such limit.
+/// - Ten users could still fill it. So when more than 75 % is in use, an owner can grow only to 0.1 %: 16 rows. Large
+///   owners keep their rows, and a new owner still gets its first rows.
+/// - Hundreds of new owners could fill the rest. So only the operator's servers can use the last 6.25 %: 1,000 rows.
 ///
 /// Where anonymous clients are told apart by their addresses, the second step also applies inside their half.
 ///
@@ -26,12 +26,12 @@ public struct Quota: Sendable {
     static func + (a: Amount, b: Amount) -> Amount { Amount(count: a.count + b.count, bytes: a.bytes + b.bytes) }
   }
 
-  /// What decides about the share of an owner.
+  /// The kind of an owner, which decides how much of a capacity the owner can have.
   public enum Tier: Sendable {
     case user, anonymous
-    /// What many clients of one application hold together.
+    /// The state that many clients of one application hold together.
     case application
-    /// The operator has named it, or the node has no access control.
+    /// A client that the operator has named as a server, or any client of a node without access control.
     case server
   }
 
@@ -72,10 +72,10 @@ public struct Quota: Sendable {
       && own <= max(least, share(of: capacity, total: total, for: tier))
   }
 
-  /// What an owner has in the table. The implicit owner is not counted.
+  /// An owner's usage of the table. The implicit owner is not counted.
   public func amount(of owner: Owner) -> Amount { held[owner] ?? Amount() }
 
-  /// What counts for `memory`.
+  /// The usage that is compared with `memory`.
   public var usedMemory: Int { memory(of: total) }
 
   private func memory(of amount: Amount) -> Int { amount.bytes + amount.count * entryBytes }

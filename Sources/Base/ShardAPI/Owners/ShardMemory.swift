@@ -1,7 +1,7 @@
 public import Core
 
-/// A shard's share of a broker's memory, and how it is divided. Each kind of state has its own limit, so that one cannot
-/// displace another. Each shard gets an equal part of that limit.
+/// A shard's share of a broker's memory, and how it is divided. Each kind of state has its own limit, so that one kind
+/// cannot evict another. Each shard gets an equal part of that limit.
 ///
 /// The parts add up to less than the whole, because clients, snapshots and the allocator need the rest.
 public struct ShardMemory: Equatable, Sendable {
@@ -12,7 +12,7 @@ public struct ShardMemory: Equatable, Sendable {
     case sessions
     /// Idempotency keys, each of which is stored twice.
     case keys
-    /// Who holds what: members, rosters and subscriber counts.
+    /// Presence: members, rosters and subscriber counts.
     case rosters
     /// Each table of rows, such as that of the consumers.
     case rows
@@ -34,13 +34,13 @@ public struct ShardMemory: Equatable, Sendable {
   public static let smallestShare = 4 << 20
   public static let largest = ShardMemory(bytes: .max)
 
-  /// Of all shards together.
+  /// The memory of all shards together.
   private let bytes: Int
   private let shards: Int
-  /// Lifts the shares of owners while the command of a server is applied. It is false between commands, so snapshots
-  /// need not store it.
+  /// True while the command of a server is applied, which lifts the per-owner quotas. It is false between commands, so
+  /// snapshots need not store it.
   public var isForServer = false
-  /// In the same way, the account that is charged for what the command of an anonymous client creates.
+  /// While the command of an anonymous client is applied, the account that is charged for it. Nil between commands.
   public var anonymousAccount: AccountID?
   /// Whether accounts replace their own idempotency keys when the table is nearly full, instead of evicting the keys of
   /// others. It changes which keys replicas keep, so it needs `FormatLevel.third`.
@@ -76,7 +76,7 @@ extension ShardMemory: Coded {
   }
 }
 
-/// What one kind of state may take in one shard. Owners divide it as in a `Quota`.
+/// The memory that one kind of state may use in one shard. It is divided among owners as in a `Quota`.
 public struct MemoryLimit: Equatable, Sendable {
   public static let unlimited = MemoryLimit(bytes: .max, whole: .max)
 
@@ -86,7 +86,7 @@ public struct MemoryLimit: Equatable, Sendable {
   fileprivate(set) var isForServer = false
   public fileprivate(set) var anonymousAccount: AccountID?
 
-  /// Whether less than a quarter is free.
+  /// Whether more than 75 % is in use.
   public func isInReserve(_ used: Int) -> Bool { used > bytes - bytes / 4 }
 
   /// How much the shard can hold after an owner has added something.

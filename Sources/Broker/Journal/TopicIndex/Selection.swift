@@ -37,8 +37,8 @@ extension JournalLog {
     return narrow(plan, to: .entries(upTo: last), upTo: durable, maximumBytes: maximumBytes, maximumRows: maximumBytes)
   }
 
-  /// Lets a plan for one record of this topic read the earlier ones of its segment too, so that a history needs few ways
-  /// to the disk.
+  /// Extends a plan for one record to the earlier records of the same topic in its segment, so that a history needs few
+  /// disk reads.
   public func narrow(_ plan: ReadPlan, backwardsTo topic: Filter, maximumBytes: Int, maximumRecords: Int) -> ReadPlan {
     narrow(plan, to: .backwards(topic), upTo: durable, maximumBytes: maximumBytes, maximumRows: maximumRecords)
   }
@@ -64,7 +64,7 @@ extension JournalLog {
   }
 }
 
-/// What a read has asked of the disk.
+/// The disk work that a read has caused.
 public struct ReadCost: Sendable {
   public var bytes = 0
   public var calls = 0
@@ -130,7 +130,8 @@ extension ReadPlan {
     return perform(with: read) { Result { () throws(DiskError) in try read(file, position, length) } }
   }
 
-  /// Records with less between them are read together, because a call costs as much as copying this.
+  /// Records with fewer bytes between them are read together, because a system call costs as much as copying this many
+  /// bytes.
   private static var largestHole: Int { 1 << 10 }
 
   /// Returns nil if a scan costs less.

@@ -11,7 +11,7 @@ struct TopicIndexSearch {
     let node: IndexRow
     var bound: IndexRow?
 
-    /// Only then are its rows in the order of the log.
+    /// Only the rows of a subtree with one key are in the order of the log.
     var hasOneKey: Bool { bound?.key == node.key }
   }
 

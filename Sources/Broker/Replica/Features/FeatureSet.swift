@@ -4,8 +4,8 @@ internal import Raft
 internal import Shard
 internal import ShardAPI
 
-/// The features of one replica, and what they have asked for. `Replicator.processEvents` carries that out, so a
-/// feature is never called from within its own request for a read.
+/// The features of one replica, and their pending requests. `Replicator.processEvents` carries out the requests later,
+/// so a feature is never called back from within its own request for a read.
 final class FeatureSet {
   fileprivate let role: ReplicaRole
   fileprivate let writer: LogWriter
@@ -56,7 +56,8 @@ final class FeatureSet {
   fileprivate func refusal(below level: FormatLevel) -> ShardError? {
     guard level > usableLevel else { return nil }
     guard level <= role.store.cluster.level else { return .invalid("this feature needs \(level.requirement)") }
-    // The old program would still accept this directory. That takes only a moment, and the router asks again.
+    // The previous release would still accept this data directory. Saving the level takes only a moment, and the router
+    // retries.
     guard level <= role.settings.savedLevel() else { return .electing }
     usableLevel = level
     return nil

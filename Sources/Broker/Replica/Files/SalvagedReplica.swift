@@ -84,7 +84,7 @@ package struct SalvagedReplica {
 
   package func isVoter(_ node: NodeID) -> Bool { membership.isVoter(node) }
 
-  /// Judges the files as a start of the broker would. Returns the bounds of the log, unless it is damaged.
+  /// Checks the files as a start of the broker would. Returns the bounds of the log, unless it is damaged.
   private mutating func examine(_ disk: inout some Disk) throws(ReplicaOpenError) -> (first: Offset, next: Offset)? {
     var settings = JournalSettings()
     settings.allowsNewLog = false

@@ -2,7 +2,7 @@ internal import Core
 internal import Journal
 internal import Shard
 
-/// Writes closed segments again, without the entries that nobody can read.
+/// Rewrites closed segments without the entries that nobody can read any more. This is the compaction of the log.
 ///
 /// Deleted messages and the other half of a split must leave the disk, whatever that costs. The leader decides when:
 ///
@@ -10,20 +10,23 @@ internal import Shard
 ///   command `eraseDeleted` ─▶ each replica: wait for two snapshots ─▶ write each segment of the range again
 /// ```
 ///
-/// A replica that knows what was deleted asks the index by topic, and leaves the segments alone that have none of it.
-/// But commands have names too: the owner and the filter `users/ann/#` of a deleted consumer, or a will. No deleted
-/// topic tells which commands are concerned, so all that can have a name go. Later deletions find none in that segment.
+/// A replica that knows which topics were deleted looks them up in the index by topic, and skips the segments that
+/// contain none of them. But commands contain names too: the owner and the filter `users/ann/#` of a deleted consumer,
+/// or a will. A deleted topic does not tell which commands are affected, so every command that can contain a name is
+/// erased. Later deletions find no such command in that segment.
 ///
-/// Expired messages and bookkeeping only waste space, so each replica cleans by itself, and only where it pays. It
-/// writes a segment again if that frees half of it. So it writes no more than it frees, and the log is at most twice
-/// as large as its messages. What is left of a flood is tiny, so it joins the segments before it.
+/// Expired messages and bookkeeping only waste space, so each replica cleans them up by itself, and only where that
+/// pays. It rewrites a segment if that frees at least half of the segment. So it writes no more than it frees, and the
+/// log is at most twice as large as its messages. If very little remains of a segment, it is joined with the segments
+/// before it.
 ///
 /// Nobody waits for a replica that is down. When it returns, it takes the leader's state instead of the erased entries.
 final class Eraser {
   private static var pauseAfterFailure: TimeSpan { .seconds(10) }
-  /// Joining segments may write this much, or a quarter of what the cleaning frees.
+  /// Joining segments may write this many bytes, or 25 % of the bytes that the cleaning frees.
   private static var smallestJoin: Int { 64 << 10 }
-  /// With so much bookkeeping, the leader refuses the commands of clients: they come faster than it can erase them.
+  /// From this many bytes of bookkeeping on, the leader can refuse the commands of clients, because they arrive faster
+  /// than it can erase them; see `isFarBehind`.
   private static var mostBookkeeping: Int { 128 << 20 }
   /// The pace of erasing deleted messages, so that the disk has time for publishes.
   private static var bytesPerSecond: Int { 16 << 20 }
@@ -48,11 +51,11 @@ final class Eraser {
   private let settings: ReplicaSettings
   /// The number of commands that were handled, see `Deletions`.
   private var commands: UInt64
-  /// The newest deletion that these cover.
+  /// The newest deletion that the handled commands cover.
   private var erasableUpTo: Offset
   /// Where deleted messages may still be.
   private var range: ClosedRange<Offset>?
-  /// What must leave that range; nil if it is unknown.
+  /// The records that must be erased from `range`; nil if they are unknown.
   private var deleted: DeletedRecords?
   /// An offset at or after the newest command. Earlier snapshots contain what was deleted, and the journal may need all
   /// entries after them when it is opened.
@@ -62,7 +65,7 @@ final class Eraser {
   private var reading: ReadTicket?
   /// The disk was full, or could not be read.
   private var pausedUntil = Instant.zero
-  /// What was erased since the last rest, and the end of that one.
+  /// The bytes erased since the last pause, and when that pause ends.
   private var pace = (bytes: 0, restsUntil: Instant.zero)
   /// By the first offset of the segment, and valid for these rules. For lookups only.
   private var surveys: [Offset: SegmentSurvey] = [:]
@@ -87,7 +90,7 @@ final class Eraser {
   /// Whether the other shards of the event loop must wait, because a new segment needs memory for all of it.
   var isErasing: Bool { pass != nil || store.log.isReplacingSegment }
 
-  /// Whether what the commands so far have allowed to erase can still be on the disk.
+  /// Whether data that the commands so far allow to be erased can still be on the disk.
   func isPending(at now: Instant) -> Bool {
     store.state.deletions.commands != commands || range != nil || now < leavesGroupLogAt
       || (erasedFrom != nil && store.log.isReplacingSegment)
@@ -107,7 +110,7 @@ final class Eraser {
   /// As the leader: the command that lets all replicas erase what was deleted, if that is worth the work.
   func request(isSpaceNeeded: Bool, wall: WallTime) -> ShardCommand? {
     guard !store.isSharedWithNewShard else { return nil }
-    // It waits for the whole plan, so that several splits write the log only once.
+    // The leader waits for all planned splits, so that several splits rewrite the log only once.
     if store.state.keepsOtherHalf {
       guard store.cluster.isSplitting(store.map) else {
         return .eraseDeleted(upTo: store.state.visibility.sharedUpTo, bytes: 0)
@@ -146,7 +149,8 @@ final class Eraser {
     reading = transfers.read(plan, for: .erasure, into: &output)
   }
 
-  /// Only while the disk has all that the range no longer includes: a replacement can still fail.
+  /// Progress is saved only when the disk has everything that `range` no longer includes, because replacing a segment
+  /// can still fail.
   private func saveProgress() {
     guard commands > 0, awaitedSnapshot == nil, !store.log.isReplacingSegment else { return }
     var progress = store.log.progress
@@ -155,7 +159,7 @@ final class Eraser {
     store.log.note(progress)
   }
 
-  /// There is no rest while clients may be refused, or while the heirs of a split wait for each other.
+  /// Erasing does not pause while clients may be refused, or while the two halves of a split wait for each other.
   private func mustRest(isSpaceNeeded: Bool, at now: Instant) -> Bool {
     if pace.bytes >= settings.erasedBytesPerRest {
       pace = (0, now + .milliseconds(pace.bytes * 1000 / Self.bytesPerSecond))
@@ -233,7 +237,8 @@ final class Eraser {
     let (starts, oldest) = (store.state.expiry.starts, store.state.oldestNeeded)
     let segments = store.log.closedSegments(before: store.snapshots.olderOffset.next)
     if surveys.count > 2 * segments.count { surveys = surveys.filter { $0.key >= store.log.first } }
-    // Trimming takes the first ones without writing. The heirs of a split share theirs until they erase.
+    // Trimming deletes the first segments without rewriting them. The two halves of a split share their segments until
+    // they erase.
     let first = max(oldest, store.state.keepsOtherHalf ? store.state.visibility.sharedUpTo.next : .zero)
     for (index, segment) in segments.enumerated() where segment.last >= first {
       guard let kept = surveys[segment.first]?.keptBytes(starts: starts) else {

@@ -4,12 +4,13 @@ internal import Journal
 internal import Shard
 internal import ShardAPI
 
-/// What a leader does for the retention: proposes rules and expiry, and counts the log for them. See `Expiry`.
+/// The leader's part of retention: it proposes new rules and expiry commands, and reads the log to count the messages
+/// of changed rules. See `Expiry`.
 final class RetentionController {
   /// A count of what other settings would delete, for an operator.
   private final class Preview {
     let settings: ClusterSettings
-    /// The last split that it has seen. After another one, the shard has other messages.
+    /// The last split that the count has seen. After another split, the shard has other messages.
     let sharedUpTo: Offset
     var result: Result<UInt64, ShardError>?
     var askedAt: Instant
@@ -26,7 +27,8 @@ final class RetentionController {
   private static let mostPreviews = 4
   /// The longest wait for an answer, and the time for which a count continues without a question.
   private static let previewPause = (answer: TimeSpan.seconds(1), question: TimeSpan.seconds(5))
-  /// With this many bytes of events, a shard separates them even if nothing must expire yet. Their limits count from then.
+  /// With this many bytes of events, a shard gives events their own rules even if nothing must expire yet. Their limits
+  /// apply from then on.
   private static let fewEventBytes = 64 << 10
   private static var countedBytesPerPage: Int { 1 << 20 }
 
@@ -76,9 +78,9 @@ final class RetentionController {
 
   /// New rules come first, so nothing expires under rules that the leader knows to be outdated.
   ///
-  /// Only one command is on its way at a time, so each is applied to the state that it was checked against here. That
-  /// matters most for a census, which names the rules by their order: behind other rules, it would let the messages of
-  /// one rule expire by the limits of another.
+  /// Only one command is in flight at a time, so each is applied to the state that it was checked against here. That
+  /// matters most for a census, which identifies rules by their position. If a census were applied after a change of
+  /// the rules, the messages of one rule would expire by the limits of another.
   func proposeDueCommand() {
     writer.use(store.rules)
     guard !isProposing else { return }
@@ -103,7 +105,7 @@ final class RetentionController {
     }
   }
 
-  /// Tells the state whether the node doubts its time, if it does not know.
+  /// The command that tells the state whether the node doubts its time; nil if the state knows already.
   private var doubtCommand: ShardCommand? {
     let isOpen = store.state.expiry.doubts.isOpen
     guard let since = role.timeDoubtedSince else { return isOpen ? .trustTime : nil }

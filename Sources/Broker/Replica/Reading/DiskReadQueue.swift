@@ -13,12 +13,13 @@ public enum DiskReadPriority: Hashable, Sendable {
 
 /// The order in which the threads of a broker read for all its shards.
 ///
-/// The purposes take turns, and within each of them the accounts. So a crowd that catches up delays another read by at most
-/// one of its own, and no purpose can starve another.
+/// The priorities take turns, and within each priority the accounts take turns. So even thousands of subscribers that
+/// catch up delay another read by at most one read, and no priority can starve another.
 public struct DiskReadQueue<Job> {
   private typealias Line = FairQueue<AccountID, (job: Job, dropsAt: Instant?)>
 
-  /// The line of each turn. A history needs many small reads, one after the other, so its line has every other turn.
+  /// Which queue is served in each turn. A history needs many small reads, one after the other, so its queue gets every
+  /// other turn.
   private static var turns: [Int] { [1, 0, 1, 2] }
 
   private var lines = [Line(), Line(), Line()]

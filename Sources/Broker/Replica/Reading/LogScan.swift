@@ -33,9 +33,9 @@ struct LogScan {
   private(set) var bytes = 0
   /// The size of all examined entries in bytes.
   private(set) var examined = 0
-  /// What the disk has done for this page.
+  /// The disk work for this page so far.
   var cost = ReadCost()
-  /// When it first had to wait for the disk, and its position then.
+  /// When the scan first had to wait for the disk, and its position at that time.
   var firstWait: (time: Instant, position: Offset)?
   /// Whether the next match would exceed `maximumBytes`.
   private(set) var isFull = false
@@ -50,7 +50,7 @@ struct LogScan {
   /// An edge's own reads are for its feeds, on which all its subscribers depend.
   var purpose: DiskReadPriority { requester.account == .node ? .interactive(.node) : .catchingUp(requester.account) }
 
-  /// Whether the disk has brought it further, so that its page would be of use.
+  /// Whether the scan has advanced since its first wait for the disk, so that returning its page is progress.
   var hasAdvanced: Bool { firstWait.map { position > $0.position } ?? false }
 
   /// After the index has once found a plain read cheaper, the rest of the page does not pay for asking it again.

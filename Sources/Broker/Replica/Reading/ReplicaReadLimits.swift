@@ -6,8 +6,8 @@ public struct ReplicaReadLimits: Sendable {
   /// A page ends after this much matching, however little it has found. Its reader then asks for the next one, and
   /// others have their turn first.
   public var stepsPerPage = 1 << 17
-  /// A page ends when it has waited this long for the disk. In a crowd, each of its reads waits for those of all others.
-  /// The page must arrive before its edge asks again, or all that it has found would be read twice.
+  /// A page ends when it has waited this long for the disk. Under load, each of its disk reads waits for those of all
+  /// other readers. The page must arrive before its edge retries, or everything in it would be read twice.
   public var longestPage = TimeSpan.seconds(2)
   /// The searches through the topics that have begun and are not complete. Each holds a page. Further ones wait.
   public var searches = 16

@@ -61,7 +61,7 @@ extension ReplicaReader {
       || since.map { now - $0 >= settings.reading.longestPage } == true
   }
 
-  /// Whether the scan has found so little in memory that the way through another thread costs less than going on.
+  /// Whether the scan has found so little in memory that an index read on another thread is cheaper than scanning on.
   private func prefersIndex(_ scan: LogScan) -> Bool {
     scan.canUseIndex && scan.examined > settings.readChunkBytes / 8 + 32 * scan.bytes
       && store.log.isIndexed(scan.position.next)

@@ -66,7 +66,7 @@ extension ReplicaReader {
     output.replies.append(AddressedReply(edge: request.edge, reply: request.refused(.overloaded, by: settings.shard)))
   }
 
-  /// What takes only some lookups never waits, so that new subscribers can start beside expensive reads.
+  /// A read that needs only a few lookups never waits, so that new subscribers can start while expensive reads run.
   private func mayBegin(_ request: ReadRequest, of account: AccountID, hasTime: Bool) -> Bool {
     switch request.start {
     case .latest: return true

@@ -173,7 +173,7 @@ final class ReplicaReader {
       switch finished.outcome {
       case .entries(let entries) where slice.isUsedUp:
         let account = waiting.requester.account
-        // A crowd that catches up leaves room for the others.
+        // Subscribers that catch up get a lower limit, so that they leave room for other reads.
         let limit = waiting.isCatchingUp ? settings.reading.heldReads : 2 * settings.reading.heldReads
         guard holders > 0 || AccountID.hasRoom(used: heldReads, own: queue.count(of: account), limit: limit) else {
           endEarly(waiting, context, into: &output)
@@ -197,7 +197,7 @@ final class ReplicaReader {
     }
   }
 
-  /// Ends the operations of a read that the disk had no time for.
+  /// Ends the operations of a read that has waited too long for the disk.
   func drop(_ ticket: ReadTicket, _ context: ReadContext, into output: inout ReplicaOutput) {
     guard let read = pendingReads.complete(ticket) else { return }
     store.counters.droppedReads += 1
@@ -205,13 +205,13 @@ final class ReplicaReader {
     for waiting in read.operations { endEarly(waiting, context, into: &output) }
   }
 
-  /// Returns what a page has found so far. If it has not come further, its edge must ask again.
+  /// Returns the messages that a page has found so far. If the scan has not advanced, its edge must ask again.
   private func endEarly(_ waiting: PendingDiskReads.Operation, _ context: ReadContext, into output: inout ReplicaOutput)
   {
     switch waiting {
     case .scan(let scan) where scan.hasAdvanced && context.canRead: finish(scan, context, into: &output)
     case .chain(let chain) where chain.canEndPage && context.canRead: answer(chain, context, into: &output)
-    // The router asks again after this one, and sends fewer at a time.
+    // After this error, the router retries, and sends fewer reads at a time.
     case .chain: refuse(waiting, .tooManyReads, into: &output)
     case .scan, .time: refuse(waiting, .overloaded, into: &output)
     }
@@ -223,7 +223,7 @@ final class ReplicaReader {
     answer(requester, .failure(.tooManyReads), into: &output)
   }
 
-  /// Spares the disk the reads whose clients have left.
+  /// Cancels the disk reads whose clients have left.
   func endWithdrawnReads(into output: inout ReplicaOutput) {
     guard exchange(&withdrawn.hasNew, with: false) else { return }
     for ticket in pendingReads.remove(withdrawn) {
@@ -243,7 +243,7 @@ final class ReplicaReader {
     }
   }
 
-  /// Releases what subscribers and backups have stopped asking for.
+  /// Releases the data that subscribers and backups no longer ask for.
   func tick(at now: Instant) {
     if let since = readAhead?.since, now - since >= settings.reading.readAheadLifetime { readAhead = nil }
     exporter.discardUnused(at: now)

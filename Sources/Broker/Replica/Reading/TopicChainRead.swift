@@ -34,9 +34,9 @@ struct TopicChainRead {
   let maximumBytes: Int
   let since: Instant
   private var filters: FilterSet
-  /// What the earlier pages have done. Nil if the edge cannot ask for further ones.
+  /// The progress of the earlier pages. Nil if the edge cannot ask for further pages.
   private let earlier: BackwardProgress?
-  /// What the disk has done for this page.
+  /// The disk work for this page so far.
   var cost = ReadCost()
   /// Whether the topics were closed when the read began, so that nothing can follow what it finds.
   var isLast = false
@@ -54,7 +54,7 @@ struct TopicChainRead {
   var probe: (topic: Topic, fallback: Offset)?
   private(set) var steps = PriorityQueue<Step>()
   private(set) var found: [Bytes] = []
-  /// With those of the earlier pages.
+  /// The size of the records found, including those of the earlier pages.
   private(set) var bytes = 0
   private var examined: UInt64 = 0
   private var lastExamined: Offset?

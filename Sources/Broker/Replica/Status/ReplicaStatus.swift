@@ -22,11 +22,11 @@ public struct ReplicaStatus: Sendable, Equatable {
     case failed(String)
   }
 
-  /// The size of a retention rule evicts messages before they reach its age.
+  /// A retention rule's size limit is evicting messages before they reach its age limit.
   public struct Eviction: Sendable, Equatable {
     public struct Writer: Sendable, Equatable {
       public let account: String
-      /// How much of the rule's recent bytes the account has written, at least.
+      /// A lower bound for the account's share of the bytes that were recently written under the rule.
       public let percent: Int
     }
 
@@ -84,7 +84,7 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var readerWait = TimeSpan.zero
   /// How many erasures the replica has heard of. A replica with fewer than another one is behind.
   public var erasures: UInt64 = 0
-  /// Whether what those erasures cover can still be on this disk.
+  /// Whether data that those erasures cover can still be on this disk.
   public var isErasurePending = false
   /// The time of the oldest deletion that no erasure covers yet.
   public var deletedSince: WallTime?
@@ -94,7 +94,7 @@ public struct ReplicaStatus: Sendable, Equatable {
   public var isWorking: Bool { condition == .ok || isDamaged }
 }
 
-/// What has happened since the replica was opened. The values never decrease.
+/// Counters since the replica was opened. The values never decrease.
 public struct ReplicaCounters: Sendable, Equatable {
   public var published: UInt64 = 0
   public var publishedBytes: UInt64 = 0
@@ -110,7 +110,8 @@ public struct ReplicaCounters: Sendable, Equatable {
   public var diskReads: UInt64 = 0
   /// Reads that were combined with an equal one in progress.
   public var joinedReads: UInt64 = 0
-  /// What was read from the log and its index for pages and histories, and the size of the messages in these.
+  /// The bytes read from the log and its index for pages and histories, and the size of the messages that were
+  /// returned.
   public var readBytes: UInt64 = 0
   public var returnedBytes: UInt64 = 0
   /// Reads that have waited for the disk until their edges gave up.

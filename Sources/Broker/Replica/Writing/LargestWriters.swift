@@ -2,8 +2,8 @@ internal import Core
 internal import Shard
 internal import ShardAPI
 
-/// Which accounts have lately written most under each retention rule, for the status. Only the leader counts, so the
-/// list begins again after an election.
+/// The accounts that have recently written most under each retention rule, for the status. Only the leader counts, so
+/// the list starts again after an election.
 struct LargestWriters {
   private var rules = RetentionRules().sizes
   private var counts = [LargestShares()]

@@ -7,8 +7,9 @@ internal import ShardAPI
 
 /// Appends the entries of a leader: messages at once, and commands together at the end of the turn.
 ///
-/// An entry goes to the journal first and to consensus second, so both share its bytes. The journal cannot take it
-/// back, so every way to append first asks `ReplicaRole.appendRefusal`, which includes the reasons of consensus.
+/// An entry goes to the journal first and to consensus second, so both share its bytes. The journal cannot undo an
+/// append. So every method that appends first checks `ReplicaRole.appendRefusal`, which includes the reasons why
+/// consensus would refuse the entry.
 final class LogWriter {
   private let store: ReplicaStore
   private let role: ReplicaRole
@@ -144,10 +145,11 @@ final class LogWriter {
     commandBatch.amend(proposal, to: command, then: then)
   }
 
-  /// All replicas must refuse the same commands and forget the same keys, so the limit for those goes through the log.
+  /// All replicas must refuse the same commands and evict the same keys, so the memory limit is replicated through the
+  /// log.
   func proposeMemoryLimit() {
     var memory = memory
-    // A command takes an offset, so a shard whose keys have plenty of room is spared this one.
+    // A command takes an offset, so `protectsKeys` is turned on only when the table of keys is half full.
     let isSupported = min(store.cluster.level, role.settings.savedLevel()) >= .third
     memory.protectsKeys = store.state.memory.protectsKeys || (store.state.keys.isHalfFull && isSupported)
     guard proposedMemory != memory, store.state.memory != memory else { return }

@@ -27,7 +27,8 @@ struct OwnerAccounts {
 
   init() { accounts.append((Bytes(), 0)) }
 
-  /// What an owner is called in charges that outlast its messages, because its name must leave the disk with those.
+  /// The name under which an owner is charged for state that outlasts its messages. The real name must be erased from
+  /// the disk together with those messages.
   ///
   /// Only the leader's admission looks at single accounts, so a replica of 0.4.0, which keeps the names, does not differ
   /// in any outcome.

@@ -1,10 +1,10 @@
 internal import Core
 internal import ShardAPI
 
-/// What records that are appended, but not applied yet, do to the current values, and to the memory of topics.
+/// The effect of appended but unapplied records on the current values, and on the memory of topics.
 ///
-/// Room that they free does not count until they are applied. So the limits hold after each of them, not only after the
-/// last one.
+/// Memory that a record frees does not count until the record is applied. So the limits hold after each of these
+/// records, not only after the last one.
 struct PendingValues {
   /// The memory and the owner of a current value. Without a value, the memory is 0.
   struct Value {

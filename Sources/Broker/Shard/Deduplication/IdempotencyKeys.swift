@@ -5,8 +5,8 @@ internal import ShardAPI
 ///
 /// The oldest keys expire first, by the time stamps in the records and not by a clock, so that all replicas remove the
 /// same keys. Keys that edges generate for retries (`EdgeKey`) are needed only for seconds, but there are many of them.
-/// They have separate, lower limits, so that they do not displace the keys of publishers. All other keys begin with
-/// their `Owner`, also those that edges make for QoS 2 messages and wills.
+/// They have separate, lower limits, so that they do not evict the keys of publishers. All other keys begin with their
+/// `Owner`, also those that edges make for QoS 2 messages and wills.
 public struct IdempotencyKeys {
   /// Limits for one kind of key.
   public struct Limits: Sendable {

@@ -4,9 +4,10 @@ internal import ShardAPI
 
 /// The keys of publishers, in the order of their use.
 ///
-/// An owner that has used its share loses its own oldest keys. So does every owner while the table is nearly full, which
-/// leaves the rest for owners that have no key yet. When that is used up too, the leader refuses their keys; see
-/// `evictsAnotherKey`. Without `ShardMemory.protectsKeys`, a full table evicts the oldest of all keys instead.
+/// An owner that has used up its quota loses its own oldest keys. While the table is nearly full, every owner does,
+/// which leaves the remaining room for owners that have no key yet. When that room is used up too, the leader refuses
+/// their keys; see `evictsAnotherKey`. Without `ShardMemory.protectsKeys`, a full table evicts the oldest of all keys
+/// instead.
 struct RecentKeys: StateTable {
   typealias Use = IdempotencyKeys.Use
 
@@ -80,9 +81,9 @@ struct RecentKeys: StateTable {
       remove(at: index)
     }
     let amount = Quota.Amount(count: 1, bytes: name.count)
-    // When others fill the table, an owner's share can drop far below what it has. Enforcing that at once would turn
-    // its retries into duplicates, so it gives up only as much as the new key needs. While expired keys wait for their
-    // removal, the table only seems full, and the owner gives up nothing.
+    // When other owners fill the table, an owner's quota can drop far below its usage. Enforcing the quota at once
+    // would turn the owner's retries into duplicates, so the owner loses only as many keys as the new key needs. While
+    // expired keys wait for their removal, the table only seems full, and the owner loses none.
     var freed = 0
     while !hasExpiredKeys, freed < name.count, let own = byOwner[Self.owner(of: name)],
       !quota.isWithinShare(amount, of: own.owner)

@@ -1,7 +1,7 @@
 import COpenSSL
 public import Core
 
-/// Where the messages of each deleted topic ended, so that a reader that has not come so far can be told.
+/// The last offset of each deleted topic, so that a reader whose cursor is before that offset gets a gap.
 ///
 /// A name can be personal data, and must leave the disk with its messages. So each level is replaced by a hash, which a
 /// filter can still be compared with. Release 0.4.0 stored only a CRC of each level. A user can choose a name with the CRC

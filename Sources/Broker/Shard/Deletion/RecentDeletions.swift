@@ -1,6 +1,6 @@
 public import Core
 
-/// What some deletions have left in the log.
+/// The records of some deletions that are still in the log.
 public struct DeletedRecords {
   /// Each names one deleted topic, or topics whose expired messages must go.
   public private(set) var topics: [Filter] = []
@@ -35,7 +35,7 @@ public struct DeletedRecords {
   }
 }
 
-/// The deletions that no erasing has begun for. With them, a replica finds the segments that it must write again.
+/// The deletions whose erasing has not begun. A replica uses them to find the segments that it must rewrite.
 ///
 /// The names must leave the disk, so snapshots leave them out, and no command depends on them. A replica that does not
 /// know them all reads every segment.

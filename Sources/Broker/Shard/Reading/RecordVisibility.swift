@@ -2,8 +2,8 @@ public import Core
 internal import FeatureKit
 public import ShardAPI
 
-/// What hides records besides the heads of their topics: removed messages, and the parts of incomplete requests. It also
-/// knows where topics have begun and ended.
+/// The records that are hidden although the heads of their topics do not hide them: removed messages, and the parts of
+/// incomplete requests. It also knows where topics have begun and ended.
 public struct RecordVisibility {
   /// By topic, the offset up to which its messages were deleted, or after which it has begun.
   private(set) var starts = PagedTable<Offset>()

@@ -21,12 +21,12 @@ public struct ScannedPage {
   }
 }
 
-/// The gap comes first: a page begins with one if its reader may have lost anything that lies ahead of it, also far
-/// beyond that page. So the reader is told before its cursor passes a lost message, and no later page, connection or
-/// node owes it anything.
+/// Gaps are reported early: a page begins with a gap if its reader may have lost any message ahead of its cursor, even
+/// far beyond that page. So the reader is told before its cursor passes a lost message, and no later page, connection
+/// or node has to remember the loss.
 ///
-/// The reader then sends the end of the log as `known`, and is not told of the same losses again. If it forgets that,
-/// it only gets the gap twice.
+/// The reader then sends the end of the log as `known`, and is not told of the same losses again. A reader that forgets
+/// `known` only gets the gap twice.
 extension ShardState {
   /// No message after this offset has expired, or was deleted with its topic, and no `GapMark` follows it.
   public var newestLoss: Offset {
@@ -77,7 +77,8 @@ private struct LossSearch {
   init(_ page: ScannedPage, in state: ShardState) {
     self.page = page
     self.state = state
-    // This log has not come so far. It may have lost its end, and other losses may get those offsets.
+    // A `known` beyond the end of this log is ignored. The log may have lost its end, and other losses may get those
+    // offsets.
     let known = page.known <= state.applied || page.known == Offset(.max) ? page.known : .zero
     self.known = known
     losses = state.expiry.losses.filter { $0.last > page.cursor && $0.cause > known }

@@ -12,8 +12,8 @@ public protocol LogCount {
 
 /// Counts the messages of the rules that have no complete `Tally`, from a read of the log.
 ///
-/// It lets them expire as it goes, so the stretches are as fine as if the rule had always been in force. The same count
-/// tells an operator what a change would delete.
+/// The census expires messages as it counts, so the stretches are as fine as if the rule had always been in force. The
+/// same count tells an operator what a change would delete.
 ///
 /// A new rule takes its topics from the rules after it, and at least from the one for all other topics. These keep their
 /// former tallies, less the messages that have moved. So only the topics of the new rule are read.

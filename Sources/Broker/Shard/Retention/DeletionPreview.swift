@@ -3,8 +3,8 @@ internal import ShardAPI
 
 /// Counts the messages that other settings, a split or a restore would delete.
 ///
-/// All of these give messages to shards with other limits. The preview makes an `Expiry` for each of those shards, and
-/// lets it do what the real one would.
+/// Each of these moves messages to shards with other limits. The preview creates an `Expiry` for each of those shards,
+/// and runs it as the real shard would.
 public struct DeletionPreview: LogCount {
   private struct Heir {
     var expiry: Expiry

@@ -40,13 +40,14 @@ public struct Expiry: Equatable, Sendable {
     var lastLost = Offset.zero
     var cause = Offset.zero
 
-    /// Whether the tally is too large by at most a thousandth, so that a new count would not be worth a read of the log.
+    /// Whether the tally is too large by at most 0.1 %, so that a new count would not be worth a read of the log.
     var isNearlyExact: Bool { !isEstimate || (!isHalved && deletedBytes <= tally.bytes / 1000) }
 
     var oldest: Offset? { uncounted?.lowerBound ?? tally.stretches.first?.first }
   }
 
-  /// The tally of a former rule, for the rule that has its topics except for some. A `Census` reads only those.
+  /// The tally of a former rule, kept for the new rule that has most of its topics. A `Census` then reads only the
+  /// topics that have moved.
   struct FormerTally {
     let rule: Int
     let range: ClosedRange<Offset>
@@ -75,8 +76,8 @@ public struct Expiry: Equatable, Sendable {
   /// The size of the events and announcements since this value was made or read. It tells a leader when to separate
   /// them. Snapshots leave it out, and no command depends on it.
   public private(set) var eventBytes = 0
-  /// Those of the last change, while every message in them can still be read. Snapshots leave them out, and no command
-  /// depends on them.
+  /// The tallies from before the last change of the rules, while every message in them can still be read. Snapshots
+  /// leave them out, and no command depends on them.
   private var formerTallies: [FormerTally] = []
 
   public init() {}
@@ -130,9 +131,9 @@ public struct Expiry: Equatable, Sendable {
 
   /// Notes that a client has deleted a topic, or without `bytes` one message, which counts with the average size.
   ///
-  /// The tally does not know in which stretches these bytes are, so they go on counting. If they were half of a rule's
+  /// The tally does not know in which stretches these bytes are, so they keep counting. If they were half of a rule's
   /// size, the other topics would keep only half of their history. A `Census` corrects that, but it reads the log, so
-  /// it is only asked for when an eighth of the size is deleted.
+  /// it is requested only when 12.5 % of the rule's size has been deleted.
   mutating func noteDeleted(bytes: UInt64?, of topic: UnsafeRawBufferPointer, at offset: Offset) {
     let index = rules.index(of: topic)
     formerTallies = []
@@ -277,9 +278,9 @@ public struct Expiry: Equatable, Sendable {
     }
   }
 
-  /// Adjusts the tallies to a split. It halves the size of each rule whose topics it divides. If the tally stayed
-  /// whole, half of the messages would expire at once, so it is halved too. Each counts its messages later, when its
-  /// log no longer has those of the other half.
+  /// Adjusts the tallies to a split. A split halves the size limit of each rule whose topics it divides. If the tally
+  /// stayed whole, half of the messages would expire at once, so the tally is halved too. Each shard counts its
+  /// messages exactly later, when its log no longer has the messages of the other half.
   mutating func keep(_ half: ShardHalf, after test: ShardMap.Test) {
     formerTallies = []
     for (index, rule) in rules.all.enumerated() {

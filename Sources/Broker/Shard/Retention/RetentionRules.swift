@@ -31,9 +31,10 @@ public struct RetentionRules: Equatable, Sendable {
   public private(set) var version: UInt64 = 0
   /// The last one is for all other topics.
   private(set) var all = [Rule()]
-  /// Whether what nodes write because of clients is kept apart, so that it evicts no message of an application. Each of
-  /// the `EventTopics` then has a rule of its own. Announcements are on the application's topics, so they cannot: they
-  /// do not count for the size of their rule, and have a limit beside it. This needs `FormatLevel.third`.
+  /// Whether the events that nodes write about clients are limited separately, so that they evict no message of an
+  /// application. Each of the `EventTopics` then has a rule of its own. Announcements cannot have their own rule,
+  /// because they are on the application's topics. Instead, they do not count for the size of their rule, and have an
+  /// additional limit. This needs `FormatLevel.third`.
   public private(set) var separatesEvents = false
 
   /// Creates rules that keep everything.
@@ -65,7 +66,7 @@ public struct RetentionRules: Equatable, Sendable {
     }
   }
 
-  /// What events may take beside the messages of a rule with this size: a sixteenth, and at least 1 MiB.
+  /// The additional size limit for events, beside a rule with this size: 6.25 % of it, and at least 1 MiB.
   private static func bytesForEvents(beside size: Int) -> Int { max(1 << 20, size / 16) }
 
   /// A rule of the operator that matches the topic sets its limits.

@@ -5,9 +5,9 @@ public import Core
 /// The state must decide what expires without reading the disk, and cannot hold an entry for each message. So it adds
 /// up consecutive messages in stretches, and a stretch expires as a whole.
 ///
-/// A stretch ends when it has a thirty-second of the bytes or of the time of all stretches. With 1 GiB of messages, a
-/// new one has 32 MiB. So some hundred stretches are enough, and a limit is exceeded by about 3%. If the limit is
-/// lowered to 10 MiB, they are too coarse, and a `Census` counts the messages again.
+/// A stretch ends when it has 1/32 of the bytes or of the time of all stretches. With 1 GiB of messages, a new stretch
+/// has 32 MiB. So a few hundred stretches are enough, and a limit is exceeded by about 3 %. If the limit is lowered to
+/// 10 MiB, the stretches are too coarse, and a `Census` counts the messages again.
 public struct Tally: Equatable, Sendable {
   struct Stretch: Equatable {
     var first: Offset
@@ -146,8 +146,8 @@ extension Tally.Stretch {
 
 extension Tally: Coded {
   public static let blanks = [Tally()]
-  /// A bound for decoding. Each stretch adds a thirty-second to the total, so their number grows only logarithmically,
-  /// and stays far below this.
+  /// A bound for decoding. Each stretch adds 1/32 to the total, so their number grows only logarithmically, and stays
+  /// far below this.
   private static let maximumStretches = 1 << 14
 
   public func coded(by c: Coder) -> Self {

@@ -14,7 +14,7 @@ struct LeaseTable {
     var lease: Lease
     /// The time of the record that contained the lease.
     var renewed: WallTime
-    /// The owner that pays for it, if it has begun before its topic.
+    /// The owner that is charged for the lease, if the lease has begun before its topic.
     var creator: Bytes?
   }
 
@@ -51,7 +51,7 @@ struct LeaseTable {
     }
   }
 
-  /// Returns who has paid for the lease.
+  /// Returns the owner that was charged for the lease.
   @discardableResult mutating func remove(_ topic: UnsafeRawBufferPointer, _ topics: inout TopicHeads) -> Bytes? {
     guard !table.isEmpty, let creator = table.remove(topic)?.creator else { return nil }
     creator.withUnsafeBytes { topics.accounts.release(TopicHeads.memory(ofTopic: topic), of: $0) }

@@ -10,10 +10,10 @@ public struct Application: Hashable, Sendable {
   func contains(_ filter: Bytes) -> Bool { filter.withUnsafeBytes { $0.starts(with: prefix.utf8) } }
 }
 
-/// Shows that an application vouches for a client. What a plug-in makes of it is within the application's topics, and
-/// ends when the key is removed.
+/// Proves that an application vouches for a client. The credentials and grants that a plug-in derives from the proof
+/// are limited to the application's topics, and end when the application's key is removed.
 public struct ApplicationProof: Sendable {
-  /// Whom the limits and budgets count a client as.
+  /// The account that limits and budgets charge a client to.
   public enum Subject: Sendable {
     /// The application's own servers, as the user `NAME/server`.
     case server
@@ -22,7 +22,7 @@ public struct ApplicationProof: Sendable {
     /// A client without a name, for which the application has signed something. Those with the same text count as one
     /// user.
     case nameless(String)
-    /// Anybody can be this, so it counts among the clients that have not signed in.
+    /// Anybody can get this proof, so the client counts as anonymous.
     case anonymous
   }
 

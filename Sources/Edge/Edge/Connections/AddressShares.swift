@@ -1,13 +1,15 @@
 internal import Core
 internal import EdgeKit
 
-/// Decides who is disconnected when anonymous clients need more of something than there is: the IP address that has most.
+/// Selects the connections to evict when a resource of anonymous clients is used up: those of the IP address that uses
+/// most of it.
 ///
 /// An anonymous client can get new tokens, client identifiers and IPv6 addresses for free, so only its
 /// `RemoteAddress.network` counts. No address has a limit of its own, because a whole office can be behind it.
 ///
-/// Each event loop ranks its own clients. A client can choose its loop by its port, so the loops tell each other their
-/// largest amounts. These are never quite equal, and a loop acts unless another one has more than twice as much.
+/// Each event loop ranks its own clients. A client can choose its loop by its port, so the loops tell each other the
+/// usage of their heaviest addresses. A loop evicts unless the heaviest address of another loop uses more than twice as
+/// much as its own.
 final class AddressShares: EdgeService {
   enum Resource: Int, CaseIterable {
     /// The connections in each `ConnectionBudget.Place`.
@@ -17,8 +19,8 @@ final class AddressShares: EdgeService {
     /// The bytes in the anonymous clients' sockets, see `SocketMemory`.
     case sockets
 
-    /// A pending connection or an output that has waited longest is the least likely to get on. Of those that are served, the ones
-    /// that were there first stay.
+    /// Among pending connections and unsent output, the oldest is evicted first, because it is the least likely to make
+    /// progress. Among clients that are being served, the newest is evicted first.
     fileprivate var order: Holdings.Order { self == .pending || self == .output ? .oldestFirst : .newestFirst }
 
     fileprivate var limit: String {
@@ -30,12 +32,12 @@ final class AddressShares: EdgeService {
     }
   }
 
-  /// For one resource. More would make the turn long, so the next one continues.
+  /// The most evictions for one resource in one turn. More would make the turn long, so the next turn continues.
   static let closedPerTurn = 256
 
   unowned let edge: EdgeReactor
   private var holdings = Resource.allCases.map { Holdings($0.order) }
-  /// The largest amounts that the other event loops know.
+  /// The largest amounts that this event loop has announced to the others.
   private var announced = Resource.allCases.map { _ in 0 }
   private(set) var hasChanged = false
   /// For each resource, when it was last used up.
@@ -45,14 +47,14 @@ final class AddressShares: EdgeService {
 
   // MARK: Counting
 
-  /// Without access control, every client is a server, and none gives way to another.
+  /// Without access control, every client is a server, and no client is evicted for another.
   func set(_ resource: Resource, of connection: Connection, to amount: Int) {
     guard amount > 0 ? edge.isAccessEnforced : count(resource) > 0 else { return }
     holdings[resource.rawValue].set(amount, in: connection.key.index, of: connection.address.network)
     hasChanged = true
   }
 
-  /// The number of this event loop's connections that hold some.
+  /// The number of this event loop's connections that use the resource.
   func count(_ resource: Resource) -> Int { holdings[resource.rawValue].count }
 
   func amount(_ resource: Resource, at address: RemoteAddress) -> Int {
@@ -73,38 +75,38 @@ final class AddressShares: EdgeService {
     settings.access.largestHoldings.set(announced, of: id)
   }
 
-  // MARK: Giving way
+  // MARK: Evicting
 
-  /// Whether it is for this event loop to make room.
+  /// Whether this event loop must evict: its heaviest address uses at least half as much as that of any other loop.
   func hasHeaviestAddress(_ resource: Resource) -> Bool {
     largest(resource) > 0 && 2 * largest(resource) >= largestOnOtherLoops(resource)
   }
 
-  /// Whether another address will give way if this one takes `more` of what is used up.
+  /// Whether a heavier address will be evicted if this address takes `more` of a resource that is used up.
   func hasPrecedence(_ address: RemoteAddress, for more: Int, of resource: Resource) -> Bool {
     let wanted = amount(resource, at: address) + more
     return largest(resource) > wanted || largestOnOtherLoops(resource) > 2 * wanted
   }
 
-  /// Closes connections of the addresses that have most, while `isNearlyFull`. `closed` runs after each.
+  /// Evicts connections of the heaviest addresses while `isNearlyFull`. `closed` runs after each eviction.
   func makeRoom(_ resource: Resource, while isNearlyFull: () -> Bool, closed: (Audience?) -> Void = { _ in }) {
     for _ in 0..<Self.closedPerTurn {
       guard count(resource) > 0, isNearlyFull(), hasHeaviestAddress(resource), let next = next(resource) else { return }
       let audience = next.sharedAudience
       evict(next, for: resource)
       closed(audience)
-      // That turn tells the other event loops, and continues if more must go.
+      // The next turn announces the new amounts to the other event loops, and evicts more if necessary.
       host.requestImmediateTurn()
     }
   }
 
-  /// The connection that gives way next.
+  /// The connection to evict next.
   func next(_ resource: Resource) -> Connection? {
     holdings[resource.rawValue].largest.flatMap { connections[slot: Int($0.slot)] }
   }
 
   func evict(_ connection: Connection, for resource: Resource) {
-    // A change of the rules can have made it a server.
+    // A change of the rules can have made the client a server.
     if connection.access.countsAsUser, connection.isServer { return connection.updatePlace() }
     noteUsedUp(resource)
     connection.recordRefusal(
@@ -119,7 +121,7 @@ final class AddressShares: EdgeService {
   /// Call this when a client is refused or closed for lack of the resource.
   func noteUsedUp(_ resource: Resource) { usedUpAt[resource.rawValue] = now }
 
-  /// The address with most connections can be an attacker, an office or a proxy, so the notice blames none.
+  /// The heaviest address can be an attacker, an office or a proxy, so the notice names none.
   func add(to report: inout PluginReport) {
     for (resource, time) in zip(Resource.allCases, usedUpAt) {
       guard let time, now - time < PluginReport.noticeTime else { continue }

@@ -10,10 +10,11 @@ struct SignInDeadline {
   var hadLastTurn = false
 }
 
-/// What a client gets before it has a permission, whatever it speaks: `bytesBeforeSignIn` for a message, and `signInTime`.
+/// The limits for a client that has no permission yet, in all protocols: `bytesBeforeSignIn` for a message, and
+/// `signInTime`.
 extension Connection {
-  /// How many bytes that it has not consumed the protocol may see at once; nil for any number. One byte beyond the
-  /// limit lets a protocol refuse the message in its own words.
+  /// How many unconsumed bytes the protocol may see at once; nil for any number. It is one more than the limit, so that
+  /// the protocol can refuse the message with its own error.
   var windowBeforeSignIn: Int? {
     mustSignIn && !traits.contains(.isCarrier) ? RequestLimits.bytesBeforeSignIn + 1 - keptBytes : nil
   }
@@ -46,7 +47,8 @@ extension Connection {
     edge.visits.request(Int(key.index), at: edge.now + (time - edge.runningTime))
   }
 
-  /// Late credentials gain no time. Otherwise a client could stay by sending one wrong password after the other.
+  /// Credentials that arrive after the deadline do not extend it. Otherwise a client could stay by sending one wrong
+  /// password after the other.
   func awaitCredentialCheck() {
     if let deadline = signInDeadline, edge.runningTime < deadline.at { signInDeadline?.isChecking = true }
   }

@@ -7,19 +7,19 @@ internal import ShardAPI
 ///
 /// ```
 ///   user        its quota, by the rule of `Quota`
-///   anonymous   what users leave; is closed for a user, or for a client at an IP address that has fewer
-///   pending     all that is free; is closed for other pending connections
+///   anonymous   the room that users leave; evicted for a user, or for a client at an IP address with fewer connections
+///   pending     all free room; evicted for other pending connections
 /// ```
 ///
-/// Users and anonymous clients cannot take the last sixteenth. So servers find room, and a new socket never takes the place
-/// of a client that is being served. `AddressShares` selects who is closed.
+/// Users and anonymous clients cannot take the last 6.25 % of the limit. So servers find room, and a new socket never
+/// evicts a client that is being served. `AddressShares` selects the connections to evict.
 ///
 /// A few more connections are held in reserve for health checks. An orchestrator would otherwise restart a node that is
 /// only full.
 final class ConnectionBudget: EdgeService {
   /// The number of reserved connections of all event loops together. Each is held only for the duration of one request.
   static let reserve = 64
-  /// A user can have this many, however full the node is.
+  /// A user's quota of connections is never lower than this.
   static let smallestShare = 16
   /// This many new sockets may exceed the limit until another event loop has made room, so that users can still sign in.
   static let extraPending = 32
@@ -27,14 +27,14 @@ final class ConnectionBudget: EdgeService {
   private static let anonymousMemory: [AddressShares.Resource] = [.filters, .output, .sockets]
 
   enum Place: UInt8 {
-    /// It is closed, the node's own, or from the reserve.
+    /// A connection that is closed, is the node's own, or is from the reserve.
     case none
-    /// It has no user, and has neither subscribed nor published. It may still sign in.
+    /// A client without a user that has neither subscribed nor published. It may still sign in.
     case pending
-    /// It has no user, and has subscribed or published.
+    /// A client without a user that has subscribed or published.
     case anonymous
     case user
-    /// It carries anonymous clients or users, which are closed one by one.
+    /// A connection that carries anonymous clients or users, such as HTTP/2. Its clients are evicted one by one.
     case carrier
     /// A server, or its carrier.
     case server
@@ -72,7 +72,7 @@ final class ConnectionBudget: EdgeService {
   private var count: Int { host.changeClientCount(.connections, by: 0) }
   var pendingCount: Int { host.changeClientCount(.pending, by: 0) }
   var anonymousCount: Int { host.changeClientCount(.anonymous, by: 0) }
-  /// For all but pending connections.
+  /// The limit for users and anonymous clients. Pending connections do not count.
   private var room: Int { limit - Quota.reserve(of: limit, against: .user) }
 
   // MARK: New sockets
@@ -171,7 +171,8 @@ final class ConnectionBudget: EdgeService {
     )
   }
 
-  /// Closes the connections whose room others have taken, on any event loop.
+  /// Evicts anonymous and pending connections while the node is over its limit, whichever event loop has admitted the
+  /// excess.
   func trim() {
     shares.makeRoom(.anonymous, while: { count - pendingCount > room })
     shares.makeRoom(.pending, while: { count > limit && pendingCount > Self.extraPending })
@@ -179,15 +180,15 @@ final class ConnectionBudget: EdgeService {
 
   // MARK: Users
 
-  /// How many connections a user may have, if it adds one to those of all users. Nil if only servers get more.
+  /// A user's quota of connections, assuming that it opens one more. Nil if only servers are admitted.
   var shareOfUser: Int? {
     let total = count - pendingCount - anonymousCount + 1
     guard total <= room else { return nil }
     return max(Self.smallestShare, Quota.share(of: limit, total: total, for: .user))
   }
 
-  /// An application may give anybody a new name. So if one address has most of the users' connections, it gives one of
-  /// them to a user at another address.
+  /// An application may give anybody a new user name. So if one IP address has most of the users' connections, one of
+  /// its connections is evicted for a user at another address.
   func makeRoom(forUser connection: Connection) {
     guard shareOfUser == nil, shares.largest(.users) > max(Self.smallestShare, shares.count(.users) / 2),
       let next = shares.next(.users), next.address.network != connection.address.network
@@ -197,10 +198,10 @@ final class ConnectionBudget: EdgeService {
 }
 
 extension Connection {
-  /// Whether its memory counts for its address. A carrier has no user, even if its clients have.
+  /// Whether the connection's memory is charged to its IP address. A carrier has no user, even if its clients have.
   var countsForAddress: Bool { !access.countsAsUser && edge.connectionBudget.place(of: self) != .none }
 
-  /// Whether a full node can close this connection for another one.
+  /// Whether a full node can evict this connection to admit another one.
   var isEvictable: Bool { edge.connectionBudget.place(of: self).isEvictable }
 
   func updatePlace() { edge.connectionBudget.updatePlace(of: self) }

@@ -3,7 +3,8 @@ internal import EdgeKit
 internal import Reading
 internal import ShardAPI
 
-/// What a connection needs only while it is busy, and what only few connections need.
+/// The fields that a connection needs only while it is busy, or that only few connections need. Idle connections save
+/// this memory.
 final class ConnectionExtras {
   /// When a client last read something, and how many sent bytes it had not yet received at the last check.
   typealias Progress = (at: RunningInstant, unacknowledgedBytes: Int)

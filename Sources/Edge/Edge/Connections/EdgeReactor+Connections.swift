@@ -263,7 +263,8 @@ extension EdgeReactor {
     connectionBudget.release(connection.budgetPool)
   }
 
-  /// Passes the socket and its room to a new connection, which gives way like any other pending one.
+  /// Passes the socket and its place in the connection limit to a new connection, which can be evicted like any other
+  /// pending one.
   private func linger(after old: Connection) {
     sockets.finishSending(old.socket)
     let key = connections.insert {

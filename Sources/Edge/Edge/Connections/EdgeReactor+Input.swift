@@ -48,8 +48,8 @@ extension EdgeReactor {
     measured { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) }
   }
 
-  /// Ends the input of a turn. The connections that wait get the time of one turn, and those that have input in the
-  /// next turn get that again.
+  /// Serves the connections whose input waits, at the end of a turn. They get a time slice of their own, in addition to
+  /// the slice for new input.
   func serveWaitingInput() {
     turns.slice.renew()
     if turns.hasCongestion, !isCongested { turns.endCongestion() }
@@ -184,8 +184,8 @@ extension EdgeReactor {
     return consumed
   }
 
-  /// The only way to send an unstored message. It takes no room in a log, so its sender pays with its turns: while the
-  /// queues are full, one that has sent much waits. The node's own events have none.
+  /// The only way to send an unstored message. Such a message uses no space in a log, so it is limited by backpressure:
+  /// while the queues are full, the input of a client that has sent much waits. The node's own events have no sender.
   func sendUnstored(_ message: borrowing NewMessage, _ ticket: Ticket, paidBy sender: Connection?) {
     let before = publishing.unstored.byteCount
     publishing.unstored.append(message, ticket, at: wallTime)

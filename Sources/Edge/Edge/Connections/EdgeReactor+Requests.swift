@@ -16,7 +16,7 @@ extension Connection {
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
   {
     do { try requireAccess(for: operation) } catch { return then(.failure(error)) }
-    // An administrator must be able to revoke a user, whatever it has written itself.
+    // An administrator must be able to revoke a user, even if the administrator has used up its own limit `writes`.
     if access.hasWriteLimit, operation.featureValue?.effect == .writes, !isAdministrator {
       do { try checkWriteLimit() } catch { return then(.failure(recorded(error))) }
     }
@@ -75,7 +75,8 @@ extension Connection {
   func runInTurn(_ work: @escaping () -> Void) {
     if edge.turns.admits(self) { return edge.measured(work) }
     let publishing = edge.publishing
-    // The admission moves instead of being copied, so more steps do not get more messages.
+    // The admission moves to the next step instead of being copied, so a request in several steps cannot publish more
+    // messages.
     let admitted = publishing.admitted?.connection == key ? publishing.admitted.take() : nil
     postpone(holding: 0) { [unowned self] in
       if let admitted, keepsAdmission(admitted.number) { publishing.admitted = admitted }

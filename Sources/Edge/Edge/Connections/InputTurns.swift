@@ -9,15 +9,15 @@ internal import ShardAPI
 /// turn has a limited time for input, for the answers to it, and for readers. When that is used up, connections wait
 /// for a later turn.
 ///
-/// In a single queue, a user with a thousand connections would get a thousand times as much as a user with one. So each
-/// account has a queue, and the queues are served in rotation. An anonymous client counts as its network. An
-/// attacker can have many addresses, so while users wait, all networks together get only every second place.
+/// In a single queue, a user with a thousand connections would get a thousand times as much time as a user with one. So
+/// each account has a queue, and the queues are served round-robin. An anonymous client counts as its network. An
+/// attacker can have many addresses, so while users wait, all networks together get only every second turn.
 ///
 /// While the shards cannot keep up with the publishes, the accounts that publish much wait too. Otherwise they would fill
 /// the queues, and the shards would refuse the messages of everybody.
 struct InputTurns {
-  /// What an account can publish while the shards are behind, before it must wait for them. A client that sends a few
-  /// messages during another one's flood stays below this.
+  /// The bytes that an account can publish while the shards are behind, before it is throttled. A client that sends a
+  /// few messages during another client's flood stays below this.
   private static let bytesPerCongestion = 256 << 10
 
   private let host: any EdgeHost

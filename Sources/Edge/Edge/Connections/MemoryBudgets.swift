@@ -6,12 +6,13 @@ internal import Reading
 /// Limits the memory that clients can make a node hold: for their filters, for input that they do not finish, and for
 /// output that they do not accept.
 ///
-/// Each connection has an allowance, which most never exceed. What exceeds it counts against the budget of its user on
-/// this node. All anonymous clients share one budget, in which the address that has most gives way; see `AddressShares`.
+/// Each connection has an allowance, which most connections never exceed. Memory beyond the allowance counts against
+/// the budget of the connection's user on this node. All anonymous clients share one budget. When it is used up, the IP
+/// address that uses most is evicted first; see `AddressShares`.
 ///
 /// Thousands of connections that each stay within their allowance could still fill the node, and so could many users
-/// within their budgets. Therefore, when all clients together hold half of `clientMemory`, the allowances shrink, and
-/// when they hold all of it, the budgets do, except those of servers.
+/// within their budgets. So the allowances shrink when all clients together hold 50 % of `clientMemory`. At 100 %, the
+/// budgets shrink too, except those of servers.
 ///
 /// ```
 ///   filters   counted for as long as their audience exists     budget used up: further subscriptions are refused
@@ -27,7 +28,7 @@ final class MemoryBudgets: EdgeService {
   private static let streamOutputAllowance = 4 << 10
   private static let streamInputAllowance = 4 << 10
   private static let smallestAllowance = Reservation.freeBytes
-  /// The part of its budget that a user keeps in a full node.
+  /// In a full node, the budget of a user is divided by this number.
   private static let budgetDivisorWhenFull = 32
 
   /// The largest message, encoded as text.
@@ -38,9 +39,9 @@ final class MemoryBudgets: EdgeService {
   private struct Charge {
     let user: UserMeter
     let isOfServer: Bool
-    /// What exceeds the allowance.
+    /// The bytes beyond the allowance.
     let bytes: Int
-    /// What counts for the node.
+    /// The bytes that count for the node's total.
     let heldBytes: Int
     /// Later charges have higher numbers.
     let number: Int
@@ -90,8 +91,9 @@ final class MemoryBudgets: EdgeService {
     connection.access.countsAsUser ? connection.access.meter : anonymousMeter
   }
 
-  /// Whether the client's address can take this much more from the anonymous clients' budget for filters, although that is used
-  /// up. `trimAnonymous` then closes others. It may run on another event loop, so the excess has a bound meanwhile.
+  /// Whether the client's address can take `more` bytes for filters although the anonymous clients' budget is used up.
+  /// `trimAnonymous` then evicts heavier addresses. That may happen on another event loop, so until then the total is
+  /// limited to twice the budget.
   private func mayOverdraw(by more: Int, _ connection: Connection) -> Bool {
     connection.countsForAddress && change(.filters, of: anonymousMeter, by: 0) + more <= 2 * settings.userMemory
       && edge.addressShares.hasPrecedence(connection.address, for: more, of: .filters)
@@ -278,9 +280,9 @@ final class MemoryBudgets: EdgeService {
         $0.value.number < $1.value.number
       }
       // One large message can exceed a small budget, and its subscriber must still get it. So the connection that was
-      // counted last stays. If it holds more than both the budget and the largest response, it is the cause, and only
-      // it is closed. Closing goes on until an eighth of the budget is free, or the next turn would sort all charges
-      // again.
+      // counted last stays. But if that connection holds more than both the budget and the largest response, it is the
+      // cause, and only it is closed. Closing continues until 12.5 % of the budget is free, or the next turn would sort
+      // all charges again.
       let isOneResponse = charges.last.map { $0.value.bytes <= max(budget, Self.largestResponse) } ?? false
       for (key, _) in isOneResponse ? charges.dropLast() : charges.suffix(1)
       where change(.output, of: user, by: 0) > budget / 8 * 7 {
@@ -321,7 +323,7 @@ extension Connection {
 
   fileprivate var heldInput: Int { keptBytes + undecodedBytes }
 
-  /// All that the node knows to hold for this client.
+  /// All memory that the node is known to hold for this client.
   var knownMemory: Int {
     let filters = (audience ?? reader?.audience).map { edge.memory.heldBytes(of: $0) / max(1, $0.members.count) } ?? 0
     return heldInput + edge.sockets.heldBytes(of: socket) + heldBytes + partOfSharedOutput + filters

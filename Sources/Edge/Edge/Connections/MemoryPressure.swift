@@ -3,34 +3,36 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 
-/// Keeps the process and its sockets below its memory, whether or not `MemoryBudgets` have noticed what fills it.
+/// Keeps the process and its sockets below `--memory`. This is the last defence, for memory that `MemoryBudgets` does
+/// not count.
 ///
 /// ```
-///   from 13/16   caches are emptied, only servers are admitted, and those that hold much are closed
-///   from 7/8     other clients are closed too, but no server that holds little
+///   from 81.25 %   caches are emptied, only servers are admitted, and clients that hold much memory are evicted
+///   from 87.5 %    other clients are evicted too, except servers that hold little
 /// ```
 ///
 /// Each event loop looks at the size of the whole node, and acts on its own clients.
 final class MemoryPressure: EdgeService {
-  /// A look takes some microseconds, and clients can make a node grow by some megabytes in this time.
+  /// A check takes a few microseconds, and clients can make a node grow by a few megabytes in this interval.
   private static let checkInterval = TimeSpan.milliseconds(4)
   /// Closing clients lowers the size for a moment. A report in such a moment must not say that all is well.
   private static let problemTime = TimeSpan.seconds(1)
-  /// What a connection is taken to hold besides what is known.
+  /// The assumed memory of a connection, in addition to its `knownMemory`.
   private static let connectionBytes = 16 << 10
-  /// The anonymous clients at an address go before a user, unless that holds this many times more.
+  /// The anonymous clients at an IP address are evicted before a user, unless the user holds this many times more
+  /// memory.
   private static let anonymousFactor = 8
   /// The kernel takes about a tenth of a millisecond to add up the figures of a container.
   private static let containerInterval = TimeSpan.milliseconds(250)
-  /// A user with this part of the memory holds much.
+  /// A user that holds 1/64 of the memory is evicted from `high` on.
   private static let largePart = 64
-  /// So does one connection with this much. A TLS handshake needs less.
+  /// So is one connection with this many bytes. A TLS handshake needs less.
   private static let largeConnectionBytes = 64 << 10
-  /// For one step.
+  /// The most connections that one step examines.
   private static let examinedPerStep = 16_384
   static let closedPerStep = 256
-  /// An event loop with this many reads in one interval has served a crowd. The interval is longer than the audiences
-  /// of that crowd linger.
+  /// An event loop with this many reads in one interval has served a burst of subscribers. The interval is longer than
+  /// their audiences linger.
   static let readsOfCrowd = 1000
   static let crowdInterval = TimeSpan.seconds(40)
 
@@ -40,9 +42,9 @@ final class MemoryPressure: EdgeService {
   private var closedCount = 0
   private var nextCheckAt = Instant.zero
   private var nextSlot = 0
-  /// What the container was last charged for beyond the process and `SocketMemory`.
+  /// The memory that the container was last charged for, beyond the process and `SocketMemory`.
   private var uncounted = (bytes: 0, nextLookAt: Instant.zero)
-  /// Who has held most of those that were lately closed.
+  /// The heaviest user or IP address among those that were recently evicted.
   private var largestClosed: (name: String, weight: Int)?
   private var lastInterval = (end: Instant.zero, reads: 0, hadCrowd: false)
 
@@ -72,7 +74,7 @@ final class MemoryPressure: EdgeService {
     edge.socketMemory.measureAgain(evenIfRecent: true)
     let before = size(asksContainer: true)
     if before > high { closeClients(holding: before - target, isCritical: before > critical) }
-    // The memory of sockets is free at once, so users need not be refused until the next look.
+    // The memory of sockets is freed at once, so users need not be refused until the next check.
     isHigh = size(asksContainer: false) > high
     // The loop must have most of its time for the clients that remain.
     nextCheckAt = max(nextCheckAt, began + TimeSpan(nanoseconds: 3 * (host.readClock() - began).nanoseconds))
@@ -87,8 +89,8 @@ final class MemoryPressure: EdgeService {
     return counted + uncounted.bytes
   }
 
-  /// The allocator would keep the memory of a crowd's pages for ever. Asking for it takes some milliseconds, so that
-  /// happens only once, when the crowd has been served.
+  /// The allocator would keep the memory of a burst's pages for ever. Returning it to the system takes a few
+  /// milliseconds, so that happens only once, after the burst.
   private func releaseAfterCrowd() {
     let hadCrowd = edge.counters.reads - lastInterval.reads >= Self.readsOfCrowd
     if lastInterval.hadCrowd, !hadCrowd { host.releaseFreeMemory() }
@@ -105,10 +107,10 @@ final class MemoryPressure: EdgeService {
   private struct Candidate {
     let connection: Connection
     let isOfAddress: Bool
-    /// What closing it is taken to free.
+    /// The estimated memory that closing the connection frees.
     let bytes: Int
     let isLarge: Bool
-    /// What its user or its address holds.
+    /// The memory that the connection's user or IP address holds.
     var weight: Int
 
     var rank: (holder: Int, own: Int) {
@@ -119,7 +121,8 @@ final class MemoryPressure: EdgeService {
   private func closeClients(holding excess: Int, isCritical: Bool) {
     var remaining = excess
     let candidates = candidates(isCritical: isCritical)
-    // Closing those with most may be enough, also if another event loop has them. The next step shows that.
+    // Evicting the heaviest clients may be enough, also if they are on another event loop. The next step shows whether
+    // it was.
     let most = max(
       candidates.first?.rank.holder ?? 0, edge.addressShares.largestOnOtherLoops(.sockets) * Self.anonymousFactor)
     for candidate in candidates.prefix(Self.closedPerStep) where isCritical || 2 * candidate.rank.holder >= most {
@@ -146,8 +149,8 @@ final class MemoryPressure: EdgeService {
 
   /// The clients that may be closed, in the order in which they should be.
   ///
-  /// The weight of a user is what it would hold if all its connections were like this one. So it also finds the user
-  /// that holds memory which nobody counts, because that takes many connections.
+  /// The weight of a user is its number of connections times the memory of this one. So the ranking also finds a user
+  /// that holds uncounted memory, because that takes many connections.
   private func candidates(isCritical: Bool) -> [Candidate] {
     let much = settings.memory / Self.largePart
     let withoutUser = edge.connectionBudget.pendingCount + edge.connectionBudget.anonymousCount
@@ -179,8 +182,8 @@ final class MemoryPressure: EdgeService {
     for index in found.indices where found[index].isOfAddress {
       found[index].weight = networks[found[index].connection.address.network, default: 0]
     }
-    // Of the clients that must sign in, the newest remain. Otherwise those that just fill the room for pending connections
-    // would keep others out.
+    // Among clients that must sign in, the oldest are evicted first. Otherwise an attacker who fills the room for
+    // pending connections would keep others out.
     return found.sorted { a, b in
       guard a.rank == b.rank else { return a.rank > b.rank }
       return a.connection.signInDeadline?.at ?? .zero < b.connection.signInDeadline?.at ?? .zero

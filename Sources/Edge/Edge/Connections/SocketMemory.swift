@@ -4,8 +4,9 @@ internal import EdgeKit
 /// Counts the memory that the kernel holds for the sockets of clients. A container is charged for it, and a client that
 /// reads nothing makes it far larger than what the process holds.
 ///
-/// A look at a socket is a system call, and the kernel does not report changes. So this looks when the edge has written
-/// more than `Reservation.freeBytes` since the last look, or leaves input unread, and again until the socket is empty.
+/// Measuring a socket is a system call, and the kernel does not report changes. So a socket is measured when the edge
+/// has written more than `Reservation.freeBytes` since the last measurement, or leaves input unread. It is then
+/// measured repeatedly until it is empty.
 final class SocketMemory: EdgeService {
   private static let interval = TimeSpan.milliseconds(250)
   /// How many sockets are measured again in one step.

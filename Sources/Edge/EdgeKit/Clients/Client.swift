@@ -7,12 +7,12 @@ public import ShardAPI
 /// A connected client, as its protocol sees it. The commands check permissions, limits and budgets themselves, so a protocol
 /// cannot forget them. A command that is refused throws a `Problem`.
 ///
-/// What involves state that clients share, such as known credentials, is a command of the service that owns this state.
-/// `EdgeState` lists these services.
+/// Commands that involve state shared between clients, such as known credentials, belong to the service that owns this
+/// state. `EdgeState` lists these services.
 public typealias Client = any ClientCommands
 
-/// The part of a client that is read without a call. Small properties stand together, so that the object needs no
-/// padding.
+/// The fields of a client that a protocol reads directly, without a dynamic call. Small properties stand together, so
+/// that the object needs no padding.
 open class ClientState {
   /// Finds the client again, see `EdgeCommands.client`.
   public let key: SlotKey
@@ -25,7 +25,7 @@ open class ClientState {
   public package(set) final var access: ClientAccess
   /// `connectedAt`, without the byte that an optional needs.
   private var connectedTime = Int64.min
-  /// Where the client is, also behind a trusted proxy. A protocol in which proxies say that sets it.
+  /// The client's IP address, also behind a trusted proxy. A protocol in which proxies report the address sets it.
   public final var address = RemoteAddress.unknown
 
   public package(set) final var isClosed = false
@@ -71,8 +71,8 @@ open class ClientState {
     }
   }
 
-  /// Within `receive`: the protocol keeps nothing that precedes this offset of its input, usually the end of a message.
-  /// A negative offset lies in earlier input.
+  /// Within `receive`: reports that the protocol no longer keeps the input before this offset, usually the end of a
+  /// message. A negative offset lies in earlier input.
   public final func releaseInput(upTo offset: Int) { loop.releasedOffset = offset }
 
   @usableFromInline final func emptyOutput() -> UnsafeMutablePointer<OutputQueue> { loop.outputs.empty }
@@ -100,13 +100,13 @@ public protocol ClientCommands: ClientState {
   /// Call this when the protocol no longer pauses the input, or with `evenIfEmpty` when it can continue without further
   /// input.
   func resumeInput(evenIfEmpty: Bool)
-  /// Within `receive`: whether it should return now, because others must have their turn. It then gets the rest of its
-  /// input later.
+  /// Within `receive`: whether the protocol should return now, because other clients must have their turn. The protocol
+  /// then gets the rest of its input later.
   func yieldTurn() -> Bool
-  /// Runs work that counts like input: now, or in the next turn of the client's user, unless the connection ends
-  /// before.
+  /// Runs work that is scheduled like input: now, or in the next turn of the client's user. The work is dropped if the
+  /// connection ends first.
   func runInTurn(_ work: @escaping () -> Void)
-  /// Whether the edge lets its input wait, so that its silence means nothing.
+  /// Whether the edge is delaying the client's input. The client must not time out for silence meanwhile.
   var isWaitingForTurn: Bool { get }
   /// The input that `receive` has not consumed.
   var undecodedBytes: Int { get }
@@ -139,10 +139,10 @@ public protocol ClientCommands: ClientState {
   /// Checks the topic, the permission, the event type, all sizes and the user's limits. The user is charged with the message
   /// and the size of its record.
   func publish(_ message: inout NewMessage) throws(Problem)
-  /// Checks the user's limits once for the messages that `body` publishes, so that they do not cut a request in two.
-  /// This covers `RequestLimits.admittedMessages`. Each is charged, and passes all other checks. `body` can leave the
-  /// rest to `runInTurn`; `writes` can refuse that rest if a later request of the user was admitted.
-  /// For `reserve`, see `Account.checkWriteLimit`.
+  /// Checks the user's limits once for all messages that `body` publishes, so that a limit does not cut a request in
+  /// two. This covers up to `RequestLimits.admittedMessages`. Each message is still charged, and passes all other
+  /// checks. `body` can leave further messages to `runInTurn`, but `writes` can refuse those if a later request of the
+  /// user was admitted meanwhile. For `reserve`, see `Account.checkWriteLimit`.
   func admitRequest(topic: Bytes, reserve: Int?, _ body: () throws(Problem) -> Void) throws(Problem)
 
   // MARK: Reading
@@ -151,7 +151,7 @@ public protocol ClientCommands: ClientState {
   var subscriptions: any SubscriptionCommands { get }
   /// Starts the only subscription of a client.
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
-  /// Finds out where a query starts and what it has lost, and delivers nothing. Subscriptions continue meanwhile.
+  /// Finds out where a query starts and whether it has a gap, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void)
   /// Waits briefly while the shard `isAwaited`. Call it before you interpret a position yourself; subscriptions and
   /// `findStart` wait without it.
@@ -164,17 +164,17 @@ public protocol ClientCommands: ClientState {
   /// Call this when the client accepts messages again.
   func continueReading()
   var readingState: ReadingState { get }
-  /// What a client outside of a shared stream has been sent. With `onlyKnown`, subscriptions that do not know their
-  /// start yet are left out.
+  /// The positions up to which a client outside of a shared stream has been sent its messages. With `onlyKnown`,
+  /// subscriptions that do not know their start yet are left out.
   func positions(onlyKnown: Bool) -> [Position]
   /// `Cursor.known` at these positions, for a client with one subscription.
   var knownLosses: [Position] { get }
   /// Counts a message that the protocol has delivered itself.
   func countDelivery(of record: RecordView)
 
-  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Messages need the permission
-  /// `subscribe`, and what other clients own needs `admin`, also when the reply arrives. A request to a feature
-  /// needs its `requiredAccess`. The user is charged, see `FeatureEffect`.
+  /// Sends a request to a shard. `then` gets the reply, unless the client has gone. Reading messages needs the
+  /// permission `subscribe`, and access to the state of other clients needs `admin`. Both are checked again when the
+  /// reply arrives. A request to a feature needs its `requiredAccess`. The user is charged, see `FeatureEffect`.
   func ask(_ shard: ShardID, _ operation: ShardRequest.Operation, then: @escaping (Result<ShardReply, Problem>) -> Void)
   /// Reads one page. It needs the permission `subscribe`, also when the page arrives.
   func read(_ query: PageQuery, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
@@ -206,16 +206,16 @@ extension ClientCommands {
   /// The owner of what the client creates now.
   public var owner: Owner { context.isAccessEnforced ? access.owner : .implicit }
 
-  /// Without access control, every client is one.
+  /// Without access control, every client is a server.
   public var isServer: Bool { access.permissions.allows(.server) }
 
-  /// Who is charged for what this client does.
+  /// The account that is charged for this client's work.
   public var account: Account {
     Account(
       access: access, network: address.network, level: loop.clusterSettings.level, isEnforced: loop.isAccessEnforced)
   }
 
-  /// Only a user may change what others rely on. Reading alone needs no user.
+  /// Throws for an anonymous client. Only a user may change state that others rely on; reading needs no user.
   public func requireUser(_ detail: String) throws(Problem) {
     if context.isAccessEnforced, !access.identity.isSignedIn { throw accessProblem(detail) }
   }
@@ -242,7 +242,7 @@ extension ClientCommands {
   /// Throws if the user's limit `messages` admits no new request now. `publish` checks this itself. The problem is not
   /// recorded yet.
   public func checkRateLimit() throws(Problem) { try account.checkRateLimit(at: context.now) }
-  /// The same for the limit `writes`, which `ask` checks too.
+  /// Like `checkRateLimit`, for the limit `writes`. `ask` checks this itself.
   public func checkWriteLimit() throws(Problem) { try account.checkWriteLimit(at: context.now) }
 
   /// Throws if the user's limits admit no request to publish.

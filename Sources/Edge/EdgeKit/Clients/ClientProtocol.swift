@@ -15,7 +15,7 @@ public import ShardAPI
 public protocol ClientProtocol: AnyObject {
   /// The edge reads it when the client begins to speak the protocol, so it must not change.
   var profile: ClientProfile { get }
-  /// What the edge needs to know now and then: when it drains or is full, and when access rules change.
+  /// The state that the edge needs when it drains or is full, and when access rules change.
   func status(of client: Client) -> ClientStatus
 
   /// Handles input, and returns how many bytes it has consumed. The rest is passed again, with newer input after it.
@@ -54,11 +54,12 @@ public struct ClientProfile {
   }
 }
 
-/// What only the protocol knows about a client.
+/// The state of a client that only its protocol knows.
 public struct ClientStatus {
   /// Whether the client waits for nothing and can be disconnected without notice.
   public let isIdle: Bool
-  /// The edge ends the client's access when it loses this. Its subscriptions and `filter` need no mention.
+  /// The edge ends the client's access when the client loses this permission. Its subscriptions and `filter` are
+  /// checked anyway.
   public let needs: AccessNeed?
   /// The identifier that the client has given itself; empty if it has none.
   public let name: Bytes
@@ -105,7 +106,7 @@ public struct ClientTraits: OptionSet, Sendable {
   public static var finishesInput: ClientTraits { ClientTraits(rawValue: 4) }
   /// Beyond the limit `messages`, the edge lets the input wait instead of refusing messages; see `isThrottled`.
   public static var waitsForRate: ClientTraits { ClientTraits(rawValue: 8) }
-  /// The protocol consumes only what it has finished with, so it need not call `releaseInput`.
+  /// The protocol keeps none of the input that it consumes, so it need not call `releaseInput`.
   public static var keepsNoInput: ClientTraits { ClientTraits(rawValue: 16) }
   /// The connection exists for its `CarriedSocket`s, which sign in by themselves.
   public static var isCarrier: ClientTraits { ClientTraits(rawValue: 32) }
@@ -199,7 +200,8 @@ extension ClientCommands {
     }
   }
 
-  /// A client that is not told what it misses is disconnected, so that it misses nothing unnoticed.
+  /// If a protocol cannot report a gap or a revocation, its client is disconnected, so that no message is missed
+  /// unnoticed.
   public func handleByDefault(_ event: SubscriptionEvent) {
     switch event {
     case .gap, .revoked, .failed, .overBudget: closeWhenSent()

@@ -25,7 +25,7 @@ public enum RefusalReason: UInt8, CaseIterable, Sendable {
   }
 }
 
-/// Says for an administrator which client has done something. What is not known is empty.
+/// Identifies a client for an administrator. Unknown fields are empty.
 public struct ClientDescription: Hashable, Sendable {
   /// Longer names are cut off.
   public static let nameBytes = 128
@@ -172,7 +172,7 @@ extension ClientCommands {
     return problem.asRecorded
   }
 
-  /// What tells this client from the others of its account.
+  /// The name that tells this client from the other clients of its account.
   private func nameInStatus(beside account: String) -> String? {
     let identifier = connectedAt == nil ? Bytes() : session.status(of: self).name
     if !identifier.isEmpty { return String(identifier, cutAt: ClientDescription.nameBytes) }
@@ -182,7 +182,7 @@ extension ClientCommands {
 }
 
 extension EdgeCommands {
-  /// Notes whom a limit has refused, for a record that the node has published in the place of a client.
+  /// Records which owner a limit has refused, for a record that the node has published on behalf of a client.
   public func record(_ error: ShardError, ofRecordOf owner: Owner) {
     if let limit = Problem(error).limit { refusals.accounts.add(limit, account: owner.description, at: now) }
   }

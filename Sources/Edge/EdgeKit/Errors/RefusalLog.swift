@@ -1,8 +1,8 @@
 public import Core
 
-/// The recent refusals of one event loop. Equal ones share an entry, and a flood from one network displaces only its
-/// own entries. They stay in memory: anybody can cause refusals without signing in, and operators need them while no
-/// shard has a leader.
+/// The recent refusals of one event loop. Equal refusals share an entry, and a flood from one network evicts only that
+/// network's entries. They stay in memory, because anybody can cause refusals without signing in, and operators need
+/// them while no shard has a leader.
 public final class RefusalLog {
   public struct Entry: Sendable {
     /// The last one.
@@ -22,7 +22,7 @@ public final class RefusalLog {
     }
   }
 
-  /// When there are this many entries, a quarter is removed.
+  /// When there are this many entries, 25 % of them are removed.
   public static let capacity = 1000
   /// One packet can contain many thousand filters. Further refusals of a client within a turn are only counted.
   static let perClientAndTurn = 100
@@ -70,8 +70,8 @@ public final class RefusalLog {
     if table.count >= Self.capacity { makeRoom() }
   }
 
-  /// The newest quarter stays, so that many old clients cannot hide the many clients behind one address. Of the others,
-  /// the networks with the most entries lose their oldest ones.
+  /// The newest 25 % stay, so that old entries cannot hide the many clients behind one address. Among the others, the
+  /// networks with the most entries lose their oldest ones.
   private func makeRoom() {
     let quarter = Self.capacity / 4
     let newestFirst = table.values.sorted { $0.number > $1.number }

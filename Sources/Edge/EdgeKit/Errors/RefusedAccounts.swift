@@ -8,8 +8,8 @@ public enum LimitKind: String, CaseIterable, Sendable {
   case keys = "idempotency-keys"
 }
 
-/// Which accounts the limits have refused or throttled lately. A device that publishes with QoS 0 is not told, so its
-/// operator must be.
+/// The accounts that limits have recently refused or throttled. A device that publishes with QoS 0 gets no error, so
+/// its operator needs this list.
 public struct RefusedAccounts: Sendable {
   public struct Entry: Sendable {
     public let limit: LimitKind
@@ -27,7 +27,8 @@ public struct RefusedAccounts: Sendable {
 
   public init() {}
 
-  /// A newcomer replaces the entry that was refused longest ago, so a flood stays, and hides nobody else.
+  /// A new entry replaces the entry that was refused longest ago. So a flooding account keeps one entry, and hides no
+  /// other account.
   public mutating func add(_ limit: LimitKind, account: String, client: String? = nil, count: Int = 1, at now: Instant)
   {
     removeOld(at: now)

@@ -3,7 +3,8 @@ public import Core
 internal import Security
 public import ShardAPI
 
-/// Who is charged for what a client does, also after the client has gone. Every cost is charged through this type.
+/// The account that is charged for a client's work, also after the client has gone. Every cost is charged through this
+/// type.
 ///
 /// | client | rates, and what it stores | time, and what ends with its connection |
 /// |---|---|---|
@@ -12,7 +13,8 @@ public import ShardAPI
 ///
 /// An account does not decide who owns a consumer or a session; see `Client.owner`.
 public struct Account {
-  /// No client has caused the work, it writes nothing, or its clients were charged before. It has no limits.
+  /// The account without limits, for work that no client has caused, that writes nothing, or whose clients were charged
+  /// before.
   public static var node: Account { Account(access: nil, network: .unknown, level: .first, isEnforced: false) }
 
   let access: ClientAccess?
@@ -38,7 +40,8 @@ public struct Account {
   /// The owner in the key of each stored message. It is charged for `/user`, topics, current values and keys.
   public var messageOwner: Owner {
     guard let access, isEnforced else { return .implicit }
-    // Edges of 0.4.0 name the guest token. Until all agree, a retry at another edge would not be recognized.
+    // Edges of 0.4.0 use the guest token as the owner. Until the upgrade is finished, this edge must too, or a retry at
+    // another edge would not be recognized.
     guard level >= .third else { return access.owner }
     if access.isAnonymous { return .anonymous }
     // The node's own clients, such as the relay from PostgreSQL, must not share an account with anonymous ones.
@@ -48,7 +51,7 @@ public struct Account {
   /// The key of a stored message. Guest tokens share an account, but one token's key never matches another's.
   public func storedKey(_ key: Bytes) -> Bytes { messageOwner.qualify(guest?.qualify(key) ?? key) }
 
-  /// The same for a name that is stored beside `messageOwner`, and must not become longer.
+  /// Like `storedKey`, for a name that is stored beside `messageOwner` and must not become longer.
   public func storedName(_ name: Bytes) -> Bytes {
     guest.map { Bytes(Identity.digest(of: $0.qualify(name).array)) } ?? name
   }
@@ -56,7 +59,8 @@ public struct Account {
   /// The owner of a guest token that is charged as `Owner.anonymous`.
   private var guest: Owner? { messageOwner == .anonymous && access?.owner != .anonymous ? access?.owner : nil }
 
-  /// Whose quota something uses that ends with the connection, such as a member. A server has no quota.
+  /// The owner whose quota is used by state that ends with the connection, such as a presence member. A server has no
+  /// quota.
   public var connectionOwner: Owner {
     switch tier {
     case .server: .implicit
@@ -81,7 +85,8 @@ public struct Account {
   /// Throws if the limit `writes` admits no new request now.
   ///
   /// A device whose messages have used up its limit must still connect and get its commands, and a user must be able to
-  /// close and clear what it has. Such requests pass their size as `reserve`, and have an eighth of the limit in addition.
+  /// close its topics and clear its values. Such requests pass their size as `reserve`, and may use another 12.5 % of
+  /// the limit.
   public func checkWriteLimit(reserve bytes: Int? = nil, at now: Instant) throws(Problem) {
     guard let access, access.hasWriteLimit else { return }
     for account in access.accounts {
@@ -146,7 +151,7 @@ public struct MeteredLimits {
     }
   }
 
-  /// The refusal for a limit that is used up. Connections have no time at which there is room again.
+  /// The error for a limit that is used up. The limit on connections has no `seconds` to wait.
   package func problem(_ limit: UserLimit, wait seconds: Int? = nil) -> Problem {
     let rule = claim.map { Permission.sharedLimit(limit, claim: $0) } ?? .limit(limit)
     let advice = seconds.map { "Try again in \($0) s" } ?? "Close a connection first"

@@ -1,7 +1,7 @@
 package import ShardAPI
 internal import Synchronization
 
-/// How much of each resource the largest address has on each event loop of a node, see `AddressShares`.
+/// For each event loop of a node, how much of each resource its heaviest IP address uses; see `AddressShares`.
 package final class LargestHoldings: Sendable {
   private let amounts = Mutex([EdgeReactorID: [Int]]())
 

@@ -1,6 +1,8 @@
-/// Memory that counts for a client for as long as this object exists. Keep it beside what it stands for.
+/// Memory that is charged to a client for as long as this object exists. Store the object beside the data that it
+/// accounts for.
 ///
-/// The edge counts input and output itself. This is for what a protocol makes of them, such as a compiled pattern.
+/// The edge counts input and output itself. A reservation is for data that a protocol derives from them, such as a
+/// compiled pattern.
 public final class Reservation {
   /// This much is never counted. The limit of connections bounds it.
   @inlinable public static var freeBytes: Int { 4 << 10 }

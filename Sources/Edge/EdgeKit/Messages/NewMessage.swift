@@ -38,8 +38,8 @@ public struct NewMessage: ~Copyable, ~Escapable {
     return RecordLayout.headerSize + parts + draft.addedLength
   }
 
-  /// Whether the permission `publish` is enough. This names what is harmless, so that a new flag or effect needs
-  /// `manage` until somebody decides otherwise.
+  /// Whether the permission `publish` is enough. This is an allow list, so that a new flag or effect needs `manage` by
+  /// default.
   @inline(__always) package var onlyAdds: Bool {
     guard draft.flags.isSubset(of: [.retain, .clear, .text, .json, .unstored, .sender]), draft.lease == nil else {
       return false
@@ -59,8 +59,9 @@ public struct NewMessage: ~Copyable, ~Escapable {
     !properties.isEmpty && properties.byte(at: 0) == TopicChange.layout
   }
 
-  /// What the message asks for that only a stored one can do, as the subject of a sentence; nil if there is nothing.
-  /// A key is only ignored, because libraries send one with every message, also to the topics of `--unstored`.
+  /// The option of this message that only works for stored messages, as the subject of an error message; nil if there
+  /// is none. An idempotency key is ignored instead, because libraries send one with every message, also to the topics
+  /// of `--unstored`.
   package var needOfStorage: String? {
     if !draft.flags.isDisjoint(with: [.retain, .clear]) { return "A current value (retained message)" }
     if draft.flags.contains(.close) { return "Closing a topic" }

@@ -16,7 +16,7 @@ public final class ClientAccess {
   /// Whether any of them has the limit `messages`, or `writes`. Each publish looks at these.
   public private(set) var hasRateLimit = false
   public private(set) var hasWriteLimit = false
-  /// Whether the client is one of many, and the operator has not decided how much it may write.
+  /// Whether the client is not a server, no rule names it as a publisher, and no rule says how much it may write.
   package private(set) var lacksWritesRule = false
   /// The version of the rules when they were determined.
   package var rulesVersion = 0
@@ -109,7 +109,7 @@ public final class ClientAccess {
     isWithdrawn = true
   }
 
-  /// The application or an administrator has taken the access back. Changed rules do not return it.
+  /// The application or an administrator has revoked the access. A later change of the rules does not restore it.
   package func end() {
     isOver = true
     withdraw()

@@ -2,8 +2,8 @@ public import Core
 public import Security
 public import ShardAPI
 
-/// What the node does in its own name, beyond the permissions and limits of any client. A plug-in gets it from
-/// `Registry.actAsNode`, and must bound its use itself. For what a client requests, use the commands of the `Client`.
+/// Lets a plug-in act as the node itself, without the permissions and limits of any client. A plug-in gets it from
+/// `Registry.actAsNode`, and must limit its own use. For the requests of a client, use the commands of the `Client`.
 public protocol NodeAuthority: AnyObject {
   /// Publishes an event on a topic that begins with `$tidings/`, where no client can publish. The event is lost if its
   /// shard cannot accept it.

@@ -3,9 +3,9 @@ internal import ShardAPI
 
 /// What a feed must read after an interruption, until it reaches the offset from which the shard pushes again.
 ///
-/// Pushes are held meanwhile, so the end of the reading does not move. If there are too many, they are read again later.
-/// They would then cross the network twice, and a network that carries less than twice of what is published would never
-/// let the feed catch up. So the shard pauses its pushes until the reads have come as near to the present as they can.
+/// Pushes are buffered meanwhile, so the target does not move. If the buffer overflows, the pushes are dropped and read
+/// later. They would then cross the network twice, and a network with less than twice the publish rate would never let
+/// the feed catch up. So the shard pauses its pushes until the reads stop gaining on the end of the log.
 struct FeedCatchUp {
   /// Everything up to this offset must be read.
   private(set) var target = Offset.zero
@@ -56,7 +56,8 @@ struct FeedCatchUp {
     let isAtEnd = page.upTo >= page.committed
     if time < read.quickTime, !isAtEnd { window *= 2 }
     if time.nanoseconds > 2 * read.quickTime.nanoseconds { window /= 2 }
-    // Each read at the end brings what was published during the previous one. While they shrink, the feed gains.
+    // Each read at the end of the log returns what was published during the previous read. While these reads shrink,
+    // the feed is catching up.
     if isAtEnd, bytes >= lastRemainder { endPause() }
     lastRemainder = isAtEnd ? bytes : .max
   }

@@ -153,9 +153,9 @@ public struct FeedClient {
     return ShardRequest(edge: edge, ticket: ticket, .interest(change))
   }
 
-  /// A catch-up can end only after this pass, and the edge checks that when a reply arrives. If only filters of the other
-  /// half were left for the last change, nothing would be sent, and no reply would come. So it stops only before a
-  /// filter that it must request.
+  /// A catch-up can end only after this pass, and the edge checks for that when a reply arrives. If only filters of the
+  /// other half were left for the last change, nothing would be sent, and no reply would come. So the pass pauses only
+  /// before a filter that must be requested.
   private mutating func requestAgain(in change: inout InterestChange, _ ticket: Ticket, _ limit: Int) {
     while unrequested > 0 {
       let index = unrequested - 1

@@ -25,7 +25,8 @@ final class PresenceFeature: ShardFeature {
   static let members = FeatureGauge(
     "tidings_presence_members", "Members present on the shard's topics; only on the leader.")
   static let gauges = [members]
-  /// What a question gets before it waits in the job. The count of a message is exact only if it needs no more.
+  /// The steps that a query may take at once, before it is queued for the job. The count of a message's receivers is
+  /// exact only if it needs no more steps.
   private static let firstSteps = 500_000
 
   private var table = HoldingTable()
@@ -51,7 +52,8 @@ final class PresenceFeature: ShardFeature {
       else { return ask(question, for: requester, shard) }
       uncommitted.append((question, requester))
     }
-    // A job's first step runs at once. With one for each client's request, their number would decide how long the turn takes.
+    // A job's first step runs at once. With one job for each client's request, the number of requests would decide how
+    // long the turn takes.
     shard.observeTurns(true)
   }
 

@@ -2,7 +2,8 @@ internal import Core
 internal import FeatureKit
 internal import ShardAPI
 
-/// The questions that a leader cannot answer at once. Their accounts take turns, so an expensive one delays no other user.
+/// The queries that a leader cannot answer at once. They are served round-robin by account, so an expensive query
+/// delays no other user.
 struct WaitingQuestions {
   struct Question {
     let subject: TableQuestion

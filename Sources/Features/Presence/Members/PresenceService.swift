@@ -239,7 +239,7 @@ public final class PresenceService: TopicHolder {
     if reason != nil || group.mirror == nil { scheduleVisits(of: group) }
   }
 
-  /// One push can concern a crowd, and one tick of a leader can bring a push for each of its topics.
+  /// One push can concern thousands of clients, and one tick of a leader can bring a push for each of its topics.
   private func scheduleVisits(of group: PresenceGroup) {
     registry.scheduleVisits(of: group)
     edge.jobs.start(for: registry) { [self] in registry.visitNext(visit) }
@@ -262,7 +262,8 @@ public final class PresenceService: TopicHolder {
     }
   }
 
-  /// A client that does not is visited again later. It then gets the full list, instead of all that it has missed.
+  /// A client that does not keep up is visited again later. It then gets the full list, instead of every change that it
+  /// has missed.
   private func keepsUp(_ client: Client, _ presence: ConnectionPresence) -> Bool {
     guard client.output.pendingBytes > edge.settings.reading.window else { return true }
     if !exchange(&presence.isSlow, with: true) { slowClients.append(client.key) }

@@ -35,7 +35,8 @@ public final class RosterService {
     }
     var row = row
     row.since = edge.wallTime
-    // A member is one user's. A channel belongs to its application, unless anybody could have made it up.
+    // A member is charged to its user. A channel is charged to its application, unless any anonymous client could have
+    // made it up.
     let isOfApplication = row.key.isEmpty && (client.isServer || client.owner != .anonymous)
     row.owner = isOfApplication ? Owner(application: row.application) : client.account.connectionOwner
     // A further holder of a row is not announced. At most it changes a count, which all changes of a round share.
@@ -66,7 +67,7 @@ public final class RosterService {
   ) {
     let isWaiting = reporter.awaitConfirmation(from: { $0.shards(of: filter) }) { [self] error in
       guard !client.isClosed else { return }
-      // After an election, one answer can confirm the rows of a crowd.
+      // After an election, one answer can confirm the rows of thousands of clients.
       client.runInTurn { [self] in
         guard let error else { return then(.success(())) }
         if edge.now < end { confirm(filter, until: end, client, then) } else { then(.failure(Problem(error))) }
@@ -98,7 +99,8 @@ public final class RosterService {
   ) {
     confirm(filter, until: edge.now + Self.timeout, client) { [self] confirmation in
       if case .failure(let problem) = confirmation { return then(.failure(problem)) }
-      // A page that unsubscribes at once has dropped its grant. Asking now would record a refusal that it has not earned.
+      // A page that unsubscribes at once has dropped its grant. Asking now would record a refusal although the client
+      // has done nothing wrong.
       guard isWanted() else { return then(.failure(Problem(.gone, "The subscription has ended."))) }
       let shards = edge.shardMap.shards(of: filter)
       guard shards.count == 1 else { return then(.failure(Problem(.conflict, "These topics are in several shards."))) }
@@ -153,7 +155,7 @@ public final class RosterService {
 }
 
 extension ClientCommands {
-  /// Coming and going can each write a command and a message.
+  /// Entering and leaving can each write a command and a message.
   func chargeForAnnouncements(of row: Holding) {
     let bytes = RecordLayout.headerSize + PresenceLimits.listedRowBytes + row.byteCount
     account.charge(messages: 0, bytes: 4 * bytes, at: context.now)

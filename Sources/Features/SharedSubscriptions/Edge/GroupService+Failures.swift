@@ -3,14 +3,15 @@ public import EdgeKit
 internal import Failures
 internal import ShardAPI
 
-/// A message that kills each worker would otherwise be delivered for ever.
+/// Moves messages that fail repeatedly to the dead-letter queue. A message that kills each worker would otherwise be
+/// delivered for ever.
 ///
 /// ```
 ///   lease ends ─▶ counted by the leader, assigned again ─▶ … ─▶ last lease ends ─┐
-///   a worker gives it up ────────────────────────────────────────────────────────┴─▶ copied to the failures ─▶ done
+///   a worker rejects it ─────────────────────────────────────────────────────────┴─▶ copied to the failures ─▶ done
 /// ```
 extension GroupService {
-  /// Ends a lease without an acknowledgement. A message that is given up stays with this edge until its copy is stored.
+  /// Ends a lease without an acknowledgement. A dead-lettered message stays with this edge until its copy is stored.
   func fail(_ lease: WorkerLease, of group: SharedGroup) {
     let message = lease.message
     let (attempts, allowed) = (message.failures + 1, lease.worker.options.attempts)
@@ -28,8 +29,8 @@ extension GroupService {
     }
   }
 
-  /// Moves a message to the topic of failures at once, whichever member has it. Only a message that the group has
-  /// delivered can be given up, or a reader could fill that topic with failures that never happened.
+  /// Moves a message to the dead-letter queue at once, whichever member has it. This works only for a message that the
+  /// group has delivered, or a reader could fill the queue with failures that never happened.
   public func giveUp(
     _ position: Position, of topic: Topic, in name: GroupName, reason: String, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void

@@ -15,7 +15,7 @@ public final class SharedGroup {
     public let record: Bytes
     /// The membership that has received it. That is valid while the map has this many shards.
     fileprivate var source: (shardIndex: Int, shardCount: Int)?
-    /// How often workers have had it in vain.
+    /// How many delivery attempts to workers have failed.
     var failures = 0
 
     func shard(in map: ShardMap) -> ShardID {
@@ -41,7 +41,7 @@ public final class SharedGroup {
     var isRefused = false
     /// Messages that clients have received and not acknowledged.
     var held: [Offset: Message] = [:]
-    /// Those that were held between two attachments. Another edge may have had them too.
+    /// The held messages from before the last attachment. Another edge may have had them too.
     var doubtful: Set<Offset> = []
     /// How many of them are leased to workers that have left. They must not use the credit of the members.
     var leasedToAbsent = 0

@@ -31,7 +31,7 @@ final class NodePlan: Sendable {
   let broker: BrokerSettings
   let edge: EdgeSettings
   let plugins: [any Plugin]
-  /// Those of each event loop. They were bound before the loops existed.
+  /// The listeners of each event loop. They were bound before the loops existed.
   let listeners: [[ClientListener]]
   let sharedState = NodeSharedState()
   let clientCounts = ClientCounts()

@@ -9,8 +9,9 @@ internal import Wire
 
 /// Keeps a node without access rules from serving a cluster in which other nodes have them.
 ///
-/// Every node says in its gossip profile and in the hello of each link what it knows. The hello comes before the first
-/// message of its link, so a node that was away closes its doors before it gets anything private.
+/// Every node announces in its gossip profile and in the hello of each link whether it knows of access rules. The hello
+/// comes before the first message of its link, so a node that was away locks out its clients before it gets any private
+/// message.
 ///
 /// ```
 ///   a node has rules ─▶ each broker stores that, and passes it on ─▶ nodes without rules refuse clients
@@ -70,7 +71,8 @@ final class AccessGuard {
     followBrokers()
   }
 
-  /// A broker that has ended no longer counts. But an edge opens only on the word of another broker.
+  /// A broker that has ended no longer counts. But an edge admits clients again only when another broker reports that
+  /// the cluster is open.
   func forget(_ node: NodeID) {
     guard brokers.removeValue(forKey: node) != nil, !brokers.isEmpty else { return }
     followBrokers()

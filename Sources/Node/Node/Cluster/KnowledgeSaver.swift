@@ -42,7 +42,7 @@ final class KnowledgeSaver {
   private let plan: NodePlan
   /// Nil on a node without a disk or a cluster.
   private(set) var saved: ClusterKnowledge?
-  /// That of the data directory.
+  /// The format level of the data directory.
   private(set) var level: FormatLevel
   private var isSaving = false
   private var retry = RetrySchedule(first: .seconds(1), longest: .seconds(8))

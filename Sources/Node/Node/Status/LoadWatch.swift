@@ -23,7 +23,7 @@ struct LoopLoad: Sendable {
 
   let percent: Int
   let largestWork: LoopWork
-  /// The one whose kinds of work together have taken most time.
+  /// The cause that has taken most of the time.
   let cause: LoopWork.Cause
   var busyShard: BusyShard?
 
@@ -73,7 +73,7 @@ struct LoadWatch {
       percent: Int(min(100, 100 * LoopWork.allCases.map(time).reduce(0, +) / span.nanoseconds)),
       largestWork: LoopWork.allCases.max { time(of: $0) < time(of: $1) } ?? .mailbox,
       cause: LoopWork.Cause.allCases.max { total(of: $0) < total(of: $1) } ?? .node)
-    // A split also divides the copies for edges and the reads of those who return, however few messages there are.
+    // A split also divides the pushes to edges and the reads of resuming subscribers, however few messages there are.
     guard load.isBusy, !isCopying, load.cause == .shards || load.cause == .links else { return load }
     let shards = published.map { shard, count in
       let added = max(0, Int(count) - Int(publishedBefore[shard] ?? 0))

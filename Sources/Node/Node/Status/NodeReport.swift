@@ -72,7 +72,7 @@ struct NodeReport: Sendable {
   var disk: Disk?
   /// See `PublishingEvidence`.
   var unproven: [ShardID] = []
-  /// Of the node's program.
+  /// The newest format level that the node's release supports.
   var newestLevel = FormatLevel.first
   /// See `AccessGuard`.
   var lacksRules = false

@@ -12,7 +12,7 @@ internal import ShardAPI
 /// afterwards why a client has not received a message.
 final class ClientEvents {
   enum Mode: String, CaseIterable {
-    /// The events are unstored, so clients that only connect cannot fill a disk, or displace the messages of others.
+    /// The events are unstored, so clients that only connect cannot fill a disk, or evict the messages of others.
     case live
     case stored, off
   }

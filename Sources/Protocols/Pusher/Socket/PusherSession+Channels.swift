@@ -104,7 +104,8 @@ extension PusherSession: Subscriber {
     guard identity.user == nil, member != nil || !identity.isSignedIn else { return }
     let subject: ApplicationProof.Subject = member.map { .user($0.id) } ?? .nameless(client.address.network.host ?? "")
     do { try become(subject, by: proof, application, client) } catch {
-      // Many clients can have one address. Those beyond its connections go on as they are, and the edge has recorded it.
+      // Many clients can have one IP address. A client beyond the connection limit continues as an anonymous client,
+      // and the edge has recorded the refusal.
       guard error.kind == .tooManyRequests || error.kind == .unavailable else { throw error }
     }
   }

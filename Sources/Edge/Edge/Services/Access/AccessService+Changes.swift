@@ -4,7 +4,7 @@ internal import EdgeKit
 internal import Security
 internal import ShardAPI
 
-/// What clients lose while they are connected: the operator has changed the rules, or their credentials expire.
+/// Withdraws access from connected clients when the operator changes the rules, or when their credentials expire.
 extension AccessService {
   /// How long before its credentials expire a client is told.
   static let warningTime = TimeSpan.seconds(60)
@@ -37,8 +37,8 @@ extension AccessService {
     continueEarlySignIns()
   }
 
-  /// The job goes around in a circle. If it began again at each change, frequent changes would keep it from ever
-  /// reaching the last clients.
+  /// The job continues where it is, and wraps around. If it restarted at each change, frequent changes would keep it
+  /// from ever reaching the last clients.
   private func checkAllClients(afterChangeOfFiles: Bool) {
     guard connections.slotCount > 0 else { return }
     let addedSlots = connections.slotCount - exchange(&unchecked.slotCount, with: connections.slotCount)

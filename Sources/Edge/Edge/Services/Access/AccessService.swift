@@ -5,7 +5,7 @@ internal import EdgeKit
 internal import Security
 internal import ShardAPI
 
-/// Who the clients are, and what they may do. Without access control, everybody may do everything.
+/// Authenticates clients, and keeps their permissions. Without access control, every client may do everything.
 ///
 /// ```
 ///   signIn ─▶ a password waits for its turn ─▶ identify ─┬─ token, device, or seen before ─▶ ClientAccess ─▶ Connection.access
@@ -20,7 +20,7 @@ final class AccessService: EdgeService, SignInCommands {
   /// The `changeCount` of `shared` when `control` was copied from it.
   var copiedChanges = 0
   var control: AccessControl?
-  /// For clients that have not signed in.
+  /// The access of anonymous clients.
   let everybody: ClientAccess
   /// Credentials that were accepted before. Without this, each request would need another check.
   var known: [CredentialDigest: ClientAccess] = [:]
@@ -51,7 +51,7 @@ final class AccessService: EdgeService, SignInCommands {
   var nextReportAt = Instant.zero
   /// When the application is asked again. An element no longer counts if its `ClientAccess` has another time.
   private var questionsToRepeat = PriorityQueue<RepeatedQuestion>()
-  /// Clients that publish more than they may. Their input waits.
+  /// Clients that have exceeded their rate limit. Their input waits.
   var throttled: [SlotKey] = []
   var unlimitedPublish: UnlimitedPublish?
 
@@ -186,7 +186,7 @@ final class AccessService: EdgeService, SignInCommands {
     }
   }
 
-  /// Runs once a second, and when memory is scarce.
+  /// Runs once a second, and when the memory is nearly full.
   func trimCaches() {
     forgetUnused(examining: Self.examinedCredentials.perSecond)
     grants.trimCache()
@@ -351,7 +351,7 @@ final class AccessService: EdgeService, SignInCommands {
   private func scheduleQuestion(about credentials: Credentials, _ digest: CredentialDigest, after span: TimeSpan) {
     known[digest]?.renewal = (credentials, now + span)
     questionsToRepeat.add(RepeatedQuestion(at: now + span, digest: digest))
-    // Elements that no longer count could otherwise remain for a day.
+    // Otherwise obsolete elements could remain for a day.
     guard questionsToRepeat.count > 3 * known.count else { return }
     questionsToRepeat = PriorityQueue()
     for (digest, access) in known {
@@ -401,7 +401,7 @@ private struct RepeatedQuestion: Comparable {
 }
 
 extension Identity {
-  /// About what the edge needs to remember it, with the permissions that follow from it.
+  /// The approximate memory that the edge needs to remember this identity and its permissions.
   fileprivate var memory: Int {
     let texts = claims.values.joined().map(\.utf8.count) + permissions.map { 3 * $0.description.utf8.count }
     return texts.reduce(1536 + 128 * claims.count + claims.keys.reduce(0) { $0 + $1.count }) { $0 + 64 + $1 }

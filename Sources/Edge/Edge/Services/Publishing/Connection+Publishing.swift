@@ -22,8 +22,8 @@ extension Connection {
     try body()
   }
 
-  /// Only the newest request of an account can overdraw `writes` in a later turn. Otherwise each of its connections could
-  /// begin one while something is left.
+  /// Only the newest request of an account can overdraw `writes` in a later turn. Otherwise each of the account's
+  /// connections could begin such a request while the bucket still has tokens.
   func keepsAdmission(_ number: Int) -> Bool {
     (try? checkWriteLimit()) != nil || admissionMeter.update { $0.admissions == number }
   }

@@ -1,8 +1,9 @@
 internal import Core
 internal import ShardAPI
 
-/// The pages that an event loop has not delivered yet. Accounts take turns, and every other turn is for the first page of
-/// a client. So a user who opens a room waits neither for a crowd that catches up, nor for one client's many pages.
+/// The pages that an event loop has not delivered yet. Accounts take turns, and every other turn is for the first page
+/// of a client. So a user who opens a chat room waits neither for thousands of subscribers that catch up, nor for one
+/// client's many pages.
 struct OldPages {
   typealias Page = (reply: ReadReply, ownBytes: Int)
 

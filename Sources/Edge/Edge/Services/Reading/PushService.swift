@@ -3,7 +3,7 @@ internal import EdgeKit
 internal import Reading
 internal import ShardAPI
 
-/// Delivers what the shards push, in the order of its arrival, for a limited time in each turn.
+/// Delivers the pushes of the shards in the order in which they arrive, for a limited time in each turn.
 ///
 /// ```
 ///   pushes, replies to changes, missed pages ─▶ waiting ─ record by record ─▶ Fanout ─▶ audiences
@@ -16,7 +16,7 @@ internal import ShardAPI
 ///
 /// After an interruption, the feeds read what is missing, and subscribers do not notice it.
 final class PushService: EdgeService {
-  /// What changes a feed. One must not overtake another.
+  /// An event that changes a feed. These events must be handled in order.
   enum Incoming {
     case stored(FeedPush)
     case unstored(FeedPush)
@@ -38,7 +38,7 @@ final class PushService: EdgeService {
   private var isTurnOver = false
   /// Whether the present call ignores the time.
   private var mustFinish = false
-  /// What the present call has done.
+  /// The results of the present call.
   private var advancedShards: [ShardID] = []
   private var hasDeliveredUnstored = false
 

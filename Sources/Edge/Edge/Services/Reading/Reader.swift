@@ -24,14 +24,15 @@ final class Reader: LogReader {
     case alone
     /// It gets an audience with this format at the end of the turn.
     case joining(EventFormat)
-    /// It is in `Audience.readers`, which are woken whenever a feed advances.
+    /// The reader is in `Audience.readers`, which are woken whenever a feed advances.
     case catchingUp
-    /// It has everything, and its client is served individually. It is in `Audience.parkedReaders`, which only matching
-    /// messages wake. The audience keeps its offsets.
+    /// The reader has caught up, and its client is served individually. It is in `Audience.parkedReaders`, which only
+    /// matching messages wake. The audience keeps its offsets.
     case parked
-    /// It reads such messages. It stays in that list, because it will be parked again in a moment.
+    /// A parked reader is reading matching messages. It stays in `Audience.parkedReaders`, because it will be parked
+    /// again in a moment.
     case woken
-    /// The same, but it waits for a feed, so it is in both lists.
+    /// Like `woken`, but the reader waits for a feed, so it is in both lists.
     case wokenForFeed
   }
 

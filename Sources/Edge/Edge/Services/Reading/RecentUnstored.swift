@@ -3,9 +3,9 @@ internal import Reading
 
 /// All unstored messages of an event loop since a burst became too large for one turn.
 ///
-/// A burst costs the product of its messages and their subscribers. The subscribers of stored messages read the rest
-/// from the log, each in the turns of its user. This takes the place of the log for unstored ones: a message is kept
-/// once, and a subscriber is only a cursor.
+/// A burst costs the product of its messages and their subscribers. Subscribers of stored messages read the rest of a
+/// burst from the log, each in the turns of its user. For unstored messages, this buffer replaces the log: a message is
+/// kept once, and a subscriber is only a cursor.
 final class RecentUnstored {
   /// Their numbers are consecutive.
   private var messages = Queue<MessageQueue.Message>()

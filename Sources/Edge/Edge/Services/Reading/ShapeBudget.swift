@@ -21,7 +21,8 @@ struct ShapeBudget {
     }
     let own = levels(of: owner, adding: load.shapes.keys)
     guard owner.tier == .anonymous else { return own <= FilterShape.mostDeepLevels }
-    // Anonymous clients have one budget, and some more for the addresses that have little. A shape that exists adds no time.
+    // Anonymous clients share one budget, with some spare room for IP addresses that use little of it. A shape that
+    // already exists costs no further time.
     let all = levels(of: .anonymous, adding: load.shapes.keys)
     return all == levels(of: .anonymous, adding: [FilterShape]())
       || AccountID.hasRoom(used: all - 1, own: own - 1, limit: FilterShape.mostDeepLevels)

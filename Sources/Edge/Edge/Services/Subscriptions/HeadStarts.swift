@@ -4,11 +4,12 @@ internal import Reading
 internal import Security
 internal import ShardAPI
 
-/// Lets the subscriptions that a client sends together share their round trips to the shards. It opens the feeds for
-/// subscriptions that still wait for their turn, and has the budget for `LogReader.requestMoreStarts`.
+/// Prefetches for the subscriptions that a client sends together, so that they share their round trips to the shards.
+/// It opens the feeds for subscriptions that still wait for their turn, and holds the budget for
+/// `LogReader.requestMoreStarts`.
 ///
-/// It keeps no pages, and changes no answer and no order. So it can stop at its limit: in a crowd, subscriptions begin
-/// one after the other, and do not fill the queues of the router.
+/// It keeps no pages, and changes neither answers nor their order. So it can simply stop at its limit. Under load,
+/// subscriptions then begin one after the other, and do not fill the queues of the router.
 final class HeadStarts: EdgeService {
   unowned let edge: EdgeReactor
   /// The filters that the feeds hold for subscriptions that wait, since this second and since the previous one.

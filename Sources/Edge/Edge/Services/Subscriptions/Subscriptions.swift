@@ -19,11 +19,11 @@ struct Subscriptions: SubscriptionCommands {
   /// How often a client can subscribe to the same filter before it has caught up. Each time, the node holds current
   /// values for it.
   private static let maximumRepetitions = 32
-  /// Subscriptions with a stored cursor cannot be in the index.
+  /// The most subscriptions with a stored cursor. They are limited, because they cannot be in the index.
   static let maximumStoredCursors = 256
-  /// Nor can those that want only the newest messages.
+  /// The most subscriptions that want only the newest messages. They cannot be in the index either.
   static let maximumNewest = 256
-  /// The subscriptions with the same filter. They are searched one by one.
+  /// The most subscriptions with the same filter. They are searched one by one.
   static let maximumWithSameFilter = 256
 
   let connection: Connection
