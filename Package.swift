@@ -21,6 +21,9 @@ enum Kind {
 enum Heat {
   /// Every message passes through it, or every step of a simulation. All builds optimise it.
   case hot
+  /// Publishes pass through it, and the tests count their allocations. All builds optimise it, but the quick build still
+  /// checks exclusive access in it.
+  case busy
   /// The long tests spend their time in it. The quick build does not optimise it.
   case warm
   /// Only a release optimises it.
@@ -45,7 +48,7 @@ let modules: [Module] = [
   Module(path: "Sources/Protocols/Codecs/HTTP2", kind: .pure, imports: ["Core", "CNGHTTP2"]),
   Module(path: "Sources/Protocols/Codecs/SSE", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Protocols/Codecs/WebSocket", kind: .pure, imports: ["Core", "HTTP", "CZlib", "COpenSSL"]),
-  Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, imports: ["Core"]),
+  Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, heat: .busy, imports: ["Core"]),
   Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/ShardAPI", kind: .pure, heat: .hot, imports: ["Core"]),
@@ -54,7 +57,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Edge/EdgeKit", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Hosting", "JSON", "Security", "Access", "ShardAPI", "Reading"]),
-  Module(path: "Sources/Broker/FeatureKit", kind: .pure, imports: ["Core", "ShardAPI"]),
+  Module(path: "Sources/Broker/FeatureKit", kind: .pure, heat: .busy, imports: ["Core", "ShardAPI"]),
   Module(
     path: "Sources/Features/Consumers", kind: .plugin,
     imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
@@ -83,7 +86,7 @@ let modules: [Module] = [
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
-  Module(path: "Sources/Broker/GroupLogs", kind: .pure, imports: ["Core", "Journal"]),
+  Module(path: "Sources/Broker/GroupLogs", kind: .pure, heat: .busy, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(
     path: "Sources/Broker/Shard", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
@@ -96,7 +99,7 @@ let modules: [Module] = [
       "Core", "Clocks", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "HTTP", "HTTP2", "SSE", "WebSocket",
     ]),
   Module(
-    path: "Sources/Protocols/API", kind: .plugin,
+    path: "Sources/Protocols/API", kind: .plugin, heat: .busy,
     imports: [
       "Core", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence",
       "SharedSubscriptions", "HTTP", "SSE", "HTTPServer",
@@ -115,7 +118,7 @@ let modules: [Module] = [
     path: "Sources/Protocols/Mercure", kind: .plugin,
     imports: ["Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Presence", "HTTP", "SSE", "HTTPServer"]),
   Module(
-    path: "Sources/Protocols/MQTTServer", kind: .plugin,
+    path: "Sources/Protocols/MQTTServer", kind: .plugin, heat: .busy,
     imports: [
       "Core", "Clocks", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "MQTTSessions",
       "SharedSubscriptions",
@@ -153,9 +156,9 @@ let modules: [Module] = [
   Module(
     path: "Sources/Cluster/Links", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
-  Module(path: "Sources/Broker/Disks", kind: .pure, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
+  Module(path: "Sources/Broker/Disks", kind: .pure, heat: .busy, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
   Module(
-    path: "Sources/Broker/Broker", kind: .pure,
+    path: "Sources/Broker/Broker", kind: .pure, heat: .busy,
     imports: [
       "Core", "Hosting", "ShardAPI", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
       "FeatureKit",
@@ -172,7 +175,7 @@ let modules: [Module] = [
       "Broker", "Logging",
     ]),
   Module(
-    path: "Sources/Node/Node", kind: .pure,
+    path: "Sources/Node/Node", kind: .pure, heat: .busy,
     imports: [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit",
       "Gossip",
@@ -230,16 +233,16 @@ let strict: [SwiftSetting] = [
 
 /// The three builds. Each has its own folder, see cluster/lib.sh, and `TIDINGS_BUILD` chooses one.
 enum Build: String {
-  /// What `cluster/up` and `Tests/run` use. It has assertions, and checks exclusive access in the unoptimised modules.
+  /// What `cluster/up` and `Tests/run` use. It has assertions, and checks exclusive access in all but the hot modules.
   case quick
-  /// What the searches for new seeds use, and the tests that count allocations. It has assertions, and checks exclusive access everywhere.
+  /// What the searches for new seeds use. It has assertions, and checks exclusive access everywhere.
   case checked
   /// What is shipped and measured. It omits assertions and the checks of exclusive access, which cost time.
   case release
 
   func optimises(_ heat: Heat) -> Bool {
     switch self {
-    case .quick: heat == .hot
+    case .quick: heat == .hot || heat == .busy
     case .checked: heat != .cold
     case .release: true
     }

@@ -94,10 +94,10 @@ CHECKS = {
     "system": Step(
         "the tests with real processes",
         "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
-        # These need the modules of Tests/run all, compile a program of their own, or would pack the packed one again.
-        nightly="--ignore=process/test_{long_tests,up}.py -k 'not test_releases.py or test_data_directories'",
-        # Each protocol, each library that the tarball carries, and the data of all releases.
-        gate="process/test_{backup,http2,link_tls,mqtt,postgres,pusher}.py process/test_releases.py::test_data_directories "
+        # These need the modules of Tests/run all, or compile a program of their own.
+        nightly="--ignore=process/test_{long_tests,up}.py",
+        # Each protocol, each library that the tarball carries, the allocations, and the data of all releases.
+        gate="process/test_{allocations,backup,http2,link_tls,mqtt,postgres,pusher,releases}.py "
         "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
     ),
     "checked": Step(
@@ -276,6 +276,13 @@ CHECKS = {
         gate=None,
         packages=f"{Step.packages} influxdb clickhouse-server",
         shares=True,
+    ),
+    "packages": Step(
+        "packs the program, and checks the contents of each file",
+        'TIDINGS_BINARY="$root/.build/release/tidings" Tests/Nightly/check_packages.py',
+        nightly="",
+        gate="",
+        packages=f"{Step.packages} fish zsh",
     ),
     "install": Step(
         "installs each package in a fresh Debian",

@@ -64,7 +64,6 @@ def pytest_runtest_makereport(item):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "alone: the test bounds wall time, so Tests/run runs nothing beside it")
-    config.addinivalue_line("markers", "optimised: the test needs a program that is optimised, like a release")
     config.addinivalue_line("markers", "known_long_turn(cause): a node is known to have a long turn in this test")
 
 

@@ -1,4 +1,7 @@
-"""Counts the calls of malloc in a real node. Unlike times, these counts do not depend on the machine."""
+"""Counts the calls of malloc in a real node. Unlike times, these counts do not depend on the machine.
+
+Unoptimised code allocates in most loops. If a count grows only in the quick build, look at the `heat` of the modules in Package.swift.
+"""
 
 import pathlib
 import statistics
@@ -7,16 +10,12 @@ import sys
 import tempfile
 import unittest
 
-import pytest
-
 from harness.bursts import BURST, PAYLOAD, batch, connect, http, mqtt, receive, subscribe
 from harness.mqtt import wire
 from harness.node import Node, free_port
 from harness.websocket import WebSocket
 
 SUBSCRIBERS = 500
-
-pytestmark = pytest.mark.optimised
 
 
 class CountingNode(Node):
