@@ -1,3 +1,4 @@
+internal import CCurl
 public import Core
 
 /// The address of the node that a command connects to.
@@ -49,35 +50,36 @@ public struct ServerURL: Hashable, Sendable {
     let slash = rest.firstIndex(of: "/") ?? rest.endIndex
     var path = rest[slash...]
     while path.last == "/" { path.removeLast() }
-    let authority = rest[..<slash]
-    let portStart: Substring.Index?
-    if authority.first == "[" {
-      guard let bracket = authority.firstIndex(of: "]") else {
-        throw TextParseError("“\(text)”: the closing bracket of the address is missing")
-      }
-      host = String(authority[authority.index(after: authority.startIndex)..<bracket])
-      let after = authority.index(after: bracket)
-      guard after == authority.endIndex || authority[after] == ":" else {
-        throw TextParseError("“\(text)” is not a valid address; \(hint)")
-      }
-      portStart = after == authority.endIndex ? nil : authority.index(after: after)
-    } else {
-      let colon = authority.firstIndex(of: ":")
-      host = String(authority[..<(colon ?? authority.endIndex)])
-      portStart = colon.map { authority.index(after: $0) }
+    let parsed = try Self.parse(authority: rest[..<slash], of: text, hint: hint)
+    self.init(host: parsed.host, port: parsed.port ?? port, basePath: String(path), isSecure: isSecure)
+  }
+
+  /// libcurl parses the host and the port, because it also connects to them. With a second parser, a webhook could be
+  /// created with an address that every delivery then refuses.
+  private static func parse(
+    authority: Substring, of text: String, hint: String
+  ) throws(TextParseError) -> (host: String, port: UInt16?) {
+    guard let url = curl_url() else { preconditionFailure("libcurl has no memory for a URL") }
+    defer { curl_url_cleanup(url) }
+    func part(_ name: CURLUPart) -> String? {
+      var found: UnsafeMutablePointer<CChar>?
+      guard curl_url_get(url, name, &found, 0) == CURLUE_OK, let found else { return nil }
+      defer { curl_free(found) }
+      return String(cString: found)
     }
-    guard !host.isEmpty, host.utf8.allSatisfy({ $0 > 0x20 && $0 != 0x7F }) else {
-      throw TextParseError("“\(text)” has no valid host; \(hint)")
+    let badHost = TextParseError("“\(text)” has no valid host; \(hint)")
+    let badPort = TextParseError("“\(text)” has no valid port; use a number from 1 to 65535")
+    // A C string would end at a zero byte, and libcurl accepts an empty port.
+    if authority.utf8.contains(0) { throw badHost }
+    if authority.hasSuffix(":") { throw badPort }
+    let result = curl_url_set(url, CURLUPART_URL, "http://\(authority)", 0)
+    guard result == CURLUE_OK, var host = part(CURLUPART_HOST) else {
+      throw result == CURLUE_BAD_PORT_NUMBER ? badPort : badHost
     }
-    if let portStart {
-      guard let number = UInt16(authority[portStart...]), number > 0 else {
-        throw TextParseError("“\(authority[portStart...])” in “\(text)” is not a port; use a number from 1 to 65535")
-      }
-      port = number
-    }
-    self.port = port
-    self.isSecure = isSecure
-    basePath = String(path)
+    if host.hasPrefix("[") { host = host.dropFirst().dropLast() + (part(CURLUPART_ZONEID).map { "%25" + $0 } ?? "") }
+    let port = part(CURLUPART_PORT).flatMap { UInt16($0) }
+    if port == 0 { throw badPort }
+    return (host, port)
   }
 
   /// Host and port, as in the `Host` header and in messages.
