@@ -111,8 +111,7 @@ public struct DeviceSecret: Hashable, Coded {
 
   /// Returns the text of a new secret. `random` must be unpredictable.
   public static func generate(_ random: () -> UInt64) -> String {
-    let halves = [random(), random()].map { String($0, radix: 16) }
-    return prefix + halves.map { String(repeating: "0", count: digits / 2 - $0.utf8.count) + $0 }.joined()
+    prefix + random().hexadecimal + random().hexadecimal
   }
 
   /// Whether a password has the form of a secret. It is then compared only with the secrets of devices.

@@ -41,13 +41,9 @@ struct SelectorIndex {
   }
 
   private func lastEntry(notAfter topic: RawSpan) -> Int? {
-    var low = 0
-    var high = entries.count
-    while low < high {
-      let middle = (low + high) / 2
-      let isAfter = topic.withUnsafeBytes { $0.lexicographicallyPrecedes(entries[middle].pattern.start) }
-      if isAfter { high = middle } else { low = middle + 1 }
+    let after = topic.withUnsafeBytes { topic in
+      entries.lowerBound { !topic.lexicographicallyPrecedes($0.pattern.start) }
     }
-    return low > 0 ? low - 1 : nil
+    return after > 0 ? after - 1 : nil
   }
 }
