@@ -93,11 +93,11 @@ CHECKS = {
     ),
     "system": Step(
         "the tests with real processes",
-        "cd Tests/System && /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
+        "cd Tests/System && REPEATED_SEEDS=5 /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
         # These need the modules of Tests/run all, or compile a program of their own.
         nightly="--ignore=process/test_{long_tests,up}.py",
-        # Each protocol, each library that the tarball carries, the allocations, and the data of all releases.
-        gate="process/test_{allocations,backup,http2,link_tls,mqtt,postgres,pusher,releases}.py "
+        # Each protocol, each library that the tarball carries, the allocations, the data of all releases, and repeated seeds.
+        gate="process/test_{allocations,backup,http2,link_tls,mqtt,postgres,pusher,releases,simulation}.py "
         "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
     ),
     "checked": Step(

@@ -14,6 +14,8 @@ import tempfile
 import time
 import unittest
 
+import pytest
+
 from harness import frames, http2
 from harness.access import create_token
 from harness.cluster import Cluster
@@ -135,6 +137,8 @@ class HostileTestCase(unittest.TestCase):
 
 
 class ConsensusTests(unittest.TestCase):
+    # An election also begins if other tests keep the leader from running.
+    @pytest.mark.alone
     def test_no_election(self):
         """Expensive reads, large batches and compressed messages at a leader's only event loop cause no election"""
         cluster = self.enterContext(Cluster(edges=0, shards=1, options=("--event-loops", "1")))

@@ -1,11 +1,15 @@
 """The command that runs whole clusters in simulated time. `Tests/run all seeds` and `Tests/Nightly/seeds` search for violations with it."""
 
+import os
 import random
 import subprocess
 
 import pytest
 
 from harness.node import LAB
+
+# Each run of the tests draws other seeds, and the gate draws more.
+REPEATED_SEEDS = int(os.environ.get("REPEATED_SEEDS", "1"))
 
 
 def sim(*words):
@@ -15,7 +19,7 @@ def sim(*words):
 # The seeds differ much in their cost, and other tests share the processors.
 @pytest.mark.timeout(1500)
 def test_the_same_seed_gives_the_same_run_in_every_process():
-    for seed in random.sample(range(1, 61), 3):
+    for seed in random.sample(range(1, 61), REPEATED_SEEDS):
         traces = {sim("--seed", str(seed), "--duration", "30s").stdout.splitlines()[-1] for _ in range(2)}
         assert len(traces) == 1, f"seed {seed}: {traces}"
         assert traces.pop().startswith("trace ")

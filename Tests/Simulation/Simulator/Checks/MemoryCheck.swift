@@ -10,7 +10,7 @@ extension SimulatedCluster {
     guard let node = randomEdge else { return }
     request("GET", "/metrics", to: node) { [self] response throws(CheckError) in
       guard let response, response.status == 200 else { return }
-      let lines = response.body.text.split(separator: "\n")
+      let lines = response.body.lines(startingWith: "tidings_connection")
       func sum(_ prefix: String) -> Int {
         lines.filter { $0.hasPrefix(prefix) }.compactMap { Int($0.split(separator: " ").last ?? "") }.reduce(0, +)
       }
@@ -25,6 +25,16 @@ extension SimulatedCluster {
       guard queued <= bound else {
         throw CheckError("\(node.name) holds \(queued) bytes for \(clients) clients; the bound is \(bound)")
       }
+    }
+  }
+}
+
+extension Bytes {
+  /// Compares bytes, because splitting all metrics into characters took several percent of a simulation.
+  func lines(startingWith prefix: String) -> [String] {
+    let start = Array(prefix.utf8)
+    return array.split(separator: UInt8(ascii: "\n")).filter { $0.starts(with: start) }.map {
+      String(decoding: $0, as: UTF8.self)
     }
   }
 }

@@ -12,7 +12,7 @@ struct StatusCheck {
     var isAlive = false
     var isReady = false
     var isSafe = false
-    var metrics: [Substring] = []
+    var metrics: [String] = []
   }
 
   let cluster: SimulatedCluster
@@ -153,7 +153,7 @@ struct StatusCheck {
       return Claims(
         state: summary["state"] ?? "", publishing: summary["publishing"] ?? "", reasons: summary["why"] ?? "",
         isAlive: answers[4]?.status == 200, isReady: answers[1]?.status == 200, isSafe: answers[2]?.status == 200,
-        metrics: metrics.body.text.split(separator: "\n"))
+        metrics: metrics.body.lines(startingWith: "tidings_cluster_"))
     }
   }
 }
