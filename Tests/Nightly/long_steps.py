@@ -157,6 +157,20 @@ CHECKS = {
         after=("with-bugs",),
         packages="",
     ),
+    "coverage": Step(
+        "reports which lines the short run executes",
+        "Tests/Nightly/power/coverage",
+        nightly="",
+        gate=None,
+        after=(),
+    ),
+    "mutants": Step(
+        "lists the random mistakes that the short run does not find",
+        "Tests/Nightly/power/mutants",
+        nightly='--count 60 --seed "$(date +%Y%m%d)"',
+        gate=None,
+        after=(),
+    ),
     "fuzz": Step(
         "fuzzes the decoders, and a node",
         'Tests/Nightly/fuzz/run --jobs "$(nproc)"',

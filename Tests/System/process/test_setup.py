@@ -21,7 +21,14 @@ class Clone:
 
     def __init__(self, folder):
         self.folder = folder
-        for name in (*SCRIPTS, ".ci/run", "cluster/lib.sh", "Package.swift", "Tests/System/packages"):
+        for name in (
+            *SCRIPTS,
+            ".ci/run",
+            "cluster/lib.sh",
+            "Package.swift",
+            "Tests/short-run",
+            "Tests/System/packages",
+        ):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
             shutil.copy(ROOT / name, folder / name)
         self.environment = {"PATH": f"{folder}/bin:/usr/bin:/bin"}
@@ -147,7 +154,6 @@ def test_full_run_asks_about_servers(clone, answer):
 def with_unit_tests(clone, script):
     """Lets the build succeed, and gives it one unit test, which runs this shell script."""
     clone.compiler("exit 0")
-    shutil.copy(ROOT / "Tests/short-run", clone.folder / "Tests")
     (clone.folder / ".build/quick").mkdir(parents=True)
     clone.imitate(
         ".build/quick/release/tidingsPackageTests.xctest",
