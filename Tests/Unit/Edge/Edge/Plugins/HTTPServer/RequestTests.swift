@@ -166,6 +166,44 @@ struct RequestTests {
     }
   }
 
+  @Test("A refused publish gets the documented status, and says when to retry and whether it may have been stored")
+  func refusedPublishes() throws {
+    func limit(wait: UInt32) -> ShardError {
+      .userLimitReached(UserLimitRefusal(ownBytes: 2048, size: 1024, waitSeconds: wait))
+    }
+    let cases: [(ShardError, status: Int, retryAfter: String?, outcome: String)] = [
+      (.invalid("it is too odd"), 400, nil, "refused"),
+      (.quotaExceeded, 403, nil, "refused"),
+      (.topicClosed(Offset(7)), 409, nil, "refused"),
+      (.headMoved(Offset(7)), 412, nil, "refused"),
+      (.keysFull, 429, "1", "refused"),
+      (.writeLimit, 429, "1", "refused"),
+      (.damaged("a checksum"), 500, nil, "unknown"),
+      (.incomplete, 503, "1", "refused"),
+      (.overloaded, 503, "1", "refused"),
+      (.electing, 503, "1", "refused"),
+      (.noQuorum, 503, "1", "refused"),
+      (.unknownOutcome, 503, "1", "unknown"),
+      (.retryTooLate, 503, "1", "unknown"),
+      (.journalFailed("a write"), 503, nil, "unknown"),
+      (.diskFull, 507, "10", "refused"),
+      (.memoryFull, 507, "10", "refused"),
+      (.ownerFull, 507, "10", "refused"),
+      (limit(wait: 90), 507, "90", "refused"),
+      (limit(wait: 0), 507, nil, "refused"),
+    ]
+    for (error, status, retryAfter, outcome) in cases {
+      let harness = try EdgeHarness()
+      harness.shard(of: "a").refusal = error
+      let answers = try harness.connect(sending: post("/v1/topics/a", "x")).responses()
+      let answer = try #require(answers.first, "\(error)")
+      #expect(answer.status == status, "\(error)")
+      #expect(answer["Retry-After"] == retryAfter, "\(error)")
+      #expect(answer["Tidings-Outcome"] == outcome, "\(error)")
+      #expect(answer.body.contains("\"outcome\":\"\(outcome)\""), "\(error)")
+    }
+  }
+
   @Test("CORS preflights and origins follow the configured rules")
   func origins() throws {
     let harness = try EdgeHarness()
