@@ -211,7 +211,7 @@ let modules: [Module] = [
     path: "Sources/Programs/Commands", kind: .shell, heat: .cold,
     imports: [
       "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "TLS", "Access",
-      "Configuration", "Client", "Terminal", "Restore", "EdgeKit", "COpenSSL", "CWeb",
+      "Configuration", "Client", "Terminal", "Restore", "EdgeKit", "COpenSSL", "CWeb", "Hosting",
     ]),
   Module(
     path: "Sources/Programs/tidings", kind: .program, heat: .cold,
@@ -398,6 +398,7 @@ let testTargets: [Target] =
         "Linux", "Security", "Server", "Replica", "ShardAPI", "FeatureKit", "Links",
       ]),
     tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
+    tests("Unit/Programs/Restore", ["Restore", "Shard", "ShardAPI", "FeatureKit"]),
     tests("Unit/Tools/Bench", ["Bench", "JSON"]),
     // With Node, the program contains every module that has a coded type.
     tests(

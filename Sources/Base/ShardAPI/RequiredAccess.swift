@@ -5,6 +5,8 @@ public enum RequiredAccess: Sendable {
   /// No client, not even an administrator. Only the services of the node send the request.
   case node
   case admin
+  /// The permission `backup`, which administrators have too.
+  case backup
   /// A client that may subscribe to all of these filters.
   case subscribe([Filter])
   /// A client that may manage this topic, or all topics of this filter.

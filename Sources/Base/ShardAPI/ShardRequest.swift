@@ -150,6 +150,9 @@ public enum ReadStart: Sendable, Hashable {
   case state(at: Offset, position: UInt64)
   /// No messages, but one record whose payload says what the rules of retention have deleted.
   case expiry
+  /// No messages, but one record whose payload is the committed entries after this offset, of all kinds. If the log has
+  /// lost some, the payload lacks them or has `erased` entries. It needs `FormatLevel.third`.
+  case entries(after: Offset)
 }
 
 /// Requests the messages that match the filters, from a start on and up to a maximum size.

@@ -15,6 +15,9 @@ final class ReplicaStore {
   var state: ShardState
   var snapshots: SnapshotScheduler
   var tail: RecentTail
+  /// When a continuous backup last read the log; nil if none has lately. The tail then keeps commands too. Otherwise the
+  /// `Eraser` could remove a command within the second before the backup asks for it.
+  var backupReadAt: Instant?
   /// The newest settings that this replica knows, from its node or from its log.
   var cluster: ClusterSettings { didSet { wantedRules = nil } }
   /// The newest shard map that this replica knows.
@@ -102,7 +105,7 @@ final class ReplicaStore {
   func keep(_ appended: PendingAppend, newEntries: UInt64, hasCommands: Bool) {
     counters.committed += newEntries
     snapshots.note(bytes: appended.bytes.count, entries: Int(newEntries))
-    if hasCommands, appended.first == appended.last, appended.last <= log.durable {
+    if hasCommands, appended.first == appended.last, appended.last <= log.durable, backupReadAt == nil {
       tail.skip(appended.last, durable: log.durable)
     } else {
       tail.append(appended.bytes, first: appended.first, last: appended.last, cost: appended.cost, durable: log.durable)

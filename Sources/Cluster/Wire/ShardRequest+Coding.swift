@@ -75,7 +75,7 @@ extension ReadStart: Coded {
   public static let blanks: [Self] = [
     .after(.zero), .latest, .earliest, .topics(after: .zero), .time(.blank), .last(0), .current,
     .values(after: .zero, upTo: .zero),
-    .state(at: .zero, position: 0), .expiry,
+    .state(at: .zero, position: 0), .expiry, .entries(after: .zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -90,6 +90,7 @@ extension ReadStart: Coded {
     case .values(let after, let upTo): c.kind(7, .values(after: c.clientOffset(after), upTo: c.clientOffset(upTo)))
     case .state(let offset, let position): c.kind(8, .state(at: c.clientOffset(offset), position: c.number(position)))
     case .expiry: c.kind(9, self)
+    case .entries(let offset): c.kind(10, .entries(after: c.clientOffset(offset)))
     }
   }
 }

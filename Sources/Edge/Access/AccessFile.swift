@@ -95,6 +95,7 @@ public struct AccessFile: Hashable, Sendable {
       case "server" where subject == .anyone:
         throw words.error("'server' needs a user", hint: "write 'user NAME server'")
       case "server": permissions.append(.privilege(.server))
+      case "backup": permissions.append(.privilege(.backup))
       case "admin": permissions.append(.privilege(.admin))
       case "connections" where subject == .anyone:
         throw words.error(
@@ -112,7 +113,7 @@ public struct AccessFile: Hashable, Sendable {
         guard let makePermission = Permission.withFilter(named: verb) else {
           let hint =
             "write 'publish FILTER', 'subscribe FILTER', 'manage FILTER', 'stamp FILTER', 'enter-as-anyone FILTER', 'status', "
-            + "'server', 'admin', 'connections COUNT', 'messages COUNT/s' or 'writes SIZE/day' after each comma"
+            + "'server', 'backup', 'admin', 'connections COUNT', 'messages COUNT/s' or 'writes SIZE/day' after each comma"
           throw words.error("'\(verb)' is not a permission", hint: hint)
         }
         guard let filter = try words.next() else {

@@ -196,6 +196,7 @@ extension Permissions {
     if privileges.contains(.admin) { subscribe += AccessEvent.administrativeTopics }
     self.init(
       publish: publish, subscribe: subscribe, manage: manage, enterAsAnyone: enterAsAnyone, stamp: stamp,
-      status: privileges.contains(.status), server: privileges.contains(.server), admin: privileges.contains(.admin))
+      status: privileges.contains(.status), server: privileges.contains(.server),
+      backup: privileges.contains(.backup), admin: privileges.contains(.admin))
   }
 }

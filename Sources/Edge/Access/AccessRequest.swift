@@ -14,6 +14,7 @@ extension AccessPolicy {
       switch (action, topic) {
       case ("status", nil): self = .privilege(.status)
       case ("server", nil): self = .privilege(.server)
+      case ("backup", nil): self = .privilege(.backup)
       case ("admin", nil): self = .privilege(.admin)
       case ("publish", let topic?), ("manage", let topic?):
         do throws(TopicError) { _ = try Topic(topic) } catch {
@@ -32,7 +33,8 @@ extension AccessPolicy {
 }
 
 public struct AccessRequestError: Error, Hashable, Sendable, CustomStringConvertible {
-  public static let hint = "write 'publish TOPIC', 'subscribe FILTER', 'manage TOPIC', 'status', 'server' or 'admin'"
+  public static let hint =
+    "write 'publish TOPIC', 'subscribe FILTER', 'manage TOPIC', 'status', 'server', 'backup' or 'admin'"
 
   public let description: String
   init(_ description: String) { self.description = description }

@@ -51,7 +51,7 @@ struct ReadAdmission {
         case .after, .earliest, .time: self = .pageOfReader
         // The router joins all pages of such a reply in its memory, as it does for a history.
         case .last where read.maximumBytes > HistoryRequest.pageBytes: self = .history
-        case .latest, .last, .current, .values, .topics, .state, .expiry: self = .start
+        case .latest, .last, .current, .values, .topics, .state, .expiry, .entries: self = .start
         }
       case .history: self = .history
       case .feature(let feature): self = feature.isBulk ? .list : .small

@@ -18,6 +18,8 @@ public struct Permissions: Sendable, Hashable {
     case status
     /// Be free of the limits for users, and remove users from the topics that the client may manage.
     case server
+    /// Copy everything that the cluster stores, and change nothing.
+    case backup
     /// Drain and remove nodes, and list, reset and delete the consumers of other clients. Includes the other
     /// privileges, and `manage` for all topics.
     case admin
@@ -61,7 +63,7 @@ public struct Permissions: Sendable, Hashable {
   private let scopes: Scopes
   /// A shortcut, so that most publishes need not read `scopes`.
   @usableFromInline let mayPublishAnywhere: Bool
-  private let mayReadStatus, isServer, isAdmin: Bool
+  private let mayReadStatus, isServer, mayBackUp, isAdmin: Bool
   /// Whether this equals `nothing`. It is precomputed because comparing allocates, and some protocols ask for each
   /// message.
   public let isEmpty: Bool
@@ -70,28 +72,29 @@ public struct Permissions: Sendable, Hashable {
   public static let everything = Permissions(
     Scopes(
       publishing: .everything, managing: .everything, subscribing: .everything, enteringAsAnyone: .everything,
-      stamped: .filters([])), status: true, server: true, admin: true)
+      stamped: .filters([])), status: true, server: true, backup: true, admin: true)
 
   public static let nothing = Permissions(publish: [], subscribe: [])
 
   /// Allows each action for what its filters cover. Each filter is checked on its own. `manage` includes `publish`.
   public init(
     publish: [String], subscribe: [String], manage: [String] = [], enterAsAnyone: [String] = [], stamp: [String] = [],
-    status: Bool = false, server: Bool = false, admin: Bool = false
+    status: Bool = false, server: Bool = false, backup: Bool = false, admin: Bool = false
   ) {
     let scopes = Scopes(
       publishing: Scope(publish + manage), managing: admin ? .everything : Scope(manage), subscribing: Scope(subscribe),
       enteringAsAnyone: Scope(enterAsAnyone), stamped: Scope(stamp))
-    self.init(scopes, status: status || admin, server: server || admin, admin: admin)
+    self.init(scopes, status: status || admin, server: server || admin, backup: backup || admin, admin: admin)
   }
 
-  private init(_ scopes: Scopes, status: Bool, server: Bool, admin: Bool) {
+  private init(_ scopes: Scopes, status: Bool, server: Bool, backup: Bool, admin: Bool) {
     self.scopes = scopes
     mayPublishAnywhere = scopes.publishing == .everything
     mayReadStatus = status
     isServer = server
+    mayBackUp = backup
     isAdmin = admin
-    isEmpty = !status && !server && scopes.all.allSatisfy { $0 == .filters([]) }
+    isEmpty = !status && !server && !backup && scopes.all.allSatisfy { $0 == .filters([]) }
   }
 
   /// The filters for which the action is allowed.
@@ -123,6 +126,7 @@ public struct Permissions: Sendable, Hashable {
     switch privilege {
     case .status: mayReadStatus
     case .server: isServer
+    case .backup: mayBackUp
     case .admin: isAdmin
     }
   }

@@ -14,7 +14,7 @@ internal import Webhooks
 public struct RestoreError: Error, CustomStringConvertible {
   public let description: String
 
-  init(_ description: String) { self.description = description }
+  public init(_ description: String) { self.description = description }
 }
 
 /// One shard of a backup: its state at one offset, and the messages up to there.

@@ -176,8 +176,7 @@ private struct Candidate<Storage: Disk> {
     }
   }
 
-  /// Leaves out what a backup does not have: entries that are no messages, and the current value that describes the
-  /// nodes of the old cluster.
+  /// Leaves out what a backup does not have.
   private static func messages(in entries: UnsafeRawBufferPointer, of id: ShardID, expectedBytes: Int)
     throws(RestoreError) -> Bytes
   {
@@ -191,9 +190,7 @@ private struct Candidate<Storage: Disk> {
         )
       }
       let entry = RecordView(trusting: start)
-      if entry.kind == .record, !(entry.flags.contains(.retain) && Topic.isSystem(entry.topic)) {
-        messages.append(entry.encoded)
-      }
+      if entry.belongsInBackup { messages.append(entry.encoded) }
       position += length
     }
     return messages.freeze()

@@ -22,6 +22,7 @@ enum TokenCommand {
         "manage", "FILTER", "allow publishing to, closing and deleting these topics; can be repeated"),
       OptionDescription(switch: "status", "allow reading the status and metrics"),
       OptionDescription(switch: "server", "free from the limits for users, as the server of an application"),
+      OptionDescription(switch: "backup", "allow backups, which read everything and change nothing"),
       OptionDescription(switch: "admin", "allow everything that operators do"),
       OptionDescription(
         "claim", "NAME=VALUE", "add a string claim, for rules such as 'claim NAME=VALUE …'; can be repeated"),
@@ -102,6 +103,7 @@ enum TokenCommand {
         for verb in verbs { json.member(named: verb) { $0.array(nil, of: arguments.texts(verb)) } }
         if arguments.has("status") { json.member("status", true) }
         if arguments.has("server") { json.member("server", true) }
+        if arguments.has("backup") { json.member("backup", true) }
         if arguments.has("admin") { json.member("admin", true) }
       }
     }

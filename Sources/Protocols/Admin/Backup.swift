@@ -41,7 +41,7 @@ enum Backup {
     let query: PageQuery =
       position.map { .state(at: offset, position: $0) }
       ?? (isExpiry ? .expiry : .keptMessages(filters, after: offset, maximumBytes: BackupPage.contentBytes))
-    request.client.readAsAdministrator(query, from: ShardID(Int(shard))) { result in
+    request.client.readForBackup(query, from: ShardID(Int(shard))) { result in
       switch result {
       case .failure(let problem) where problem.cause == .overloaded && position != nil:
         request.respond(
@@ -50,10 +50,7 @@ enum Backup {
         )
       case .failure(let problem): request.respond(problem)
       case .success(let read):
-        var content = Bytes(joining: read.pieces)
-        if position != nil || isExpiry {
-          content = content.slice(min(RecordLayout.headerSize, content.count)..<content.count)
-        }
+        let content = position != nil || isExpiry ? read.carriedBytes : Bytes(joining: read.pieces)
         let page = BackupPage(
           cluster: edge.settings.cluster, shardMap: map, level: edge.clusterSettings.level,
           start: position != nil ? read.gap?.to ?? .zero : .zero, end: read.upTo,
@@ -61,5 +58,74 @@ enum Backup {
         request.respond(.ok, type: "application/octet-stream", page.encodedWithinLimits())
       }
     }
+  }
+
+  /// `GET /v1/backup/log?after=0:17,1:end`: the entries of each listed shard after its offset, or only the end of its
+  /// log. Shards that this node does not know yet are left out, and so are those that fail while others answer.
+  static func readLogs(_ request: Request) throws(Problem) {
+    let edge = request.edge
+    let wanted = try wantedLogs(of: request).filter { $0.shard.index < edge.shardMap.count }
+    guard edge.clusterSettings.level >= .third else {
+      throw Problem(.conflict, "A continuous backup needs \(FormatLevel.third.requirement).")
+    }
+    guard !wanted.isEmpty else {
+      throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
+    }
+    let time = edge.wallTime
+    let pageBytes = min(4 * BackupPage.contentBytes, BackupLogs.contentBytes / wanted.count)
+    var logs: [BackupLogs.Log] = []
+    var (awaited, bytes) = (wanted.count, 0)
+    var failure: Problem?
+    for (shard, offset) in wanted {
+      let query: PageQuery = offset.map { .entries(after: $0, maximumBytes: pageBytes) } ?? .end(filters)
+      request.client.readForBackup(query, from: shard) { result in
+        switch result {
+        case .failure(let problem): failure = problem
+        // Each page can be one huge message. The client asks again for those that do not fit.
+        case .success where bytes >= BackupLogs.contentBytes && offset != nil:
+          logs.append(BackupLogs.Log(shard, entries: Bytes(), end: offset ?? .zero, hasMore: true, isBehind: false))
+        case .success(let page):
+          let entries = page.carriedBytes
+          bytes += entries.count
+          logs.append(
+            BackupLogs.Log(
+              shard, entries: entries, end: page.upTo, hasMore: page.upTo < page.committed, isBehind: page.isBehind))
+        }
+        awaited -= 1
+        guard awaited == 0 else { return }
+        if logs.isEmpty, let failure { return request.respond(failure) }
+        // The map is taken last, so that it has every split that is among the entries.
+        let answer = BackupLogs(
+          cluster: edge.settings.cluster, name: edge.settings.clusterName ?? "",
+          ancestors: edge.clusterSettings.ancestors.map(\.cluster), level: edge.clusterSettings.level,
+          shardMap: edge.shardMap, time: time, logs: logs)
+        request.respond(.ok, type: "application/octet-stream", answer.encodedWithinLimits())
+      }
+    }
+  }
+
+  private static func wantedLogs(of request: Request) throws(Problem) -> [(shard: ShardID, offset: Offset?)] {
+    let invalid = Problem(
+      .badRequest, "'after' must list 1 to \(BackupLogs.maximumShards) shards, each as SHARD:OFFSET or SHARD:end.")
+    var wanted: [(shard: ShardID, offset: Offset?)] = []
+    try request.parameters { name, value throws(Problem) in
+      guard name == "after" else { throw Problem(unknownParameter: name) }
+      for words in value.split(separator: ",").map({ $0.split(separator: ":") }) {
+        guard words.count == 2, let shard = UInt16(words[0]) else { throw invalid }
+        let offset = UInt64(words[1]).map { Offset($0) }
+        guard offset != nil || words[1] == "end" else { throw invalid }
+        wanted.append((ShardID(shard), offset))
+      }
+    }
+    guard (1...BackupLogs.maximumShards).contains(wanted.count) else { throw invalid }
+    return wanted
+  }
+}
+
+extension ReadReply.Page {
+  /// The payload of the one record in which a shard sends anything but messages.
+  fileprivate var carriedBytes: Bytes {
+    let record = Bytes(joining: pieces)
+    return record.slice(min(RecordLayout.headerSize, record.count)..<record.count)
   }
 }

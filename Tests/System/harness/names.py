@@ -70,7 +70,7 @@ def http():
     yield from within(document["components"]["schemas"]["Problem"], "error")
     for path, methods in document["paths"].items():
         is_dashboard = path.endswith((".js", ".css")) and path != "/tidings.js"
-        if is_dashboard or path in ("/v1/backup", "/v1/echo"):
+        if is_dashboard or path in ("/v1/backup", "/v1/backup/log", "/v1/echo"):
             continue
         for method in methods.keys() - {"summary", "description", "parameters"}:
             route, operation = f"{method.upper()} {path}", methods[method]

@@ -1,11 +1,8 @@
 """Backups of running nodes and clusters, and what clients see after a restore."""
 
-import hashlib
-import http.server
 import json
 import secrets
 import shutil
-import threading
 
 import pytest
 
@@ -13,6 +10,7 @@ from harness.access import create_token
 from harness.cluster import Cluster, is_balanced
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
+from harness.object_store import Store
 from harness.splitting import split
 from harness.stored import JSON, by_topic, consume, read, run, succeed
 
@@ -253,52 +251,10 @@ def test_only_administrators_take_backups(store, tmp_path):
         assert [event["data"] for event in node.json("/v1/events?consumer=own", signed_in)["events"]] == ["unread"]
 
 
-class Store(http.server.ThreadingHTTPServer):
-    """Enough of S3. It calls `before` with each request's method and path, and stops answering when that returns true."""
-
-    def __init__(self):
-        super().__init__(("127.0.0.1", 0), StoreRequest)
-        self.objects, self.before, self.ended = {}, lambda method, path: False, threading.Event()
-        self.variables = {
-            "AWS_ENDPOINT_URL": f"http://127.0.0.1:{self.server_port}",
-            "AWS_ACCESS_KEY_ID": "id",
-            "AWS_SECRET_ACCESS_KEY": "secret",
-        }
-
-
-class StoreRequest(http.server.BaseHTTPRequestHandler):
-    protocol_version = "HTTP/1.1"
-
-    def answer(self):
-        body, objects = self.rfile.read(int(self.headers["Content-Length"] or 0)), self.server.objects
-        if self.server.before(self.command, self.path):
-            return self.server.ended.wait()
-        status, content = 200, b""
-        if (
-            not self.headers["Authorization"].startswith("AWS4-HMAC-SHA256 Credential=id/")
-            or self.headers["x-amz-content-sha256"] != hashlib.sha256(body).hexdigest()
-        ):
-            status, content = 403, b"<Error><Code>InvalidAccessKeyId</Code><Message>Who?</Message></Error>"
-        elif self.command == "PUT":
-            objects[self.path] = body
-        elif self.path not in objects:
-            status, content = 404, b"<Error><Code>NoSuchKey</Code></Error>"
-        elif self.command == "GET":
-            content = objects[self.path]
-        else:
-            del objects[self.path]
-        self.wfile.write(b"HTTP/1.1 %d -\r\nContent-Length: %d\r\n\r\n%s" % (status, len(content), content))
-
-    do_GET = do_PUT = do_DELETE = answer
-
-
 @pytest.fixture
 def store():
     with Store() as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
         yield server
-        server.ended.set()
-        server.shutdown()
 
 
 def test_a_store_that_stops_answering(store, tmp_path):

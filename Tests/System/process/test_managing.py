@@ -128,6 +128,7 @@ def test_server_is_no_administrator(node):
         ("GET", "/v1/clients"),
         ("GET", "/v1/revocations"),
         ("GET", "/v1/backup"),
+        ("GET", "/v1/backup/log"),
         ("POST", "/v1/settings"),
         ("POST", "/v1/devices"),
         ("POST", "/v1/webhooks/a"),

@@ -34,6 +34,7 @@ def assert_refuses(node):
         ("GET", "/v1/events?topic=%23&since=earliest"),
         ("POST", "/v1/topics/private"),
         ("GET", "/v1/backup"),
+        ("GET", "/v1/backup/log"),
         ("GET", "/v1/refusals"),
         ("POST", f"/v1/cluster/nodes/{node.name}/leave"),
     ):

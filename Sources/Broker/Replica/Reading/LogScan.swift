@@ -46,6 +46,8 @@ struct LogScan {
   let known: Offset
   /// Whether messages count whose own time to live has passed.
   var includesExpired = false
+  /// Whether it collects all entries as they are, for a continuous backup, instead of the messages that can be read.
+  let wantsEntries: Bool
 
   /// An edge's own reads are for its feeds, on which all its subscribers depend.
   var purpose: DiskReadPriority { requester.account == .node ? .interactive(.node) : .catchingUp(requester.account) }
@@ -67,7 +69,8 @@ struct LogScan {
   init(_ request: ReadRequest, for requester: Requester, position start: Offset, committed: Offset) {
     self.requester = requester
     filters = FilterSet(request.filters)
-    isNarrow = TopicHasher.canNarrow(request.filters)
+    wantsEntries = if case .entries = request.start { true } else { false }
+    isNarrow = !wantsEntries && TopicHasher.canNarrow(request.filters)
     maximumBytes = request.maximumBytes
     position = start
     cursor = if case .after(let offset) = request.start { offset } else { nil }
@@ -92,14 +95,15 @@ struct LogScan {
         if offset <= position { continue }
         if offset > committed { break }
         // A page must not end before the time at which it begins, because the next one would not know of that time.
-        let isCandidate = entry.kind == .record && entry.time >= notBefore
+        let isCandidate = !wantsEntries && entry.kind == .record && entry.time >= notBefore
         if isCandidate, !entry.topic.isEqual(to: last.topic) {
           if isExhausted(limits) { break }
           let isWanted = filters.matches(entry.topic)
           last = (entry.topic, isWanted, isWanted && offset <= hiddenUpTo ? state.floor(of: entry.topic) : .zero)
         }
-        if isCandidate, last.isWanted, offset > last.floor || offset > hiddenUpTo,
-          isVisible(entry, state.visibility, wall)
+        if wantsEntries
+          || (isCandidate && last.isWanted && (offset > last.floor || offset > hiddenUpTo)
+            && isVisible(entry, state.visibility, wall))
         {
           if bytes > 0, bytes + entry.length > maximumBytes {
             isFull = true

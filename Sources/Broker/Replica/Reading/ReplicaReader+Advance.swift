@@ -16,12 +16,13 @@ extension ReplicaReader {
   func advance(_ scan: inout LogScan, _ context: ReadContext) -> ReadStep {
     while scan.position < store.committed {
       if scan.isFull || scan.isExhausted(settings.reading) || hasUsedBudget(scan, at: context.now) { return .done }
-      let end = store.state.endOfNothing(after: scan.position, for: scan.filters)
+      let end = scan.wantsEntries ? .zero : store.state.endOfNothing(after: scan.position, for: scan.filters)
       if end > scan.position {
         scan.position = end
         continue
       }
-      if scan.position < store.beforeFirst {
+      // A backup that is a second behind finds in memory what a short retention has taken from the disk.
+      if scan.position < store.beforeFirst, !scan.wantsEntries || store.tail.batch(holding: scan.position.next) == nil {
         scan.position = store.beforeFirst
         scan.trimmedUpTo = store.beforeFirst
         continue
@@ -30,7 +31,7 @@ extension ReplicaReader {
         scan.examine(batch, store.state, wall: context.wall, settings.reading)
         continue
       }
-      if let last = store.tail.lastSkipped(from: scan.position.next) {
+      if !scan.wantsEntries, let last = store.tail.lastSkipped(from: scan.position.next) {
         scan.position = last
         continue
       }

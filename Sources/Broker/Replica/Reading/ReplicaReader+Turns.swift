@@ -70,7 +70,7 @@ extension ReplicaReader {
   private func mayBegin(_ request: ReadRequest, of account: AccountID, hasTime: Bool) -> Bool {
     switch request.start {
     case .latest: return true
-    case .after, .earliest, .time, .state, .expiry: return hasTime
+    case .after, .earliest, .time, .state, .expiry, .entries: return hasTime
     case .current where request.filters.count == 1 && !request.filters[0].hasWildcard: return true
     case .current, .values, .last: if TopicSearch.needsOneStep(request.filters) { return hasTime }
     case .topics: break

@@ -60,7 +60,7 @@ final class ReplicaReader {
     guard context.canRead else { return answer(requester, .failure(context.refusal), into: &output) }
     guard hasRoom(for: requester) else { return answer(requester, .failure(.overloaded), into: &output) }
     switch request.start {
-    case .after(let offset):
+    case .after(let offset), .entries(let offset):
       guard offset <= store.committed else {
         // A follower can have applied, and served, what still waits for its turn here.
         guard context.doubt == nil, !store.hasCommitBacklog else {
@@ -74,6 +74,7 @@ final class ReplicaReader {
         return answer(requester, .success(page), into: &output)
       }
       var scan = LogScan(request, for: requester, position: offset, committed: store.committed)
+      if scan.wantsEntries { store.backupReadAt = context.now }
       scan.followsFullPage = pendingReads.isEndOfFullPage(scan.position)
       continueRead(.scan(scan), context, into: &output)
     case .latest:
@@ -247,6 +248,7 @@ final class ReplicaReader {
   func tick(at now: Instant) {
     if let since = readAhead?.since, now - since >= settings.reading.readAheadLifetime { readAhead = nil }
     exporter.discardUnused(at: now)
+    if let since = store.backupReadAt, now - since >= StateExport.lifetime { store.backupReadAt = nil }
     withdrawn.tick(at: now)
   }
 
@@ -358,7 +360,9 @@ final class ReplicaReader {
       pendingReads.fullPageEnded(at: scan.position)
       beginReadAhead(after: scan, at: context.now, into: &output)
     }
-    var page = page(of: scan)
+    var page =
+      scan.wantsEntries ? ReadReply.Page(carrying: Bytes(joining: scan.pieces), at: scan.position) : page(of: scan)
+    page.committed = store.committed
     page.isBehind = context.isBehind
     page.isLast = page.upTo >= store.committed && store.state.topics.areClosed(scan.filters.filters)
     answer(scan.requester, .success(page), into: &output)

@@ -17,6 +17,8 @@ extension ClientCommands {
       throw Problem(.internalError, "No client may send this request. Its feature must declare 'requiredAccess'.")
     case .admin:
       guard isAdministrator else { throw accessProblem("This requires the permission 'admin'.") }
+    case .backup:
+      guard access.permissions.allows(.backup) else { throw accessProblem("This requires the permission 'backup'.") }
     case .subscribe(let filters): try requireAccess(to: filters)
     case .manage(let topics): try requireAccess(toTopic: topics.bytes, for: .manage)
     case .server(let topic):

@@ -181,6 +181,9 @@ public protocol ClientCommands: ClientState {
   /// Reads any topic. It needs the permission `admin` instead of `subscribe`.
   func readAsAdministrator(
     _ query: PageQuery, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
+  /// Reads any topic, or the state or the log of a shard. It needs the permission `backup`.
+  func readForBackup(
+    _ query: PageQuery, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void)
 }
 
 /// Shorter forms.

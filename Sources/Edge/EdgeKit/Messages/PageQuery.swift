@@ -16,7 +16,8 @@ public enum PageQuery {
   case values([Filter], after: Offset, upTo: Offset)
   /// An empty record for each topic whose newest message follows the offset.
   case topics([Filter], after: Offset, maximumBytes: Int)
-  /// For a backup; see `ReadStart.state` and `ReadStart.expiry`.
+  /// For a backup; see `ReadStart.state`, `ReadStart.expiry` and `ReadStart.entries`.
   case state(at: Offset, position: UInt64)
   case expiry
+  case entries(after: Offset, maximumBytes: Int)
 }

@@ -42,7 +42,7 @@ extension Cursors {
       // They can also be too many for one turn.
       self[slot].heldPage = page
       return true
-    case .latest, .after, .current, .values, .topics, .state, .expiry: return false
+    case .latest, .after, .current, .values, .topics, .state, .expiry, .entries: return false
     }
   }
 

@@ -17,27 +17,43 @@ enum BackupCommand {
   static let description = CommandDescription(
     name: "tidings backup", synopsis: "[OPTION…] PLACE",
     summary: "Copy everything that a running cluster stores to a folder or to S3.",
-    options: BackupOptions.options + NodeConnection.options, operands: 0...1,
+    options: [
+      OptionDescription(switch: "continuous", "keep running, and add what is new about once a second"),
+      OptionDescription(
+        "keep", "DURATION", default: "7d", "with --continuous: remove what is older, except for the newest base"),
+      OptionDescription("metrics", "HOST:PORT", "with --continuous: serve /metrics for Prometheus at this address"),
+      OptionDescription(switch: "verify", "only check the backup in PLACE, and say which moments it can restore"),
+    ] + BackupOptions.options + NodeConnection.options, operands: 0...1,
     notes: [
-      BackupOptions.note, "Each backup needs a PLACE of its own. With access control, you must be an administrator.",
+      BackupOptions.note,
+      "Each backup needs a PLACE of its own. A continuous backup goes on in its PLACE after a restart. With access control, you need the "
+        + "permission 'backup' or 'admin'.",
     ],
     examples: [
       "tidings backup /mnt/backups/monday", "tidings backup s3://backups/tidings/monday --url https://tidings.example",
+      "tidings backup --continuous --keep 14d s3://backups/tidings/live",
+      "tidings backup --verify s3://backups/tidings/live",
     ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
+    if arguments.has("continuous") {
+      guard !arguments.has("verify") else { throw UsageError("give either --continuous or --verify") }
+      return try ContinuousBackup.run(arguments)
+    }
+    if let option = ["keep", "metrics"].first(where: { arguments.text($0) != nil }) {
+      throw UsageError("--\(option) is only for a continuous backup", hint: "add --continuous")
+    }
+    return try arguments.has("verify") ? VerifyCommand.run(arguments) : copyOnce(arguments)
+  }
+
+  private static func copyOnce(_ arguments: Arguments) throws -> Int32 {
     let store = try BackupOptions.store(arguments)
     let timeout = try BackupOptions.timeout(arguments)
     let place = arguments.operands[0]
-    let node = try NodeConnection(arguments)
-    let client = HTTPClient(
-      server: node.server, credentials: node.credentials,
-      timeout: min(timeout, HTTPClient.defaultTimeout), maximumResponse: BackupOptions.maximumFileBytes)
-    guard try store.read(BackupManifest.name) == nil else {
-      throw BackupError("\(place) has a backup already; choose another place")
-    }
-    guard try DataDirectory.stateNames.allSatisfy({ try store.read($0) == nil }) else {
-      throw BackupError("\(place) is a data directory; choose another place")
+    let client = BackupOptions.client(of: try NodeConnection(arguments), timeout: timeout)
+    try BackupOptions.requireUnused(store, named: place)
+    guard try store.read(ContinuousBackup.markerName) == nil else {
+      throw BackupError("\(place) has a continuous backup; add --continuous, or choose another place")
     }
     let backup = BackupWriter(from: client, to: store, timeout: timeout)
     do {
@@ -70,7 +86,7 @@ enum BackupCommand {
 }
 
 /// One run of a backup. It has one part in memory at a time.
-private final class BackupWriter {
+final class BackupWriter {
   /// The states that were copied may have topics whose messages are in another shard now.
   private struct ShardHasSplit: Error {}
 
@@ -78,7 +94,7 @@ private final class BackupWriter {
   private static let partBytes = (each: 8 << 20, ofAllShards: 256 << 20)
 
   /// Begins the names of all parts, so that two runs cannot replace each other's files.
-  private let id = String(UInt64.random(in: 0...UInt64.max).hexadecimal.prefix(8))
+  private let id: String
   private(set) var bytes = 0
   private let client: HTTPClient
   private let store: any BackupStore
@@ -90,14 +106,25 @@ private final class BackupWriter {
   private var pendingBytes = 0
   private var written: [String] = []
 
-  init(from client: HTTPClient, to store: any BackupStore, timeout: TimeSpan) {
+  init(from client: HTTPClient, to store: any BackupStore, timeout: TimeSpan, prefix: String = "") {
+    id = prefix + UInt64.random(in: 0...UInt64.max).hexadecimal.prefix(8)
     self.client = client
     self.store = store
     self.timeout = timeout
   }
 
-  /// Each attempt has more shards than the one before, which bounds their number.
   func run() throws -> BackupManifest {
+    let manifest = try copy()
+    let encoded = manifest.encoded
+    // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
+    written.append(BackupManifest.name)
+    try store.write(BackupManifest.name, encoded, checksum: BackupManifest.checksum(of: encoded))
+    return manifest
+  }
+
+  /// Writes all parts, but not their manifest. Each attempt has more shards than the one before, which bounds their
+  /// number.
+  func copy() throws -> BackupManifest {
     while true {
       do { return try copyShards() } catch is ShardHasSplit {
         Console.printNotice("tidings: a shard has split; starting over")
@@ -123,24 +150,13 @@ private final class BackupWriter {
       ends.append(end)
     }
     for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
-    if try retrying(for: timeout, hasAccessControl) {
+    if try retrying(for: timeout, client.hasAccessControl) {
       manifest.shards[0].state.append(try write(Bytes(), named: id + BackupManifest.securedSuffix))
     }
     if let cluster { manifest.shardMap = cluster.shardMap }
     manifest.cluster = cluster?.id
     manifest.level = level
-    let encoded = manifest.encoded
-    // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
-    written.append(BackupManifest.name)
-    try store.write(BackupManifest.name, encoded, checksum: BackupManifest.checksum(of: encoded))
     return manifest
-  }
-
-  private func hasAccessControl() throws -> Bool {
-    guard let isEnforced = try client.send(.get, "/v1/access").document()["enforced"]?.boolean else {
-      throw ClientError.malformedResponse("it does not say whether the node has access control")
-    }
-    return isEnforced
   }
 
   /// Removes the files, newest first, except for the first `count`.
@@ -225,5 +241,14 @@ private final class BackupWriter {
     try store.write(name, content, checksum: part.checksum)
     bytes += content.count
     return part
+  }
+}
+
+extension HTTPClient {
+  func hasAccessControl() throws -> Bool {
+    guard let isEnforced = try send(.get, "/v1/access").document()["enforced"]?.boolean else {
+      throw ClientError.malformedResponse("it does not say whether the node has access control")
+    }
+    return isEnforced
   }
 }

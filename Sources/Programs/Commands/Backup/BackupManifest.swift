@@ -2,7 +2,7 @@ import COpenSSL
 import Core
 
 /// Why a backup cannot be made or read, as a sentence for the operator.
-struct BackupError: Error, CustomStringConvertible {
+struct BackupError: Error, Equatable, CustomStringConvertible {
   let description: String
 
   init(_ description: String) { self.description = description }
@@ -36,6 +36,7 @@ struct BackupManifest {
   }
 
   static let name = "manifest"
+  static let damage = BackupError("the file '\(name)' is damaged; use another backup")
   /// Ends the name of an empty part of the first state if the cluster had access control. Release 0.3.0 would refuse a
   /// new kind of line, and must still restore the backups of a cluster that can go back.
   static let securedSuffix = "-secured"
@@ -73,7 +74,7 @@ struct BackupManifest {
 
 extension BackupManifest {
   init(decoding bytes: Bytes) throws(BackupError) {
-    let damaged = BackupError("the file '\(BackupManifest.name)' is damaged; use another backup")
+    let damaged = BackupManifest.damage
     let lines = bytes.text.split(separator: "\n").map {
       $0.split(separator: " ", omittingEmptySubsequences: false).map(String.init)
     }

@@ -4,6 +4,7 @@ import Core
 import Disks
 import Glibc
 import Linux
+import Restore
 import Terminal
 
 /// Where the files of one backup are stored: a folder or an S3-compatible bucket.
@@ -12,7 +13,31 @@ protocol BackupStore {
   func read(_ name: String) throws(BackupError) -> Bytes?
   /// Writes a file atomically: afterwards it is either complete and durable, or does not exist.
   func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError)
+  /// Like `write`, but returns false and changes nothing if the file exists.
+  func create(_ name: String, _ content: Bytes) throws(BackupError) -> Bool
   func remove(_ name: String) throws(BackupError)
+  /// The files whose names begin with `prefix` and lie between the two bounds, ordered by name.
+  func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile]
+  /// Makes this process the only writer until it ends, if the store can do that. Returns false if another one is.
+  func lock() throws(BackupError) -> Bool
+}
+
+struct StoredFile {
+  let name: String
+  let size: Int
+}
+
+extension BackupStore {
+  /// Throws a `RestoreError` if the part is missing or damaged, and a `BackupError` if the store fails.
+  func read(_ part: BackupManifest.Part) throws -> Bytes {
+    guard let bytes = try read(part.name) else {
+      throw RestoreError("the backup is incomplete: the file '\(part.name)' is missing")
+    }
+    guard BackupManifest.checksum(of: bytes) == part.checksum else {
+      throw RestoreError("the file '\(part.name)' is damaged")
+    }
+    return bytes
+  }
 }
 
 /// What `tidings backup` and `tidings restore` have in common.
@@ -33,6 +58,26 @@ enum BackupOptions {
 
   static func timeout(_ arguments: Arguments) throws(UsageError) -> TimeSpan {
     try arguments.duration("timeout", in: TimeSpan.seconds(1)...TimeSpan.seconds(3600)) ?? .seconds(60)
+  }
+
+  static func client(of node: NodeConnection, timeout: TimeSpan) -> HTTPClient {
+    HTTPClient(
+      server: node.server, credentials: node.credentials, timeout: min(timeout, HTTPClient.defaultTimeout),
+      maximumResponse: maximumFileBytes)
+  }
+
+  struct UsedPlace: Error, CustomStringConvertible {
+    let description: String
+  }
+
+  /// Throws `UsedPlace` if the place has a plain backup or the data of a node.
+  static func requireUnused(_ store: any BackupStore, named place: String) throws {
+    guard try store.read(BackupManifest.name) == nil else {
+      throw UsedPlace(description: "\(place) has a backup already; choose another place")
+    }
+    guard try DataDirectory.stateNames.allSatisfy({ try store.read($0) == nil }) else {
+      throw UsedPlace(description: "\(place) is a data directory; choose another place")
+    }
   }
 
   static func store(_ arguments: Arguments) throws(UsageError) -> any BackupStore {
@@ -96,7 +141,47 @@ struct FolderStore: BackupStore {
     try Folder.sync(path)
   }
 
+  /// The lock keeps other writers away between the two steps. Not every file system has links, which would need none.
+  func create(_ name: String, _ content: Bytes) throws(BackupError) -> Bool {
+    guard access("\(path)/\(name)", F_OK) != 0 else { return false }
+    try write(name, content, checksum: "")
+    return true
+  }
+
   func remove(_ name: String) throws(BackupError) { try Folder.remove("\(path)/\(name)") }
+
+  func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile] {
+    var files: [StoredFile] = []
+    for name in try Folder.list(
+      path, where: { name in name.hasPrefix(prefix) && name > after && before.map { name < $0 } != false }) ?? []
+    {
+      var status = stat()
+      if stat("\(path)/\(name)", &status) == 0 {
+        files.append(StoredFile(name: name, size: Int(status.st_size)))
+      } else if errno != ENOENT {
+        throw Folder.failure("\(path)/\(name)", "read")
+      }
+    }
+    return files
+  }
+
+  /// Also removes the temporary files that a killed writer has left.
+  func lock() throws(BackupError) -> Bool {
+    try Folder.create(path)
+    let descriptor = open("\(path)/lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
+    guard descriptor >= 0 else { throw Folder.failure("\(path)/lock", "created") }
+    // A process can take its own lock of this kind again. The descriptor stays open, because closing it would unlock.
+    guard lockf(descriptor, F_TLOCK, 0) == 0 else {
+      defer { close(descriptor) }
+      guard errno == EACCES || errno == EAGAIN else { throw Folder.failure("\(path)/lock", "locked") }
+      return false
+    }
+    let own = [LogFile.prefix, BaseName.partPrefix, BaseName.manifestPrefix, ContinuousBackup.markerName]
+    for name in try Folder.list(path, where: { $0.hasSuffix(".new") && own.contains(where: $0.hasPrefix) }) ?? [] {
+      try remove(name)
+    }
+    return true
+  }
 }
 
 /// Operations on folders.
@@ -128,7 +213,7 @@ enum Folder {
   }
 
   /// Returns nil if the folder does not exist.
-  static func list(_ path: String) throws(BackupError) -> [String]? {
+  static func list(_ path: String, where isWanted: (String) -> Bool = { _ in true }) throws(BackupError) -> [String]? {
     guard let folder = opendir(path) else {
       guard errno == ENOENT else { throw failure(path, "read") }
       return nil
@@ -140,7 +225,7 @@ enum Folder {
       let start = UnsafeRawPointer(entry) + (MemoryLayout<dirent>.offset(of: \dirent.d_name) ?? 0)
       names.append(String(cString: start.assumingMemoryBound(to: CChar.self)))
     }
-    return names.filter { $0 != "." && $0 != ".." }.sorted()
+    return names.filter { $0 != "." && $0 != ".." && isWanted($0) }.sorted()
   }
 
   /// Removes a file, or a folder with its content.

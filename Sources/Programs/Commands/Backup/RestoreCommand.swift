@@ -40,6 +40,9 @@ enum RestoreCommand {
       "Create the data directory of a new cluster from a backup, or from the data directories of the brokers that are left of a cluster.",
     options: [
       OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
+      OptionDescription(
+        "at", "TIME", default: "the newest",
+        "with a continuous backup: the moment to restore, such as 2026-01-31T12:00:00Z"),
       OptionDescription("shards", "COUNT", default: "as in the backup", "the number of shards of the new cluster"),
       OptionDescription(
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
@@ -67,6 +70,7 @@ enum RestoreCommand {
     }
     let options = try RestoreOptions(arguments)
     let store = try BackupOptions.store(arguments)
+    let moment = try moment(arguments)
     do {
       _ = try SystemResources.raiseDescriptorLimit()
       let places = arguments.operands
@@ -75,7 +79,11 @@ enum RestoreCommand {
       // Their locks keep the brokers from starting until everything is read.
       defer { withExtendedLifetime(survivors) {} }
       let (messages, shards, time) = try restore(to: path, options, arguments) {
-        try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
+        if isBackup, let history = try BackupHistory(arguments, in: store) {
+          return try history.source(at: moment, spoolingIn: path)
+        }
+        guard moment == nil else { throw BackupError("\(places[0]) is no continuous backup; leave out --at") }
+        return try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
       }
       return Output.result(
         "\(path): \(messages) messages in \(shards) \(shards == 1 ? "shard" : "shards") as of \(time)\n", arguments
@@ -88,6 +96,14 @@ enum RestoreCommand {
       Console.show(problem: "nothing was restored: \(error)", hint: "")
       return ExitCode.failed
     }
+  }
+
+  private static func moment(_ arguments: Arguments) throws(UsageError) -> WallTime? {
+    guard let text = arguments.text("at") else { return nil }
+    guard let moment = WallTime(timestamp: text) else {
+      throw UsageError("--at \(text) is not a time", hint: "write it with its zone, such as 2026-01-31T12:00:00Z")
+    }
+    return moment
   }
 
   private static func restore(
@@ -178,21 +194,13 @@ enum RestoreCommand {
     return (restoration, source.settings == nil ? nil : settings)
   }
 
-  private static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {
+  static func backup(in store: any BackupStore, named place: String) throws -> RestoreSource {
     guard let encoded = try store.read(BackupManifest.name) else {
       throw BackupError(
         "\(place) has no file '\(BackupManifest.name)', so it is not a backup, or the backup was not completed")
     }
     let manifest = try BackupManifest(decoding: encoded)
-    func read(_ part: BackupManifest.Part) throws -> Bytes {
-      guard let bytes = try store.read(part.name) else {
-        throw BackupError("the backup is incomplete: the file '\(part.name)' is missing")
-      }
-      guard BackupManifest.checksum(of: bytes) == part.checksum else {
-        throw BackupError("the file '\(part.name)' is damaged; use another backup")
-      }
-      return bytes
-    }
+    func read(_ part: BackupManifest.Part) throws -> Bytes { try store.read(part) }
     let shards = try manifest.shards.enumerated().map { index, shard in
       var parts = shard.messages[...]
       let (state, expiry) = (Bytes(joining: try shard.state.map(read)), Bytes(joining: try shard.expiry.map(read)))

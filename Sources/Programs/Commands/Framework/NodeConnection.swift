@@ -6,7 +6,7 @@ import Linux
 import Terminal
 
 /// The node that a command connects to, and how it signs in there.
-package struct NodeConnection {
+package struct NodeConnection: Sendable {
   /// The options that a context saves.
   static let settings = [
     OptionDescription(

@@ -13,7 +13,7 @@ struct FreshnessCheck {
     case .history: break
     case .read(let read):
       switch read.start {
-      case .state, .expiry: return nil
+      case .state, .expiry, .entries: return nil
       default: break
       }
     default: return nil

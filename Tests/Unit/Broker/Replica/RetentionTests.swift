@@ -54,6 +54,22 @@ import Testing
     }
   }
 
+  @Test("A continuous backup gets all entries that the log still has, also commands and expired messages")
+  func entriesForBackup() throws {
+    let harness = try trimmed()
+    var found: [(offset: Offset, kind: EntryKind?)] = []
+    while found.last?.offset != harness.replica.committed {
+      let page = try harness.page(.entries(after: found.last?.offset ?? .zero), ["#"], maximumBytes: 1000)
+      let entries = Bytes(joining: page.pieces).withUnsafeBytes {
+        RecordSequence(trusting: RecordView(trusting: $0.baseAddress!).payload).map { ($0.offset, $0.kind) }
+      }
+      try #require(page.upTo == entries.last?.0 && page.committed == harness.replica.committed)
+      found += entries
+    }
+    #expect(found.map(\.offset.value) == Array(harness.replica.first.value...harness.replica.committed.value))
+    #expect(found.contains { $0.kind == .command })
+  }
+
   @Test("A subscriber that has missed nothing receives no gap notice")
   func noGap() throws {
     let harness = try trimmed()

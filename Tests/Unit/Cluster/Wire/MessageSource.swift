@@ -192,7 +192,7 @@ struct MessageSource {
     let starts: [ReadStart] = [
       .after(Offset(.max)), .latest, .earliest, .time(time()), .last(10), .current,
       .values(after: Offset(7), upTo: Offset(.max)),
-      .topics(after: offset()), .state(at: Offset(9), position: .max),
+      .topics(after: offset()), .state(at: Offset(9), position: .max), .entries(after: offset()),
     ]
     var requests: [ShardRequest] = [.publish(batch(0), from: edge()), .publish(batch(3), from: edge())]
     requests[1].followsUnanswered = true

@@ -301,7 +301,7 @@ final class ModelShard {
         if perTopic[record.topic, default: 0] <= count { kept.append(record) }
       }
       return ReadReply.Page(pieces: kept.reversed(), upTo: committed, committed: committed)
-    case .topics, .state, .expiry: preconditionFailure("no test lists topics or takes a backup")
+    case .topics, .state, .expiry, .entries: preconditionFailure("no test lists topics or takes a backup")
     case .earliest: return page(request, after: Offset(first.value - 1))
     case .time(let time):
       let index = log.firstIndex { $0.view.time >= time } ?? log.count

@@ -89,7 +89,8 @@ final class ReadingWorld: ReaderClient {
     case .latest: return ReadReply.Page(pieces: [], upTo: end, committed: end)
     case .topics: preconditionFailure("a reader lists no topics")
     case .earliest: start = expired[shard]
-    case .time, .last, .current, .values, .state, .expiry: preconditionFailure("no test reads from this start")
+    case .time, .last, .current, .values, .state, .expiry, .entries:
+      preconditionFailure("no test reads from this start")
     }
     var gap: ReadGap?
     if start < expired[shard] {

@@ -95,6 +95,9 @@ struct PermissionsTests {
     #expect(!permissions.allows(.subscribe, "devices/7/temperature"))
     #expect(!permissions.allows(.admin))
     #expect(Permissions(publish: [], subscribe: [], admin: true).allows(.admin))
+    #expect(Permissions(publish: [], subscribe: [], admin: true).allows(.backup))
+    let backup = Permissions(publish: [], subscribe: [], backup: true)
+    #expect(Permissions.Privilege.allCases.filter(backup.allows) == [.backup] && !backup.isEmpty)
   }
 
   @Test("A shared subscription is checked by its filter, without the $share prefix")

@@ -16,6 +16,12 @@ extension Connection {
     read(request(for: query), from: shard, requiring: .admin, then: then)
   }
 
+  func readForBackup(
+    _ query: PageQuery, from shard: ShardID, then: @escaping (Result<ReadReply.Page, Problem>) -> Void
+  ) {
+    read(request(for: query), from: shard, requiring: .backup, then: then)
+  }
+
   private func read(
     _ request: ReadRequest, from shard: ShardID, requiring access: RequiredAccess,
     then: @escaping (Result<ReadReply.Page, Problem>) -> Void
@@ -45,6 +51,8 @@ extension Connection {
       ReadRequest(
         filters: Filter.allTopics, start: .state(at: offset, position: position), maximumBytes: BackupPage.contentBytes)
     case .expiry: ReadRequest(filters: Filter.allTopics, start: .expiry, maximumBytes: BackupPage.contentBytes)
+    case .entries(let offset, let bytes):
+      ReadRequest(filters: Filter.allTopics, start: .entries(after: offset), maximumBytes: bytes)
     }
   }
 }

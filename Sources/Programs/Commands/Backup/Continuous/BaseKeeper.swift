@@ -1,0 +1,154 @@
+import Client
+import Configuration
+import Core
+import Restore
+import Terminal
+
+/// Writes the bases of a continuous backup, and removes the files that are too old or were left by a kill.
+///
+/// Each check starts from a listing of the store, so it also notices files that somebody else has removed.
+struct BaseKeeper {
+  private let client: HTTPClient
+  private let store: any BackupStore
+  private let schedule: BaseSchedule
+  private let timeout: TimeSpan
+  private let progress: BackupProgress
+
+  init(
+    from client: HTTPClient, to store: any BackupStore, _ schedule: BaseSchedule, timeout: TimeSpan,
+    _ progress: BackupProgress
+  ) {
+    (self.client, self.store, self.schedule, self.timeout, self.progress) = (client, store, schedule, timeout, progress)
+  }
+
+  func run() -> Never {
+    var outage = OutageLog(of: "writing a base")
+    var backoff = Backoff(base: .seconds(1))
+    var generator = SystemRandomNumberGenerator()
+    var (due, checked) = (ClientClock.now, UInt64?.none)
+    // By then, a second command in the same place has given up, and has not applied its own `--keep`.
+    let firstRemoval = ClientClock.now + .milliseconds(3 * LogArchiver.rivalInterval.milliseconds)
+    while true {
+      progress.wait(until: due) { $0.chain?.start != checked }
+      // Nothing is removed while the cluster is away: that is when the backup is needed.
+      let since = ClientClock.now
+      progress.wait(until: since + .seconds(3600)) {
+        $0.chain != nil && $0.lastAnswer?.instant ?? .zero > since + .seconds(-1)
+      }
+      let state = progress.current
+      guard let chain = state.chain, let now = state.lastAnswer, now.instant > since + .seconds(-1) else { continue }
+      checked = chain.start
+      do {
+        let mayRemove = ClientClock.now >= firstRemoval
+        let hasWritten = try check(chain, at: now.time, mayRemove: mayRemove)
+        due = min(
+          ClientClock.now + (hasWritten ? .zero : schedule.checkInterval),
+          mayRemove ? Instant(nanoseconds: .max) : firstRemoval)
+        backoff.reset()
+        outage.noteSuccess()
+      } catch {
+        outage.note(error)
+        due = ClientClock.now + backoff.nextDelay(atLeast: .seconds(1), using: &generator)
+      }
+    }
+  }
+
+  /// Returns whether it has written a base.
+  private func check(_ chain: LogChain, at now: WallTime, mayRemove: Bool) throws -> Bool {
+    let bases = try store.bases()
+    let parts = try store.list(BaseName.partPrefix, after: "", before: nil)
+    let usable = try bases.last.flatMap { $0.first > chain.start ? try inspect($0, in: chain, parts) : nil }
+    progress.update { $0.chainWithBase = usable == nil ? nil : chain.start }
+    // Removing comes first, because the store may be full.
+    let expired = usable == nil ? [] : schedule.expired(of: bases, at: now)
+    if mayRemove { try remove(expired, keeping: bases.dropFirst(expired.count), parts, in: chain) }
+    if let newest = bases.last, let usable,
+      !schedule.needsBase(after: newest, baseBytes: usable.baseBytes, logSizes: usable.logSizes, at: now),
+      // The log does not say that a cluster has got access control, and a restored node must know.
+      try usable.hadAccessControl == client.hasAccessControl()
+    {
+      return false
+    }
+    try writeBase(in: chain.start)
+    return true
+  }
+
+  /// Nil if a file is missing that a restore from this base needs.
+  private func inspect(_ base: BaseName, in chain: LogChain, _ parts: [StoredFile]) throws
+    -> (baseBytes: Int, logSizes: [Int], hadAccessControl: Bool)?
+  {
+    let logs = try store.logFiles(from: base.first, before: chain.next)
+    let manifest = try store.read(base.manifest).flatMap { try? BackupManifest(decoding: $0) }
+    guard let baseBytes = manifest?.size(among: parts), base.first + UInt64(logs.count) >= chain.next else {
+      Console.show(
+        warning: "files that '\(base.manifest)' needs are missing or damaged", hint: "a new base replaces it")
+      return nil
+    }
+    return (baseBytes, logs.map(\.size), manifest?.hadAccessControl == true)
+  }
+
+  /// A manifest goes before its files, so a kill never leaves a base that looks complete and is not.
+  private func remove(
+    _ expired: [BaseName], keeping kept: ArraySlice<BaseName>, _ parts: [StoredFile], in chain: LogChain
+  )
+    throws
+  {
+    for base in expired { try store.remove(base.manifest) }
+    let wanted = Set(kept.map(\.first))
+    for part in parts where BaseName.first(ofPart: part.name).map(wanted.contains) == false {
+      try store.remove(part.name)
+    }
+    for file in try store.logFiles(from: 0, before: kept.first?.first ?? chain.start) {
+      try store.remove(LogFile.name(file.number))
+    }
+  }
+
+  private func writeBase(in start: UInt64) throws {
+    let state = progress.current
+    guard let before = state.chain, before.start == start, let began = state.lastAnswer?.time else { return }
+    let prefix = BaseName.partPrefix(first: before.next)
+    let writer = BackupWriter(from: client, to: store, timeout: timeout, prefix: prefix)
+    var manifest: BackupManifest
+    let after: LogChain
+    do {
+      manifest = try writer.copy()
+      // Messages that were deleted during the copy are missing from it. The log up to now has those deletions.
+      after = try awaitCheckpoint(in: start)
+      guard after.cluster == manifest.cluster else {
+        throw BackupError("nodes of two clusters answer at \(client.server)")
+      }
+      guard manifest.size(among: try store.list(prefix, after: "", before: nil)) != nil else {
+        throw BackupError("another program has removed some of its files")
+      }
+    } catch {
+      // The store may be full, and the log needs the space.
+      try writer.removeFiles()
+      throw error
+    }
+    manifest.time = after.time.timestamp
+    let name = BaseName(first: before.next, began: began, time: after.time, cluster: after.cluster)
+    _ = try store.create(name.manifest, manifest.encoded)
+    progress.update { $0.chainWithBase = start }
+    Console.printNotice("tidings: a base of \(ByteSize.rounded(writer.bytes)) is complete as of \(manifest.time)")
+  }
+
+  /// Returns when the store has the log up to now.
+  private func awaitCheckpoint(in start: UInt64) throws(BackupError) -> LogChain {
+    let since = ClientClock.now
+    progress.update { $0.checkpointWantedSince = since }
+    progress.wait(until: Instant(nanoseconds: .max)) { $0.checkpointWantedSince == nil || $0.chain?.start != start }
+    guard let chain = progress.current.chain, chain.start == start else {
+      throw BackupError("the log has got a hole meanwhile")
+    }
+    return chain
+  }
+}
+
+extension BackupManifest {
+  /// The size of all parts; nil if one is not among the files.
+  fileprivate func size(among files: [StoredFile]) -> Int? {
+    let sizes = Dictionary(files.map { ($0.name, $0.size) }) { first, _ in first }
+    let parts = shards.flatMap { $0.state + $0.messages + $0.expiry }.map { sizes[$0.name] }
+    return parts.contains(nil) ? nil : parts.reduce(0) { $0 + ($1 ?? 0) }
+  }
+}

@@ -1,0 +1,176 @@
+import Client
+import Configuration
+import Core
+import Hosting
+import Linux
+import Restore
+import Synchronization
+import Terminal
+
+/// `tidings backup --continuous`. The log and the bases have a thread each, so a large base does not delay the log.
+///
+/// ```
+///   cluster ──▶ LogArchiver ──▶ log-000000000041, log-000000000042, …          about one a second
+///      └──────▶ BaseKeeper ───▶ base-000000000041-…, manifest-000000000041-…   and removes what is too old
+/// ```
+enum ContinuousBackup {
+  /// Tells a plain backup and a restore what the place is used for.
+  static let markerName = "continuous"
+  /// After a signal, the last log file gets this long. The cluster keeps what is not written by then.
+  private static let patience = TimeSpan.seconds(8)
+
+  static func run(_ arguments: Arguments) throws -> Int32 {
+    let keep = try arguments.duration("keep", in: TimeSpan.seconds(5)...TimeSpan.seconds(3650 * 24 * 3600))
+    let schedule = BaseSchedule(keep: keep ?? .seconds(7 * 24 * 3600))
+    let node = try NodeConnection(arguments)
+    let timeout = try BackupOptions.timeout(arguments)
+    _ = try BackupOptions.store(arguments)
+    let signals = try SignalSource.open()
+    let progress = BackupProgress()
+    if let address = arguments.text("metrics") { try BackupMetrics.serve(progress, at: address) }
+
+    // A connection belongs to one thread.
+    func start(_ name: String, _ body: @escaping @Sendable (HTTPClient, any BackupStore) throws -> Void) throws {
+      try POSIXThread.start(named: name) {
+        let result = Result {
+          let store = CountingStore(store: try BackupOptions.store(arguments), progress: progress)
+          try body(BackupOptions.client(of: node, timeout: timeout), store)
+        }
+        progress.update { $0.ending = $0.ending ?? result }
+      }.detach()
+    }
+    let place = arguments.operands[0]
+    try start("log") { try LogArchiver(from: $0, to: $1, named: place, progress).run() }
+    try start("bases") { BaseKeeper(from: $0, to: $1, schedule, timeout: timeout, progress).run() }
+
+    var deadline: Instant?
+    while deadline.map({ ClientClock.now < $0 }) ?? true {
+      if let ending = progress.current.ending {
+        try ending.get()
+        break
+      }
+      if let signal = signals.next(within: .milliseconds(100)), signal != .hangup {
+        progress.update { $0.isStopping = true }
+        deadline = deadline ?? ClientClock.now + patience
+      }
+    }
+    let reach = progress.current.restorableUpTo.map { "the backup reaches up to \($0.time.timestamp)" }
+    Console.printNotice("tidings: stopped; \(reach ?? "this run has not completed a base")")
+    return ExitCode.ok
+  }
+}
+
+/// What the threads of a continuous backup tell each other.
+final class BackupProgress: Sendable {
+  /// One moment by the cluster's clock, which the files use, and by the clock of this process.
+  struct Moment {
+    let time: WallTime
+    let instant: Instant
+  }
+
+  struct State {
+    /// What the store has.
+    var chain: LogChain?
+    /// The last answer of the cluster, if it is the one that belongs in this place.
+    var lastAnswer: Moment?
+    /// The store has all entries of the chain from before this moment.
+    var completeUpTo: Moment?
+    /// `LogChain.start` of the newest base. Without a base, a chain restores nothing.
+    var chainWithBase: UInt64?
+    /// The last value of `completeUpTo` while the chain had a base.
+    fileprivate(set) var restorableUpTo: Moment?
+    /// Asks for a checkpoint from a pass that begins later. The `LogArchiver` clears it when the store has that file.
+    var checkpointWantedSince: Instant?
+    var isStopping = false
+    var ending: Result<Void, any Error>?
+    var writes = 0
+    var writtenBytes = 0
+    var holes = 0
+  }
+
+  /// How often a waiting thread looks at the state.
+  static let pollInterval = TimeSpan.milliseconds(50)
+
+  private let started = ClientClock.now
+  private let state = Mutex(State())
+
+  var current: State { state.withLock { $0 } }
+  var lag: TimeSpan { ClientClock.now - (current.restorableUpTo?.instant ?? started) }
+
+  func update(_ change: (inout State) -> Void) {
+    state.withLock { state in
+      change(&state)
+      if let moment = state.completeUpTo, state.chain?.start == state.chainWithBase { state.restorableUpTo = moment }
+    }
+  }
+
+  /// Returns when the time has passed, or earlier when the condition holds.
+  func wait(until deadline: Instant, orFor condition: (State) -> Bool) {
+    while ClientClock.now < deadline, !condition(current) {
+      ClientClock.wait(min(Self.pollInterval, deadline - ClientClock.now))
+    }
+  }
+}
+
+/// Logs a problem when it begins and when it ends, and not at every retry.
+struct OutageLog {
+  let activity: String
+  private var shown: String?
+
+  init(of activity: String) { self.activity = activity }
+
+  mutating func note(_ error: any Error) {
+    let text = "\(error)".printable()
+    if text != shown { Console.printNotice("tidings: \(activity) has failed, and is retried: \(text)") }
+    shown = text
+  }
+
+  mutating func noteSuccess() {
+    if shown.take() != nil { Console.printNotice("tidings: \(activity) works again") }
+  }
+}
+
+/// Counts the writes for the metrics.
+private struct CountingStore: BackupStore {
+  let store: any BackupStore
+  let progress: BackupProgress
+
+  func read(_ name: String) throws(BackupError) -> Bytes? { try store.read(name) }
+  func remove(_ name: String) throws(BackupError) { try store.remove(name) }
+  func lock() throws(BackupError) -> Bool { try store.lock() }
+
+  func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile] {
+    try store.list(prefix, after: after, before: before)
+  }
+
+  func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError) {
+    try store.write(name, content, checksum: checksum)
+    count(content)
+  }
+
+  func create(_ name: String, _ content: Bytes) throws(BackupError) -> Bool {
+    guard try store.create(name, content) else { return false }
+    count(content)
+    return true
+  }
+
+  private func count(_ content: Bytes) {
+    progress.update {
+      $0.writes += 1
+      $0.writtenBytes += content.count
+    }
+  }
+}
+
+/// The files of a continuous backup. Files with other names are never read or removed.
+extension BackupStore {
+  /// Oldest first.
+  func bases() throws(BackupError) -> [BaseName] {
+    try list(BaseName.manifestPrefix, after: "", before: nil).compactMap { BaseName(manifest: $0.name) }
+  }
+
+  func logFiles(from first: UInt64, before end: UInt64? = nil) throws(BackupError) -> [(number: UInt64, size: Int)] {
+    try list(LogFile.prefix, after: first > 0 ? LogFile.name(first - 1) : "", before: end.map(LogFile.name))
+      .compactMap { file in LogFile.number(in: file.name).map { ($0, file.size) } }
+  }
+}

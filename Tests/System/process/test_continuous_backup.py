@@ -1,0 +1,346 @@
+"""`tidings backup --continuous` with real nodes, and what a restore makes of its files."""
+
+import contextlib
+import datetime
+import json
+import os
+import re
+import secrets
+import shutil
+import subprocess
+import tempfile
+import time
+import urllib.request
+
+import pytest
+
+from harness.access import create_token
+from harness.cluster import Cluster
+from harness.node import BINARY, Node, free_port, until
+from harness.object_store import Store
+from harness.splitting import split
+from harness.stored import by_topic, consume, read, run, succeed
+
+TOPICS = [f"orders/{number}" for number in range(12)]
+
+
+class Backup(contextlib.AbstractContextManager):
+    """A running command. At the end of the `with` block, it must stop with success unless it has ended before."""
+
+    def __init__(self, place, node, *options, **variables):
+        self.port, self.errors = free_port(), tempfile.TemporaryFile("w+")
+        words = ["backup", "--continuous", place, "--url", node.url, "--metrics", f"127.0.0.1:{self.port}", *options]
+        self.process = subprocess.Popen([BINARY, *map(str, words)], env=os.environ | variables, stderr=self.errors)
+
+    def __exit__(self, kind, *_):
+        is_running = self.process.poll() is None
+        self.process.terminate()
+        code = self.process.wait(30)
+        print(self.output())
+        self.errors.close()
+        assert kind or not is_running or code == 0
+
+    def output(self):
+        return os.pread(self.errors.fileno(), 1 << 20, 0).decode()
+
+    def metric(self, name):
+        def page():
+            with (
+                contextlib.suppress(OSError),
+                urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics") as answer,
+            ):
+                return answer.read().decode()
+            assert self.process.poll() is None, self.output()
+
+        return float(re.search(rf"^tidings_backup_{name} (.*)", until(page, 30, "the metrics"), re.MULTILINE)[1])
+
+    def catch_up(self):
+        """Returns when everything that was acknowledged before the call can be restored."""
+        self.metric("lag_seconds")
+        called = time.monotonic()
+        until(lambda: time.monotonic() - self.metric("lag_seconds") > called, 60, "the backup to catch up")
+
+    def kill(self):
+        self.process.kill()
+        self.process.wait()
+
+
+def publish_round(node, name):
+    for topic in TOPICS:
+        node.publish(topic, f"{name} {topic}")
+    return sorted(f"{name} {topic}" for topic in TOPICS)
+
+
+def stored(node):
+    return by_topic(read(node, "#"), "data", "position", "time")
+
+
+def now():
+    return datetime.datetime.now(datetime.UTC).isoformat()
+
+
+@contextlib.contextmanager
+def restored(place, *options, **variables):
+    with tempfile.TemporaryDirectory() as folder:
+        succeed("restore", "--data", folder, *options, place, **variables)
+        with Node(data=folder) as node:
+            yield node
+
+
+def refusal(*words, **variables):
+    done = run(*words, **variables)
+    assert done.returncode == 1, done.stderr
+    return done.stderr
+
+
+def periods(place, **variables):
+    return json.loads(run("backup", "--verify", "--json", place, **variables).stdout)["periods"]
+
+
+@pytest.fixture
+def store():
+    with Store() as server:
+        yield server
+
+
+class History:
+    """One base, and a log with a kill of the command, three splits, and a deletion."""
+
+    def __init__(self, folder):
+        self.place = folder / "backup"
+        with Node("--shards", "1") as node:
+            publish_round(node, "in the base")
+            with Backup(self.place, node) as backup:
+                backup.catch_up()
+                consume(node, "billing")
+                self.unread = publish_round(node, "in the log")
+                node.publish("state/kitchen", "21", method="PUT")
+                node.publish("private/ann", "a secret of ann")
+                backup.catch_up()
+                backup.kill()
+            self.early = (now(), stored(node))
+            self.unread += publish_round(node, "while it was down")
+            (self.place / "log-000000000099.1.new").write_text("left by the kill")
+            with Backup(self.place, node) as backup:
+                backup.catch_up()
+                split(node, to=4)
+                self.unread += publish_round(node, "after the splits")
+                self.before_deletion = (now(), stored(node))
+                succeed("topics", "delete", "private/#", "--yes", "--url", node.url)
+                backup.catch_up()
+                self.unread += publish_round(node, "just before the signal")
+            self.newest = stored(node)
+
+
+@pytest.fixture(scope="module")
+def history(tmp_path_factory):
+    return History(tmp_path_factory.mktemp("history"))
+
+
+def test_one_base_and_the_log_restore_messages_and_state(history):
+    assert len(list(history.place.glob("manifest-*"))) == 1 and not list(history.place.glob("*.new"))
+    with restored(history.place) as node:
+        assert len(node.json("/v1/cluster")["shards"]) == 4
+        assert stored(node) == history.newest and "private/ann" not in history.newest
+        assert node.get("/v1/topics/state/kitchen")[2] == b"21"
+        page = node.json("/v1/events?consumer=billing")
+        assert {event["data"] for event in page["events"]} <= set(history.unread) and page["events"]
+
+
+@pytest.mark.parametrize("moment", ["early", "before_deletion"])
+def test_an_earlier_moment_has_the_deleted_topic_and_nothing_later(history, tmp_path, moment):
+    time, events = getattr(history, moment)
+    done = run("restore", "--data", tmp_path, "--at", time, history.place)
+    assert "revocations after" in done.stderr and "the backup reaches from" in done.stderr, done.stderr
+    with Node(data=str(tmp_path)) as node:
+        assert stored(node) == events and "private/ann" in events
+
+
+def test_a_time_outside_the_backup_is_refused(history, tmp_path):
+    (period,) = periods(history.place)
+    restore = ("restore", "--data", tmp_path / "data", history.place, "--at")
+    assert f"begins at {period['from']}" in refusal(*restore, "2020-01-01T00:00:00Z")
+    assert f"possible up to {period['to']}" in refusal(*restore, "2999-01-01T00:00:00Z")
+    assert run(*restore, "yesterday").returncode == 2
+    assert list(tmp_path.iterdir()) == []
+
+
+def test_a_bad_file_is_named_with_the_last_moment_that_can_be_restored(history, tmp_path):
+    *_, other, victim, _ = sorted(path.name for path in history.place.glob("log-*"))
+    copy = tmp_path / "copy"
+    for damage in [
+        lambda path: path.unlink(),
+        lambda path: path.write_bytes(path.read_bytes()[:-1]),
+        lambda path: shutil.copy(copy / other, path),
+    ]:
+        shutil.copytree(history.place, copy, dirs_exist_ok=True)
+        damage(copy / victim)
+        assert victim in refusal("backup", "--verify", copy)
+        (period,) = periods(copy)
+        error = refusal("restore", "--data", tmp_path / "data", copy)
+        assert victim in error and f"--at {period['to']}" in error
+        assert not (tmp_path / "data").exists()
+    succeed("restore", "--data", tmp_path / "data", "--at", period["to"], copy)
+
+    part = max(copy.glob("base-*-messages-*"))
+    part.write_bytes(part.read_bytes()[1:])
+    assert part.name in refusal("backup", "--verify", copy) and periods(copy) == []
+    assert part.name in refusal("restore", "--data", tmp_path / "other", "--at", period["to"], copy)
+
+
+def test_only_a_cluster_that_was_restored_from_the_place_continues_it(history, tmp_path):
+    place = shutil.copytree(history.place, tmp_path / "backup")
+    before = sorted(place.iterdir())
+    with Node() as stranger:
+        assert "was not restored from it" in refusal("backup", "--continuous", place, "--url", stranger.url)
+        assert "has a continuous backup" in refusal("backup", place, "--url", stranger.url)
+    succeed("restore", "--data", tmp_path / "staging", place)
+    options = ("--cluster-name", "staging", "--cluster", f"127.0.0.1:{free_port()}")
+    with Node(*options, data=str(tmp_path / "staging")) as staging:
+        assert "a copy named 'staging'" in refusal("backup", "--continuous", place, "--url", staging.url)
+    assert sorted(place.iterdir()) == before
+
+    with restored(place, "--at", history.early[0]) as successor, Backup(place, successor) as backup:
+        publish_round(successor, "after the disaster")
+        backup.catch_up()
+        assert "is writing to" in refusal("backup", "--continuous", place, "--url", successor.url)
+        expected = stored(successor)
+    assert len(periods(place)) == 2
+    with restored(place) as node:
+        assert stored(node) == expected
+    with restored(place, "--at", history.before_deletion[0]) as node:
+        assert stored(node) == history.before_deletion[1]
+
+
+def test_a_log_that_has_expired_unread_is_a_reported_hole(tmp_path):
+    place = tmp_path / "backup"
+    with Node("--shards", "1", "--retention", "1h,2MiB") as node:
+        with Backup(place, node) as backup:
+            backup.catch_up()
+        within = now()
+
+        def is_trimmed():
+            node.publish("bulk", "x" * 300_000)
+            return node.metric("tidings_journal_first_offset") > 20
+
+        until(is_trimmed, 60, "retention to delete the beginning of the log")
+        # The newest entries would still be in memory.
+        node.terminate()
+        node.start()
+        node.publish("bulk", "newest")
+        with Backup(place, node) as backup:
+            backup.catch_up()
+            assert backup.metric("holes_total") == 1 and "the backup has a hole" in backup.output()
+    assert len(periods(place)) == 2
+    assert "has a hole at" in refusal("restore", "--data", tmp_path / "data", "--at", within, place)
+    with restored(place) as node:
+        assert read(node, "bulk")[-1]["data"] == "newest"
+
+
+def test_erased_data_and_leftovers_go_after_the_period(tmp_path):
+    place = tmp_path / "backup"
+
+    def has(text):
+        with contextlib.suppress(FileNotFoundError):
+            return any(text in path.read_bytes() for path in place.iterdir())
+        return True
+
+    with Node() as node, Backup(place, node, "--keep", "5s") as backup:
+        node.publish("stays", "a message that stays")
+        node.publish("private/ann", "a secret of ann")
+        backup.catch_up()
+        assert has(b"a secret of ann")
+        (place / "base-000000000001-0badf00d-0-state-0").write_text("left by a kill")
+        (place / "notes.txt").write_text("not ours")
+        succeed("topics", "delete", "private/#", "--yes", "--url", node.url)
+        until(lambda: not has(b"a secret of ann") and not has(b"left by a kill"), 60, "the old files to go")
+    assert (place / "notes.txt").exists()
+    succeed("backup", "--verify", place)
+    with restored(place) as node:
+        assert [event["data"] for event in read(node, "#")] == ["a message that stays"]
+
+
+def test_the_permission_backup_reads_everything_and_changes_nothing(tmp_path):
+    secret = secrets.token_hex(32).encode()
+    (tmp_path / "secret").write_bytes(secret)
+    (tmp_path / "rules").write_text("user ann status, publish #, subscribe #\nuser keeper backup\n")
+    ann, keeper = (create_token(secret, user, 600) for user in ("ann", "keeper"))
+    with Node("--access", f"{tmp_path}/rules", "--jwt-secret-file", f"{tmp_path}/secret") as node:
+        assert "403" in refusal("backup", "--continuous", tmp_path / "refused", "--url", node.url, "--token", ann)
+        succeed("backup", tmp_path / "plain", "--url", node.url, "--token", keeper)
+        succeed("backup", "--verify", tmp_path / "plain")
+        with Backup(tmp_path / "backup", node, "--token", keeper) as backup:
+            backup.catch_up()
+        for method, path in [("POST", "/v1/topics/a"), ("DELETE", "/v1/topics/a"), ("POST", "/v1/settings")]:
+            assert node.request(method, path, "{}", {"Authorization": f"Bearer {keeper}"})[0] == 403
+
+
+def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
+    place = "s3://bucket/some/path"
+    with Node("--shards", "2") as node, Backup(place, node, **store.variables) as backup:
+        backup.catch_up()
+        answered = set()
+        store.after = lambda method, path: method == "PUT" and path not in answered and not answered.add(path)
+        publish_round(node, "without answers")
+        backup.catch_up()
+        store.after = lambda method, path: False
+
+        store.is_full = True
+        publish_round(node, "while it is full")
+        until(lambda: backup.metric("lag_seconds") > 3 and "QuotaExceeded" in backup.output(), 30, "the lag to grow")
+        store.is_full = False
+        backup.catch_up()
+
+        assert "is writing to" in refusal("backup", "--continuous", place, "--url", node.url, **store.variables)
+        publish_round(node, "after the second command")
+        backup.catch_up()
+        assert backup.metric("holes_total") == 0
+        expected = stored(node)
+    assert len(periods(place, **store.variables)) == 1
+    with restored(place, **store.variables) as node:
+        assert stored(node) == expected
+
+
+def test_the_log_goes_on_during_a_base(store):
+    with Node() as node:
+        publish_round(node, "first")
+        with Backup("s3://bucket", node, **store.variables) as backup:
+            backup.catch_up()
+        store.before = lambda method, path: method == "PUT" and "-messages-" in path
+        with Backup("s3://bucket", node, "--keep", "5s", **store.variables) as backup:
+            until(lambda: sum(path.endswith("-state-0") for path in list(store.objects)) == 2, 30, "the second base")
+            publish_round(node, "second")
+            backup.catch_up()
+            backup.kill()
+        expected = stored(node)
+    with restored("s3://bucket", **store.variables) as node:
+        assert stored(node) == expected
+
+
+def test_a_cluster_is_followed_through_an_election_and_idles_without_writes(tmp_path):
+    place = tmp_path / "backup"
+    with Cluster(edges=1, broker_options=("--shards", "3")) as cluster, Backup(place, cluster.edges[0]) as backup:
+        edge = cluster.edges[0]
+        backup.catch_up()
+        publish_round(edge, "before")
+        backup.catch_up()
+        writes = backup.metric("writes_total")
+        for _ in range(3):
+            backup.catch_up()
+        assert backup.metric("writes_total") == writes
+
+        cluster.leader_of(1).kill()
+        for topic in TOPICS:
+            until(
+                lambda topic=topic: (
+                    edge.request("POST", f"/v1/topics/{topic}", "after", {"Idempotency-Key": "k"}, 30)[0] == 200
+                ),
+                60,
+                "a new leader",
+            )
+        backup.catch_up()
+        assert backup.metric("holes_total") == 0
+        backup.kill()
+        expected = stored(edge)
+    with restored(place) as node:
+        assert stored(node) == expected
