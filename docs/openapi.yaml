@@ -1481,6 +1481,30 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/backup/log:
+    get:
+      operationId: readBackupLog
+      tags: [operate]
+      summary: Read the new log entries of some shards
+      description: "Only for `tidings backup --continuous`: the answer is no public interface. It is 409 until the upgrade to 0.5.0 is finished."
+      parameters:
+        - {name: after, in: query, required: true, description: "Up to 64 shards, separated by commas. `0:17` reads shard 0 after offset 17, and `0:end` only finds its end.", schema: {type: string}, example: "0:end"}
+      responses:
+        "200":
+          description: "The entries."
+          content:
+            application/octet-stream:
+              schema: {type: string}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/Conflict"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/consumers:
     get:
       operationId: listConsumers

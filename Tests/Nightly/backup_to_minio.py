@@ -62,6 +62,21 @@ def check(folder, variables, megabytes):
         print(f"backup: {time.monotonic() - began:.1f} s; longest publish meanwhile: {1000 * longest:.0f} ms")
         finish(start("backup", PLACE, "--url", node.url), "has a backup already")
         saved = messages(node)
+
+        continuous = ("backup", "--continuous", PLACE + "/live", "--url", node.url)
+        first = start(*continuous)
+        try:
+            assert "a base of" in first.stderr.readline()
+            finish(start(*continuous), "is writing to")
+            node.publish("live", "the last message")
+        finally:
+            first.terminate()
+        finish(first)
+    finish(start("backup", "--verify", PLACE + "/live"))
+    finish(start("restore", "--data", folder / "continued", PLACE + "/live"))
+    with Node(data=str(folder / "continued")) as node:
+        assert messages(node) == saved, "the messages of the continuous backup differ"
+        assert node.json("/v1/history?topic=live")["events"][0]["data"] == "the last message"
     began = time.monotonic()
     finish(start("restore", "--data", folder / "restored", "--shards", "5", PLACE))
     print(f"restore: {time.monotonic() - began:.1f} s")

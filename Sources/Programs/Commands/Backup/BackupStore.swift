@@ -170,7 +170,7 @@ struct FolderStore: BackupStore {
     try Folder.create(path)
     let descriptor = open("\(path)/lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else { throw Folder.failure("\(path)/lock", "created") }
-    // A process can take its own lock of this kind again. The descriptor stays open, because closing it would unlock.
+    // The descriptor stays open, because closing it would unlock.
     guard lockf(descriptor, F_TLOCK, 0) == 0 else {
       defer { close(descriptor) }
       guard errno == EACCES || errno == EAGAIN else { throw Folder.failure("\(path)/lock", "locked") }

@@ -148,7 +148,7 @@ private struct Archive {
     file.runs = [LogFile.Run(shard: ShardID(0), entries: message(5))]
     let bytes = file.encode()
     #expect(try LogFile(3, decoding: bytes) == file)
-    #expect([bytes.count, Int(file.checksum)] == [0, 0])
+    #expect([bytes.count, Int(file.checksum)] == [134, 3_176_693_884])
   }
 }
 
@@ -167,7 +167,8 @@ private struct Archive {
     var state = ShardState(tables: .restorable)
     var outcomes: [CommandOutcome] = []
     try messages(1...end).forEachEntry { try state.apply($0, outcomes: &outcomes) }
-    var (encoder, snapshot) = (SnapshotEncoder(state), ByteBuffer())
+    var encoder = SnapshotEncoder(state)
+    var snapshot = ByteBuffer()
     _ = encoder.encode(into: &snapshot, limit: .max)
     let shard = LogReplay.BaseShard(snapshot: snapshot.freeze(), start: .zero, parts: [{ messages(1...end + 1) }])
     return try LogReplay(

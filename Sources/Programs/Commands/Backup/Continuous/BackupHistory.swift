@@ -92,7 +92,7 @@ struct BackupHistory {
   }
 
   private static func unusableLog(from hole: LogFile) -> String {
-    "the log from \(hole.time.timestamp) on cannot be restored: it follows a hole, and its base was not completed"
+    "the log from '\(LogFile.name(hole.number))' (\(hole.time.timestamp)) on cannot be restored: it follows a hole, and has no complete base"
   }
 
   // MARK: Verifying
@@ -108,7 +108,7 @@ struct BackupHistory {
         let replayed = try replay(base, upTo: next?.time, spool: DiscardingSpool(), advice: "")
         for shard in try replayed.replay.finish() { try shard.readAll() }
         if let defect = replayed.defect { found.append("\(defect)") }
-        if let hole = replayed.hole, next == nil { Console.show(warning: Self.unusableLog(from: hole), hint: "") }
+        if let hole = replayed.hole, next == nil { found.append(Self.unusableLog(from: hole)) }
         if let reach = replayed.replay.time, reach >= base.time {
           let joined = periods.last.flatMap { $0.upperBound >= base.time ? periods.removeLast() : nil }
           periods.append(min(joined?.lowerBound ?? base.time, base.time)...reach)

@@ -30,6 +30,7 @@ final class LogArchiver {
   private var nextNumber: UInt64?
   /// Nil while there is no chain to continue.
   private var follower: LogFollower?
+  private var isLocked = false
   private var hasSignedIn = false
   /// The first file shows a second command to the first one at once, also while the cluster is idle.
   private var mustWrite = true
@@ -129,7 +130,8 @@ final class LogArchiver {
     do { try BackupOptions.requireUnused(store, named: place) } catch let used as BackupOptions.UsedPlace {
       throw Refusal(description: used.description)
     }
-    guard try store.lock() else { throw secondWriter }
+    guard try isLocked || store.lock() else { throw secondWriter }
+    isLocked = true
     if try store.read(ContinuousBackup.markerName) == nil {
       _ = try store.create(ContinuousBackup.markerName, Bytes("This is a continuous backup of Tidings.\n"))
     }
