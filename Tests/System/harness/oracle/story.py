@@ -1,4 +1,4 @@
-"""A story: devices sleep, return on other nodes and change their filters, while rules change, topics are deleted, shards split and nodes die.
+"""A story: devices sleep, return on other nodes and change their filters, while rules change, topics are deleted, shards split, nodes die, and the cluster is restored.
 
 The seed decides what happens, but not the timing. One thread does everything, so the oracle knows the order of all that it has caused.
 """
@@ -11,6 +11,7 @@ import json
 import math
 import pathlib
 import random
+import shutil
 import tempfile
 import time
 import urllib.parse
@@ -65,6 +66,13 @@ class Report:
         return "\n".join([*self.faults, summary])
 
 
+@dataclasses.dataclass
+class Backup:
+    folder: pathlib.Path
+    step: int
+    shards: int
+
+
 def play(seed, clients, acts=1, root=ROOT, checks_gaps=True):
     """Plays a story for these clients, whose libraries are in the tree `root`. In each act, every kind of event happens."""
     print(f"the oracle's seed is {seed}", flush=True)
@@ -75,6 +83,8 @@ def play(seed, clients, acts=1, root=ROOT, checks_gaps=True):
         for act in range(acts):
             # A pause takes long, so a story of one act has none.
             story.play_act(story.pause_edge if act > 0 else story.publish)
+            if checks_gaps and act > 0:
+                story.play_restores()
         return story.finish()
 
 
@@ -93,6 +103,7 @@ class Story:
         self.numbers = itertools.count()
         self.brief = []
         self.shards = 1
+        self.backup = None  # that of the next restore
         self.links = []
         self.journals = {}  # by subscriber
         self.openings = collections.Counter()  # by Mercure page, since the last messages were published
@@ -223,6 +234,22 @@ class Story:
         for loss, upset in zip(self.random.sample(losses, len(losses)), self.random.sample(upsets, len(upsets))):
             self.play_round(loss, upset)
 
+    def play_restores(self):
+        """Two restores in a row, of which one lacks a split. Then two restores of the same cluster, in any order of their backups."""
+        for upset in self.random.sample([self.split, self.flood], 2):
+            self.play_round(self.back_up)
+            self.play_round(upset)
+            self.play_round(self.restore)
+        self.play_round(self.back_up)
+        older = self.backup
+        self.play_round(self.random.choice([self.split, self.publish]))
+        if self.random.random() < 0.5:
+            self.play_round(self.back_up)
+        self.play_round(self.restore)
+        self.play_round(self.random.choice([self.split, self.publish]))
+        self.backup = older
+        self.play_round(self.restore)
+
     def play_round(self, *events):
         """Most devices sleep during the events, and then return."""
         for link in self.links:
@@ -296,6 +323,24 @@ class Story:
         until(lambda: self.cluster.is_missed(edge), PATIENCE, "the cluster to miss the edge")
         self.delete()
         edge.resume()
+        self.cluster.wait_healthy(PATIENCE)
+
+    def back_up(self):
+        self.backup = Backup(self.folder / f"backup-{self.step}", self.step, self.shards)
+        stored.succeed("backup", self.backup.folder, "--url", self.node.url)
+
+    def restore(self):
+        """All brokers lose their disks. The edges keep running, and must find the restored cluster."""
+        for broker in self.cluster.brokers:
+            broker.kill()
+            shutil.rmtree(broker.data)
+        for message in self.messages.values():
+            if message.published_at > self.backup.step:
+                message.endangered_at = min(message.endangered_at, self.step)
+        self.shards = self.backup.shards
+        stored.succeed("restore", "--data", self.cluster.brokers[0].data, self.backup.folder)
+        for broker in self.cluster.brokers:
+            broker.start(wait=False)
         self.cluster.wait_healthy(PATIENCE)
 
     def kill(self, node):
