@@ -809,6 +809,12 @@ class Dispatcher {
   readers = new Set();
   #startShards = new Set(); // those in the cursors with which readers have started
   #children = new Set(); // the shards that splits have created
+  #cluster = null; // of the latest cursor
+  #restart;
+
+  constructor(restart) {
+    this.#restart = restart;
+  }
 
   add(reader) {
     this.readers.add(reader);
@@ -851,6 +857,7 @@ class Dispatcher {
   }
 
   receivePage(page, reader) {
+    this.#noteCluster(page.cursor);
     if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
     if (page.gap) reader.reportGap(page.gap);
     for (const event of page.events) reader.accept(event, reader.cursor && this.#positionOf(event));
@@ -864,6 +871,7 @@ class Dispatcher {
   }
 
   confirm({ cursor, origins = {} }, readers) {
+    this.#noteCluster(cursor);
     for (const shard of Object.keys(origins)) this.#addChild(Number(shard));
     for (const shard of new Cursor(cursor).places.keys()) this.#startShards.add(shard);
     for (const reader of readers) reader.begin(cursor, origins, this.#children);
@@ -877,6 +885,7 @@ class Dispatcher {
   }
 
   #receiveGap(gap, readers) {
+    this.#noteCluster(gap.to);
     const started = readers.filter((reader) => reader.cursor && !reader.isStopped);
     const following = started.filter((reader) => reader.isFollowing);
     this.#returnToLog(gap, following);
@@ -886,15 +895,15 @@ class Dispatcher {
 
   #returnToLog(gap, readers) {
     const from = new Cursor(gap.from);
-    const to = new Cursor(gap.to);
-    if (from.cluster === to.cluster) {
-      const shortened = [...to.places].filter(([shard, offset]) => from.places.get(shard) > offset);
-      for (const reader of readers) reader.rewind(shortened);
-      return;
-    }
-    for (const shard of to.places.keys()) to.places.set(shard, 0n);
-    const foreign = readers.filter((reader) => reader.cursor.cluster !== to.cluster);
-    this.confirm({ cursor: to.toString() }, foreign);
+    const shortened = [...new Cursor(gap.to).places].filter(([shard, offset]) => from.places.get(shard) > offset);
+    for (const reader of readers) reader.rewind(shortened);
+  }
+
+  #noteCluster(cursor) {
+    const cluster = cursor.split("~")[1];
+    if (cluster === this.#cluster) return;
+    this.#cluster = cluster;
+    for (const reader of [...this.readers]) if (reader.cursor) this.#restart(reader);
   }
 
   #positionOf(event) {
@@ -2565,7 +2574,7 @@ const startTogetherWithin = 1_000;
 class Registry {
   subscriptions = new Set();
   rooms = new Map();
-  dispatcher = new Dispatcher();
+  dispatcher = new Dispatcher((reader) => this.#restart(reader));
   #options;
   #http;
   #grants;
@@ -2642,6 +2651,16 @@ class Registry {
     this.#listener.onChange();
   }
 
+  #restart(reader) {
+    const subscription = this.#subscriptionOf(reader);
+    this.#suspend(subscription);
+    this.#start(subscription);
+  }
+
+  #subscriptionOf(reader) {
+    for (const subscription of this.subscriptions) if (subscription.reader === reader) return subscription;
+  }
+
   async #admit(subscription) {
     const { filters, lifetime } = subscription;
     if (lifetime.hasEnded) return;
@@ -2712,7 +2731,7 @@ class Registry {
 
   refuse(interest, error, refused = error.problem?.topics) {
     if (interest instanceof Room) return this.#refuseRoom(interest, error);
-    const subscription = [...this.subscriptions].find(({ reader }) => reader === interest);
+    const subscription = this.#subscriptionOf(interest);
     if (!subscription) return;
     this.#suspend(subscription);
     if (refused) this.#dropFilters(subscription, error, refused);

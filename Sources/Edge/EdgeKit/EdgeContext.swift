@@ -117,7 +117,25 @@ extension EdgeCommands {
 
   /// The cursor of a new subscription, with the start in each of its shards.
   public func makeCursor(for query: ReadQuery, subscription: String = "") -> SubscriptionCursor {
-    SubscriptionCursor(query, subscriptionID: subscription, in: settings.cluster, shardMap: shardMap)
+    var own = query
+    switch query.start {
+    case .cursor(let cursor): own.start = .cursor(translate(cursor, for: query.filters))
+    case .remainingValues(let cursor, _) where cursor.cluster != settings.cluster:
+      // The values come shard by shard, and the restored cluster can have other shards. So they all come again.
+      own.start = .remainingValues(translate(cursor, for: query.filters), after: Position(ShardID(0), .zero))
+    default: break
+    }
+    var cursor = SubscriptionCursor(own, subscriptionID: subscription, in: settings.cluster, shardMap: shardMap)
+    if let given = query.start.cursor, given.cluster != own.start.cursor?.cluster {
+      cursor.foreignCursor = given.description
+    }
+    return cursor
+  }
+
+  /// Turns a cursor from before a restore into one of this cluster. Any other cursor is returned unchanged.
+  public func translate(_ cursor: Cursor, for filters: [Filter]) -> Cursor {
+    guard cursor.cluster != settings.cluster else { return cursor }
+    return clusterSettings.translate(cursor, for: filters, into: settings.cluster, map: shardMap) ?? cursor
   }
 
   /// Refuses a cursor with a shard that is not even planned. For a planned one, the reader waits.

@@ -180,9 +180,10 @@ struct Delivery {
     let shard = aligned.shard
     let lost = gap.lostFilters.map(Set.init)
     let subscriptions = aligned.flatMap { slot in
-      reader.cursors[slot.cursor].subscriptions(
+      let foreignCursor = reader.cursors[slot.cursor].foreignCursor.take()
+      return reader.cursors[slot.cursor].subscriptions(
         in: shard, part: slot.part, withIndex: purpose != .withoutIndex, client.feeds.shardMap
-      ) { lost?.contains($0) ?? true }
+      ) { lost?.contains($0) ?? true }.map { ($0, foreignCursor) }
     }
     // The client moves its one cursor to the end of the gap. That must not take it past the messages of subscriptions
     // that this page was not read for, or past those of the other half of a split.
@@ -191,12 +192,12 @@ struct Delivery {
     // The number of skipped messages is only known for all filters together.
     if subscriptions.count > 1 || told.to != gap.to { told.skipped = nil }
     reader.cursors.move(aligned, to: told.to)
-    for (name, filters, positions) in subscriptions {
+    for ((name, filters, positions), foreignCursor) in subscriptions {
       let before = positions.map { $0.shard == shard ? Position(shard, told.from) : $0 }
       let after = positions.map { $0.shard == shard ? Position(shard, told.to) : $0 }
       client.report(
         SubscriptionGap(
-          reason: SubscriptionGap.Reason(told.reason), from: text(of: before), to: text(of: after),
+          reason: SubscriptionGap.Reason(told.reason), from: foreignCursor ?? text(of: before), to: text(of: after),
           skipped: told.skipped, filters: filters, subscription: name, shardGap: (told, shard)))
     }
   }

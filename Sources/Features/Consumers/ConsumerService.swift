@@ -37,11 +37,13 @@ public final class ConsumerService {
     client.ask(shard(of: name), .consumer(operation), explaining: Problem.init(ofConsumer:), then: then)
   }
 
-  public func isFromThisCluster(_ cursor: Cursor) -> Bool {
-    cursor.cluster == edge.settings.cluster
-      && (cursor.positions + cursor.known).allSatisfy {
-        $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard)
-      }
+  /// The cursor that a consumer stores for this acknowledgement. Nil if the cursor belongs to an unrelated cluster.
+  public func storable(_ acknowledged: Cursor) -> Cursor? {
+    let cursor = edge.translate(acknowledged, for: [])
+    let hasKnownShards = (cursor.positions + cursor.known).allSatisfy {
+      $0.shard.index < edge.shardMap.count || edge.isAwaited($0.shard)
+    }
+    return cursor.cluster == edge.settings.cluster && hasKnownShards ? cursor : nil
   }
 
   /// Finds the client's own consumer with this name, or creates it from the query.

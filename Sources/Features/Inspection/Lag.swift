@@ -30,6 +30,8 @@ public struct Lag: Coded, Equatable {
 struct LagMeasurement {
   /// With more topics that have waiting messages, only the log is used.
   private static let mostTopics = 1024
+  /// A restore skips more offsets than this. An estimate across them would count billions of messages.
+  private static let shortestLeap = 1 << 32
 
   private let filters: [Filter]
   private let group: GroupProgress?
@@ -61,6 +63,10 @@ struct LagMeasurement {
         var found = lag(in: page)
         guard page.upTo < end else { return then(.success(earlier.adding(found))) }
         found.isExact = false
+        if page.newestLoss > page.upTo.advanced(by: Self.shortestLeap) {
+          guard earlier.isExact, page.newestLoss < end else { return then(.success(earlier.adding(found))) }
+          return count(after: page.newestLoss, upTo: end, adding: found)
+        }
         if earlier.isExact, let next = betterStart(after: page.upTo, found), next < end {
           return count(after: next, upTo: end, adding: found)
         }

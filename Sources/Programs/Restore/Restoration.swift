@@ -17,14 +17,16 @@ public final class Restoration {
   /// By old shard, the new ones that can get some of its topics.
   let destinations: [Set<ShardID>]
   let keepsPositions: Bool
-  let cluster: ClusterID
+  /// The ID of the new cluster.
+  public let cluster: ClusterID
+  private let parent: ClusterID?
   var targets: [RestoredState]
   /// The last offset that each new shard has used.
   var ends: [Offset]
   /// Each new log begins after this offset.
   private(set) var starts: [Offset] = []
   var map: OffsetMap
-  /// With other shards: an offset above all old ones, and before everything new. A cursor there gets a gap.
+  /// An offset far above all old ones, and before everything new. See `Ancestor.end`.
   let base: Offset
   /// Set by `countDeletions`.
   private var deletions: (preview: DeletionPreview, oldRules: RetentionRules, time: WallTime)?
@@ -32,10 +34,10 @@ public final class Restoration {
   /// Set this before `write`. Webhooks that were held in the backup stay held in any case.
   public var holdsWebhooks = false
 
-  /// `sources` are all shards of the backup, in order.
+  /// `sources` are all shards of the backup, in order. `parent` is the ID of their cluster, if the backup names it.
   public init(
-    _ sources: [ShardBackup], from oldShards: ShardMap, to wanted: ShardMap, cluster: ClusterID,
-    _ settings: ClusterSettings
+    _ sources: [ShardBackup], of parent: ClusterID?, from oldShards: ShardMap, to wanted: ShardMap,
+    _ settings: ClusterSettings, at now: WallTime, random: UInt64
   )
     throws(TopicError)
   {
@@ -51,8 +53,13 @@ public final class Restoration {
     }
     map = OffsetMap(oldShards)
     self.sources = sources
-    self.cluster = cluster
-    base = (sources.map(\.state.applied).max() ?? .zero).next
+    self.parent = parent ?? sources.lazy.compactMap(\.clusterOfCursors).first
+    if let parent = self.parent, keepsPositions {
+      cluster = ClusterID(restoredFrom: parent, random: random)
+    } else {
+      cluster = ClusterID(random)
+    }
+    base = Self.base(after: sources.map(\.state.applied).max() ?? .zero, at: now)
     var empty = RestoredState(tables: .restorable)
     // Lower numbers are in the keys of published wills.
     _ = empty.add(
@@ -74,6 +81,25 @@ public final class Restoration {
       ? sources.map(\.start) : Array(repeating: base.advanced(by: TopicChange.maximumRecords), count: newShards.count)
   }
 
+  /// Chooses where the new offsets begin, so that no position is ever used for two messages.
+  ///
+  /// The old cluster may have come further than `end`, so at least 10 billion offsets stay unused. The same backup may
+  /// have been restored before, so the clock chooses among the next trillion: it advances by a million offsets a second,
+  /// which is more than a shard uses, and wraps around after 11 days. After dozens of restores in a row, the range
+  /// shrinks, so that there is always room for another one.
+  static func base(after end: Offset, at now: WallTime) -> Offset {
+    let range = max(1, min(1_000_000_000_000, (ShardBackup.maximumOffset - end.value) / 64))
+    let lowest = end.value + 1 + range / 100
+    let clock = UInt64(clamping: now.milliseconds) % range * 1000 % range
+    return Offset(lowest + (clock + range - lowest % range) % range)
+  }
+
+  /// Adds the old cluster to the ancestors of the new one.
+  public func addParent(to settings: inout ClusterSettings) {
+    let ancestor = Ancestor(cluster: parent ?? .blank, end: base, shardCount: parent == nil ? 0 : oldShards.count)
+    settings.descend(from: ancestor, keepingPositions: keepsPositions)
+  }
+
   /// Writes the shards to empty disks, one for each, and returns the number of messages.
   public func write<Storage: Disk>(to disks: [Storage], of node: NodeID) throws -> UInt64 {
     copyTopicsBeforeLogs()
@@ -90,7 +116,6 @@ public final class Restoration {
     for log in logs { try log.begin() }
     let time = try copyMessages(to: logs)
     map.finishCopying(ends: ends)
-    if keepsPositions { ends = sources.map(\.state.applied) }
     closeTopics()
     for source in sources { source.state.forEachLease { targets[shard(of: $0, in: source)].add($1, of: $0) } }
     try copyTables()
@@ -104,7 +129,8 @@ public final class Restoration {
         targets[index].loseEverything(upTo: starts[index])
       }
       targets[index].place(in: ShardHalf(ShardID(index), in: newShards))
-      try log.finish(targets[index].finish(at: ends[index].next, time, forgottenUpTo: forgotten), on: node)
+      let end = keepsPositions ? base : ends[index].next
+      try log.finish(targets[index].finish(at: end, time, forgottenUpTo: forgotten), on: node)
     }
     return targets.reduce(0) { $0 + $1.state.messages }
   }

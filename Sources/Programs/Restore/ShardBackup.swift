@@ -20,7 +20,7 @@ public struct RestoreError: Error, CustomStringConvertible {
 /// One shard of a backup: its state at one offset, and the messages up to there.
 public final class ShardBackup {
   /// Leaves room for the offsets of a restore, within the 48 bits that MQTT sessions store.
-  private static let maximumOffset: UInt64 = 1 << 47
+  static let maximumOffset: UInt64 = 1 << 47
 
   let id: ShardID
   let state: ShardState
@@ -61,6 +61,12 @@ public final class ShardBackup {
 
   /// The newest settings of the cluster that the shard knew.
   public var settings: ClusterSettings? { state.settings }
+
+  /// The cluster that stored cursors name. A backup from before release 0.5.0 has its ID nowhere else.
+  var clusterOfCursors: ClusterID? {
+    state.tables[ConsumerTable.self].all.first?.cursor.cluster
+      ?? state.tables[WebhookTable.self].all.first?.progress.cursor.cluster
+  }
 
   /// Returns the next message, which is valid until the next call.
   func next() throws -> RecordView? {

@@ -98,11 +98,11 @@ struct ConsumerRoutes {
       }
     } catch { throw Problem(.badRequest, "The body is not a JSON object: \(error.description).") }
     guard let text else { throw Problem(.badRequest, "The body must be {\"cursor\":\"…\"}.") }
-    let cursor: Cursor
-    do throws(CursorError) { cursor = try Cursor(parsing: text) } catch {
+    let given: Cursor
+    do throws(CursorError) { given = try Cursor(parsing: text) } catch {
       throw Problem(.badRequest, "\(error.description).")
     }
-    guard consumers.isFromThisCluster(cursor) else {
+    guard let cursor = consumers.storable(given) else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.")
     }
     try request.edge.grants.present(grants, for: request.client)

@@ -19,42 +19,48 @@ extension StreamRequest {
           respond(Problem(exists ? .conflict : .notFound, "The stream in Stream-Forked-From was deleted."))
         }
       }
-      let position = headers.forkPosition ?? status.end
-      guard position <= status.end else {
-        return respond(Problem(.badRequest, "Stream-Fork-Offset is after the end of the stream."))
+      requireRestored(headers.forkPosition ?? status.end, of: source, status) { [unowned self] in
+        fork(source, status, headers, body, url: url)
       }
-      guard position.part < StreamLimits.forkDepth else {
-        return respond(
-          Problem(
-            .conflict,
-            "Forks can be nested at most \(StreamLimits.forkDepth) levels deep. Copy the data to a new stream instead.")
-        )
+    }
+  }
+
+  private func fork(_ source: Bytes, _ status: StreamStatus, _ headers: StreamHeaders, _ body: Bytes, url: String) {
+    let position = headers.forkPosition ?? status.end
+    guard position <= status.end else {
+      return respond(Problem(.badRequest, "Stream-Fork-Offset is after the end of the stream."))
+    }
+    guard position.part < StreamLimits.forkDepth else {
+      return respond(
+        Problem(
+          .conflict,
+          "Forks can be nested at most \(StreamLimits.forkDepth) levels deep. Copy the data to a new stream instead.")
+      )
+    }
+    guard let properties = status.properties else {
+      return respond(Problem(.conflict, "Only streams that were created with PUT can be forked."))
+    }
+    if !headers.contentType.isEmpty, !StreamProperties.isSameType(headers.contentType, properties.contentType) {
+      return respond(Problem(StreamRefusal.otherContentType))
+    }
+    let hasLifeSpan = headers.timeToLive != nil || headers.expiresAt != nil
+    let origin = StreamOrigin(source: source, position: position, subOffset: headers.forkSubOffset)
+    let wanted = StreamProperties(
+      contentType: headers.contentType.isEmpty ? properties.contentType : headers.contentType,
+      timeToLive: hasLifeSpan ? headers.timeToLive : properties.timeToLive,
+      expiresAt: hasLifeSpan ? headers.expiresAt : properties.expiresAt, origin: origin)
+    findStatusAsNode(of: topic) { [unowned self] known in
+      guard let known, let existing = known.properties else {
+        return create(
+          wanted, as: ForkCopy(of: status, origin, for: owner, service.forkMemory), headers, body, url: url)
       }
-      guard let properties = status.properties else {
-        return respond(Problem(.conflict, "Only streams that were created with PUT can be forked."))
+      var repeated = wanted
+      // Without an offset, a repeated request means the fork as it was created.
+      if headers.forkPosition == nil, let first = existing.origin { repeated.origin?.position = first.position }
+      guard existing.isSame(as: repeated), known.isClosed == headers.closes else {
+        return respond(Problem(StreamRefusal.alreadyExists(isSame: false)))
       }
-      if !headers.contentType.isEmpty, !StreamProperties.isSameType(headers.contentType, properties.contentType) {
-        return respond(Problem(StreamRefusal.otherContentType))
-      }
-      let hasLifeSpan = headers.timeToLive != nil || headers.expiresAt != nil
-      let origin = StreamOrigin(source: source, position: position, subOffset: headers.forkSubOffset)
-      let wanted = StreamProperties(
-        contentType: headers.contentType.isEmpty ? properties.contentType : headers.contentType,
-        timeToLive: hasLifeSpan ? headers.timeToLive : properties.timeToLive,
-        expiresAt: hasLifeSpan ? headers.expiresAt : properties.expiresAt, origin: origin)
-      findStatusAsNode(of: topic) { [unowned self] known in
-        guard let known, let existing = known.properties else {
-          return create(
-            wanted, as: ForkCopy(of: status, origin, for: owner, service.forkMemory), headers, body, url: url)
-        }
-        var repeated = wanted
-        // Without an offset, a repeated request means the fork as it was created.
-        if headers.forkPosition == nil, let first = existing.origin { repeated.origin?.position = first.position }
-        guard existing.isSame(as: repeated), known.isClosed == headers.closes else {
-          return respond(Problem(StreamRefusal.alreadyExists(isSame: false)))
-        }
-        respond(existing: known)
-      }
+      respond(existing: known)
     }
   }
 

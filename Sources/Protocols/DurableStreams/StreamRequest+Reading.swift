@@ -33,16 +33,20 @@ extension StreamRequest {
   }
 
   private func get(_ status: StreamStatus, _ query: StreamQuery) {
-    let position: StreamPosition
     switch query.start {
-    case .beginning: position = .start
-    case .end: position = status.end
+    case .beginning: get(status, from: .start, query)
+    case .end: get(status, from: status.end, query)
     case .position(let given):
-      guard given <= status.end || given.part < status.ownPart else {
-        return respond(Problem(.badRequest, "offset is after the end of the stream."))
+      requireRestored(given, of: topic, status) { [unowned self] in
+        guard given <= status.end || given.part < status.ownPart else {
+          return respond(Problem(.badRequest, "offset is after the end of the stream."))
+        }
+        get(status, from: given, query)
       }
-      position = given
     }
+  }
+
+  private func get(_ status: StreamStatus, from position: StreamPosition, _ query: StreamQuery) {
     findType(status, from: position) { [unowned self] status in
       if query.mode == .content, StreamFormat(status.properties?.contentType ?? Bytes()) == .json {
         return respond(

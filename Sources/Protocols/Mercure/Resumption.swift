@@ -26,7 +26,8 @@ struct Resumption {
   let then: Completion
 
   func find(_ id: Bytes) {
-    if let cursor = EventID.cursor(in: id), cursor.cluster == client.context.settings.cluster {
+    let cursor = EventID.cursor(in: id).map { client.context.translate($0, for: interest.filters) }
+    if let cursor, cursor.cluster == client.context.settings.cluster {
       return client.awaitShard(cursor.newestShard) { then($0.flatMap { offset(in: cursor) }) }
     }
     if EventID.isOfPublisher(id.bytes) { searchIndex(Search(id: id)) } else { then(.success(nil)) }

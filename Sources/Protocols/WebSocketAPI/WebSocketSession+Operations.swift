@@ -162,7 +162,7 @@ extension WebSocketSession {
     }
     if name == nil, let worker = worker(id) { return acknowledge(position, of: worker, id, reference, client) }
     if let position { cursor = "v1~\(edge.settings.cluster)~\(position)" }
-    let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }
+    let parsedCursor = cursor.flatMap { try? Cursor(parsing: $0) }.flatMap(service.consumers.storable)
     let bindings = client.subscriptions.cursors.filter { name != nil || $0.subscriptionID == id?.text }.compactMap(
       \.storedCursor?.name)
     // The subscription keeps its consumer if the client continues with a token of another owner.
@@ -170,8 +170,7 @@ extension WebSocketSession {
     func refuse(_ code: StaticString, _ detail: String, as reason: RefusalReason = .invalid) {
       sendError(client, OperationError(code: code, detail: detail, refusal: reason), id: id, reference: reference)
     }
-    guard let stored = bound ?? name.flatMap({ ReadParameters.isConsumerName($0) ? $0 : nil }), let parsedCursor,
-      service.consumers.isFromThisCluster(parsedCursor)
+    guard let stored = bound ?? name.flatMap({ ReadParameters.isConsumerName($0) ? $0 : nil }), let parsedCursor
     else {
       return refuse(
         "bad-request",

@@ -42,13 +42,24 @@ test("a gap reaches a reader that is ahead of it, and all readers if it names no
   assert.deepEqual([readers[0].got, readers[1].got], [["gap"], ["gap", "gap"]]);
 });
 
-test("a cursor returns to a log that has become shorter, or that is another one", () => {
-  for (const from of [at(9), "v1~other~0.9"]) {
-    const dispatcher = new Dispatcher();
-    const reader = start(dispatcher, ["a"], from);
-    receivePoll(dispatcher, [reader], { gap: { from, to: at(2) }, events: [message("a", "0.3")], cursor: at(3) });
-    assert.deepEqual([reader.got, String(reader.cursor)], [["gap", "0.3"], at(3)]);
-  }
+test("a cursor returns to a log that has become shorter", () => {
+  const dispatcher = new Dispatcher();
+  const reader = start(dispatcher, ["a"], at(9));
+  receivePoll(dispatcher, [reader], { gap: { from: at(9), to: at(2) }, events: [message("a", "0.3")], cursor: at(3) });
+  assert.deepEqual([reader.got, String(reader.cursor)], [["gap", "0.3"], at(3)]);
+});
+
+test("each reader starts again with its own cursor when another cluster answers", () => {
+  const restarted = [];
+  const dispatcher = new Dispatcher((reader) => {
+    dispatcher.remove(reader);
+    restarted.push(String(reader.cursor));
+  });
+  const cursors = ["v1~old~0.1", "v1~old~0.9"];
+  const readers = cursors.map((cursor) => start(dispatcher, ["a"], cursor));
+  const gap = { from: cursors[0], to: at(2) };
+  receivePoll(dispatcher, readers, { gap, events: [message("a", "0.3")], cursor: at(3) });
+  assert.deepEqual([restarted, readers.flatMap((reader) => reader.got)], [cursors, []]);
 });
 
 test("the node gets its notes back, unless a reader or a filter has come since", () => {

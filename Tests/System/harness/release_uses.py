@@ -224,7 +224,7 @@ class Brief(Use):
     def verify(self, cursor):
         assert_kept(
             self.poll(f"cursor={cursor}"),
-            {"events": [], "gap": {"reason": "foreign" if self.node.is_restored else "expired"}},
+            {"events": [], "gap": {"reason": "expired"}},
         )
         assert_equal(self.node.get(f"/v1/topics/{self.topic}")[2], b"value")
 
@@ -317,7 +317,7 @@ class Cursors(Use):
             page = self.poll(f"cursor={cursor}")
             assert_equal(
                 (page.get("gap", {}).get("reason"), data(page["events"])),
-                ("foreign", ["read", "unread"]) if self.node.is_restored else (None, ["unread"]),
+                ("deleted" if self.node.is_restored else None, ["unread"]),
             )
         if not self.node.is_restored:
             for cursor in notes["filter"].values():
@@ -344,8 +344,7 @@ class Rows(Use):
 
     def verify(self, cursor):
         assert_equal(data(read(self.node, self.topic)), ["loaded", "later"])
-        if not self.node.is_restored:
-            assert_equal(data(self.poll(f"cursor={cursor}")["events"]), ["later"])
+        assert_equal(data(self.poll(f"cursor={cursor}")["events"]), ["later"])
 
 
 class Mercure(Use):
@@ -371,10 +370,8 @@ class Mercure(Use):
 
     def verify(self, notes):
         self.update(notes["publisher"], "new")
-        for last in ["earliest"] if self.node.is_restored else notes["ids"]:
+        for last in notes["ids"]:
             with self.subscribe(notes["subscriber"], last) as stream:
-                if last == "earliest":
-                    assert_equal(stream.message()[2], "read")
                 assert_equal([stream.kind_and_data() for _ in range(2)], [("changed", "unread"), ("message", "new")])
 
 
@@ -416,7 +413,7 @@ class Consumers(Use):
 
     def verify(self, _):
         self.publish("new")
-        assert_equal(consume(self.node, self.name, f"{self.topic}/%23"), ["new", "unread"])
+        assert_equal(consume(self.node, self.name, f"{self.topic}/%23", self.node.is_restored), ["new", "unread"])
         assert_equal(self.node.get(f"/v1/consumers/{self.name}-removed")[0], 404)
 
 
@@ -481,7 +478,11 @@ class Sessions(Use):
     def verify(self, identifier):
         with self.connect() as client:
             assert client.connack.present
-            messages = {message.payload: message for message in (client.message() for _ in range(3))}
+            messages = {}
+            while len(messages) < 3:
+                message = client.message()
+                if not (self.node.is_restored and message.topic == "$tidings/gap"):
+                    messages[message.payload] = message
             assert_equal(
                 {text: each.properties["subscription_identifier"] for text, each in messages.items()},
                 {b"in flight": [7], b"queued": [7], b"shared": [7]},
@@ -559,7 +560,9 @@ class Webhooks(Use):
         requests = []
         with receiver(lambda *request: requests.append(request) or 204, is_raw=True) as (url, _):
             self.node.call("PUT", path, url=url)
-            headers, body = until(lambda: requests, PATIENCE, "the delivery")[0]
+            # After a restore, a gap notice comes first.
+            index = int(self.node.is_restored)
+            headers, body = until(lambda: requests[index:], PATIENCE, "the delivery")[0]
         signed = f"{headers['webhook-id']}.{headers['webhook-timestamp']}.".encode() + body
         signature = base64.b64encode(
             hmac.digest(base64.b64decode(secret.removeprefix("whsec_")), signed, "sha256")

@@ -38,11 +38,13 @@ def by_topic(events, *fields):
     return topics
 
 
-def consume(node, name, filter="orders/%23"):
+def consume(node, name, filter="orders/%23", has_gap=False):
+    """Returns the sorted data that waits for a consumer. After a restore, its first page has a gap."""
     found = []
     while True:
         page = node.json(f"/v1/events?topic={filter}&consumer={name}&since=earliest&ack=explicit")
-        assert "gap" not in page
+        # The gaps of further shards can come with later pages.
+        assert ("gap" in page) == has_gap or (has_gap and found)
         if not page["events"]:
             return sorted(found)
         found += [event["data"] for event in page["events"]]

@@ -34,6 +34,18 @@ def leave(client):
     client.read_to_end()
 
 
+def receive_with_gaps(client, count):
+    """Returns the number of gap notices that come before the last of `count` messages, and the payloads of those."""
+    gaps, payloads = 0, []
+    while len(payloads) < count:
+        message = client.receive()
+        if message.topic == "$tidings/gap":
+            gaps += 1
+        else:
+            payloads.append(message.payload.decode())
+    return gaps, payloads
+
+
 def files(folder):
     return {path: path.read_bytes() for path in folder.rglob("*") if path.is_file()}
 
@@ -129,15 +141,18 @@ def test_everything_is_restored(request, tmp_path, history, source, shards):
         node.kill()
         node.start()
         new = publish_round(node, "new")
-        assert node.json(f"/v1/events?topic=orders/3&cursor={original.cursor}")["gap"]["reason"] == "foreign"
-        assert consume(node, "current") == new
-        assert consume(node, "behind") == new + original.unread
-        assert consume(node, "single", "orders/3") == ["new orders/3", "unread orders/3"]
+        page = node.json(f"/v1/events?topic=orders/3&cursor={original.cursor}")
+        assert (page["gap"]["reason"], len(page["events"])) == (("deleted", 1) if shards == 4 else ("foreign", 3))
+        assert consume(node, "current", has_gap=True) == new
+        assert consume(node, "behind", has_gap=True) == new + original.unread
+        assert consume(node, "single", "orders/3", has_gap=True) == ["new orders/3", "unread orders/3"]
         for name in ("device", "worker"):
             with wire.Client(port, name, **PERSISTENT) as client:
                 assert client.connack.present
-                assert sorted(client.receive().payload.decode() for _ in new + original.unread) == new + original.unread
+                gaps, payloads = receive_with_gaps(client, len(new + original.unread))
+                assert (gaps > 0, sorted(payloads)) == (True, new + original.unread)
         with wire.Client(port, "interrupted", **PERSISTENT) as client:
+            assert client.message().topic == "$tidings/gap"
             again = client.message()
             assert (again.payload, again.mid, again.dup) == (b"fire", original.unacknowledged.mid, True)
 
@@ -299,7 +314,7 @@ def test_a_consumer_that_is_ahead_of_the_backup_misses_nothing_new(store, tmp_pa
         restored = [consumer["name"] for consumer in node.json("/v1/consumers")["items"]]
         assert restored and len(saved) < len(read(node, "#")) < 6 * len(saved)
         new = publish_round(node, "new")
-        assert all(consume(node, name) == new for name in restored)
+        assert all(consume(node, name, has_gap=True) == new for name in restored)
 
 
 def test_a_backup_starts_over_when_a_shard_splits_and_a_restore_merges_again(store, tmp_path):
@@ -354,7 +369,7 @@ def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(st
             "new leaders",
         )
         assert {topic: events[:-1] for topic, events in by_topic(read(edge, "#"), "data", "position").items()} == saved
-        assert consume(edge, "billing") == ["new"] * len(TOPICS) + unread
+        assert consume(edge, "billing", has_gap=True) == ["new"] * len(TOPICS) + unread
 
 
 def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_path):

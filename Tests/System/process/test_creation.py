@@ -144,6 +144,19 @@ def test_a_running_edge_does_not_move_to_an_unrelated_cluster(options):
         assert publish(edge, "ann") == 200
 
 
+def test_a_running_edge_follows_two_restores_of_one_backup(tmp_path):
+    with Cluster(brokers=1, edges=1, options=SMALL) as cluster:
+        [edge], [broker] = cluster.edges, cluster.brokers
+        succeed("backup", tmp_path / "backup", "--url", edge.url)
+        for _ in range(2):
+            broker.kill()
+            shutil.rmtree(broker.data)
+            succeed("restore", "--data", broker.data, tmp_path / "backup")
+            broker.start(wait=False)
+            cluster.wait_healthy(60)
+            assert edge.status()["cluster"]["id"] == broker.status()["cluster"]["id"]
+
+
 def test_a_running_edge_follows_two_restores_that_it_has_missed(tmp_path):
     """The first restore is from a backup, and the second from the directory that the first has made"""
     with Cluster(brokers=2, edges=1, options=SMALL) as cluster:

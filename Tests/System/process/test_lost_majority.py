@@ -116,7 +116,8 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
             )
             assert by_topic(read(edge, "orders/#"), "data", "time", "position") == saved
             assert edge.get("/v1/topics/state/kitchen")[2] == b"the last value"
-            assert edge.json(f"/v1/events?topic=state/kitchen&cursor={cursor}")["gap"]["reason"] == "foreign"
+            page = edge.json(f"/v1/events?topic=state/kitchen&cursor={cursor}")
+            assert (page["gap"]["reason"], page["events"]) == ("deleted", [])
 
             # An old broker returns, and finds the new cluster at the addresses that it knows.
             other.join = new.join
@@ -127,7 +128,7 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
                 "the old broker to be turned away",
             )
             added = publish_round(edge, "new")
-            assert consume(edge, "billing") == added + unread
+            assert consume(edge, "billing", has_gap=True) == added + unread
             assert len(edge.status()["nodes"]) == len(new.nodes)
 
 

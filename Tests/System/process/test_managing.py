@@ -272,9 +272,9 @@ def test_removal(own_node, tmp_path):
         for count in 5, 6, 7, 8:
             assert contents(read(node, f"topic={topic}&last={count}")["events"]) == expected[-count:]
         assert b"secret-" not in node.get(f"/v1/streams/{topic}?offset=-1", READER)[2]
+        page = read(node, f"topic={topic}&cursor={start}")
+        assert (contents(page["events"]), "gap" in page) == (expected, is_restored)
         if not is_restored:
-            page = read(node, f"topic={topic}&cursor={start}")
-            assert (contents(page["events"]), page.get("gap")) == (expected, None)
             assert contents(node.json(f"/v1/history?topic={topic}&before={positions[3]}", READER)["events"]) == ["a"]
             assert remove(node, topic, removed[0]) == 404
 

@@ -129,7 +129,7 @@ def test_a_restore_adds_and_keeps_rules(tmp_path):
             assert node.json("/v1/settings")["settings"]["topic-retention"].startswith("chat/#=")
             assert (len(shards_of(node, "users/ann/%23")), shards_of(node, "chat/%23")) == (1, [0, 1, 2, 3])
             assert (len(read(node, "users/ann/#")), len(read(node, "chat/#"))) == (16, 16)
-            assert set(consume(node, "reader", "%23")) == set(topics)
+            assert set(consume(node, "reader", "%23", has_gap=True)) == set(topics)
 
 
 def test_the_cursor_of_the_most_shards_passes_nginx():

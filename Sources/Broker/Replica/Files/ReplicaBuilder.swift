@@ -36,17 +36,29 @@ package final class ReplicaBuilder<Storage: Disk> {
 
   /// Adds a stamped entry. Offsets that it leaves out count as erased.
   package func add(_ entry: RecordView) throws(DiskError) {
-    if entry.offset > last.next {
-      pending.append(erased: last.next...Offset(entry.offset.value - 1), time: entry.time, term: Self.term)
-    }
+    skip(to: entry.offset, at: entry.time)
     pending.append(entry.encoded)
     last = entry.offset
     if pending.count >= bufferBytes { try flush() }
   }
 
+  private func skip(to offset: Offset, at time: WallTime) {
+    guard offset > last.next else { return }
+    let skipped = last.next...Offset(offset.value - 1)
+    pending.append(erased: skipped, time: time, term: Self.term)
+    last = skipped.upperBound
+  }
+
   /// Ends the log with an empty entry at the offset of the state, and writes the snapshot. Everything is durable on
   /// return.
   package func finish(_ state: ShardState, on node: NodeID) throws(DiskError) {
+    if state.applied > last.next {
+      // After damage, `LogSalvage` can follow a long leap of the offsets only in a closed segment.
+      skip(to: state.applied, at: state.time)
+      try flush()
+      log.closeActiveSegment(ifStartsBy: last, into: &output)
+      try perform()
+    }
     var entry = ByteBuffer()
     let stamp = RecordStamp(offset: state.applied, previous: .zero, time: state.time, term: Self.term)
     ControlEntry.append(.noOp, body: UnsafeRawBufferPointer(start: nil, count: 0), stamp: stamp, into: &entry)

@@ -13,7 +13,8 @@ struct GapMarks {
 
   /// Sorted by offset.
   private(set) var entries: [Entry] = []
-  /// The newest mark that is not among the entries.
+  /// The newest mark that is not among the entries. It counts for all topics, also those of the system. A restore puts
+  /// its mark here.
   var forgottenUpTo = Offset.zero
 
   var newest: Offset { entries.last?.offset ?? forgottenUpTo }
@@ -24,17 +25,14 @@ struct GapMarks {
     if entries.count > Self.maximumCount { forgottenUpTo = entries.removeFirst().offset }
   }
 
-  /// For each filter, its newest mark after `start`, or 0. No mark concerns system topics.
+  /// For each filter, its newest mark after `start`, or 0. No entry concerns system topics.
   func newest(for filters: [Filter], after start: Offset) -> [Offset] {
-    var found = [Offset](repeating: .zero, count: filters.count)
+    var found = [Offset](repeating: forgottenUpTo > start ? forgottenUpTo : .zero, count: filters.count)
     guard newest > start else { return found }
     let concerned = filters.indices.filter { !filters[$0].bytes.withUnsafeBytes(Topic.isSystem) }
     let disguised = filters.map { DeletedTopics.disguise($0) }
     var trie = FilterTrie()
-    for index in concerned {
-      trie.insert(disguised[index], UInt32(index))
-      if forgottenUpTo > start { found[index] = forgottenUpTo }
-    }
+    for index in concerned { trie.insert(disguised[index], UInt32(index)) }
     for entry in entries where entry.offset > start {
       var matched: [UInt32] = []
       if entry.disguisedFilter.hasWildcard {

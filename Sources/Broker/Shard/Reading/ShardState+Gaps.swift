@@ -38,21 +38,25 @@ extension ShardState {
   public func gap(before page: ScannedPage, trimmedUpTo trimmed: Offset = .zero) -> ReadGap? {
     guard page.cursor < max(newestLoss, trimmed) else { return nil }
     var search = LossSearch(page, in: self)
-    let deleted = zip(search.lastDeleted(), search.lastMarked()).map { max($0, $1) }
+    let (deleted, marked) = (search.lastDeleted(), search.lastMarked())
     var reason = ReadGap.Reason.deleted
     var named: [Filter] = []
     var lastLost = page.cursor
-    for (filter, lastDeleted) in zip(page.filters, deleted) {
-      let last = max(trimmed, lastDeleted, search.lastExpired(matching: filter))
+    for (index, filter) in page.filters.enumerated() {
+      let lastExpired = max(trimmed, search.lastExpired(matching: filter))
+      let last = max(lastExpired, deleted[index], marked[index])
       guard last > page.cursor else { continue }
       named.append(filter)
       lastLost = max(lastLost, last)
-      if lastDeleted <= page.cursor { reason = .expired }
+      // A mark must not hide an expiry, because readers of durable streams look only for that reason.
+      if lastExpired > page.cursor, deleted[index] <= page.cursor { reason = .expired }
     }
     guard !named.isEmpty else { return nil }
     // Clients move their cursors to the end of a gap. Lost messages lie between kept ones, so it ends before those.
     let end = min(lastLost, page.pieces.offsetBeforeFirstRecord ?? page.upTo)
-    let isCountable = reason == .expired && end == lastLost && trimmed == .zero && expiry.hasOnlyOneStart
+    let isCountable =
+      reason == .expired && end == lastLost && trimmed == .zero && expiry.hasOnlyOneStart
+      && marked.allSatisfy { $0 == .zero }
     return ReadGap(
       reason: reason, from: page.cursor, to: end, skipped: isCountable ? search.count(upTo: end) : nil,
       filters: named.count == page.filters.count ? [] : named)

@@ -35,7 +35,6 @@ package struct RestoredState {
     for topic in source.visibility.deletedTopics.entries(after: .zero, upTo: source.applied) {
       state.visibility.deletedTopics.add(topic)
     }
-    state.gapMarks = source.gapMarks
   }
 
   /// Adds what is left of a topic from before the log: its newest offset there, and perhaps its current value.
@@ -88,11 +87,14 @@ package struct RestoredState {
   }
 
   /// Returns the state after an entry at `end` that is no message. Offsets before it may be without entries.
+  ///
+  /// The old cluster may have had more than the backup, so every reader with a cursor before `end` gets a gap.
   package func finish(at end: Offset, _ time: WallTime, forgottenUpTo: Offset) -> ShardState {
     var state = state
     state.applied = end
     state.time = time
     state.forgottenUpTo = forgottenUpTo
+    state.gapMarks.forgottenUpTo = end
     state.nonMessages = NonMessageEntries(runs: [], knownAfter: end) ?? NonMessageEntries()
     // Streams without messages are in no tally. A census covers them.
     if state.tables.topicCount > 0 { state.expiry.uncountAll(upTo: end) }

@@ -13,7 +13,7 @@ const startTogetherWithin = 1_000;
 export class Registry {
   subscriptions = new Set();
   rooms = new Map();
-  dispatcher = new Dispatcher();
+  dispatcher = new Dispatcher((reader) => this.#restart(reader));
   #options;
   #http;
   #grants;
@@ -96,6 +96,16 @@ export class Registry {
     this.#listener.onChange();
   }
 
+  #restart(reader) {
+    const subscription = this.#subscriptionOf(reader);
+    this.#suspend(subscription);
+    this.#start(subscription);
+  }
+
+  #subscriptionOf(reader) {
+    for (const subscription of this.subscriptions) if (subscription.reader === reader) return subscription;
+  }
+
   /** Starts a subscription when it has its grants. */
   async #admit(subscription) {
     const { filters, lifetime } = subscription;
@@ -172,7 +182,7 @@ export class Registry {
   /** Ends a room. The subscription of a reader continues without the `refused` filters, if it has others. */
   refuse(interest, error, refused = error.problem?.topics) {
     if (interest instanceof Room) return this.#refuseRoom(interest, error);
-    const subscription = [...this.subscriptions].find(({ reader }) => reader === interest);
+    const subscription = this.#subscriptionOf(interest);
     if (!subscription) return;
     this.#suspend(subscription);
     if (refused) this.#dropFilters(subscription, error, refused);

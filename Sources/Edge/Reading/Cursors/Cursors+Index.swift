@@ -27,9 +27,11 @@ extension LogReader.SubscriptionCursor {
   }
 
   /// A subscription with a stored cursor keeps its own offsets, and the index does not know which ones want only the
-  /// newest messages.
+  /// newest messages, or still have the cursor of another cluster.
   fileprivate func canInclude(_ other: Self, _ least: [ShardID: Offset], _ feeds: FeedClients) -> Bool {
-    guard other.isAnnounced, other.storedCursor == nil, !other.wantsNewest else { return false }
+    guard other.isAnnounced, other.storedCursor == nil, other.foreignCursor == nil, !other.wantsNewest else {
+      return false
+    }
     return zip(other.shardCursors, other.startOffsets).allSatisfy { part, start in
       guard part.heldPage == nil, part.values == nil, part.offset >= start, part.offset == least[part.shard] else {
         return false

@@ -25,7 +25,8 @@ extension LogReader {
     /// An edge has a cursor for each subscription, and few have either of these. So they share one pointer.
     @OnDemand private var rare: (foreignCursor: String?, storedCursor: StoredCursor?)?
 
-    /// Set if the client's cursor belongs to another cluster. This gap is reported first.
+    /// Set if the client's cursor belongs to another cluster, also to one from before a restore. The first gap begins
+    /// at this cursor, which tells the client that its cursors have a new ID from then on.
     public var foreignCursor: String? {
       get { rare?.foreignCursor }
       set { rare = newValue == nil && storedCursor == nil ? nil : (newValue, storedCursor) }

@@ -46,7 +46,7 @@ final class JoinService {
   func linked(to hello: NodeHello) {
     guard let found = hello.cluster, let shards = hello.shards, let settings = hello.settings else { return }
     // An edge that has left its cluster for a restored one must not end up in a third.
-    if let served = cluster.servedCluster, found != served, !settings.descends(from: served) { return }
+    if let served = cluster.servedCluster, found != served, !settings.replaces(served) { return }
     let secured = peers.members.first { ($0.status.isLive || $0.id == hello.node) && demandsAccessControl($0.profile) }
     let existing = ClusterDescription(
       cluster: found, shards: shards, settings: settings, securedBroker: secured?.profile)
@@ -59,7 +59,7 @@ final class JoinService {
     other.role.ownsShards && (cluster.isBroker ? other.accessControl == .onThisNode : other.accessControl != nil)
   }
 
-  /// An edge follows its `--join` to brokers that were restored from its cluster. While one of these addresses is
+  /// An edge follows its `--join` to brokers that were restored from its cluster, or from its parent. While one of these addresses is
   /// silent, its own cluster may only be cut off. It never follows to an unrelated cluster: brokers that have lost their
   /// volumes can form one, which has neither the messages nor the revocations.
   private func followReplacedBrokers() {

@@ -126,13 +126,12 @@ enum RestoreCommand {
       throw BackupError("\(path) is not empty, it holds '\(name)'; \(advice)")
     }
     let source = try read()
-    let cluster = ClusterID(UInt64.random(in: 1..<1 << 48))
-    let (restoration, settings) = try plan(cluster, from: source, options)
+    let (restoration, settings) = try plan(from: source, options)
     if settings == nil {
       Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start")
     }
     var state = NodeState(
-      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: cluster, shardMap: restoration.newShards)
+      node: NodeID(UInt64.random(in: 1...UInt64.max)), cluster: restoration.cluster, shardMap: restoration.newShards)
     state.settings = settings
     // Also if only edges had the rules: the first node of the new cluster can serve clients itself.
     if source.hadAccessControl { state.access = .onThisNode }
@@ -176,7 +175,7 @@ enum RestoreCommand {
   }
 
   /// Without `--shards`, the shards stay as they are, and the new cluster makes the splits that were still planned.
-  private static func plan(_ cluster: ClusterID, from source: RestoreSource, _ options: RestoreOptions) throws
+  private static func plan(from source: RestoreSource, _ options: RestoreOptions) throws
     -> (Restoration, ClusterSettings?)
   {
     let old = source.shardMap.completed()
@@ -184,10 +183,11 @@ enum RestoreCommand {
     settings.level = max(settings.level, source.level)
     // An older release must refuse the directory, because its nodes would post.
     if options.holdsWebhooks { settings.level = max(settings.level, .third) }
-    if let parent = source.cluster { settings.descend(from: Ancestor(cluster: parent)) }
     options.setRules(in: &settings)
     let restoration = try Restoration(
-      source.shards, from: old, to: options.map(replacing: old), cluster: cluster, settings)
+      source.shards, of: source.cluster, from: old, to: options.map(replacing: old), settings, at: SystemClock.wall(),
+      random: UInt64.random(in: 1..<1 << 48))
+    restoration.addParent(to: &settings)
     restoration.holdsWebhooks = options.holdsWebhooks
     restoration.countDeletions(by: settings, replacing: source.settings ?? .unknown, at: SystemClock.wall())
     if options.count != nil || !settings.isSplitting(old) { settings.plannedMap = restoration.newShards }

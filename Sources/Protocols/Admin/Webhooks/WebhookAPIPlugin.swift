@@ -147,13 +147,14 @@ extension Request {
   {
     let query = try body.query(filters, at: edge.wallTime)
     let settings = edge.settings
-    guard case .cursor(let cursor) = query.start else {
+    guard case .cursor(let given) = query.start else {
       let found = onSuccess { (start: SubscriptionStart) throws(Problem) in
         try then(WebhookProgress(cursor: start.cursor))
       }
       return client.findStart(of: query, then: found)
     }
     // It is stored as it is, so that the receiver is told if messages after it are gone.
+    let cursor = edge.translate(given, for: filters)
     guard cursor.cluster == settings.cluster else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was changed.")
     }

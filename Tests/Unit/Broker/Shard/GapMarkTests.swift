@@ -46,4 +46,12 @@ struct GapMarkTests {
     #expect(try hasGap("t/0", in: state))
     #expect(try !hasGap("t/0", after: 1, in: state))
   }
+
+  @Test(arguments: ["a", "#", "$tidings/clients"])
+  func theMarkOfARestoreCountsForAllTopics(read: String) throws {
+    let restored = RestoredState(tables: .ofFeatures).finish(at: Offset(1000), .blank, forgottenUpTo: .zero)
+    let state = try ShardState(snapshot: restored.snapshot(), tables: .ofFeatures)
+    #expect(try hasGap(read, after: 999, in: state))
+    #expect(try !hasGap(read, after: 1000, in: state))
+  }
 }

@@ -24,6 +24,13 @@ export class Dispatcher {
   readers = new Set();
   #startShards = new Set(); // those in the cursors with which readers have started
   #children = new Set(); // the shards that splits have created
+  #cluster = null; // of the latest cursor
+  #restart;
+
+  /** `restart(reader)` must remove the reader, and add a new one that starts at its cursor. */
+  constructor(restart) {
+    this.#restart = restart;
+  }
 
   add(reader) {
     this.readers.add(reader);
@@ -70,6 +77,7 @@ export class Dispatcher {
 
   /** Takes the answer to a poll for one reader, which starts or joins a stream. */
   receivePage(page, reader) {
+    this.#noteCluster(page.cursor);
     if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
     if (page.gap) reader.reportGap(page.gap);
     for (const event of page.events) reader.accept(event, reader.cursor && this.#positionOf(event));
@@ -84,6 +92,7 @@ export class Dispatcher {
 
   /** Takes a cursor that names all shards of its filters, and starts these readers there. */
   confirm({ cursor, origins = {} }, readers) {
+    this.#noteCluster(cursor);
     for (const shard of Object.keys(origins)) this.#addChild(Number(shard));
     for (const shard of new Cursor(cursor).places.keys()) this.#startShards.add(shard);
     for (const reader of readers) reader.begin(cursor, origins, this.#children);
@@ -98,6 +107,7 @@ export class Dispatcher {
 
   /** A gap moves no cursor forward. In a poll's answer, its `to` can lie after events that are yet to be handed over. */
   #receiveGap(gap, readers) {
+    this.#noteCluster(gap.to);
     const started = readers.filter((reader) => reader.cursor && !reader.isStopped);
     const following = started.filter((reader) => reader.isFollowing);
     this.#returnToLog(gap, following);
@@ -106,18 +116,22 @@ export class Dispatcher {
     for (const reader of gap.topics ? withAnyFilter(started, gap.topics) : started) reader.reportGap(gap);
   }
 
-  /** Moves back the cursors that are beyond the end of the log, or from another cluster. */
+  /** Moves back the cursors that are beyond the end of the log. */
   #returnToLog(gap, readers) {
     const from = new Cursor(gap.from);
-    const to = new Cursor(gap.to);
-    if (from.cluster === to.cluster) {
-      const shortened = [...to.places].filter(([shard, offset]) => from.places.get(shard) > offset);
-      for (const reader of readers) reader.rewind(shortened);
-      return;
-    }
-    for (const shard of to.places.keys()) to.places.set(shard, 0n);
-    const foreign = readers.filter((reader) => reader.cursor.cluster !== to.cluster);
-    this.confirm({ cursor: to.toString() }, foreign);
+    const shortened = [...new Cursor(gap.to).places].filter(([shard, offset]) => from.places.get(shard) > offset);
+    for (const reader of readers) reader.rewind(shortened);
+  }
+
+  /**
+   * Restarts all readers if another cluster answers, as after a restore. Only a node knows what an old cursor means
+   * there, and a shared stream has told it only the lowest one. Each reader gets its gap when it starts.
+   */
+  #noteCluster(cursor) {
+    const cluster = cursor.split("~")[1];
+    if (cluster === this.#cluster) return;
+    this.#cluster = cluster;
+    for (const reader of [...this.readers]) if (reader.cursor) this.#restart(reader);
   }
 
   #positionOf(event) {
