@@ -20,8 +20,13 @@ APPLICATION = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
 EVERYTHING = {
     "tls": {"secret": "tls"},
     "ingress": {"host": "events.example.com", "tlsSecret": "public"},
-    "restore": {"from": "s3://old/monday", "secret": "s3"},
-    "backup": {"schedule": "0 3 * * *", "to": "s3://backups/nightly", "secret": "s3"},
+    "restore": {"from": "s3://old/live", "secret": "s3", "at": "2026-01-31T12:00:00Z", "holdWebhooks": True},
+    "backup": {
+        "schedule": "0 3 * * *",
+        "to": "s3://backups/nightly",
+        "secret": "s3",
+        "continuous": {"to": "s3://backups/live", "keep": "14d"},
+    },
     "networkPolicy": {"from": [APPLICATION]},
     "serviceMonitor": {"enabled": True, "tokenSecret": "token"},
     "prometheusRule": {"enabled": True},
@@ -34,6 +39,8 @@ MISTAKES = {
     "access.enabled": {"access": {"enabled": False, "applications": True}},
     "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
     "backup.to": {"backup": {"schedule": "@daily"}},
+    "backup.secret": {"backup": {"continuous": {"to": "s3://backups/live"}}},
+    "a place of its own": {"backup": EVERYTHING["backup"] | {"to": "s3://backups/live/"}},
     "serviceMonitor.enabled": {"prometheusRule": {"enabled": True}},
     "no alert 'Misspelt'": EVERYTHING | {"prometheusRule": {"enabled": True, "without": ["Misspelt"]}},
     "set settings.retention": {"brokers": {"options": {"retention": "7d"}}},
@@ -58,8 +65,8 @@ def render(values):
     return [each for each in yaml.safe_load_all(done.stdout) if each]
 
 
-def only(objects, kind):
-    [found] = [each for each in objects if each["kind"] == kind]
+def only(objects, kind, ending=""):
+    [found] = [each for each in objects if each["kind"] == kind and each["metadata"]["name"].endswith(ending)]
     return found["spec"]
 
 
@@ -94,7 +101,11 @@ def check_network(objects, peers):
     policy = only(objects, "NetworkPolicy")
     nodes, _, clients = policy["ingress"]
     declared = {
-        port["containerPort"] for pod in pods(objects) for port in pod["spec"]["containers"][0].get("ports", [])
+        port["containerPort"]
+        for pod in pods(objects)
+        for container in pod["spec"]["containers"]
+        if container["name"] == "tidings"
+        for port in container["ports"]
     }
     assert {port["port"] for port in clients["ports"]} == declared - {7400} and clients.get("from") == peers, clients
     assert nodes["from"] == [{"podSelector": policy["podSelector"]}], nodes
@@ -104,7 +115,7 @@ def check_network(objects, peers):
 
 
 def check_extras(objects):
-    assert len(pods(objects)) == 7
+    assert len(pods(objects)) == 8
     for pod in pods(objects):
         for container in pod["spec"]["containers"]:
             assert PROXY in container["env"] and MOUNT in container["volumeMounts"], container["name"]
@@ -121,6 +132,47 @@ def check_alerts(objects):
     expressions = " ".join(rule["expr"] for group in rules["groups"] for rule in group["rules"])
     assert 'job="shop"' in expressions and '"tidings"' not in expressions
     run_on_file(yaml.dump(rules), "promtool", "check", "rules")
+
+
+def check_backup(objects):
+    """One pod writes the backup. It sees no secret of the nodes, and Prometheus misses it under the job that the alert names."""
+    deployment = only(objects, "Deployment", "-backup")
+    assert (deployment["replicas"], deployment["strategy"]) == (1, {"type": "Recreate"})
+    [container] = deployment["template"]["spec"]["containers"]
+    assert {mount["name"] for mount in container["volumeMounts"]} == {"token", MOUNT["name"]}
+    assert container["args"][:2] == ["--keep", "14d"] and container["args"][-1] == "s3://backups/live"
+    assert "http://shop-tidings-backup-source:8080" in container["args"]
+    assert (
+        only(objects, "Service", "-backup-source")["selector"]
+        == only(objects, "StatefulSet")["selector"]["matchLabels"]
+    )
+
+    monitor = only(objects, "ServiceMonitor", "-backup")
+    [service] = [
+        each
+        for each in objects
+        if each["kind"] == "Service"
+        and monitor["selector"]["matchLabels"].items() <= each["metadata"]["labels"].items()
+    ]
+    assert service["spec"]["selector"] == deployment["selector"]["matchLabels"]
+    assert service["spec"]["ports"][0]["targetPort"] == container["ports"][0]["name"]
+    job = service["metadata"]["labels"][monitor["jobLabel"]]
+    assert f'up{{job="{job}"}}) == 0' in (rule := backup_alert(objects)) and f'absent(up{{job="{job}"}})' in rule
+    assert "absent" not in backup_alert(render(EVERYTHING | {"backup": {}}))
+
+
+def backup_alert(objects):
+    [group] = only(objects, "PrometheusRule")["groups"]
+    return next(rule["expr"] for rule in group["rules"] if rule["alert"] == "TidingsBackupBehind")
+
+
+def check_restore():
+    for restore, options in (
+        (EVERYTHING["restore"], ["--at=2026-01-31T12:00:00Z", "--hold-webhooks"]),
+        ({"from": "s3://old/live", "secret": "s3"}, []),
+    ):
+        steps = only(render({"restore": restore}), "StatefulSet")["template"]["spec"]["initContainers"]
+        assert steps[-1]["command"][4:] == ["s3://old/live", *options]
 
 
 def check_settings():
@@ -169,8 +221,8 @@ def check_opening():
             each["metadata"]["name"]: each["metadata"].get("annotations") for each in objects if each["kind"] == "Job"
         }
         assert next((hook["helm.sh/hook"] for name, hook in hooks.items() if name.endswith("-access")), None) == guarded
-        for kind in ("StatefulSet", "Deployment"):
-            [container] = only(objects, kind)["template"]["spec"]["containers"]
+        for kind, ending in (("StatefulSet", "-broker"), ("Deployment", "-edge")):
+            [container] = only(objects, kind, ending)["template"]["spec"]["containers"]
             variables = {each["name"] for each in container["env"]}
             assert variables & {"TIDINGS_AUTH", "TIDINGS_ACCESS"} == {"TIDINGS_AUTH" if guarded else "TIDINGS_ACCESS"}
 
@@ -204,6 +256,8 @@ def main():
         check_network(objects, peers)
     check_extras(objects)
     check_alerts(objects)
+    check_backup(objects)
+    check_restore()
     check_settings()
     check_applications()
     check_opening()

@@ -167,7 +167,7 @@ def check_monitoring(page, prometheus):
         with contextlib.suppress(OSError, AssertionError):
             return [target["health"] for target in prometheus.json("/api/v1/targets")["data"]["activeTargets"]] == [
                 "up"
-            ] * 6
+            ] * 7
 
     def alerts():
         return [
@@ -176,7 +176,7 @@ def check_monitoring(page, prometheus):
             if alert["labels"]["alertname"] == "TidingsCertificateExpires"
         ]
 
-    until(is_scraped, 120, "Prometheus to scrape five nodes and the load balancer")
+    until(is_scraped, 120, "Prometheus to scrape five nodes, the backup and the load balancer")
     assert not alerts()
     page.output_of(
         "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 5 -subj /CN=a -addext subjectAltName=DNS:a.example -keyout - 2>/dev/null"
@@ -243,6 +243,17 @@ def check_http3(page, ports):
     log("a client publishes, subscribes and resumes over HTTP/3, and the edges see its address")
 
 
+def check_backup(page):
+    def lag():
+        [address] = page.output_of("docker compose exec -T backup hostname -i 2>/dev/null").split()
+        metrics = run("curl", "-s", "--retry", "30", "--retry-connrefused", f"http://{address}:9464/metrics")
+        return float(metrics.partition("\ntidings_backup_lag_seconds ")[2].split()[0])
+
+    began = time.monotonic()
+    until(lambda: lag() < time.monotonic() - began, 120, "the backup to reach the present")
+    log("the backup continues for the restored cluster, and signs in when that is secured")
+
+
 def check_agreement(page):
     until(
         lambda: (
@@ -291,6 +302,7 @@ def check_page(release, other):
         page.blocks.sort(key=lambda block: "docker load" not in block.lines[0])
         # Each check follows the block that contains its text.
         checks = {
+            "--cacert ca.pem -d 'a cake'": lambda: check_backup(page),
             "cli passwd": lambda: check_addresses(page, ports),
             "shop-key": lambda: check_application(page, ports),
             "COMPOSE_PROFILES": lambda: check_agreement(page),

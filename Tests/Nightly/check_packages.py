@@ -111,6 +111,9 @@ def test_debian_package(release):
     assert "\nExecStart=/usr/bin/tidings serve\n" in run(
         "sh", "-c", 'dpkg-deb --fsys-tarfile "$0" | tar -xO ./lib/systemd/system/tidings.service', package
     )
+    assert "./lib/systemd/system/tidings-backup.service\n" in contents
+    # It will hold the credentials of the store.
+    assert next(line for line in contents.splitlines() if line.endswith("/backup.env")).startswith("-rw------- ")
 
 
 def test_wheel(release, tmp_path):

@@ -305,8 +305,12 @@ CHECKS = {
         gate="tarball deb wheel",
         packages="debootstrap",
     ),
-    "s3": Step(
-        "backs up to MinIO, and restores", "Tests/Nightly/backup_to_minio.py", nightly="", gate="", tools="minio-server"
+    "drill": Step(
+        "loses every disk under load, and restores from a continuous backup in MinIO",
+        "Tests/Nightly/disaster_drill.py",
+        nightly="",
+        gate="--megabytes 200 --seconds 30 --idle-minutes 1",
+        tools="minio-server",
     ),
     "chart": Step(
         "renders the Helm chart",

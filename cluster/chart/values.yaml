@@ -104,12 +104,24 @@ restore:
   from: "" # s3://BUCKET/PATH
   # A Secret with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and others that the store needs.
   secret: ""
+  # With a continuous backup: the moment to restore, by default the newest. Example: "2026-01-31T12:00:00Z"
+  at: ""
+  # Set this for a trial or a staging copy, so that its webhooks post nothing until you release them.
+  holdWebhooks: false
 
-# Regular backups, each below 'to' in a folder with its time. Nothing deletes them: give the bucket a lifecycle rule.
 backup:
+  secret: "" # Like restore.secret. Both kinds of backup need it.
+  # A Deployment that copies what is new, about once a second.
+  continuous:
+    to: "" # s3://BUCKET/PATH
+    # It removes what is older than this.
+    keep: 7d
+    resources:
+      requests: {cpu: 100m, memory: 64Mi}
+      limits: {memory: 1Gi}
+  # Regular full backups, each below 'to' in a folder with its time. Nothing deletes them: give the bucket a lifecycle rule.
   schedule: "" # As for cron, in UTC. Example: "0 3 * * *"
   to: "" # s3://BUCKET/PATH
-  secret: "" # Like restore.secret.
 
 # Only nodes can reach the cluster port of nodes. This needs a network plug-in that enforces policies.
 networkPolicy:

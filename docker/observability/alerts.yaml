@@ -263,6 +263,18 @@ groups:
           summary: "The cluster has refused {{ $value }} rows of PostgreSQL: see why in the table tidings.failures, and publish them again or delete them"
           description: Subscribers have not received these messages.
 
+      - alert: TidingsBackupBehind
+        # The backup lags, or does not respond, or has vanished from the targets within the last day.
+        expr: >-
+          max by (job) (tidings_backup_lag_seconds) > 60
+          or max by (job) (up{job="tidings-backup"}) == 0
+          or (max by (job) (max_over_time(tidings_backup_lag_seconds[1d])) unless max by (job) (tidings_backup_lag_seconds))
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The continuous backup {{ $labels.job }} is behind or not running: see its log, and start it or repair its store"
+          description: A disaster would now lose everything since the backup stopped. Its log names the cause, such as a full store or wrong credentials. If you have removed the backup on purpose, silence this alert for a day.
+
       - alert: TidingsDiskLow
         expr: tidings_disk_free_bytes < 1e9 or tidings_disk_free_bytes < on (job, instance) 0.1 * sum by (job, instance) (tidings_journal_bytes)
         for: 5m

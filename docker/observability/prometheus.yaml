@@ -14,6 +14,9 @@ scrape_configs:
     basic_auth: {username: prometheus, password_file: /secrets/prometheus-password}
     dns_sd_configs:
       - {names: [broker, edge], type: A, port: 8080, refresh_interval: 5s}
+  - job_name: tidings-backup # The service `setup` lists it if compose.backup.yaml is in use.
+    file_sd_configs:
+      - {files: [/secrets/backup-targets.json], refresh_interval: 30s}
   - job_name: tidings-balancer # For the expiry of its certificate.
     static_configs:
       - targets: ["balancer:8404"]

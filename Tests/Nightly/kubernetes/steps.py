@@ -472,6 +472,10 @@ def restore(follow_page):
     # Helm does not know this Job, so its pod would stay.
     shell("kubectl -n tidings delete job first-backup --ignore-not-found --cascade foreground")
     assert cluster() != before
+    until(
+        lambda: "a base of" in shell("kubectl -n tidings logs deploy/tidings-backup -c backup"),
+        "the backup to continue for the restored cluster",
+    )
     assert (
         shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null")
         == "It works\n"

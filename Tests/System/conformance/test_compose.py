@@ -3,6 +3,7 @@
 Compose only reads its files here. Tests/Nightly/check_compose.py runs the same commands with Docker.
 """
 
+import base64
 import itertools
 import json
 import os
@@ -13,7 +14,8 @@ import pytest
 import yaml
 
 from harness import compose
-from harness.node import BINARY
+from harness.node import BINARY, Node, free_port
+from harness.stored import assert_backs_up
 
 NODES = [f"broker-{number}" for number in range(1, 6)] + ["edge"]
 
@@ -25,6 +27,7 @@ class Project:
         self.folder = shutil.copytree(compose.DOCKER, folder / "docker")
         self.secrets = folder / "secrets"
         self.secrets.mkdir()
+        self.volume = folder / "broker-1"
 
     def shell(self, command):
         variables = {"PATH": os.environ["PATH"], "COMPOSE_PROFILES": "five-brokers"}
@@ -35,8 +38,8 @@ class Project:
     def services(self, options=""):
         return yaml.safe_load(self.shell(f"docker-compose {options} config"))["services"]
 
-    def start(self, service, program=f'exec "{BINARY}" --version'):
-        """Runs what a container runs. `tidings` is the script `program`, and /setup is empty."""
+    def command(self, service, program):
+        """Returns the words and the variables of a container. `tidings` is the script `program`, and /setup is empty."""
         programs = self.folder / "bin"
         programs.mkdir(exist_ok=True)
         (programs / "tidings").write_text(f"#!/bin/sh\n{program}\n")
@@ -44,8 +47,25 @@ class Project:
         words = json.dumps(service.get("entrypoint", ["tidings"]) + service.get("command", ["serve"]))
         words = words.replace("$$", "$").replace("/secrets", str(self.secrets)).replace('"/setup"', '"/dev/null"')
         variables = {name: value for name, value in service.get("environment", {}).items() if value is not None}
-        variables["PATH"] = f"{programs}:{os.environ['PATH']}"
-        return subprocess.run(json.loads(words), env=variables, capture_output=True, text=True, timeout=60)
+        return json.loads(words.replace("/var/lib/tidings", str(self.volume))), variables | {
+            "PATH": f"{programs}:{os.environ['PATH']}"
+        }
+
+    def start(self, service, program=f'exec "{BINARY}" --version'):
+        words, variables = self.command(service, program)
+        return subprocess.run(words, env=variables, capture_output=True, text=True, timeout=60)
+
+    def set_up(self, **variables):
+        """Runs the script `setup`, which cannot change owners here."""
+        script = (self.folder / "setup").read_text()
+        for old, new in (
+            ("/secrets", self.secrets),
+            ("/var/lib/tidings", self.volume),
+            ("/settings", self.folder / "settings"),
+        ):
+            script = script.replace(old, str(new))
+        variables["PATH"] = f"{BINARY.parent}:{os.environ['PATH']}"
+        subprocess.run(["sh", "-c", "chown() { :; }\n" + script], env=variables, check=True, capture_output=True)
 
 
 @pytest.fixture
@@ -121,28 +141,14 @@ def test_forgetting(project):
     assert refusals(forgetful) == []
 
 
-def test_only_the_first_setup_creates_and_names_a_cluster(project, tmp_path):
-    volume = tmp_path / "broker-1"
-    script = (project.folder / "setup").read_text()
-    for old, new in (
-        ("/secrets", project.secrets),
-        ("/var/lib/tidings", volume),
-        ("/settings", project.folder / "settings"),
-    ):
-        script = script.replace(old, str(new))
-    programs = tmp_path / "programs"
-    programs.mkdir()
-    (programs / "tidings").symlink_to(BINARY)
-    (programs / "chown").symlink_to(shutil.which("true"))
-
+def test_only_the_first_setup_creates_and_names_a_cluster(project):
     def set_up_with_empty_volume():
         """Returns whether the broker may create a cluster, and the name with which it starts."""
-        shutil.rmtree(volume, ignore_errors=True)
-        volume.mkdir()
-        variables = {"PATH": f"{programs}:{os.environ['PATH']}", "PROJECT": "shop"}
-        subprocess.run(["sh", "-c", script], env=variables, check=True, capture_output=True)
+        shutil.rmtree(project.volume, ignore_errors=True)
+        project.volume.mkdir()
+        project.set_up(PROJECT="shop")
         started = project.start(broker, 'printf %s "$TIDINGS_CLUSTER_NAME"')
-        return (volume / "init").exists(), started.stdout
+        return (project.volume / "init").exists(), started.stdout
 
     broker = project.services()["broker-1"]
     assert broker["environment"]["TIDINGS_BOOTSTRAP"] == "manual"
@@ -161,3 +167,33 @@ def test_an_opened_cluster_can_change_its_image(project):
     for command, calls in ("check-config", ["check-config"]), ("serve", ["access", "serve"]):
         done = project.start(broker | {"command": [command]}, 'echo "$1"; [ "$1" != access ]')
         assert (done.returncode, done.stdout.split()) == (0, calls)
+
+
+def test_backup_and_restore(project, tmp_path):
+    """The service `backup` signs in to a secured node, Prometheus expects it, and the service `restore` fills a new volume"""
+
+    def targets():
+        return json.loads((project.secrets / "backup-targets.json").read_text())
+
+    project.volume.mkdir()
+    project.set_up(PROJECT="shop")
+    assert targets() == []
+    place, real = tmp_path / "backups", f'exec "{BINARY}" "$@"'
+    project.shell(f"{compose.additions()['backup']} && echo BACKUP_PLACE={place} >>.env")
+    services = project.services("--profile tools")
+    project.set_up(**services["setup"]["environment"])
+    assert targets() == [{"targets": ["backup:" + services["backup"]["command"][-1].partition(":")[2]]}]
+
+    access = ("--access", str(project.folder / "secure/rules"), "--password-file", str(project.secrets / "passwords"))
+    admin = {
+        "Authorization": "Basic "
+        + base64.b64encode(b"admin:" + (project.secrets / "admin-password").read_bytes()).decode()
+    }
+    with Node(*access) as node:
+        node.publish("orders", "saved", admin)
+        words, variables = project.command(services["backup"], real)
+        assert_backs_up([*words[:-1], f"127.0.0.1:{free_port()}"], variables | {"TIDINGS_URL": node.url}, place)
+    done = project.start(services["restore"] | {"command": ["--hold-webhooks"]}, real)
+    assert done.returncode == 0, done.stderr
+    with Node(*access, data=str(project.volume)) as node:
+        assert [event["data"] for event in node.json("/v1/history?topic=orders", admin)["events"]] == ["saved"]

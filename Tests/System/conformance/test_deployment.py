@@ -14,9 +14,11 @@ import yaml
 
 from harness.cluster import Cluster
 from harness.node import BINARY, ROOT, Node, free_port, until
+from harness.stored import assert_backs_up
 
 DOCKER = ROOT / "docker"
 UNIT = ROOT / "docs" / "systemd" / "tidings.service"
+BACKUP_UNIT = UNIT.with_name("tidings-backup.service")
 CHART = ROOT / "cluster" / "chart"
 GRAFANA = DOCKER / "observability" / "grafana" / "provisioning"
 CLOSING = 20  # seconds that a node may need to close its log after its clients are gone
@@ -106,6 +108,8 @@ class DeploymentTests(unittest.TestCase):
             (["-", "subscribe", "users/ann/a"], 1),
             (["-", "status"], 1),
             (["prometheus", "status"], 0),
+            (["backup", "backup"], 0),
+            (["backup", "admin"], 1),
             (["admin", "admin"], 0),
         ):
             done = subprocess.run(
@@ -167,7 +171,31 @@ class DeploymentTests(unittest.TestCase):
         options = self.accepted_options(pairs)
         stop = int(re.search(r"^TimeoutStopSec=(\d+)$", text, re.MULTILINE)[1])
         self.assertGreater(stop, int(options["drain-window"][:-1]) + CLOSING)
-        unit = self.folder / "tidings.service"
+        self.verify_unit(UNIT)
+
+    def test_systemd_backs_up(self):
+        """systemd accepts the unit of the backup, and its command works with the variables of the Debian package"""
+        self.verify_unit(BACKUP_UNIT)
+        variables = dict(
+            re.findall(r"(?m)^(\w+)=(.*)$", (ROOT / "cluster/maintainers/packages/debian/backup.env").read_text())
+        )
+        self.assertIn(
+            f"\nStateDirectory={variables['BACKUP_PLACE'].removeprefix('/var/lib/')}\n", BACKUP_UNIT.read_text()
+        )
+        command = re.search(r"(?m)^ExecStart=/usr/local/bin/(.*)$", BACKUP_UNIT.read_text())[1]
+        place = self.folder / "backup"
+        with Node() as node:
+            variables |= {
+                "BACKUP_PLACE": str(place),
+                "BACKUP_METRICS": f"127.0.0.1:{free_port()}",
+                "TIDINGS_URL": node.url,
+            }
+            assert_backs_up(
+                ["sh", "-c", f"exec {command}"], variables | {"PATH": f"{BINARY.parent}:{os.defpath}"}, place
+            )
+
+    def verify_unit(self, path):
+        text, unit = path.read_text(), self.folder / path.name
         # The program must exist for the verification.
         unit.write_text(text.replace("/usr/local/bin/tidings", str(BINARY)))
         done = subprocess.run(["systemd-analyze", "verify", unit], capture_output=True, text=True, timeout=30)
@@ -292,6 +320,19 @@ class DeploymentTests(unittest.TestCase):
                 )
                 self.assertEqual(done.returncode, code, done.stdout + done.stderr)
         self.assertEqual(len(list(self.folder.glob("backups/*Z/manifest"))), 1)
+
+    def test_chart_backs_up_continuously(self):
+        """The chart's continuous backup signs in with a token that can change nothing"""
+        token, place = self.folder / "token", self.folder / "backup"
+        variables = {"PATH": f"{BINARY.parent}:{os.defpath}", "TOKEN_FILE": str(token)}
+        signing = {"TOKEN_SECRET": str(self.secret), "ISSUER": "shop"}
+        subprocess.run(["sh", CHART / "scripts" / "backup-token.sh"], env=variables | signing, check=True)
+        with Node("--jwt-secret-file", str(self.secret), "--jwt-issuer", "shop") as node:
+            assert_backs_up(
+                ["sh", CHART / "scripts" / "continuous-backup.sh", "--url", node.url, place], variables, place
+            )
+            signed_in = {"Authorization": f"Bearer {token.read_text().strip()}"}
+            self.assertEqual(node.request("POST", "/v1/settings", '{"retention":"1h"}', signed_in)[0], 403)
 
     def test_split(self):
         """The chart splits through a broker that answers, never merges, and gives up at once on a wrong value"""

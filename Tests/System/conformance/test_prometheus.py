@@ -25,6 +25,7 @@ ANSWER_WITHIN = 5
 
 NODE = 'job="tidings",instance="a"'
 SHARD = NODE + ',shard="3"'
+BACKUP = 'job="tidings-backup",instance="c"'
 # For each alert: the minutes, series that make it fire, and series that do not. Values are as in `promtool test rules`, one per minute.
 ALERTS = {
     "TidingsNodeDown": (3, {f"up{{{NODE}}}": "0x9"}, {f"up{{{NODE}}}": "1x9"}),
@@ -192,6 +193,11 @@ ALERTS = {
         {f"tidings_postgres_refused_rows{{{NODE}}}": "3x9"},
         {f"tidings_postgres_refused_rows{{{NODE}}}": "0x9"},
     ),
+    "TidingsBackupBehind": (
+        8,
+        {f"up{{{BACKUP}}}": "1x9", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1+60x9"},
+        {f"up{{{BACKUP}}}": "1x9", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 61 121 181 1x9"},
+    ),
     "TidingsDiskLow": (
         7,
         {f"tidings_disk_free_bytes{{{NODE}}}": "5000000000x9", f"tidings_journal_bytes{{{SHARD}}}": "90000000000x9"},
@@ -258,6 +264,30 @@ MORE = [
     ),
     ("TidingsNodesMissing", 40, True, {f"up{{{NODE}}}": "1x50", 'up{job="tidings",instance="b"}': "1x20 0x30"}),
     ("TidingsNodesMissing", 90, False, {f"up{{{NODE}}}": "1x99", 'up{job="tidings",instance="b"}': "1x20 stale"}),
+    # The backup has never started; has crashed; has vanished with its container; has moved to a new one; was never set up.
+    ("TidingsBackupBehind", 8, True, {f"up{{{BACKUP}}}": "0x9"}),
+    (
+        "TidingsBackupBehind",
+        9,
+        True,
+        {f"up{{{BACKUP}}}": "1 1 0x9", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 1 stale"},
+    ),
+    (
+        "TidingsBackupBehind",
+        90,
+        True,
+        {f"up{{{BACKUP}}}": "1 1 stale", f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 1 stale"},
+    ),
+    (
+        "TidingsBackupBehind",
+        20,
+        False,
+        {
+            f"tidings_backup_lag_seconds{{{BACKUP}}}": "1 1 stale",
+            'tidings_backup_lag_seconds{job="tidings-backup",instance="d"}': "_x3 1x20",
+        },
+    ),
+    ("TidingsBackupBehind", 8, False, {f"up{{{NODE}}}": "1x9"}),
 ]
 
 

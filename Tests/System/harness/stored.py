@@ -5,7 +5,7 @@ import os
 import subprocess
 import urllib.parse
 
-from .node import BINARY
+from .node import BINARY, until
 
 JSON = {"Content-Type": "application/json"}
 
@@ -20,6 +20,17 @@ def run(*words, **variables):
 def succeed(*words, **variables):
     done = run(*words, **variables)
     assert done.returncode == 0, done.stderr
+
+
+def assert_backs_up(command, variables, place):
+    """Runs a service's command until its continuous backup is usable. SIGTERM must then end it without an error."""
+    with subprocess.Popen(command, env=variables) as service:
+        try:
+            until(lambda: service.poll() is not None or run("backup", "--verify", place).returncode == 0, 60, "a base")
+            assert service.poll() is None
+        finally:
+            service.terminate()
+        assert service.wait(30) == 0
 
 
 def read(node, filter):

@@ -1,6 +1,8 @@
 {{- if .Values.prometheusRule.enabled }}
 {{- /* The file is that of the Compose cluster. Here, the job has the name of the release. */}}
-{{- $groups := (.Files.Get "alerts.yaml" | replace `job="tidings"` (printf "job=%q" .Release.Name) | fromYaml).groups }}
+{{- $backupJob := printf `job="%s-backup"` .Release.Name }}
+{{- $text := .Files.Get "alerts.yaml" | replace `job="tidings-backup"` $backupJob | replace `job="tidings"` (printf "job=%q" .Release.Name) }}
+{{- $groups := (fromYaml $text).groups }}
 {{- $unknown := .Values.prometheusRule.without -}}
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
@@ -14,6 +16,10 @@ spec:
       rules:
         {{- range .rules }}
         {{- $unknown = without $unknown .alert }}
+        {{- /* A pod that has never been scheduled is no target. */}}
+        {{- if and (eq .alert "TidingsBackupBehind") (dig "continuous" "to" "" $.Values.backup) }}
+        {{- $_ := set . "expr" (printf "%s or absent(up{%s})" .expr $backupJob) }}
+        {{- end }}
         {{- if not (has .alert $.Values.prometheusRule.without) }}
         - {{ toJson . }}
         {{- end }}

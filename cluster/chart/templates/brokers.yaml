@@ -57,7 +57,9 @@ spec:
         {{- if and .Release.IsInstall .Values.restore.from }}
         - name: restore
           {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}]
+          command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}
+            {{- with .Values.restore.at }}, {{ printf "--at=%s" . | quote }}{{ end }}
+            {{- if .Values.restore.holdWebhooks }}, --hold-webhooks{{ end }}]
           {{- with pick (merge (include "tidings.options" $brokers | fromYaml) (include "tidings.settings" . | fromJson)) "shards" "topic-retention" }}
           args:
             {{- range $name, $value := . }}

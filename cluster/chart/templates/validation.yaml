@@ -42,8 +42,17 @@
 {{- if and .Values.ingress.host (not .Values.ingress.tlsSecret) (not .Values.ingress.withoutTLS) }}
 {{- fail "Without TLS, the Ingress would expose tokens and passwords. Set ingress.tlsSecret, or ingress.withoutTLS if something else encrypts." }}
 {{- end }}
-{{- if not (has (len (compact (values .Values.backup))) (list 0 3)) }}
-{{- fail "Regular backups need backup.schedule, backup.to and backup.secret. Set all three, or none." }}
+{{- with .Values.backup }}
+{{- $continuous := dig "continuous" "to" "" . }}
+{{- if ne (empty .schedule) (empty .to) }}
+{{- fail "Regular backups need backup.schedule and backup.to. Set both, or neither. For a continuous backup, set backup.continuous.to instead." }}
+{{- end }}
+{{- if ne (empty (or .to $continuous)) (empty .secret) }}
+{{- fail "A backup needs backup.secret, with the credentials for the store, and a place in backup.continuous.to or backup.to." }}
+{{- end }}
+{{- if and .to (eq (trimSuffix "/" .to) (trimSuffix "/" $continuous)) }}
+{{- fail "The lifecycle rule for backup.to would damage the continuous backup. Give backup.continuous.to a place of its own." }}
+{{- end }}
 {{- end }}
 {{- range $role := list "broker" "edge" }}
 {{- $given := include "tidings.options" (list $ $role) | fromYaml | keys }}

@@ -7,7 +7,7 @@ import platform
 import shutil
 import zipfile
 
-from .program import ROOT, UNIT, ReleaseError, run, write
+from .program import ROOT, UNITS, ReleaseError, run, write
 
 CLIENTS = ROOT / "Sources/Clients"
 DEBIAN = ROOT / "cluster/maintainers/packages/debian"
@@ -17,6 +17,7 @@ COMPOSE_FILES = [
     "settings.json5",
     "setup",
     "upgrade",
+    "backup/env",
     "balancer/Dockerfile",
     "balancer/*.cfg",
     "balancer/*.lua",
@@ -55,7 +56,8 @@ def copy_sources(source, target):
 def tarball(program, out):
     prefix = program.new_folder() / f"tidings-{program.version}-linux-{program.architecture}"
     program.install(prefix, is_self_contained=True)
-    write(prefix / "lib/systemd/system/tidings.service", UNIT)
+    for unit in UNITS:
+        write(prefix / "lib/systemd/system" / unit.name, unit)
     archive(prefix, out / f"{prefix.name}.tar.gz")
 
 
@@ -71,8 +73,11 @@ def deb(program, out):
     root = program.new_folder()
     program.install(root / "usr", is_self_contained=False)
     (root / "usr/share/zsh/site-functions").rename(root / "usr/share/zsh/vendor-completions")
-    write(root / "lib/systemd/system/tidings.service", UNIT.read_text().replace("/usr/local/bin/", "/usr/bin/"))
+    for unit in UNITS:
+        write(root / "lib/systemd/system" / unit.name, unit.read_text().replace("/usr/local/bin/", "/usr/bin/"))
     write(root / "etc/tidings/tidings.env", DEBIAN / "tidings.env")
+    # It will hold the credentials of the store.
+    write(root / "etc/tidings/backup.env", DEBIAN / "backup.env", 0o600)
     size = sum(file.stat().st_size for file in root.rglob("*")) // 1024
     write(
         root / "DEBIAN/control",
@@ -85,7 +90,7 @@ def deb(program, out):
             depends=", ".join([*dependencies(program), "passwd"]),
         ),
     )
-    write(root / "DEBIAN/conffiles", "/etc/tidings/tidings.env\n")
+    write(root / "DEBIAN/conffiles", "/etc/tidings/tidings.env\n/etc/tidings/backup.env\n")
     for script in ("postinst", "prerm", "postrm"):
         write(root / "DEBIAN" / script, DEBIAN / script, 0o755)
     run(

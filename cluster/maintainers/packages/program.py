@@ -10,7 +10,7 @@ import subprocess
 import tempfile
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
-UNIT = ROOT / "docs/systemd/tidings.service"
+UNITS = sorted(ROOT.glob("docs/systemd/*.service"))
 # Every Linux with glibc has these libraries (PEP 600), and they must match the system's loader.
 SYSTEM_PACKAGES = {"libc6", "libgcc-s1", "libstdc++6"}
 # The newest symbols in Debian 12's runtimes of GCC, and the glibc of the first systems that have them. RHEL 9 has GCC 11.
