@@ -14,6 +14,7 @@ import urllib.request
 
 import pytest
 
+from harness import releases
 from harness.access import create_token
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, free_port, until
@@ -273,6 +274,22 @@ def test_the_permission_backup_reads_everything_and_changes_nothing(tmp_path):
             backup.catch_up()
         for method, path in [("POST", "/v1/topics/a"), ("DELETE", "/v1/topics/a"), ("POST", "/v1/settings")]:
             assert node.request(method, path, "{}", {"Authorization": f"Bearer {keeper}"})[0] == 403
+
+
+def test_it_waits_for_the_end_of_an_upgrade(tmp_path):
+    subprocess.run(
+        ["tar", "-xf", releases.FOLDER / f"0.4.0{releases.SUFFIX}", "--no-same-owner"], cwd=tmp_path, check=True
+    )
+    succeed("backup", "--verify", tmp_path / "backup")
+    (tmp_path / "rules").write_text("anyone admin\n")
+    with (
+        Node("--access", f"{tmp_path}/rules", data=str(tmp_path / "alone")) as node,
+        Backup(tmp_path / "continuous", node) as backup,
+    ):
+        until(lambda: "tidings upgrade finish" in backup.output(), 30, "the advice")
+        succeed("upgrade", "finish", "--url", node.url)
+        backup.catch_up()
+    succeed("backup", "--verify", tmp_path / "continuous")
 
 
 def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):

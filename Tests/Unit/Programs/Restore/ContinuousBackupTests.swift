@@ -152,7 +152,7 @@ private struct Archive {
   }
 }
 
-@Suite struct LogReplayTests {
+@Suite struct BackupReplayTests {
   private final class Memory: MessageSpool {
     private var pieces: [Bytes] = []
     func append(_ messages: Bytes) -> Range<Int> {
@@ -163,19 +163,19 @@ private struct Archive {
   }
 
   /// A base whose states end at `end`, while their pages have one message more.
-  private func replay(shards: Int = 1, end: Int, upTo limit: WallTime? = nil) throws -> LogReplay {
+  private func replay(shards: Int = 1, end: Int, upTo limit: WallTime? = nil) throws -> BackupReplay {
     var state = ShardState(tables: .restorable)
     var outcomes: [CommandOutcome] = []
     try messages(1...end).forEachEntry { try state.apply($0, outcomes: &outcomes) }
     var encoder = SnapshotEncoder(state)
     var snapshot = ByteBuffer()
     _ = encoder.encode(into: &snapshot, limit: .max)
-    let shard = LogReplay.BaseShard(snapshot: snapshot.freeze(), start: .zero, parts: [{ messages(1...end + 1) }])
-    return try LogReplay(
+    let shard = BackupReplay.BaseShard(snapshot: snapshot.freeze(), start: .zero, parts: [{ messages(1...end + 1) }])
+    return try BackupReplay(
       Array(repeating: shard, count: shards), of: ClusterID(7), in: ShardMap(shards), upTo: limit, spool: Memory())
   }
 
-  private func offsets(after replay: LogReplay) throws -> [[UInt64]] {
+  private func offsets(after replay: BackupReplay) throws -> [[UInt64]] {
     try replay.finish().map { shard in
       var found: [UInt64] = []
       while let record = try shard.next() { found.append(record.offset.value) }

@@ -11,7 +11,7 @@ struct BackupHistory {
   /// The result of replaying the log on one base.
   private struct Replayed {
     let manifest: BackupManifest
-    let replay: LogReplay
+    let replay: BackupReplay
     /// Why the replay has ended early: a missing, damaged or foreign file.
     var defect: RestoreError?
     /// The first file of a later chain, at which the replay has ended.
@@ -49,7 +49,9 @@ struct BackupHistory {
     }
     let base = bases[index]
     let otherBase =
-      index == 0 ? "" : "; an older base restores moments before \(base.time.timestamp), see 'tidings backup --verify'"
+      index == 0
+      ? "; no older base can take its place"
+      : "; to restore from the base of \(bases[index - 1].time.timestamp) and the log after that one, move '\(base.manifest)' away"
     let replayed = try replay(base, upTo: moment, spool: try SpoolFile(in: folder), advice: otherBase)
     guard let reach = replayed.replay.time, reach >= base.time else {
       throw BackupError("\(replayed.defect?.description ?? Self.shortLog(of: base))\(otherBase)")
@@ -137,13 +139,13 @@ struct BackupHistory {
     else { throw RestoreError("the file '\(base.manifest)' is damaged, or from another backup\(advice)") }
     let shards = try manifest.shards.map { shard in
       _ = try shard.expiry.map(read)
-      return LogReplay.BaseShard(
+      return BackupReplay.BaseShard(
         snapshot: Bytes(joining: try shard.state.map(read)), start: shard.start,
         parts: shard.messages.map { part in { try read(part) } })
     }
     var result = Replayed(
       manifest: manifest,
-      replay: try LogReplay(shards, of: base.cluster, in: manifest.shardMap, upTo: moment, spool: spool))
+      replay: try BackupReplay(shards, of: base.cluster, in: manifest.shardMap, upTo: moment, spool: spool))
     // The log up to the end of the next base can be needed, and no more.
     let end = bases.filter { $0.first > base.first }.dropFirst().first?.first
     var files = try store.logFiles(from: base.first, before: end)[...]

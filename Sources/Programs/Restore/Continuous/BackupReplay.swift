@@ -12,7 +12,7 @@ public protocol MessageSpool: AnyObject {
 ///
 /// Only the final state says which messages are still stored. So the messages wait in a spool, and the restore reads
 /// them afterwards.
-public final class LogReplay {
+public final class BackupReplay {
   /// One shard of a base. Each of `parts` reads a file with messages.
   public struct BaseShard {
     let snapshot: Bytes
