@@ -30,7 +30,7 @@ class Project:
         self.volume = folder / "broker-1"
 
     def shell(self, command):
-        variables = {"PATH": os.environ["PATH"], "COMPOSE_PROFILES": "five-brokers"}
+        variables = {"PATH": os.environ["PATH"], "COMPOSE_PROFILES": "five-brokers,tools"}
         done = subprocess.run(["sh", "-c", command], cwd=self.folder, env=variables, capture_output=True, text=True)
         assert done.returncode == 0, done.stderr
         return done.stdout
@@ -180,7 +180,7 @@ def test_backup_and_restore(project, tmp_path):
     assert targets() == []
     place, real = tmp_path / "backups", f'exec "{BINARY}" "$@"'
     project.shell(f"{compose.additions()['backup']} && echo BACKUP_PLACE={place} >>.env")
-    services = project.services("--profile tools")
+    services = project.services()
     project.set_up(**services["setup"]["environment"])
     assert targets() == [{"targets": ["backup:" + services["backup"]["command"][-1].partition(":")[2]]}]
 
