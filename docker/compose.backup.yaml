@@ -18,7 +18,7 @@ x-command: &command
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
-  healthcheck: { disable: true }
+  healthcheck: { test: [NONE] }
   depends_on:
     setup: { condition: service_completed_successfully }
 
