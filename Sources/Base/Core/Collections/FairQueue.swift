@@ -9,11 +9,20 @@ public struct FairQueue<Owner: Hashable, Element> {
   public init() {}
 
   public var isEmpty: Bool { count == 0 }
+  public var first: Element? { turns.first.flatMap { lines[$0]?.first } }
   public func count(of owner: Owner) -> Int { lines[owner]?.count ?? 0 }
 
   public mutating func append(_ element: Element, for owner: Owner) {
     if lines[owner] == nil { turns.append(owner) }
     lines[owner, default: Queue()].append(element)
+    count += 1
+  }
+
+  /// Like `append`, but the element goes before the owner's greater elements, which must be sorted.
+  public mutating func insert(_ element: Element, for owner: Owner) where Element: Comparable {
+    if lines[owner] == nil { turns.append(owner) }
+    let place = lines[owner]?.lowerBound { $0 <= element } ?? 0
+    lines[owner, default: Queue()].insert(element, at: place)
     count += 1
   }
 
@@ -36,12 +45,16 @@ public struct FairQueue<Owner: Hashable, Element> {
   }
 
   /// The next element of an owner for which `isEligible` is true. The owners before that one lose their turn.
-  public mutating func popFirst(ofOwnerWhere isEligible: (Owner) -> Bool) -> Element? {
+  public mutating func first(ofOwnerWhere isEligible: (Owner) -> Bool) -> Element? {
     for _ in 0..<turns.count {
-      if isEligible(turns[0]) { return popFirst() }
+      if isEligible(turns[0]) { return first }
       turns.append(turns.removeFirst())
     }
     return nil
+  }
+
+  public mutating func popFirst(ofOwnerWhere isEligible: (Owner) -> Bool) -> Element? {
+    first(ofOwnerWhere: isEligible) == nil ? nil : popFirst()
   }
 
   /// Removes the elements for which `isKept` is false.

@@ -60,10 +60,17 @@ public struct Queue<Element> {
     return removeFirst()
   }
 
-  /// O(elements after `index`).
+  /// Moves the elements before `index` or those after it, whichever are fewer.
   @inlinable public mutating func insert(_ element: Element, at index: Int) {
     append(element)
-    for later in stride(from: used - 1, to: index, by: -1) { slots.swapAt(slot(later), slot(later - 1)) }
+    if index < used / 2 {
+      let front = (head &- 1) & (slots.count &- 1)
+      slots.swapAt(slot(used - 1), front)
+      head = front
+      for earlier in 0..<index { slots.swapAt(slot(earlier), slot(earlier + 1)) }
+    } else {
+      for later in stride(from: used - 1, to: index, by: -1) { slots.swapAt(slot(later), slot(later - 1)) }
+    }
   }
 
   @inlinable @inline(__always) mutating func shorten() {

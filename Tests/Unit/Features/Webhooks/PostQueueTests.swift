@@ -113,7 +113,7 @@ struct PostQueueTests {
 
   @Test(
     "Failing posts on any number of topics stop only their topics, and the cursor waits for them",
-    arguments: [(topics: 20, size: 1 << 20), (topics: PostQueue.mostCutLanes + 1000, size: 20_000)])
+    arguments: [(topics: 20, size: 1 << 20), (topics: LeftOutPosts.mostLanes + 1000, size: 20_000)])
   func manyFailingTopics(topics: Int, size: Int) {
     let body = Bytes([UInt8](repeating: 0, count: size))
     var log = (1...topics).map { WebhookPost($0, "bad/\($0)", body: body) }
@@ -142,7 +142,7 @@ struct PostQueueTests {
   @Test("A reading skips what it has read before, once it has left out enough")
   func skipping() {
     let body = Bytes([UInt8](repeating: 0, count: 1 << 20))
-    let megabytes = PostQueue.leftOutBytesPerReading >> 20
+    let megabytes = PostQueue.leftOutBytesPerPass >> 20
     let log = (1...2 * megabytes).map { WebhookPost($0, "t\($0)", by: "eve", body: body) }
     var queue = makeQueue([])
     for post in log { queue.append(post, at: .zero, givesWay: true) }
@@ -174,7 +174,7 @@ struct PostQueueTests {
     var queue = makeQueue([])
     queue.append(WebhookPost(1, "bad", by: "eve", body: Bytes([UInt8](repeating: 0, count: 1 << 20))), at: .zero)
     queue.retry(queue.nextRequest { _ in 1 }[0].lane, at: .zero)
-    let last = 1 + PostQueue.mostTopicsAhead / 2
+    let last = 1 + FinishedPosts.mostTopics / 2
     for number in 2...last {
       queue.append(WebhookPost(number, "t\(number)", by: "eve"), at: .zero)
       queue.finish(queue.nextRequest { _ in 1 })
