@@ -53,7 +53,7 @@ extension ShardState {
     // Deposits and the bytes of deleted topics have no topic by which to divide them. If both halves kept them, their
     // owners would pay twice, so only the parent does.
     while child.topics.accounts.releaseOldestDeposit(ifBefore: entry.offset) {}
-    child.topics.ownedBytes.release(OwnedBytes.deleted, before: entry.offset)
+    child.topics.ownedBytes.runs.release(OwnedBytes.Runs.deleted, before: entry.offset)
     child.settings = nil
     child.applied = entry.offset
     child.time = entry.time

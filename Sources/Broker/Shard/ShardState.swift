@@ -155,7 +155,7 @@ public struct ShardState {
       expiry.noteDeleted(bytes: head?.bytes ?? 0, of: record.topic, at: Offset(offset.value - 1))
       visibility.hiddenUpTo = offset
       if let head { forgottenTopics.add(record.topic, endingAt: head.newest) }
-      topics.ownedBytes.delete(record.topic, at: offset)
+      topics.ownedBytes.runs.delete(record.topic, at: offset)
       topics.delete(record.topic)
       leases.remove(record.topic, &topics)
     } else if let parts {

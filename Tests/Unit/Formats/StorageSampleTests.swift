@@ -220,11 +220,11 @@ import Testing
     Bytes("a/b").withUnsafeBytes { topic in
       _ = state.topics.restore(topic, head, creator: owner, retained: record(.retain))
       _ = state.topics.restoreClosed(topic)
-      state.topics.ownedBytes.restore(OwnedBytes.Run(owner: owner, last: Offset(11), bytes: 44), of: topic)
+      state.topics.ownedBytes.runs.restore(OwnedBytes.Run(account: owner, last: Offset(11), bytes: 44), of: topic)
       state.visibility.raiseStart(of: topic, to: Offset(5))
       state.restore(lease, of: topic)
     }
-    owner.withUnsafeBytes { _ = state.topics.ownedBytes.restore([.init(last: Offset(10), bytes: 47)], of: $0) }
+    owner.withUnsafeBytes { _ = state.topics.ownedBytes.sums.restore([.init(last: Offset(10), bytes: 47)], of: $0) }
     owner.withUnsafeBytes { state.topics.accounts.deposit(45, of: $0, at: Offset(46)) }
   }
 }

@@ -268,7 +268,7 @@ public struct PublishGate {
     return account.withUnsafeBytes { name in
       let isKnown =
         older.bytesByOwner[name] != nil || newer.bytesByOwner[name] != nil || state.ownedBytes(of: name, on: topic) > 0
-      return isKnown ? 0 : OwnedBytes.memory(ofAccount: name)
+      return isKnown ? 0 : OwnedBytes.Sums.memory(ofAccount: name, sums: 1)
     }
   }
 

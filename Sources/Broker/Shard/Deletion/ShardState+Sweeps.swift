@@ -41,7 +41,7 @@ extension ShardState {
 
   mutating func forgetTopics(before first: Offset, at time: WallTime) {
     if forgetting == nil {
-      topics.ownedBytes.release(OwnedBytes.deleted, before: first)
+      topics.ownedBytes.runs.release(OwnedBytes.Runs.deleted, before: first)
       visibility.forgetMessages(before: first)
       expiry.needsSweep = false
     }
@@ -57,7 +57,7 @@ extension ShardState {
     hiding = advance(sweep, at: time)
     guard hiding == nil else { return }
     deletions.allowErasing(upTo: sweep.offset, bytes: sweep.bytes, at: time)
-    topics.ownedBytes.release(OwnedBytes.deleted, before: sweep.offset.next)
+    topics.ownedBytes.runs.release(OwnedBytes.Runs.deleted, before: sweep.offset.next)
   }
 
   /// Returns nil at the end.

@@ -125,20 +125,20 @@ public struct SnapshotDecoder: ~Copyable {
     case .owned:
       let topic = try reader.copiedField()
       let run = OwnedBytes.Run(
-        owner: try reader.copiedField(), last: Offset(try reader.u64()), bytes: Int(clamping: try reader.u64()))
+        account: try reader.copiedField(), last: Offset(try reader.u64()), bytes: Int(clamping: try reader.u64()))
       guard
-        run.bytes < Int.max / 2 - run.owner.withUnsafeBytes({ state.topics.ownedBytes.total(of: $0, expired: .zero) })
+        run.bytes < Int.max / 2 - run.account.withUnsafeBytes({ state.topics.ownedBytes.total(of: $0, expired: .zero) })
       else {
         throw ShardStateError.malformedSnapshot("invalid bytes of an owner")
       }
-      topic.withUnsafeBytes { state.topics.ownedBytes.restore(run, of: $0) }
+      topic.withUnsafeBytes { state.topics.ownedBytes.runs.restore(run, of: $0) }
     case .ownedSums:
       let account = try reader.copiedField()
       var sums: [OwnedBytes.Sum] = []
       while !reader.isAtEnd {
         sums.append(OwnedBytes.Sum(last: Offset(try reader.u64()), bytes: Int(clamping: try reader.u64())))
       }
-      guard account.withUnsafeBytes({ state.topics.ownedBytes.restore(sums, of: $0) }) else {
+      guard account.withUnsafeBytes({ state.topics.ownedBytes.sums.restore(sums, of: $0) }) else {
         throw ShardStateError.malformedSnapshot("invalid bytes of an owner")
       }
     case .start:

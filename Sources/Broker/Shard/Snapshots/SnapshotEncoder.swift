@@ -48,7 +48,7 @@ public struct SnapshotEncoder {
           SnapshotEncoder.writeItem(.settings, into: &buffer) { $0.append(field: settings.bytes) }
         }
         if let half = state.half { write(half, into: &buffer) }
-        writeOwnedBytes(of: OwnedBytes.deleted, into: &buffer)
+        writeOwnedBytes(of: OwnedBytes.Runs.deleted, into: &buffer)
         section = .topics(0)
       case .topics(let index):
         guard index < state.topics.count else {
@@ -124,7 +124,7 @@ public struct SnapshotEncoder {
         write(state.topics.accounts.deposits[index], into: &buffer)
         section = .deposits(index + 1)
       case .ownedSums(let index):
-        guard index < state.topics.ownedBytes.sums.count else {
+        guard index < state.topics.ownedBytes.sums.byAccount.count else {
           section = .keys(nil)
           continue
         }
@@ -241,7 +241,7 @@ public struct SnapshotEncoder {
       buffer.append(littleEndian: head.time.milliseconds)
       if let retained = state.topics.retainedValue(at: index) { buffer.append(retained) }
     }
-    if !state.topics.ownedBytes.runs.isEmpty {
+    if !state.topics.ownedBytes.runs.byTopic.isEmpty {
       state.topics.withTopic(at: index) { writeOwnedBytes(of: $0, into: &buffer) }
     }
     guard head.isClosed else { return }
@@ -259,10 +259,10 @@ public struct SnapshotEncoder {
   }
 
   private func writeOwnedBytes(of topic: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
-    for run in state.topics.ownedBytes.runs[topic] ?? [] {
+    for run in state.topics.ownedBytes.runs.byTopic[topic] ?? [] {
       SnapshotEncoder.writeItem(.owned, into: &buffer) { buffer in
         buffer.append(field: topic)
-        run.owner.withUnsafeBytes { buffer.append(field: $0) }
+        run.account.withUnsafeBytes { buffer.append(field: $0) }
         buffer.append(littleEndian: run.last.value)
         buffer.append(littleEndian: UInt64(run.bytes))
       }
@@ -271,8 +271,8 @@ public struct SnapshotEncoder {
 
   private func writeOwnedSums(_ index: Int, into buffer: inout ByteBuffer) {
     SnapshotEncoder.writeItem(.ownedSums, into: &buffer) { buffer in
-      state.topics.ownedBytes.sums.withKey(at: index) { buffer.append(field: $0) }
-      for sum in state.topics.ownedBytes.sums[at: index] {
+      state.topics.ownedBytes.sums.byAccount.withKey(at: index) { buffer.append(field: $0) }
+      for sum in state.topics.ownedBytes.sums.byAccount[at: index] {
         buffer.append(littleEndian: sum.last.value)
         buffer.append(littleEndian: UInt64(sum.bytes))
       }

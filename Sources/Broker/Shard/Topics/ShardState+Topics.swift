@@ -20,7 +20,7 @@ extension ShardState {
   }
 
   /// What counts for `ShardMemory.topics`.
-  public var topicMemory: Int { topics.accounts.total + topics.ownedBytes.sumMemory }
+  public var topicMemory: Int { topics.accounts.total + topics.ownedBytes.sums.memory }
 
   /// Whether a `forgetTopics` would remove a current value. Each call examines another part of them.
   public mutating func findsExpiredValue(at time: WallTime) -> Bool {

@@ -237,7 +237,7 @@ public struct TopicHeads {
     if head.isClosed { closedCount -= 1 }
     nameBytes -= topic.count
     accounts.release(Self.memory(ofTopic: topic), from: head.creator)
-    ownedBytes.release(topic, before: Offset(.max))
+    ownedBytes.runs.release(topic, before: Offset(.max))
   }
 
   /// Removes a topic whose messages were deleted.
@@ -341,7 +341,7 @@ public struct TopicHeads {
     if hasExpired { dropRetained(at: index) }
     let head = table[at: index]
     guard head.newest < first, head.retained == 0 else {
-      if !ownedBytes.runs.isEmpty { table.withKey(at: index) { ownedBytes.release($0, before: first) } }
+      if !ownedBytes.runs.byTopic.isEmpty { table.withKey(at: index) { ownedBytes.runs.release($0, before: first) } }
       return hasExpired
     }
     table.key(at: index).withUnsafeBytes { topic in

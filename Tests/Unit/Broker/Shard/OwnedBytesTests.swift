@@ -83,7 +83,7 @@ import Testing
     var chat = try Chat(limit: 200_000, memory: memory)
     chat.gate.memory = .largest
     let stored = try chat.fill(by: 1)
-    #expect((190...210).contains(stored) && chat.state.topics.ownedBytes.runMemory <= memory / 32)
+    #expect((190...210).contains(stored) && chat.state.topics.ownedBytes.runs.memory <= memory / 32)
     try chat.restart()
     #expect(try chat.post(0, by: 1) == .ownerFull)
     #expect(try chat.post(0, by: 2) == nil)
