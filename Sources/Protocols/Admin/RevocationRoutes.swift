@@ -17,48 +17,51 @@ enum RevocationRoutes {
 
   static func add(_ request: Request) throws(Problem) {
     let body = try List.body(of: request, fields: ["user", "token", "topic", "before", "reason"])
-    var named: [(String, String)] = []
-    for kind in StoredRevocation.Kind.allCases {
-      if let text = try body.text(kind.rawValue, atMost: StoredRevocation.maximumSubjectLength) {
-        named.append((kind.rawValue, text))
-      }
-    }
-    let access = request.client.access
     let now = request.edge.wallTime
+    // A revocation for a topic always has a time.
     let isNow = body["before"]?.string == "now" || (body["before"] == nil && body["topic"] != nil)
-    var before = isNow ? NextSecond.after(now) : body["before"]?.string.flatMap { WallTime(timestamp: $0) }
-    // Round up to a whole second. The application already refuses new grants, so the only risk is to miss one that was
-    // issued in the same second.
-    if body["topic"] != nil, let time = before, time.milliseconds % 1000 != 0 { before = NextSecond.after(time) }
     let revocation = StoredRevocation(
-      name: try name(among: named), issuedBefore: before,
+      name: try name(in: body), issuedBefore: isNow ? NextSecond.after(now) : time(in: body),
       reason: Bytes(try body.text("reason", atMost: StoredRevocation.maximumReasonLength) ?? ""),
-      author: access.publicName ?? Bytes(), time: now)
-    guard request.client.isAdministrator || revocation.topic.map({ request.client.allows(.manage, $0) }) == true else {
-      throw request.client.accessProblem(
+      author: request.client.access.publicName ?? Bytes(), time: now)
+    try requirePermission(for: revocation, request.client)
+    guard body["before"] == nil || (revocation.issuedBefore != nil && revocation.kind != .token) else {
+      throw Problem(.badRequest, "'before' needs a 'user', and must be 'now' or a time such as 2026-01-31T12:00:00Z.")
+    }
+    try requireHarmless(revocation, request.client)
+    guard isNow else { return try store(revocation, request) }
+    NextSecond(request) { () throws(Problem) in try store(revocation, request) }.wait()
+  }
+
+  /// The time in the field `before`; nil if the field is missing or invalid.
+  private static func time(in body: JSONValue) -> WallTime? {
+    guard let time = body["before"]?.string.flatMap({ WallTime(timestamp: $0) }) else { return nil }
+    // For a topic, round up to a whole second. The application already refuses new grants, so the only risk is to miss
+    // one that was issued in the same second.
+    return body["topic"] != nil && time.milliseconds % 1000 != 0 ? NextSecond.after(time) : time
+  }
+
+  private static func requirePermission(for revocation: StoredRevocation, _ client: Client) throws(Problem) {
+    guard client.isAdministrator || revocation.topic.map({ client.allows(.manage, $0) }) == true else {
+      throw client.accessProblem(
         "Without the permission 'admin', you can only revoke a user's grants for a 'topic' on which you have the permission 'manage'."
       )
     }
-    guard body["before"] == nil || (before != nil && revocation.kind != .token) else {
-      throw Problem(.badRequest, "'before' needs a 'user', and must be 'now' or a time such as 2026-01-31T12:00:00Z.")
-    }
-    // Revocations dated in the future would not expire for a long time, and would fill the table that all applications
-    // share.
-    guard
-      request.client.isAdministrator
-        || before.map({ $0.milliseconds <= now.milliseconds + Self.clockDifference }) == true
-    else {
-      throw Problem(
-        .badRequest, "Without the permission 'admin', 'before' cannot be in the future. Leave it out, or send 'now'.")
-    }
-    guard before != nil || access.identity.user.map({ StoredRevocation.name(.user, $0) }) != revocation.name else {
+  }
+
+  /// Refuses a revocation that would lock its author out, or stay for long in the table that all applications share.
+  private static func requireHarmless(_ revocation: StoredRevocation, _ client: Client) throws(Problem) {
+    if let before = revocation.issuedBefore {
+      guard client.isAdministrator || before.milliseconds <= revocation.time.milliseconds + clockDifference else {
+        throw Problem(
+          .badRequest, "Without the permission 'admin', 'before' cannot be in the future. Leave it out, or send 'now'.")
+      }
+    } else if client.access.identity.user.map({ StoredRevocation.name(.user, $0) }) == revocation.name {
       throw Problem(
         .conflict,
         "You cannot revoke your own user, because you could not undo it. Use 'before', or sign in as another administrator."
       )
     }
-    guard isNow else { return try store(revocation, request) }
-    NextSecond(request) { () throws(Problem) in try store(revocation, request) }.wait()
   }
 
   private static func store(_ revocation: StoredRevocation, _ request: Request) throws(Problem) {
@@ -80,6 +83,17 @@ enum RevocationRoutes {
     try List.remove(.remove(name), "undo the revocation of \(name.text)", request)
   }
 
+  private static func name(in body: JSONValue) throws(Problem) -> Bytes {
+    var named: [(String, String)] = []
+    for kind in StoredRevocation.Kind.allCases {
+      if let text = try body.text(kind.rawValue, atMost: StoredRevocation.maximumSubjectLength) {
+        named.append((kind.rawValue, text))
+      }
+    }
+    return try name(among: named)
+  }
+
+  /// The key of a revocation in its table. The fields must name a user, a token, or a user and a topic.
   private static func name(among fields: [(kind: String, subject: String)]) throws(Problem) -> Bytes {
     let limit = StoredRevocation.maximumSubjectLength
     let named = fields.filter { $0.kind != "topic" }

@@ -39,7 +39,6 @@ extension HTTPSession {
           publishBody(rest.extracting(range), client)
           if client.isClosed || client.session !== self { return offset }
         } else if body.isEmpty, head.contentLength == range.count {
-          hasWholeBody = true
           wholeBodyRange = offset + range.lowerBound..<offset + range.upperBound
         } else {
           keepBody(rest.extracting(range), client)
@@ -56,9 +55,8 @@ extension HTTPSession {
           publishEndOfBody(client)
         } else if let (options, problem) = bodyRefusal.take() {
           respondWithProblem(client, reserveResponse(options), problem)
-        } else if hasWholeBody {
-          hasWholeBody = false
-          requestArrived(client, body: input.extracting(wholeBodyRange))
+        } else if let range = wholeBodyRange.take() {
+          requestArrived(client, body: input.extracting(range))
         } else {
           requestArrived(client, body: body.bytes)
         }

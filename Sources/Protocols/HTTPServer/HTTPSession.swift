@@ -11,9 +11,9 @@ final class HTTPSession {
   var headBytes = ByteBuffer()
   /// The received part of a body that arrives in several pieces.
   var body = ByteBuffer()
-  /// The range of a body that arrived in one piece.
-  var wholeBodyRange: Range<Int> = 0..<0
-  var hasWholeBody = false
+  /// Where a body that arrived in one piece lies in the input. The request ends in the same call of `decode`, so the
+  /// range never outlives that input.
+  var wholeBodyRange: Range<Int>?
   /// Set if the request is refused whatever its body is. The body is discarded while it arrives.
   var bodyRefusal: (options: ResponseOptions, problem: Problem)?
   /// Publishes the body while it arrives.

@@ -32,79 +32,98 @@ extension MQTTSession: Subscriber {
   /// Adds the subscriptions. The SUBACK is sent when all of them are live, so that the client misses no message after
   /// it.
   func subscribe(_ request: MQTTSubscribeRequest, _ client: Client) {
-    let cursor: Cursor?
-    let wantsPositions: Bool
+    // The first two checks refuse the request before anything changes, so existing subscriptions continue.
+    let start: (cursor: Cursor?, wantsPositions: Bool)
     switch mqtt.startCursor(of: request).flatMap({ cursor in mqtt.wantsPositions(request).map { (cursor, $0) } }) {
-    case .success(let found): (cursor, wantsPositions) = found
+    case .success(let found): start = found
     case .failure(let text):
       client.recordRefusal(.invalid, text.description, topic: request.subscriptions.first?.filter ?? Bytes())
-      // The request is rejected before anything changes, so existing subscriptions continue.
-      let codes = request.subscriptions.map { _ in MQTTReasonCode.implementationSpecificError }
-      return withChannel(client) {
-        $0.subscribed(request.ticket, codes, text.description, at: edge.runningTime, into: &$1)
-      }
+      return sendSuback(
+        request, request.subscriptions.map { _ in .implementationSpecificError }, text.description, client)
     }
-    let isStored =
-      persistence?.isDurable == true || request.subscriptions.contains { MQTTSharedFilter.isShared($0.filter) }
-    let bytes = request.subscriptions.reduce(RecordLayout.headerSize) { $0 + $1.filter.count }
-    do { if isStored { try client.account.checkWriteLimit(reserve: bytes, at: edge.now) } } catch {
+    do { try checkWriteLimit(for: request, client) } catch {
       client.recorded(error)
-      let codes = request.subscriptions.map { _ in MQTTReasonCode.quotaExceeded }
-      return withChannel(client) { $0.subscribed(request.ticket, codes, error.detail, at: edge.runningTime, into: &$1) }
+      return sendSuback(request, request.subscriptions.map { _ in .quotaExceeded }, error.detail, client)
     }
     var grantProblem: Problem?
     do { try presentGrants(in: request.properties, client) } catch { grantProblem = error }
-    var codes: [MQTTReasonCode] = []
+
     let set = client.subscriptions
-    var accepted = set.makeRequest()
-    // Nil without a subscription to `$SYS` topics. These are not stored in a log, and their values always follow the
-    // SUBACK.
-    var sysFilters: [Filter]?
-    defer { if let sysFilters { mqtt.systemTopics.subscribeToSysTopics(self, sysFilters, client) } }
-    var groups: [SharedGroup] = []
-    for subscription in request.subscriptions {
-      if let share = mqtt.groups.joinGroup(self, subscription, request.identifier, client) {
-        codes.append(share.code == .quotaExceeded ? refuse(oneMore: subscription.filter, client) : share.code)
-        if let group = share.group { groups.append(group) }
-        continue
-      }
-      guard let filter = mqtt.filter(subscription.filter) else {
-        codes.append(.topicFilterInvalid)
-        continue
-      }
-      // Subscriptions without a SUBACK yet count as well.
-      let known = subscriptions[filter]
-      let wantsValues =
-        subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
-      let refusal: MQTTReasonCode? =
-        if known == nil, !mqtt.sessions.hasRoom(self, for: filter.bytes) {
-          refuse(oneMore: filter.bytes, client)
-        } else if filter.isSysFilter {
-          refusal(ofSysFilter: filter, client)
-        } else {
-          set.refusal(
-            adding: filter, from: cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &accepted)
-        }
-      codes.append(refusal ?? MQTTReasonCode(granted: subscription.qos))
-      guard refusal == nil else { continue }
-      // It replaces the one with the same filter ([MQTT-3.8.4-3]).
-      if known != nil { subscriptions[filter] = nil } else { mqtt.subscriptionCount += 1 }
-      var added = MQTTSession.Subscription(
-        filter: filter, options: subscription, identifier: request.identifier, wantsPositions: wantsPositions,
-        isConfirmed: known?.isConfirmed ?? false)
-      added.seen = cursor?.seen
-      subscriptions[filter] = added
-      if filter.isSysFilter { sysFilters = (sysFilters ?? []) + (wantsValues ? [filter] : []) }
-    }
-    guard !accepted.isEmpty || !groups.isEmpty else {
+    var added = Additions(reads: set.makeRequest())
+    let codes = request.subscriptions.map { add($0, of: request, start: start, to: &added, client) }
+    if added.reads.isEmpty, added.groups.isEmpty {
       confirm(request.subscriptions.map(\.filter))
-      if sysFilters != nil { mqtt.sessions.subscriptionsChanged(self, client) }
-      return withChannel(client) {
-        $0.subscribed(request.ticket, codes, grantProblem?.detail, at: edge.runningTime, into: &$1)
-      }
+      if added.sysFilters != nil { mqtt.sessions.subscriptionsChanged(self, client) }
+      sendSuback(request, codes, grantProblem?.detail, client)
+    } else {
+      let name = delaySuback(of: request, codes, untilLive: added.groups, client)
+      if added.reads.isEmpty { sendReadySubacks(client) } else { set.subscribe(added.reads, as: name) }
     }
-    let name = nextSubscribeName()
-    var waiting = MQTTSession.PendingSubscribe(name: name, ticket: request.ticket, codes: codes)
+    if let filters = added.sysFilters { mqtt.systemTopics.subscribeToSysTopics(self, filters, client) }
+  }
+
+  /// What the accepted filters of one SUBSCRIBE still need.
+  private struct Additions {
+    var reads: SubscriptionRequest
+    var groups: [SharedGroup] = []
+    /// The `$SYS` filters that want current values; nil without any `$SYS` filter. These topics are not stored in a log,
+    /// and their values always follow the SUBACK.
+    var sysFilters: [Filter]?
+  }
+
+  /// Subscriptions of stored sessions and groups are written to the log.
+  private func checkWriteLimit(for request: MQTTSubscribeRequest, _ client: Client) throws(Problem) {
+    guard
+      persistence?.isDurable == true || request.subscriptions.contains(where: { MQTTSharedFilter.isShared($0.filter) })
+    else { return }
+    let bytes = request.subscriptions.reduce(RecordLayout.headerSize) { $0 + $1.filter.count }
+    try client.account.checkWriteLimit(reserve: bytes, at: edge.now)
+  }
+
+  /// Accepts or refuses one filter, and returns its code for the SUBACK.
+  private func add(
+    _ subscription: MQTTSubscription, of request: MQTTSubscribeRequest, start: (cursor: Cursor?, wantsPositions: Bool),
+    to added: inout Additions, _ client: Client
+  ) -> MQTTReasonCode {
+    if let share = mqtt.groups.joinGroup(self, subscription, request.identifier, client) {
+      if let group = share.group { added.groups.append(group) }
+      return share.code == .quotaExceeded ? refuse(oneMore: subscription.filter, client) : share.code
+    }
+    guard let filter = mqtt.filter(subscription.filter) else { return .topicFilterInvalid }
+    // Subscriptions without a SUBACK yet count as well.
+    let known = subscriptions[filter]
+    guard known != nil || mqtt.sessions.hasRoom(self, for: filter.bytes) else {
+      return refuse(oneMore: filter.bytes, client)
+    }
+    let wantsValues = subscription.retainHandling == .always || (subscription.retainHandling == .ifNew && known == nil)
+    if filter.isSysFilter {
+      if let refusal = refusal(ofSysFilter: filter, client) { return refusal }
+      added.sysFilters = (added.sysFilters ?? []) + (wantsValues ? [filter] : [])
+    } else if let refusal = client.subscriptions.refusal(
+      adding: filter, from: start.cursor.map { .cursor($0) } ?? (wantsValues ? .current : .latest), to: &added.reads)
+    {
+      return refusal
+    }
+    // It replaces the one with the same filter ([MQTT-3.8.4-3]).
+    if known != nil { subscriptions[filter] = nil } else { mqtt.subscriptionCount += 1 }
+    var accepted = MQTTSession.Subscription(
+      filter: filter, options: subscription, identifier: request.identifier, wantsPositions: start.wantsPositions,
+      isConfirmed: known?.isConfirmed ?? false)
+    accepted.seen = start.cursor?.seen
+    subscriptions[filter] = accepted
+    return MQTTReasonCode(granted: subscription.qos)
+  }
+
+  private func sendSuback(_ request: MQTTSubscribeRequest, _ codes: [MQTTReasonCode], _ text: String?, _ client: Client)
+  {
+    withChannel(client) { $0.subscribed(request.ticket, codes, text, at: edge.runningTime, into: &$1) }
+  }
+
+  /// Returns the subscription ID under which the request's cursors are read.
+  private func delaySuback(
+    of request: MQTTSubscribeRequest, _ codes: [MQTTReasonCode], untilLive groups: [SharedGroup], _ client: Client
+  ) -> String {
+    var waiting = MQTTSession.PendingSubscribe(name: nextSubscribeName(), ticket: request.ticket, codes: codes)
     for group in groups where !group.isLive {
       waiting.groups.insert(ObjectIdentifier(group))
       group.waitingMembers.insert(client.key)
@@ -112,7 +131,7 @@ extension MQTTSession: Subscriber {
     waiting.filters = request.subscriptions.map(\.filter)
     waiting.sharedFilters = Set(waiting.filters.filter { MQTTSharedFilter.isShared($0) })
     pending.subscribes.append(waiting)
-    if accepted.isEmpty { sendReadySubacks(client) } else { set.subscribe(accepted, as: name) }
+    return waiting.name
   }
 
   private func refusal(ofSysFilter filter: Filter, _ client: Client) -> MQTTReasonCode? {

@@ -9,6 +9,9 @@ internal import ShardAPI
 ///
 /// An idle subscriber consists of this object and its entry in an `Audience`. It has no buffers. Small
 /// properties stand together, so that the object needs no padding.
+/// One client of an event loop: its socket, and its place among the subscribers. This is the `Client` that protocols see.
+///
+/// Every idle client has one, so it stores only what most clients need. The rest is in `extras`.
 final class Connection: ClientState {
   /// Whether the client was told when its credentials expire.
   var isExpiryAnnounced = false
