@@ -18,6 +18,8 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
 
   /// How long an edge may be absent before it counts as lost. A feature without a grace period gets no `EdgeEvent`.
   static var grace: TimeSpan? { get }
+  /// For a feature that gives up some of what a lost edge holds before its `grace` is over.
+  static var shorterGraces: [GracePeriod] { get }
   /// Its requests and commands are refused until the cluster has this level, because older brokers cannot apply them.
   static var level: FormatLevel { get }
 
@@ -27,6 +29,8 @@ public protocol ShardFeature: AnyObject, SendableMetatype {
   func handle(_ operation: Operation, from requester: Requester, _ shard: ShardContext<Table>)
   func handle(_ event: ShardEvent, _ shard: ShardContext<Table>)
   func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>)
+  /// Handles `lost` and `settled`, which come again for each of the `shorterGraces`.
+  func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: ShardContext<Table>)
   /// Asked after each tick. An idle feature gets its next tick after a request, a removal, or any event but
   /// `maintenance`.
   func isIdle(_ shard: ShardContext<Table>) -> Bool
@@ -69,6 +73,19 @@ public enum EdgeEvent {
   case lost(EdgeIdentity)
   /// Each edge of the earlier leaders has reported, or is lost.
   case settled
+}
+
+/// How long an edge may be absent until it is lost.
+public struct GracePeriod: Equatable, Sendable {
+  /// Names the period in the log, where leaders note for which periods an edge is lost. No feature or other period may
+  /// have the same tag.
+  public let tag: FeatureTag
+  public let span: TimeSpan
+
+  public init(tag: FeatureTag, span: TimeSpan) {
+    self.tag = tag
+    self.span = span
+  }
 }
 
 public enum EdgeContact {
@@ -119,9 +136,11 @@ extension ShardFeature {
   public static var tag: FeatureTag { Operation.feature }
 
   public static var grace: TimeSpan? { nil }
+  public static var shorterGraces: [GracePeriod] { [] }
   public static var level: FormatLevel { .first }
 
   public func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>) {}
+  public func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: ShardContext<Table>) {}
 
   public func removed(_ removal: Table.Removal, _ shard: ShardContext<Table>) {}
 
@@ -147,7 +166,13 @@ extension ShardFeature {
     handle(try message.decode(as: Operation.self), from: requester, context(host))
   }
 
-  package func receive(_ event: EdgeEvent, on host: any FeatureHost) { handle(event, context(host)) }
+  /// The `grace`, under the feature's own tag, and then the `shorterGraces`.
+  package static var graces: [GracePeriod] { grace.map { [GracePeriod(tag: tag, span: $0)] + shorterGraces } ?? [] }
+
+  package func receive(_ event: EdgeEvent, after grace: GracePeriod, on host: any FeatureHost) {
+    if grace.tag == Self.tag { handle(event, context(host)) } else { handle(event, after: grace, context(host)) }
+  }
+
   package func receive(_ event: ShardEvent, on host: any FeatureHost) { handle(event, context(host)) }
 
   /// Returns whether the feature needs the next tick.

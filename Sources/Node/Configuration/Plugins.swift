@@ -28,7 +28,8 @@ public let shardFeatures: [any ShardFeature.Type] =
     StreamFeature.self, ListFeature<StoredRevocation>.self, ListFeature<Device>.self, ListFeature<Sighting>.self,
     inspectionFeature,
     WebhookFeature.self,
-  ] + presenceFeatures
+    presenceFeature,
+  ]
 
 extension NodeConfiguration {
   /// The protocols and features of every edge, each after those that it uses. Options, addresses and the edge know them

@@ -17,10 +17,11 @@ final class AttachedEdge {
   var hasReported = false
   /// When the edge's next heartbeat is due, or when its link closed. Each feature's grace period starts at this time.
   var missedAt: RunningInstant
+  /// The tags of the grace periods that are over.
   var lostFor: [FeatureTag] = []
   /// Whether the edge was attached to an earlier leader and has not reported to this one yet.
   var isAwaited = false
-  /// The features for which an earlier leader had already declared the edge lost.
+  /// The grace periods for which an earlier leader had already declared the edge lost.
   var lostBefore: [FeatureTag] = []
   /// The edge's entry in the `EdgeList`, whether committed or only proposed.
   var listed: EdgeList.Entry?
@@ -36,20 +37,20 @@ final class AttachedEdge {
     EdgeList.Entry(identity, lostFor: lostFor.count > lostBefore.count ? lostFor : lostBefore)
   }
 
-  /// Whether the feature should now declare the edge lost.
+  /// Whether the edge should now be declared lost for this grace period.
   ///
   /// If an earlier leader has already done so, the edge has probably stopped, and each leadership transfer of a rolling
   /// restart would wait out the full grace period again. But that leader may have been the only broker that the edge
   /// could not reach, so the edge still gets 400 ms.
-  func isOverdue(for feature: FeatureTag, grace: TimeSpan, at now: RunningInstant) -> Bool {
-    !lostFor.contains(feature) && now - missedAt >= (lostBefore.contains(feature) ? Self.secondGrace : grace)
+  func isOverdue(for grace: GracePeriod, at now: RunningInstant) -> Bool {
+    !lostFor.contains(grace.tag) && now - missedAt >= (lostBefore.contains(grace.tag) ? Self.secondGrace : grace.span)
   }
 }
 
 /// The leader's side of the attachments of all edges. See `Attachment`.
 struct Attachments {
   var leadsSince = RunningInstant.zero
-  /// The features that still wait for edges.
+  /// The tags of the grace periods in which this leader still waits for edges.
   var unsettled: [FeatureTag] = []
   private(set) var edges: [AttachedEdge] = []
   private var byIdentity: [EdgeIdentity: AttachedEdge] = [:]
@@ -75,7 +76,7 @@ extension ReplicaFeatureHost {
   func contact(with identity: EdgeIdentity, for feature: FeatureTag) -> EdgeContact {
     guard let edge = features.attachments[identity] else {
       // An edge is missing in the list if the disk was full when it attached.
-      let grace = features.graces.first { $0.tag == feature }?.grace ?? .zero
+      let grace = features.graces.first { $0.grace.tag == feature }?.grace.span ?? .zero
       return listeningTime - features.attachments.leadsSince < grace ? .absent : .lost
     }
     guard edge.address != nil else { return edge.lostFor.contains(feature) ? .lost : .absent }
@@ -169,7 +170,7 @@ extension ReplicaFeatureHost {
   func awaitEdges() {
     let now = listeningTime
     features.attachments.leadsSince = now
-    features.attachments.unsettled = features.graces.map(\.tag)
+    features.attachments.unsettled = features.graces.map(\.grace.tag)
     for entry in tables[EdgeList.self].entries {
       let edge = features.attachments.add(entry.edge, missedAt: now)
       edge.isAwaited = true
@@ -201,9 +202,9 @@ extension ReplicaFeatureHost {
       if edge.listed != edge.entry, mayPropose { list(edge) }
       if now - edge.missedAt >= Attachment.timeout { detach(edge, .electing) }
       guard edge.address == nil else { continue }
-      for (tag, grace) in features.graces where edge.isOverdue(for: tag, grace: grace, at: now) {
-        edge.lostFor.append(tag)
-        tell(tag, .lost(edge.identity))
+      for (feature, grace) in features.graces where edge.isOverdue(for: grace, at: now) {
+        edge.lostFor.append(grace.tag)
+        tell(feature, .lost(edge.identity), after: grace)
       }
       guard edge.lostFor.count == features.graces.count else { continue }
       features.attachments.remove(edge)
@@ -216,19 +217,22 @@ extension ReplicaFeatureHost {
   private func settle() {
     guard !features.attachments.unsettled.isEmpty else { return }
     let overdue = listeningTime - (features.attachments.leadsSince + Attachment.timeout)
-    for (tag, grace) in features.graces where !isSettled(tag) {
-      let awaitsEdge = features.attachments.edges.contains { $0.isAwaited && !$0.lostFor.contains(tag) }
+    for (feature, grace) in features.graces where !isSettled(grace.tag) {
+      let awaitsEdge = features.attachments.edges.contains { $0.isAwaited && !$0.lostFor.contains(grace.tag) }
       // An edge that never finishes its report must not stop the feature.
-      guard !awaitsEdge || overdue >= grace else { continue }
-      features.attachments.unsettled.removeAll { $0 == tag }
-      tell(tag, .settled)
+      guard !awaitsEdge || overdue >= grace.span else { continue }
+      features.attachments.unsettled.removeAll { $0 == grace.tag }
+      tell(feature, .settled, after: grace)
     }
   }
 
-  private func announce(_ event: EdgeEvent) { for (tag, _) in features.graces { tell(tag, event) } }
+  /// Tells each feature that remembers edges, once.
+  private func announce(_ event: EdgeEvent) {
+    for (feature, grace) in features.graces where grace.tag == feature { tell(feature, event, after: grace) }
+  }
 
-  private func tell(_ feature: FeatureTag, _ event: EdgeEvent) {
+  private func tell(_ feature: FeatureTag, _ event: EdgeEvent, after grace: GracePeriod) {
     features.wakeAll()
-    features[feature]?.receive(event, on: self)
+    features[feature]?.receive(event, after: grace, on: self)
   }
 }

@@ -11,8 +11,8 @@ final class FeatureSet {
   fileprivate let writer: LogWriter
   fileprivate let reader: ReplicaReader
   fileprivate let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
-  /// The features that remember edges.
-  let graces: [(tag: FeatureTag, grace: TimeSpan)]
+  /// The grace periods of the features that remember edges.
+  let graces: [(feature: FeatureTag, grace: GracePeriod)]
   /// The features that the first release does not have.
   private let later: [(tag: FeatureTag, level: FormatLevel)]
   /// The cluster and the data directory have at least this level. Asking the directory takes a lock.
@@ -34,15 +34,14 @@ final class FeatureSet {
     self.writer = writer
     self.reader = reader
     all = role.settings.features.map { ($0.tag, $0.requirement, $0.init()) }
-    graces = role.settings.features.compactMap { feature in feature.grace.map { (feature.tag, $0) } }
+    graces = role.settings.features.flatMap { feature in feature.graces.map { (feature.tag, $0) } }
     later = role.settings.features.filter { $0.level > .first }.map { ($0.tag, $0.level) }
     needsTick = all.map { _ in true }
     let reserved: [FeatureTag] = [
       .keys, .attachment, SettingsRequest.feature, ProofRequest.feature, ErasureRequest.feature,
     ]
-    precondition(
-      Set(all.map(\.tag) + reserved).count == all.count + reserved.count,
-      "two features have the same tag")
+    let tags = all.map(\.tag) + reserved + role.settings.features.flatMap { $0.shorterGraces.map(\.tag) }
+    precondition(Set(tags).count == tags.count, "two features or grace periods have the same tag")
   }
 
   var host: ReplicaFeatureHost { ReplicaFeatureHost(features: self) }

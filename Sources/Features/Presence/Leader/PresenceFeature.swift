@@ -3,9 +3,7 @@ public import FeatureKit
 internal import ShardAPI
 
 /// What a shard needs for presence, rosters and subscriber counts.
-public let presenceFeatures: [any ShardFeature.Type] = [
-  PresenceFeature.self, GraceTimer<CountGrace>.self, GraceTimer<RosterGrace>.self,
-]
+public let presenceFeature: any ShardFeature.Type = PresenceFeature.self
 
 typealias PresenceContext = ShardContext<RosterTable>
 
@@ -21,6 +19,9 @@ final class PresenceFeature: ShardFeature {
   /// A leader that may have been replaced would miss the rows that its successor has confirmed.
   static let requirement = ShardRequirement.upToDate
   static let grace: TimeSpan? = Grace.members.span
+  static let shorterGraces = [countsGrace, rostersGrace]
+  private static let countsGrace = GracePeriod(tag: FeatureTag(5), span: Grace.counts.span)
+  private static let rostersGrace = GracePeriod(tag: FeatureTag(30), span: Grace.rosters.span)
   /// A member on two topics counts twice.
   static let members = FeatureGauge(
     "tidings_presence_members", "Members present on the shard's topics; only on the leader.")
@@ -35,8 +36,7 @@ final class PresenceFeature: ShardFeature {
   /// The counts of this turn that wait for its messages.
   private var uncommitted: [(question: TableQuestion, requester: Requester)] = []
   private var isWorking = false
-  /// For the events of the `GraceTimer`s.
-  private var leading: PresenceContext?
+  private var isLeading = false
 
   func handle(_ operation: PresenceOperation, from requester: Requester, _ shard: PresenceContext) {
     switch operation {
@@ -92,9 +92,9 @@ final class PresenceFeature: ShardFeature {
 
   func handle(_ event: ShardEvent, _ shard: PresenceContext) {
     switch event {
-    case .leads: leading = shard
+    case .leads: isLeading = true
     case .steppedDown(let error):
-      leading = nil
+      isLeading = false
       resume(exchange(&uncommitted, with: []), unless: error, shard)
       questions.refuseAll(error, shard)
       rounds.stepDown(error, shard)
@@ -115,10 +115,14 @@ final class PresenceFeature: ShardFeature {
     }
   }
 
-  func handle(_ event: EdgeEvent, _ shard: PresenceContext) { handle(event, after: .members) }
+  func handle(_ event: EdgeEvent, _ shard: PresenceContext) { apply(event, after: .members, shard) }
 
-  func handle(_ event: EdgeEvent, after grace: Grace) {
-    guard let shard = leading else { return }
+  func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: PresenceContext) {
+    apply(event, after: grace == Self.countsGrace ? .counts : .rosters, shard)
+  }
+
+  private func apply(_ event: EdgeEvent, after grace: Grace, _ shard: PresenceContext) {
+    guard isLeading else { return }
     table.handle(event, after: grace)
     switch event {
     case .settled:
@@ -133,7 +137,7 @@ final class PresenceFeature: ShardFeature {
   private func work(_ shard: PresenceContext) {
     guard !exchange(&isWorking, with: true) else { return }
     shard.runJob { [self] rows in
-      isWorking = leading != nil && step(rows: rows, shard)
+      isWorking = isLeading && step(rows: rows, shard)
       return isWorking
     }
   }

@@ -82,8 +82,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
       settings.features =
         [
           ConsumerFeature.self, SessionFeature.self, GroupFeature.self,
-          StreamFeature.self, inspectionFeature,
-        ] + presenceFeatures
+          StreamFeature.self, inspectionFeature, presenceFeature,
+        ]
       settings.cluster.retention = .init(age: .seconds(120), bytes: 1 << 20)
       settings.recentTailBytes = 2 << 10
       settings.eraseAfter = .seconds(10)

@@ -17,13 +17,18 @@ private final class Witness: ShardFeature {
 
   static let requirement = ShardRequirement.leading
   static let grace: TimeSpan? = .seconds(2)
+  static let shorterGraces = [GracePeriod(tag: FeatureTag(98), span: .seconds(1))]
   static let gauges: [FeatureGauge] = []
   var events: [Substring] = []
+  var earlierEvents: [Substring] = []
 
   func handle(_ operation: Answer, from requester: Requester, _ shard: ShardContext<NoTable>) {
     events.append("request")
   }
   func handle(_ event: EdgeEvent, _ shard: ShardContext<NoTable>) { events.append("\(event)".prefix { $0 != "(" }) }
+  func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: ShardContext<NoTable>) {
+    earlierEvents.append("\(event)".prefix { $0 != "(" })
+  }
   func handle(_ event: ShardEvent, _ shard: ShardContext<NoTable>) {}
   func measure(_ shard: ShardContext<NoTable>) -> [FeatureGauge: Int] { [:] }
 }
@@ -69,6 +74,15 @@ private final class Witness: ShardFeature {
     if returns { ask(from: 1) }
     #expect(events(after: 200) == (returns ? ["attached", "request", "reported"] : ["lost"]))
     #expect(list == (returns ? [1] : []))
+  }
+
+  @Test("A shorter grace has its own 'settled' and 'lost', and the log names it by its tag")
+  func shorterGrace() throws {
+    let witness = try #require(harness.replica.service.features.host.feature(Witness.self))
+    harness.replica.removeEdge(EdgeReactorID(1))
+    #expect(events(after: 900) == [] && witness.earlierEvents == ["settled"])
+    #expect(events(after: 300) == [] && witness.earlierEvents == ["settled", "lost"])
+    #expect(harness.replica.state.tables[EdgeList.self].entries.map(\.lostFor) == [[FeatureTag(98)]])
   }
 
   @Test("A silent edge is lost after the timeout, in which a pause of the leader does not count")

@@ -18,8 +18,8 @@ final class Harness {
   static let features: [any ShardFeature.Type] =
     [
       ConsumerFeature.self, SessionFeature.self, GroupFeature.self,
-      StreamFeature.self,
-    ] + presenceFeatures
+      StreamFeature.self, presenceFeature,
+    ]
 
   var replica: ShardReplica
   var disk: FaultyDisk

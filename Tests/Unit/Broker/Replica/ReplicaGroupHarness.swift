@@ -34,7 +34,7 @@ final class ReplicaGroupHarness {
     var first: Offset { query { $0.first } ?? .zero }
     var voters: [NodeID] { query { $0.status.raft.membership.voters } ?? [] }
 
-    var present: Int { query { $0.gauges[presenceFeatures[0].gauges[0], default: 0] } ?? 0 }
+    var present: Int { query { $0.gauges[presenceFeature.gauges[0], default: 0] } ?? 0 }
 
     private func query<Value>(_ body: (ShardReplica) -> Value) -> Value? {
       guard let replica = replica.take() else { return nil }
