@@ -3,8 +3,6 @@ public import Core
 /// The continuation state of a read that goes backwards: a history, or the last N messages. Such a read may have to
 /// skip any number of expired messages, so it can take many pages. Each reply carries this state, and the router sends
 /// it back to get the next page. The broker stores nothing in between, so another replica can continue the read.
-///
-/// Release 0.3.0 skips it in both directions, and reads everything in one page.
 public struct BackwardProgress: Sendable, Equatable {
   /// The next record of one topic, and how many of its messages are still wanted.
   public struct Step: Sendable, Equatable {
@@ -32,7 +30,7 @@ public struct BackwardProgress: Sendable, Equatable {
 }
 
 extension ShardRequest.Operation {
-  /// Nil unless it reads backwards, and its sender can ask for further pages. Other operations ignore a new value.
+  /// Nil unless it reads backwards. Other operations ignore a new value.
   public var progress: BackwardProgress? {
     get {
       switch self {

@@ -163,9 +163,9 @@ public struct ReadReply: Sendable {
     /// shard's limit on their number. Brokers of 0.4.0 never set it.
     public var isTruncated = false
     /// What the next read sends as `ReadRequest.known`, once the client has been told of the gap. It is 0 if no loss
-    /// lies ahead, and nil if the page is no range of the log, or comes from a broker of 0.3.0.
+    /// lies ahead, and nil if the page is no range of the log.
     public var known: Offset?
-    /// Only brokers of 0.3.0 set this. They report a gap only at this offset, after the page has passed a part of it.
+    /// Unused since 0.4.0. It keeps its place on links.
     package var lossAhead = Offset.zero
     /// Other replicas may have newer messages. The page comes from a leader without a lease, or from another replica
     /// because no leader is known.
@@ -217,7 +217,7 @@ public struct ReadGap: Sendable, Equatable {
   public var to: Offset
   /// The number of messages in the range that match the filters, or nil if it is unknown.
   public var skipped: UInt64?
-  /// Brokers and edges of 0.3.0 can decode only a short list, and take an empty one for all filters.
+  /// On links, the first list has at most `longestShortList` filters. A longer one was added later, so there are two.
   private var filters: [Filter] = []
   private var manyFilters: [Filter]?
 

@@ -163,7 +163,7 @@ public struct ReadRequest: Sendable {
   /// Messages that the shard had already lost when its log ended at this offset are not reported as a gap again; see
   /// `Cursor.known`.
   public var known: Offset
-  /// Only edges of 0.3.0 set this, and only brokers of 0.3.0 use it.
+  /// Unused since 0.4.0. It keeps its place on links.
   package var due = Offset.zero
   /// For `last`. The router sets it.
   public var progress: BackwardProgress?
@@ -210,7 +210,7 @@ public struct InterestChange: Sendable {
   /// The newest offset that the edge has seen. A replica that has not reached it refuses the change.
   public var seen: Offset
   /// Until its next change, the edge reads the stored messages from the log, and would discard their pushes. It is only
-  /// a hint, which brokers of 0.3.0 ignore.
+  /// a hint.
   public var pausesPushes = false
 
   public init(add: [Filter], remove: [Filter], restarts: Bool = false, seen: Offset = .zero) {

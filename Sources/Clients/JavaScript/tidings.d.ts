@@ -171,8 +171,8 @@ export interface Gap {
   from: string;
   to: string;
   skipped?: number;
-  /** The filters that may have lost something. A node of 0.3.0 does not always name them. */
-  topics?: string[];
+  /** The filters that may have lost something. */
+  topics: string[];
 }
 
 export interface HistoryOptions extends Abortable {

@@ -890,7 +890,7 @@ class Dispatcher {
     const following = started.filter((reader) => reader.isFollowing);
     this.#returnToLog(gap, following);
     for (const reader of following) reader.isAtGap = true;
-    for (const reader of gap.topics ? withAnyFilter(started, gap.topics) : started) reader.reportGap(gap);
+    for (const reader of withAnyFilter(started, gap.topics)) reader.reportGap(gap);
   }
 
   #returnToLog(gap, readers) {

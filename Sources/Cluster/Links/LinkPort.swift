@@ -225,11 +225,6 @@ public final class LinkPort {
 
   public func isLinked(to node: NodeID) -> Bool { link(to: node) != nil }
 
-  /// Whether both ends of a link know the messages of a level.
-  public func supports(_ level: FormatLevel, on id: ConnectionID) -> Bool {
-    connections[id.key].map { level <= $0.level } ?? false
-  }
-
   /// When the node last answered a ping on its open link. Unlike other input, that proves that both directions work.
   public func lastPong(from node: NodeID) -> RunningInstant? {
     link(to: node).flatMap { connections[$0.key]?.lastPongAt }

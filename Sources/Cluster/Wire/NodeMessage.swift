@@ -64,9 +64,9 @@ public enum NodeMessage: Sendable {
   /// A link does not send the message unless both of its ends support this level.
   @inlinable public var level: FormatLevel {
     switch self {
-    case .sharedPush: .second
-    case .request(_, let request): if case .withdrawal = request.operation { .second } else { .first }
-    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .reply, .gossipRequest, .gossipReply,
+    // Every node that can open a link knows these.
+    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .request, .reply, .sharedPush, .gossipRequest,
+      .gossipReply,
       .formation, .statusRequest, .statusReply, .order, .question, .settings, .shardMap:
       .first
     }

@@ -173,8 +173,7 @@ public struct ShardRouter: ~Copyable {
     routes[index].requests.append(RoutedRequest(request: request, requestedAt: now))
   }
 
-  /// Ends the reads for which `abandon` returns true. A link to release 0.3.0 drops the withdrawal, so there the place of
-  /// a read is free only when its page has come.
+  /// Ends the reads for which `abandon` returns true.
   public mutating func withdrawReads(into output: inout RouterOutput, abandon: (Ticket) -> Bool) {
     for index in routes.indices where !routes[index].requests.isEmpty {
       let (epoch, maySend) = (routes[index].epoch, routes[index].outdatedSince == nil)

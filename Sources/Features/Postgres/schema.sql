@@ -441,34 +441,30 @@ END $$;
 --
 -- A transaction that has written returns only a few bytes. With more, its commit would wait until the node reads them, and a
 -- frozen node would stop the others. It gives up a lock before `deadlock_timeout` can end a transaction of the application.
---
--- Version 1 is for the nodes of 0.3.0, and 0.5.0 may drop it. They name their cluster only in a cursor, and store and fetch in one call.
 CREATE OR REPLACE FUNCTION tidings.relay(request jsonb) RETURNS text LANGUAGE plpgsql SECURITY DEFINER SET search_path = pg_catalog, pg_temp
 SET enable_seqscan = off SET enable_sort = off SET jit = off SET plan_cache_mode = force_generic_plan SET lock_timeout = '500ms' AS $$
 DECLARE
   needed integer := request->'version';
-  cluster text := coalesce(request->>'cluster', split_part(request->>'cursor', '~', 2));
+  cluster text := request->>'cluster';
   most integer := 500;
   source record;
 BEGIN
   SELECT * INTO source FROM tidings.source;
   IF NOT FOUND THEN RAISE undefined_table USING MESSAGE = 'the table tidings.source is empty'; END IF;
-  IF source.version > 2 OR needed > 2 THEN
+  IF source.version > 2 OR needed <> 2 THEN
     RAISE USING MESSAGE = 'the schema has version ' || source.version || ', and this node needs ' || needed
       || '. Use one release for all nodes, and run ''tidings postgres schema | psql'' with it';
   END IF;
   PERFORM tidings.check_owner(cluster);
-  IF cluster IS NOT NULL AND source.max_message <> (request->'maxMessage')::integer THEN
+  IF source.max_message <> (request->'maxMessage')::integer THEN
     UPDATE tidings.source SET max_message = (request->'maxMessage')::integer;
     most := 0;
   END IF;
   IF request ? 'round' THEN
-    IF NOT tidings.store_round(source.id, request) THEN RETURN 'null'; END IF;
-    IF needed > 1 THEN RETURN 'true'; END IF;
+    RETURN CASE WHEN tidings.store_round(source.id, request) THEN 'true' ELSE 'null' END;
   END IF;
   RETURN tidings.next_round(source.id, most, (request->'count')::boolean);
 EXCEPTION WHEN lock_not_available THEN
-  IF needed = 1 THEN RAISE; END IF;
   RETURN tidings.blockage();
 END $$;
 

@@ -14,16 +14,6 @@ struct EdgeScenarios {
     }
   }
 
-  @Test("A link at the level of 0.3.0 carries a copy for each event loop")
-  func firstLevel() {
-    edgeScenario(with: {
-      $0.lastEdge.loops = 4
-      $0.hasOnlyFirstLevel = true
-    }) { cluster in
-      for copies in try cluster.measureCopies() { #expect(copies >= 2) }
-    }
-  }
-
   /// A page has 1/128 of its real size, so the 40 kB a second stand for 5 MB.
   @Test(
     "A distant edge catches up while new subscribers arrive, also if its network carries less than twice of what is published",

@@ -96,8 +96,6 @@ public struct SimulationPlan: Sendable {
   var lastEdge: (loops: Int?, distance: TimeSpan) = (nil, .zero)
   /// The budget of all links of a node, and what is reserved for each lane; nil for the real sizes.
   var linkBudget: (bytes: Int, reserved: Int)?
-  /// Whether the nodes use only the formats of 0.3.0.
-  var hasOnlyFirstLevel = false
   /// How often a thread of a node has to wait some milliseconds for a processor.
   var lateThreadsPerThousand = 0
   /// Each fault is drawn from this list, in which a kind can occur several times.

@@ -34,18 +34,19 @@ test("a gap that lies behind the events of a poll hides none of them", () => {
   assert.deepEqual([readers[0].got, readers[1].got], [["0.1", "0.2"], ["gap"]]);
 });
 
-test("a gap reaches a reader that is ahead of it, and all readers if it names no filters", () => {
+test("a gap reaches a reader that is ahead of it, if it names one of the reader's filters", () => {
   const dispatcher = new Dispatcher();
   const readers = [start(dispatcher, ["a"], at(1)), start(dispatcher, ["b"], at(5))];
   receivePoll(dispatcher, readers, { gap: { from: at(1), to: at(1), topics: ["b"] }, cursor: at(2) });
-  receivePoll(dispatcher, readers, { gap: { from: at(2), to: at(3) }, cursor: at(3) });
+  receivePoll(dispatcher, readers, { gap: { from: at(2), to: at(3), topics: ["a", "b"] }, cursor: at(3) });
   assert.deepEqual([readers[0].got, readers[1].got], [["gap"], ["gap", "gap"]]);
 });
 
 test("a cursor returns to a log that has become shorter", () => {
   const dispatcher = new Dispatcher();
   const reader = start(dispatcher, ["a"], at(9));
-  receivePoll(dispatcher, [reader], { gap: { from: at(9), to: at(2) }, events: [message("a", "0.3")], cursor: at(3) });
+  const gap = { from: at(9), to: at(2), topics: ["a"] };
+  receivePoll(dispatcher, [reader], { gap, events: [message("a", "0.3")], cursor: at(3) });
   assert.deepEqual([reader.got, String(reader.cursor)], [["gap", "0.3"], at(3)]);
 });
 
@@ -57,7 +58,7 @@ test("each reader starts again with its own cursor when another cluster answers"
   });
   const cursors = ["v1~old~0.1", "v1~old~0.9"];
   const readers = cursors.map((cursor) => start(dispatcher, ["a"], cursor));
-  const gap = { from: cursors[0], to: at(2) };
+  const gap = { from: cursors[0], to: at(2), topics: ["a"] };
   receivePoll(dispatcher, readers, { gap, events: [message("a", "0.3")], cursor: at(3) });
   assert.deepEqual([restarted, readers.flatMap((reader) => reader.got)], [cursors, []]);
 });

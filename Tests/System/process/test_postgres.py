@@ -356,5 +356,5 @@ def test_an_old_snapshot_does_not_slow_down_the_polls(postgres):
             postgres.wait_for_nodes()
         assert postgres.pages_read("SELECT tidings.cursor()") < 30
         assert (
-            postgres.pages_read("""SELECT tidings.relay('{"version": 1, "maxMessage": 1048576, "count": true}')""") < 30
+            postgres.pages_read("""SELECT tidings.relay('{"version": 2, "maxMessage": 1048576, "count": true}')""") < 30
         )

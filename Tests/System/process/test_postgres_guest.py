@@ -161,14 +161,9 @@ def test_a_database_belongs_to_one_cluster(postgres):
         postgres.query("SELECT tidings.take_over('staging')")
 
 
-def test_a_node_of_0_3_0_cannot_take_the_database_either(postgres):
-    with Node(*postgres.options()):
-        postgres.wait_for_nodes()
-    reply = relay_of_0_3_0(postgres, maxMessage=10)
-    outcome = {"round": reply["round"], "from": reply["cursor"], "stored": [], "refused": []}
-    with pytest.raises(psycopg.Error, match="belongs to the cluster"):
-        relay_of_0_3_0(postgres, cursor="v1~0123456789ab~0.1", **outcome)
-    postgres.publish("a", "more than ten bytes")
+def test_a_node_of_0_3_0_is_refused(postgres):
+    with pytest.raises(psycopg.Error, match="the schema has version 2, and this node needs 1"):
+        relay_of_0_3_0(postgres)
 
 
 def test_a_restored_cluster_takes_the_database_over(postgres, tmp_path):
@@ -226,8 +221,6 @@ def test_the_schema_of_0_3_0_is_upgraded_while_the_application_writes():
             application.execute("""SELECT tidings.cursor(), tidings.publish('a', '"new"')""")
             postgres.install()  # It would wait for ever if it needed a lock that the application has.
             new_cursor = cursor(postgres)
-        reply = relay_of_0_3_0(postgres, round=1, cursor=start, stored=[], refused=[], **{"from": start})
-        assert [row[3] for row in reply["rows"]] == ['"loaded"', '"new"']
         node.kill()
         node.options = options
         node.start()

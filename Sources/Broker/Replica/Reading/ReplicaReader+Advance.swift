@@ -112,8 +112,6 @@ extension ReplicaReader {
       }
       if let stretch = chain.stretch, offset < stretch.next.offset, process(in: stretch.bytes) { continue }
       if chain.canEndPage, isOverBudget(chain.cost, since: chain.since, at: context.now) { return .done }
-      // An edge of 0.3.0 cannot ask for a further page, and no longer waits. Release 0.5.0 may delete this.
-      guard chain.isPaged || context.now - chain.since < Self.longestWait else { return .refused(.overloaded) }
       return step(plan(for: offset, &chain), context)
     }
   }

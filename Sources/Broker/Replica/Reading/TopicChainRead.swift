@@ -34,8 +34,8 @@ struct TopicChainRead {
   let maximumBytes: Int
   let since: Instant
   private var filters: FilterSet
-  /// The progress of the earlier pages. Nil if the edge cannot ask for further pages.
-  private let earlier: BackwardProgress?
+  /// The progress of the earlier pages.
+  private let earlier: BackwardProgress
   /// The disk work for this page so far.
   var cost = ReadCost()
   /// Whether the topics were closed when the read began, so that nothing can follow what it finds.
@@ -69,7 +69,7 @@ struct TopicChainRead {
     maximumBytes: Int, since: Instant
   ) {
     self.filters = FilterSet(filters)
-    self.earlier = earlier
+    self.earlier = earlier ?? BackwardProgress()
     self.requester = requester
     self.purpose = purpose
     self.maximumRecords = maximumRecords
@@ -80,19 +80,18 @@ struct TopicChainRead {
     for step in earlier.steps { push(Step(offset: step.offset, remaining: step.remaining)) }
   }
 
-  var isPaged: Bool { earlier != nil }
-  var isResumed: Bool { earlier?.steps.isEmpty == false }
+  var isResumed: Bool { !earlier.steps.isEmpty }
   /// Whether the next page would begin further back than this one.
-  var canEndPage: Bool { isPaged && examined > 0 }
+  var canEndPage: Bool { examined > 0 }
   var onlyTopic: Filter? { filters.isExact && filters.filters.count == 1 ? filters.filters[0] : nil }
-  private var records: Int { (earlier?.records ?? 0) + found.count }
+  private var records: Int { earlier.records + found.count }
 
   /// How many records of the only topic are read together: those that are wanted, and as many as were of no use.
   var recordsToRead: Int { (steps.first?.remaining ?? 0) + (probe == nil ? 0 : 1) + Int(examined) - found.count }
 
   /// Where the next page begins.
-  var progress: BackwardProgress? {
-    guard var progress = earlier else { return nil }
+  var progress: BackwardProgress {
+    var progress = earlier
     progress.pages &+= 1
     (progress.records, progress.bytes, progress.before, progress.steps) = (records, bytes, before, [])
     var rest = isDone ? PriorityQueue() : steps

@@ -112,7 +112,7 @@ def decode_page(response: httpx.Response) -> Page:
     return Page(
         [decode_message(event, "") for event in page["events"]],
         page["cursor"],
-        Gap(gap["reason"], gap.get("skipped"), "", tuple(gap.get("topics", ()))) if gap else None,
+        Gap(gap["reason"], gap.get("skipped"), "", tuple(gap["topics"])) if gap else None,
         page.get("closed", False),
         len(response.content),
         {int(shard): parse_position(origin) for shard, origin in page.get("origins", {}).items()},

@@ -161,9 +161,7 @@ class AsyncSubscription:
         page = await self._poller.request(inbox.filters, {"newest": inbox.newest, **parameters}, forever=forever)
         start, messages = with_cursors(page.messages, page.cursor, page.origins)
         if page.gap:
-            # The gap comes before all messages, although a node of 0.3.0 can mean a later place, and name no filters.
-            topics = page.gap.topics or tuple(inbox.filters)
-            inbox.items.append(dataclasses.replace(page.gap, cursor=start, topics=topics))
+            inbox.items.append(dataclasses.replace(page.gap, cursor=start))
         else:  # The cursor must not pass a gap that the application has not seen.
             self.cursor = start
         inbox.items.extend(messages)

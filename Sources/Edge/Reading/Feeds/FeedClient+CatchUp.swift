@@ -85,7 +85,7 @@ extension FeedClient {
     switch reply.result {
     case .failure: return .failed
     case .success(let page):
-      guard page.gap == nil, page.lossAhead == .zero else { return .expired }
+      guard page.gap == nil else { return .expired }
       // All who have missed something have left, so the feed reads all topics for nobody. A pause lasts until the reads
       // reach the present, which they never do if the shard gets more than the network carries.
       if catchUp?.wantsPause == true, interruptedIndices.isEmpty { return .expired }

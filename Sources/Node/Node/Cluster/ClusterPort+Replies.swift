@@ -61,8 +61,7 @@ extension ClusterPort {
   }
 
   private func send(_ link: LinkPushes, isUnstored: Bool) {
-    // An edge of 0.3.0 needs a copy for each loop. Release 0.5.0 may delete the check of the level.
-    if link.pushes.count > 1, links.supports(.second, on: link.connection) {
+    if link.pushes.count > 1 {
       let parts = SharedPush(link.pushes, isUnstored: isUnstored).parts()
       if parts.allSatisfy({ links.push(.sharedPush($0), on: link.connection) }) { return }
       for (loop, push) in link.pushes { drop(push, for: loop, on: link.connection, isUnstored: isUnstored) }

@@ -101,9 +101,6 @@ final class SimulatedProcess: @unchecked Sendable {
       configuration.links.budgetBytes = budget.bytes
       configuration.links.reservedBytes = budget.reserved
     }
-    if cluster.plan.hasOnlyFirstLevel {
-      configuration.levels = FormatLevel.first...FormatLevel.first
-    }
     if isNextRelease { NextRelease.adjust(&configuration) }
     node = TidingsNode(configuration, host: self)
     let main = makeThread(named: "main")

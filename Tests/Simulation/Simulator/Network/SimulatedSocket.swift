@@ -80,7 +80,7 @@ final class SimulatedSocket: Watchable {
     near.capacity = (client == nil ? [4000, 64 << 10, 1 << 20] : [600, 4000, 64 << 10])[cluster.random.below(3)]
     // TCP widens its window on a long path.
     if near.distance > .zero { near.capacity = 64 << 10 }
-    if near.isLink, !cluster.plan.hasOnlyFirstLevel { far.copyCheck = CopyCheck() }
+    if near.isLink { far.copyCheck = CopyCheck() }
     if client == nil { far.capacity = near.capacity }
     near.transmit(.open(address))
     return near

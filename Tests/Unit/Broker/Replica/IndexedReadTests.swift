@@ -106,7 +106,8 @@ import Testing
       let found = try read(filters, after: start, maximumBytes: [200, 1 << 20][random.below(2)], from: harness)
       #expect(try found == matches(of: filters, in: log, after: start), "seed \(seed), \(filters) after \(start)")
       let topic = ["busy", "quiet/3/x"][random.below(2)]
-      #expect(try Seen.all(harness.history(topic, limit: 30)) == matches(of: [topic], in: log).suffix(30).reversed())
+      let history = try pages(of: .history(HistoryRequest(topic: Topic(topic), before: nil, limit: 30)), from: harness)
+      #expect(try Array(history.joined()) == matches(of: [topic], in: log).suffix(30).reversed())
       #expect(harness.replica.status.condition == .ok)
     }
   }
@@ -193,7 +194,7 @@ import Testing
     #expect(readsAhead > 0)
   }
 
-  @Test("No number of expired messages hides a topic from an edge of 0.3.0, and a later read does not pass them again")
+  @Test("No number of expired messages hides a topic, and a later read does not pass them again")
   func expired() throws {
     let harness = try Harness { $0.recentTailBytes = 0 }
     harness.publish([Draft("room", "hello")])
@@ -202,34 +203,27 @@ import Testing
       harness.settle()
     }
     harness.wall.milliseconds += 1
-    // The disk is so slow that no attempt can pass all of them before its edge gives up.
-    var refusals = 0
-    var found: [Seen] = []
-    while found.isEmpty, refusals < 20 {
-      let ticket = try harness.ask(.last(50), ["room"])
-      while !harness.reads.isEmpty {
-        harness.now = harness.now + .milliseconds(300)
-        harness.read()
-      }
-      switch try #require(harness.takeRead(ticket)).result {
-      case .success(let page): found = Seen.all(page.pieces)
-      case .failure: refusals += 1
-      }
-    }
-    #expect(refusals > 0 && found.map(\.payload) == ["hello"])
+    // The disk is so slow that one page cannot pass all of them.
+    let last = ReadRequest(filters: [try Filter("room")], start: .last(50), maximumBytes: 1 << 20)
+    let pages = try pages(of: .read(last), from: harness, readTime: .milliseconds(300), keepsExpiredRuns: true)
+    let found = Array(pages.joined())
+    #expect(pages.count > 1 && found.map(\.payload) == ["hello"])
     let (again, bytes) = try bytesRead(by: harness) { try Seen.all(harness.history("room")) }
     #expect(again == found && bytes < 2000)
   }
 
   /// Asks for one page after the other, as a router does. Each has its newest message first.
-  private func pages(of operation: ShardRequest.Operation, from harness: Harness, readTime: TimeSpan = .zero) throws
+  private func pages(
+    of operation: ShardRequest.Operation, from harness: Harness, readTime: TimeSpan = .zero,
+    keepsExpiredRuns: Bool = false
+  ) throws
     -> [[Seen]]
   {
     var request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), operation)
     request.operation.progress = BackwardProgress()
     var pages: [[Seen]] = []
     repeat {
-      harness.replica.service.reader.expiredRuns = ExpiredRuns(harness.settings.reading)
+      if !keepsExpiredRuns { harness.replica.service.reader.expiredRuns = ExpiredRuns(harness.settings.reading) }
       harness.receive(request)
       while !harness.reads.isEmpty {
         harness.now = harness.now + readTime
@@ -253,6 +247,7 @@ import Testing
       if budget == .bytes { $0.examinedBytesPerRead = 2000 }
       if budget == .calls { $0.callsPerRead = 3 }
     }
+    let (withoutBudget, _) = try filled(400, seed: 6) { $0.callsPerRead = 100_000 }
     for _ in 0..<10 {
       harness.publish((0..<30).map { _ in Draft("busy", "", timeToLive: 1) })
       harness.settle()
@@ -266,7 +261,7 @@ import Testing
     let cases: [(ShardRequest.Operation, [Seen])] = try [
       (.history(HistoryRequest(topic: Topic("busy"), before: nil, limit: 90)), busy), (last("busy"), busy),
       (last("#"), log.filter { $0.topic != "busy" || busy.contains($0) }),
-      (last("#", bytes: 4000), Seen.all(harness.page(.last(90), ["#"], maximumBytes: 4000).pieces)),
+      (last("#", bytes: 4000), Seen.all(withoutBudget.page(.last(90), ["#"], maximumBytes: 4000).pieces)),
     ]
     for (operation, expected) in cases {
       let pages = try pages(of: operation, from: harness, readTime: budget == .time ? .seconds(1) : .zero)

@@ -124,13 +124,13 @@ struct NodeMessageTests {
     #expect(kinds == Set(WireKind.allCases))
   }
 
-  @Test("A withdrawal stays behind its read, and is not sent to release 0.3.0")
+  @Test("A withdrawal stays behind its read")
   func withdrawal() {
     let read = ShardRequest.Operation.read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))
     let messages = [read, .withdrawal].map {
       NodeMessage.request(ShardID(0), ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), $0))
     }
-    #expect(messages.map(\.level) == [.first, .second] && messages[0].lane == messages[1].lane)
+    #expect(messages[0].lane == messages[1].lane)
   }
 
   @Test("The frames of all releases keep their meaning")

@@ -147,9 +147,8 @@ struct RoutedReadTests {
   }
 
   @Test(
-    "The pages of a backward read become one reply, and each counts once. A broker of 0.3.0 begins again",
-    arguments: [false, true], [false, true])
-  func backwards(isHistory: Bool, endsAtOldBroker: Bool) {
+    "The pages of a backward read become one reply, and each counts once", arguments: [false, true])
+  func backwards(isHistory: Bool) {
     var fixture = fixture(pages: 1)
     var request = read(.last(3), Ticket(1))
     if isHistory {
@@ -164,11 +163,11 @@ struct RoutedReadTests {
       progress.pages += 1
       progress.steps = text == "a" ? [] : [BackwardProgress.Step(offset: Offset(9), remaining: 1)]
       var history = HistoryReply(shard: ShardID(0), ticket: Ticket(1), result: .success([Bytes(text)]))
-      history.progress = text == "a" && endsAtOldBroker ? nil : progress
+      history.progress = progress
       let reply = isHistory ? .history(history) : page(Ticket(1), text, upTo: UInt64(progress.pages), history.progress)
       for _ in 0..<2 { fixture.receive(Self.a, reply) }
     }
     let replies = texts(fixture.takeReplies())
-    #expect(replies == [isHistory ? (endsAtOldBroker ? "a" : "cba") : (endsAtOldBroker ? "a4" : "abc1")])
+    #expect(replies == [isHistory ? "cba" : "abc1"])
   }
 }

@@ -112,8 +112,7 @@ export class Dispatcher {
     const following = started.filter((reader) => reader.isFollowing);
     this.#returnToLog(gap, following);
     for (const reader of following) reader.isAtGap = true;
-    // A node of 0.3.0 does not always name the filters.
-    for (const reader of gap.topics ? withAnyFilter(started, gap.topics) : started) reader.reportGap(gap);
+    for (const reader of withAnyFilter(started, gap.topics)) reader.reportGap(gap);
   }
 
   /** Moves back the cursors that are beyond the end of the log. */

@@ -31,7 +31,7 @@ public struct Gap: Sendable, Decodable {
   /// Subscribe with this cursor to continue after this gap.
   public internal(set) var cursor: String?
   /// The filters of the subscription that may have lost messages.
-  public internal(set) var topics: [String]
+  public let topics: [String]
 
   private enum CodingKeys: CodingKey { case reason, skipped, topics }
 
@@ -40,7 +40,7 @@ public struct Gap: Sendable, Decodable {
     let fields = try decoder.container(keyedBy: CodingKeys.self)
     reason = try fields.decode(String.self, forKey: .reason)
     skipped = try fields.decodeIfPresent(UInt64.self, forKey: .skipped)
-    topics = try fields.decodeIfPresent([String].self, forKey: .topics) ?? []
+    topics = try fields.decode([String].self, forKey: .topics)
   }
 }
 

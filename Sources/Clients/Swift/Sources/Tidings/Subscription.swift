@@ -255,8 +255,6 @@ public actor Subscription: AsyncSequence {
     case "tidings.gap":
       var gap = try JSONDecoder().decode(Gap.self, from: data)
       gap.cursor = event.id ?? cursor
-      // A node of 0.3.0 names no filters if there are many.
-      if gap.topics.isEmpty { gap.topics = query.topics }
       return .gap(gap)
     case "tidings.revoked":
       // The stream would continue without these topics, and its cursor would pass their messages. A new request is

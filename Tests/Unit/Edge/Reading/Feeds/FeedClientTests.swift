@@ -172,22 +172,6 @@ struct FeedClientTests {
     #expect(client.liveFrom(a) == Offset(1) && client.liveFrom(b) == Offset(6))
   }
 
-  @Test("A feed does not catch up with a page of 0.3.0 that has passed expired messages, whose gap comes later")
-  func lossBeyondCatchUp() throws {
-    var client = FeedClient(shard: shard)
-    client.hold(try filter("#"))
-    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(1)))
-    client.reopen()
-    _ = client.handle(InterestReply(shard: shard, ticket: try nextChange(&client).ticket, liveFrom: Offset(4)))
-    let asked = client.nextRead()
-    let read = try #require(asked)
-    var page = ReadReply.Page(pieces: [Pushes.record(4, "a")], upTo: Offset(4), committed: Offset(9))
-    page.lossAhead = Offset(7)
-    let step = client.handleCatchUpReply(ReadReply(shard: shard, ticket: read.ticket, result: .success(page)))
-    if case .expired = step { return }
-    Issue.record("the subscribers would not be told")
-  }
-
   @Test("A feed catches up with the system topics too, however many filters it has", arguments: [1, 300])
   func systemTopics(rooms: Int) throws {
     var client = FeedClient(shard: shard)
