@@ -34,6 +34,9 @@ struct Module {
   let path: String
   let kind: Kind
   var heat = Heat.warm
+  /// For modules that parse what arrives from the network. The compiler then rejects every use of a pointer that is not
+  /// marked `unsafe`, and Tests/Unit/Tidy lists the few files that may have this mark.
+  var isMemorySafe = false
   let imports: [String]
 
   var name: String { String(path.split(separator: "/").last!) }
@@ -43,12 +46,14 @@ let modules: [Module] = [
   Module(path: "Sources/Base/Core", kind: .pure, heat: .hot, imports: ["CChecksum"]),
   Module(path: "Sources/Base/Clocks", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(path: "Sources/Base/Hosting", kind: .pure, heat: .hot, imports: ["Core", "Clocks"]),
-  Module(path: "Sources/Base/JSON", kind: .pure, imports: ["Core"]),
-  Module(path: "Sources/Protocols/Codecs/HTTP", kind: .pure, heat: .hot, imports: ["Core"]),
-  Module(path: "Sources/Protocols/Codecs/HTTP2", kind: .pure, imports: ["Core", "CNGHTTP2"]),
-  Module(path: "Sources/Protocols/Codecs/SSE", kind: .pure, heat: .hot, imports: ["Core"]),
-  Module(path: "Sources/Protocols/Codecs/WebSocket", kind: .pure, imports: ["Core", "HTTP", "CZlib", "COpenSSL"]),
-  Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, heat: .busy, imports: ["Core"]),
+  Module(path: "Sources/Base/JSON", kind: .pure, isMemorySafe: true, imports: ["Core"]),
+  Module(path: "Sources/Protocols/Codecs/HTTP", kind: .pure, heat: .hot, isMemorySafe: true, imports: ["Core"]),
+  Module(path: "Sources/Protocols/Codecs/HTTP2", kind: .pure, isMemorySafe: true, imports: ["Core", "CNGHTTP2"]),
+  Module(path: "Sources/Protocols/Codecs/SSE", kind: .pure, heat: .hot, isMemorySafe: true, imports: ["Core"]),
+  Module(
+    path: "Sources/Protocols/Codecs/WebSocket", kind: .pure, isMemorySafe: true,
+    imports: ["Core", "HTTP", "CZlib", "COpenSSL"]),
+  Module(path: "Sources/Protocols/Codecs/MQTT", kind: .pure, heat: .busy, isMemorySafe: true, imports: ["Core"]),
   Module(path: "Sources/Edge/Security", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Edge/Access", kind: .pure, imports: ["Core", "JSON", "Security", "COpenSSL"]),
   Module(path: "Sources/Base/ShardAPI", kind: .pure, heat: .hot, imports: ["Core"]),
@@ -82,7 +87,7 @@ let modules: [Module] = [
     path: "Sources/Features/Webhooks", kind: .plugin,
     imports: ["Core", "JSON", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures", "COpenSSL"]),
   Module(path: "Sources/Features/Postgres", kind: .plugin, imports: ["Core", "JSON", "ShardAPI", "EdgeKit"]),
-  Module(path: "Sources/Cluster/Gossip", kind: .pure, heat: .hot, imports: ["Core"]),
+  Module(path: "Sources/Cluster/Gossip", kind: .pure, heat: .hot, isMemorySafe: true, imports: ["Core"]),
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
@@ -303,6 +308,7 @@ let otherFiles = ["Admin": ["Clients/README.md", "Webhooks/README.md", "Web"], "
 
 let moduleTargets: [Target] = modules.map { module in
   var settings = strict + release(module.heat) + (build.optimises(module.heat) ? [] : [.unsafeFlags(unoptimised)])
+  if module.isMemorySafe { settings += [.strictMemorySafety(), .treatWarning("StrictMemorySafety", as: .error)] }
   if module.kind == .program {
     if build == .quick { settings.append(.define("QUICK_BUILD")) }
     return .executableTarget(

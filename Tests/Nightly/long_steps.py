@@ -171,6 +171,14 @@ CHECKS = {
         gate=None,
         after=(),
     ),
+    "bounds": Step(
+        "plants off-by-one errors in parsers, which a release must stop",
+        "Tests/Nightly/bounds/run",
+        nightly="",
+        gate=None,
+        after=(),
+        packages="",
+    ),
     "fuzz": Step(
         "fuzzes the decoders, and a node",
         'Tests/Nightly/fuzz/run --jobs "$(nproc)"',

@@ -14,15 +14,7 @@ public import Core
   @inlinable @inline(__always) mutating func beginValue(_ name: StaticString?) {
     if let name {
       // Events are written with this, so it checks the buffer's capacity only once.
-      let start = needsComma ? 2 : 1
-      let length = name.utf8CodeUnitCount
-      let target = buffer.reserve(start + length + 2)
-      target.storeBytes(of: UInt8(ascii: ","), as: UInt8.self)
-      target.storeBytes(of: UInt8(ascii: "\""), toByteOffset: start - 1, as: UInt8.self)
-      (target + start).copyMemory(from: name.utf8Start, byteCount: length)
-      target.storeBytes(
-        of: (UInt8(ascii: "\""), UInt8(ascii: ":")), toByteOffset: start + length, as: (UInt8, UInt8).self)
-      buffer.advance(start + length + 2)
+      if needsComma { buffer.append(",\"", name, "\":") } else { buffer.append("\"", name, "\":") }
     } else if needsComma {
       buffer.append(UInt8(ascii: ","))
     }
@@ -93,12 +85,9 @@ public import Core
   public mutating func member(_ name: StaticString?, _ time: WallTime) { member(name, time.timestamp) }
 
   /// `text` must be valid UTF-8.
-  public mutating func member(_ name: StaticString?, text: Bytes) { text.withUnsafeBytes { member(name, text: $0) } }
-  @inlinable @inline(__always) public mutating func member(_ name: StaticString?, text: UnsafeRawBufferPointer) {
-    value(name) { $0.append(jsonString: text) }
-  }
+  public mutating func member(_ name: StaticString?, text: Bytes) { member(name, text: text.bytes) }
   @inlinable @inline(__always) public mutating func member(_ name: StaticString?, text: RawSpan) {
-    text.withUnsafeBytes { member(name, text: $0) }
+    value(name) { $0.append(jsonString: text) }
   }
 
   /// Writes a value that is JSON already. An empty one is left out.

@@ -19,7 +19,7 @@ extension JSONValue {
   }
 
   public init(parsing text: String, as dialect: JSONDialect = .json) throws(JSONError) {
-    try self.init(parsing: text.utf8.span.bytes, as: dialect)
+    try self.init(parsing: Bytes(text).bytes, as: dialect)
   }
 }
 

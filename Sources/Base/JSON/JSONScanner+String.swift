@@ -15,11 +15,11 @@ extension JSONScanner {
     typealias Block = SIMD16<Int8>
     var at = start
     while at &+ Block.scalarCount <= bytes.byteCount {
-      let block = unsafe bytes.unsafeLoadUnaligned(fromUncheckedByteOffset: at, as: Block.self)
+      let block = bytes.vector(Block.self, at: at)
       // Non-ASCII bytes are negative. With a scalar on the right, Swift would compare one byte after the other.
       let isSpecial =
         (block .< Block(repeating: 0x20)) .| (block .== Block(repeating: 0x22)) .| (block .== Block(repeating: 0x5C))
-      let halves = unsafe unsafeBitCast(isSpecial, to: SIMD2<UInt64>.self)
+      let halves = isSpecial.words
       if halves.x != 0 { return at &+ halves.x.littleEndian.trailingZeroBitCount / 8 }
       if halves.y != 0 { return at &+ 8 &+ halves.y.littleEndian.trailingZeroBitCount / 8 }
       at &+= Block.scalarCount

@@ -138,7 +138,7 @@ enum JSONScanner {
   static func skipLiteral(_ word: StaticString, _ bytes: RawSpan, from start: Int) throws(JSONError) -> Int {
     let length = word.utf8CodeUnitCount
     guard start + length <= bytes.byteCount else { throw JSONError(.expectedValue, in: bytes, at: start) }
-    for index in 0..<length where bytes.byte(at: start + index) != word.utf8Start[index] {
+    guard bytes.extracting(start..<start + length).isEqual(to: word) else {
       throw JSONError(.expectedValue, in: bytes, at: start)
     }
     return start + length

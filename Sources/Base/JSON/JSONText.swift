@@ -38,11 +38,7 @@ public enum JSONText {
   /// The range without the quotes, unless the string has an escape. Most have none, and need no decoding.
   private static func plainContent(_ bytes: RawSpan, _ range: Range<Int>) -> Range<Int>? {
     let content = content(ofString: range, in: bytes)
-    // Without an early end, the compiler compares many bytes at once.
-    let escapes = bytes.extracting(content).withUnsafeBytes {
-      $0.reduce(0 as UInt8) { $0 | ($1 == UInt8(ascii: "\\") ? 1 : 0) }
-    }
-    return escapes == 0 ? content : nil
+    return bytes.extracting(content).contains(UInt8(ascii: "\\")) ? nil : content
   }
 
   /// Returns the number at `range` as an integer, or nil if it is not an integer or does not fit.
@@ -71,23 +67,19 @@ public enum JSONText {
   /// Whether a member has this name. Escapes in the text are decoded before the comparison.
   @inlinable @inline(__always)
   public static func member(_ member: JSONMember, in bytes: RawSpan, isNamed name: StaticString) -> Bool {
-    let expected = UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount)
-    if member.nameIsEscaped { return decodes(bytes, member.name, to: expected) }
-    let actual = bytes.extracting(member.name)
-    guard actual.byteCount == expected.count else { return false }
-    for index in 0..<expected.count where actual.byte(at: index) != expected[index] { return false }
-    return true
+    if member.nameIsEscaped { return decodes(bytes, member.name, to: name) }
+    return bytes.extracting(member.name).isEqual(to: name)
   }
 
   @usableFromInline
-  static func decodes(_ bytes: RawSpan, _ content: Range<Int>, to expected: UnsafeRawBufferPointer) -> Bool {
+  static func decodes(_ bytes: RawSpan, _ content: Range<Int>, to expected: StaticString) -> Bool {
     var decoded = ByteBuffer()
     do throws(JSONError) {
       try decode(bytes, content, into: &decoded)
     } catch {
       return false
     }
-    return decoded.withUnsafeBytes { $0.elementsEqual(expected) }
+    return decoded.bytes.isEqual(to: expected)
   }
 
   /// Appends the decoded content of a valid string. The range excludes the quotes.

@@ -33,7 +33,7 @@ public struct EdgeKey: Sendable {
     return withUnsafeMutableBytes(of: &memory) { key in
       key.storeBytes(of: edge.littleEndian, toByteOffset: 1, as: UInt64.self)
       key.storeBytes(of: number.littleEndian, toByteOffset: 9, as: UInt64.self)
-      return body(UnsafeRawBufferPointer(rebasing: key[..<length]))
+      return body(UnsafeRawBufferPointer(key).slice(0..<length))
     }
   }
 
@@ -42,12 +42,12 @@ public struct EdgeKey: Sendable {
     edge: UInt64, number: UInt64
   )? {
     guard isEdgeKey(key) else { return nil }
-    let number = UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 9, as: UInt64.self))
-    return (UInt64(littleEndian: key.loadUnaligned(fromByteOffset: 1, as: UInt64.self)), number)
+    let number = key.bytes.word(at: 9)
+    return (key.bytes.word(at: 1), number)
   }
 
   @inlinable public static func isEdgeKey(_ key: UnsafeRawBufferPointer) -> Bool {
-    key.count == length && key[0] == mark
+    key.count == length && key.bytes.byte(at: 0) == mark
   }
 }
 

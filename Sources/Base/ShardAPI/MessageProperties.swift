@@ -46,9 +46,7 @@ public struct MessageProperties: Sendable {
 
   /// The first value with this name.
   public subscript(name: StaticString) -> Bytes? {
-    name.withUTF8Buffer { wanted in
-      pairs.first { $0.name.withUnsafeBytes { $0.isEqual(to: UnsafeRawBufferPointer(wanted)) } }?.value
-    }
+    pairs.first { $0.name.bytes.isEqual(to: name) }?.value
   }
 
   /// The properties field of a record that is not published over MQTT; empty if there is nothing. `size` must be within
@@ -75,13 +73,13 @@ public struct MessageProperties: Sendable {
   /// Whether the record has properties after the header. For a message without properties, this check is the only cost.
   @inlinable @inline(__always) public static func areIn(_ record: RecordView) -> Bool {
     let field = record.properties
-    return field.count > headerSize && field[0] == layout
+    return field.bytes.byteCount > headerSize && field.bytes.byte(at: 0) == layout
   }
 
   public init(_ record: RecordView) {
     guard Self.areIn(record) else { return }
     let field = Bytes(copying: record.properties)
-    Self.visit(record.properties) { identifier, name, value in
+    Self.visit(field.bytes) { identifier, name, value in
       switch identifier {
       case .payloadFormat: break
       case .responseTopic: responseTopic = field.slice(value)
@@ -94,46 +92,46 @@ public struct MessageProperties: Sendable {
   /// Passes the values with this name in their order, and copies nothing.
   public static func forEachValue(named wanted: StaticString, in record: RecordSpan, _ body: (RawSpan) -> Void) {
     guard areIn(record.view) else { return }
-    let field = record.view.properties
+    let field = record.properties
     visit(field) { identifier, name, value in
-      guard identifier == .pair, wanted.withUTF8Buffer({ field[name].elementsEqual($0) }) else { return }
-      body(field.bytes.extracting(value))
+      guard identifier == .pair, field.extracting(name).isEqual(to: wanted) else { return }
+      body(field.extracting(value))
     }
   }
 
   /// The properties as they appear in a PUBLISH packet; empty if there are none.
   @_lifetime(copy record)
   public static func inMQTTFormat(_ record: RecordSpan) -> RawSpan {
-    record.properties.extracting(areIn(record.view) ? headerSize..<end(of: record.view.properties) : 0..<0)
+    record.properties.extracting(areIn(record.view) ? headerSize..<end(of: record.properties) : 0..<0)
   }
 
   /// The lease of a record, alone or after its properties.
   @inlinable @inline(__always) public static func lease(in record: RecordView) -> Lease? {
-    areIn(record) ? lease(after: record.properties) : Lease(in: record)
+    areIn(record) ? lease(after: record.span.properties) : Lease(in: record)
   }
 
-  @usableFromInline static func lease(after field: UnsafeRawBufferPointer) -> Lease? {
+  @usableFromInline static func lease(after field: RawSpan) -> Lease? {
     let start = end(of: field) + 1
-    guard field.count - start == MemoryLayout<UInt32>.size else { return nil }
-    return Lease(milliseconds: UInt32(littleEndian: field.loadUnaligned(fromByteOffset: start, as: UInt32.self)))
+    guard field.byteCount - start == MemoryLayout<UInt32>.size else { return nil }
+    return Lease(milliseconds: field.littleEndian(UInt32.self, at: start))
   }
 
-  private static func end(of field: UnsafeRawBufferPointer) -> Int {
-    field[1] == noQoS ? visit(field) { _, _, _ in } : field.count
+  private static func end(of field: RawSpan) -> Int {
+    field.byte(at: 1) == noQoS ? visit(field) { _, _, _ in } : field.byteCount
   }
 
   /// Calls `body` with the ranges of each name and value. Returns where the properties end. A wrong length cannot lead
   /// outside the field.
   @discardableResult private static func visit(
-    _ field: UnsafeRawBufferPointer, _ body: (Identifier, Range<Int>, Range<Int>) -> Void
+    _ field: RawSpan, _ body: (Identifier, Range<Int>, Range<Int>) -> Void
   ) -> Int {
     func content(at start: Int) -> Range<Int>? {
-      guard start + 2 <= field.count else { return nil }
-      let end = start + 2 + (Int(field[start]) << 8 | Int(field[start + 1]))
-      return end <= field.count ? start + 2..<end : nil
+      guard start + 2 <= field.byteCount else { return nil }
+      let end = start + 2 + (Int(field.byte(at: start)) << 8 | Int(field.byte(at: start + 1)))
+      return end <= field.byteCount ? start + 2..<end : nil
     }
     var at = headerSize
-    while at + 1 < field.count, let identifier = Identifier(rawValue: field[at]) {
+    while at + 1 < field.byteCount, let identifier = Identifier(rawValue: field.byte(at: at)) {
       guard let first = identifier == .payloadFormat ? at + 1..<at + 2 : content(at: at + 1),
         let last = identifier == .pair ? content(at: first.upperBound) : first
       else { break }

@@ -49,11 +49,14 @@ public struct TopicChange: Sendable {
 
   /// The change in a record; nil if there is none, or if it is not valid.
   public init?(_ record: RecordView) {
-    let bytes = record.properties
-    guard bytes.count >= Self.headerSize, bytes[0] == Self.layout, let effect = Effect(rawValue: bytes[1]) else {
+    let properties = record.properties
+    let bytes = properties.bytes
+    guard bytes.byteCount >= Self.headerSize, bytes.byte(at: 0) == Self.layout,
+      let effect = Effect(rawValue: bytes.byte(at: 1))
+    else {
       return nil
     }
-    self.init(effect, index: UInt16(bytes[2]) | UInt16(bytes[3]) << 8)
+    self.init(effect, index: UInt16(bytes.byte(at: 2)) | UInt16(bytes.byte(at: 3)) << 8)
     guard index < Self.maximumRecords else { return nil }
   }
 
@@ -63,7 +66,8 @@ public struct TopicChange: Sendable {
   }
 
   public static func details(of record: RecordView) -> UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(rebasing: record.properties.dropFirst(headerSize))
+    let properties = record.properties
+    return properties.slice(min(headerSize, properties.count)..<properties.count)
   }
 
   /// The details can be appended afterwards.
@@ -93,7 +97,7 @@ public struct MessageRemoval: Hashable, Sendable {
     let details = TopicChange.details(of: record)
     guard record.isSilent, TopicChange(record)?.effect == .remove, details.count == 16 else { return nil }
     func offset(at start: Int) -> Offset {
-      Offset(UInt64(littleEndian: details.loadUnaligned(fromByteOffset: start, as: UInt64.self)))
+      Offset(details.bytes.word(at: start))
     }
     self.init(offset: offset(at: 0), previous: offset(at: 8))
   }

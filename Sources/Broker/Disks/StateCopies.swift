@@ -65,7 +65,7 @@ package struct StateCopies {
     -> Version?
   {
     guard let content = ChecksummedFile.decode(magic, file) else { return nil }
-    guard let header = content.withUnsafeBytes({ try? Coder.decodeFirst(FormatLevel.self, from: $0) }) else {
+    guard let header = try? Coder.decodeFirst(FormatLevel.self, from: content.bytes) else {
       return nil
     }
     do throws(FormatLevelError) { try header.value.requireSupport(upTo: level) } catch {

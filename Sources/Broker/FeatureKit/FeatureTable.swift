@@ -164,7 +164,7 @@ extension FeatureTable {
   }
 
   package mutating func restore(encoded item: UnsafeRawBufferPointer) throws(CodingError) -> Bool {
-    restore(try Coder.decode(Item.self, from: item))
+    restore(try Coder.decode(Item.self, from: item.bytes))
   }
 
   package func snapshotItems() -> (count: Int, item: (Int) -> any Coded) {

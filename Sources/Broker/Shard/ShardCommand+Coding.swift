@@ -42,7 +42,7 @@ extension ShardCommand {
   private static let splitKind: UInt8 = 6
 
   static func beginsWithSplit(_ body: UnsafeRawBufferPointer) -> Bool {
-    body.count > headerSize && body[headerSize] == splitKind
+    body.count > headerSize && body.bytes.byte(at: headerSize) == splitKind
   }
 
   /// Whether the body of an entry can have the name of a topic, of a user, or of something that a user has created.
@@ -61,14 +61,14 @@ extension ShardCommand {
   public static func decode(_ bytes: UnsafeRawBufferPointer) throws(ShardStateError) -> [ShardCommand] {
     if let found = bytes.first, found != version { throw .unknownCommandVersion(found) }
     guard bytes.count >= headerSize else { throw ShardStateError(.truncated) }
-    let count = Int(bytes[1]) | Int(bytes[2]) << 8
+    let count = Int(bytes.bytes.littleEndian(UInt16.self, at: 1))
     guard count <= maximumPerEntry else { throw .malformedCommand("too many commands in one entry: \(count)") }
     var commands = [ShardCommand]()
     var position = headerSize
     do throws(CodingError) {
       for _ in 0..<count {
         let (command, length) = try Coder.decodeFirst(
-          Self.self, from: UnsafeRawBufferPointer(rebasing: bytes[position...]))
+          Self.self, from: bytes.bytes.extracting(position...))
         commands.append(command)
         position += length
       }

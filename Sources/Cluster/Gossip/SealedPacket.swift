@@ -38,11 +38,11 @@ public enum SealedPacket {
     guard sealed.byteCount >= overhead, sealed.byteCount <= limit, sealed.byte(at: 0) == format else {
       throw .malformed
     }
-    let key = SealKeyID(UInt32(littleEndian: unsafe sealed.unsafeLoadUnaligned(fromByteOffset: 1, as: UInt32.self)))
+    let key = SealKeyID(sealed.littleEndian(UInt32.self, at: 1))
     guard keys.contains(key) else { throw .unknownKey(key) }
     let nonce = SealNonce(
-      salt: UInt64(littleEndian: unsafe sealed.unsafeLoadUnaligned(fromByteOffset: 5, as: UInt64.self)),
-      counter: UInt32(littleEndian: unsafe sealed.unsafeLoadUnaligned(fromByteOffset: 13, as: UInt32.self)))
+      salt: sealed.word(at: 5),
+      counter: sealed.littleEndian(UInt32.self, at: 13))
     try seal.open(
       sealed.extracting(headerLength..<sealed.byteCount), header: sealed.extracting(0..<headerLength), key: key,
       nonce: nonce, into: &buffer)

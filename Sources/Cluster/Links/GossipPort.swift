@@ -80,8 +80,8 @@ public final class GossipPort {
     self.random = random
     sealer = PacketSealer(secret)
     let chance = random()
-    nonces = NonceSequence(salt: chance.withUnsafeBytes { $0.loadUnaligned(as: UInt64.self) })
-    ticketPrefix = chance.withUnsafeBytes { $0.loadUnaligned(fromByteOffset: 8, as: UInt32.self) }
+    nonces = NonceSequence(salt: chance.withUnsafeBytes { $0.bytes.word(at: 0) })
+    ticketPrefix = chance.withUnsafeBytes { $0.bytes.littleEndian(UInt32.self, at: 8) }
     throttle = IssueThrottle(period: links.settings.issuePeriod)
     links.gossip = self
   }
@@ -164,8 +164,8 @@ public final class GossipPort {
     portCounters.bytesReceived += count
     opened.removeAll()
     do throws(SealError) {
-      let packet = RawSpan(_unsafeBytes: UnsafeRawBufferPointer(rebasing: datagram[..<count]))
-      try SealedPacket.open(packet, keys: sealer.keyIDs, with: &sealer, into: &opened)
+      let memory = UnsafeRawBufferPointer(datagram)
+      try SealedPacket.open(memory.bytes.extracting(0..<count), keys: sealer.keyIDs, with: &sealer, into: &opened)
     } catch {
       return reportUndecryptable(error, from: sender)
     }
@@ -292,7 +292,7 @@ public final class GossipPort {
 
   private func nextNonce() -> SealNonce? {
     if let nonce = nonces.next() { return nonce }
-    nonces = NonceSequence(salt: random().withUnsafeBytes { $0.loadUnaligned(as: UInt64.self) })
+    nonces = NonceSequence(salt: random().withUnsafeBytes { $0.bytes.word(at: 0) })
     return nonces.next()
   }
 

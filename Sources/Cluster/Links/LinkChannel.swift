@@ -50,7 +50,7 @@ struct LinkChannel: ~Copyable {
   /// Reads the frame at the start of `input`. Returns its size and lane, or nil if it is incomplete.
   func readFrame(_ input: RawSpan) throws(WireError) -> (taken: Int, lane: WireLane)? {
     guard input.byteCount >= LinkChannel.headerSize else { return nil }
-    let length = Int(UInt32(littleEndian: unsafe input.unsafeLoadUnaligned(fromByteOffset: 0, as: UInt32.self)))
+    let length = Int(input.littleEndian(UInt32.self, at: 0))
     // Check the header before waiting for the rest.
     guard length > 0 else { throw .truncated }
     guard length <= LinkBounds.frameBytes else { throw .tooLong }

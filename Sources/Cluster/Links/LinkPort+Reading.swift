@@ -53,12 +53,9 @@ extension LinkPort {
       }
     }
     connection.incompleteInput.removeAll()
-    if !connection.isClosed, at < input.count { connection.incompleteInput.append(inputBytes(from: at)) }
-  }
-
-  /// The unprocessed input. The pointer is valid until the next read.
-  private func inputBytes(from at: Int) -> UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(start: input.readPointer + at, count: input.count - at)
+    if !connection.isClosed, at < input.count {
+      input.withBytes { connection.incompleteInput.append($0.extracting(at...)) }
+    }
   }
 
   // MARK: Messages
@@ -68,9 +65,10 @@ extension LinkPort {
     let taken: Int
     let messages: Bytes?
     do throws(WireError) {
-      guard let frame = try connection.channel!.readFrame(RawSpan(_unsafeBytes: inputBytes(from: at))) else {
-        return nil
+      let found = try input.withBytes { bytes throws(WireError) in
+        try connection.channel!.readFrame(bytes.extracting(at..<bytes.byteCount))
       }
+      guard let frame = found else { return nil }
       taken = frame.taken
       let limit = connection.phase == .linked ? settings.frameLimit : LinkBounds.firstMessageBytes
       messages = try connection.channel!.removeCompleteMessages(frame.lane, limit: limit)

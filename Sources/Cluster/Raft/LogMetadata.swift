@@ -41,13 +41,13 @@ public struct LogMetadata: Hashable, Sendable {
   }
 
   /// Decodes the metadata. Returns nil if the bytes are not exactly one value.
-  public init?(decoding bytes: UnsafeRawBufferPointer) {
-    func number(_ at: Int) -> UInt64 { UInt64(littleEndian: bytes.loadUnaligned(fromByteOffset: at, as: UInt64.self)) }
-    guard bytes.count >= LogMetadata.headerSize, bytes[0] == LogMetadata.version else { return nil }
+  public init?(decoding bytes: RawSpan) {
+    func number(_ at: Int) -> UInt64 { bytes.word(at: at) }
+    guard bytes.byteCount >= LogMetadata.headerSize, bytes.byte(at: 0) == LogMetadata.version else { return nil }
     base = LogPosition(offset: Offset(number(1)), term: number(9))
-    let count = Int(UInt32(littleEndian: bytes.loadUnaligned(fromByteOffset: 17, as: UInt32.self)))
+    let count = Int(bytes.littleEndian(UInt32.self, at: 17))
     let end = LogMetadata.headerSize + count * LogMetadata.runSize
-    guard count <= LogMetadata.maximumRuns, bytes.count >= end else { return nil }
+    guard count <= LogMetadata.maximumRuns, bytes.byteCount >= end else { return nil }
     runs = []
     runs.reserveCapacity(count)
     var previous = TermRun(first: base.offset, term: base.term)
@@ -60,10 +60,10 @@ public struct LogMetadata: Hashable, Sendable {
       runs.append(run)
       previous = run
     }
-    if bytes.count == end {
+    if bytes.byteCount == end {
       membership = Membership(voters: [])
     } else {
-      guard let found = Membership(decoding: UnsafeRawBufferPointer(rebasing: bytes[end...])) else { return nil }
+      guard let found = Membership(decoding: bytes.extracting(end...)) else { return nil }
       membership = found
     }
   }

@@ -38,7 +38,7 @@ public struct LogSummary: Sendable {
         precondition(entry.offset == terms.last.next, "there is a gap in the log")
         terms.append(upTo: entry.lastOffset, term: entry.term)
         time = entry.time
-        if entry.kind == .membership, let membership = Membership(decoding: entry.body) {
+        if entry.kind == .membership, let membership = Membership(decoding: entry.body.bytes) {
           memberships.append(membership, at: entry.offset)
         }
       }

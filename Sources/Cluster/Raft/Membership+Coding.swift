@@ -21,18 +21,18 @@ extension Membership {
   }
 
   /// Decodes a membership. Returns nil if the bytes are not exactly one membership with at least one voter.
-  public init?(decoding body: UnsafeRawBufferPointer) {
-    guard body.count >= Membership.headerSize, body[0] == Membership.version else { return nil }
-    let counts = [Int(body[1]), Int(body[2]), Int(body[3])]
+  public init?(decoding body: RawSpan) {
+    guard body.byteCount >= Membership.headerSize, body.byte(at: 0) == Membership.version else { return nil }
+    let counts = [Int(body.byte(at: 1)), Int(body.byte(at: 2)), Int(body.byte(at: 3))]
     guard counts[0] > 0, counts.allSatisfy({ $0 <= Membership.maximumMembers }),
-      body.count == Membership.headerSize + counts.reduce(0, +) * 8
+      body.byteCount == Membership.headerSize + counts.reduce(0, +) * 8
     else { return nil }
     var at = Membership.headerSize
     var lists: [[NodeID]] = []
     for count in counts {
       var list: [NodeID] = []
       for _ in 0..<count {
-        let node = NodeID(UInt64(littleEndian: body.loadUnaligned(fromByteOffset: at, as: UInt64.self)))
+        let node = NodeID(body.word(at: at))
         if let previous = list.last, previous >= node { return nil }
         list.append(node)
         at += 8

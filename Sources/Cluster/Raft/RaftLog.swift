@@ -70,7 +70,7 @@ struct RaftLog: ~Copyable {
           start = at
           first = entry.offset
         }
-        if entry.kind == .membership, let membership = Membership(decoding: entry.body) {
+        if entry.kind == .membership, let membership = Membership(decoding: entry.body.bytes) {
           found.append((entry.offset, membership))
         }
         previous = entry.lastOffset

@@ -121,7 +121,7 @@ extension FieldReader<RaftMessageError> {
     let isProbe = try boolean()
     let entries = message.slice(try range(atMost: RaftLimits.entriesBytes))
     guard previous.term <= term else { throw .contradiction }
-    try entries.withUnsafeBytes { memory throws(RaftMessageError) in try checkEntries(memory) }
+    try checkEntries(entries.bytes)
     return AppendEntries(term: term, previous: previous, entries: entries, committed: committed, isProbe: isProbe)
   }
 
@@ -138,7 +138,7 @@ extension FieldReader<RaftMessageError> {
     // The log of the group contains no membership yet.
     var membership = Membership(voters: [])
     if !encoded.isEmpty {
-      guard let found = encoded.withUnsafeBytes({ Membership(decoding: $0) }) else { throw .malformedMembership }
+      guard let found = Membership(decoding: encoded.bytes) else { throw .malformedMembership }
       membership = found
     }
     let mark = SnapshotMark(state: state, base: base, membership: membership, keepsLog: keepsLog)
@@ -146,13 +146,11 @@ extension FieldReader<RaftMessageError> {
   }
 }
 
-private func checkEntries(_ memory: UnsafeRawBufferPointer) throws(RaftMessageError) {
+private func checkEntries(_ memory: RawSpan) throws(RaftMessageError) {
   var at = 0
-  while at < memory.count {
-    guard case .valid(let length) = RecordView.check(UnsafeRawBufferPointer(rebasing: memory[at...])) else {
-      throw .damagedEntries
-    }
-    let entry = RecordView(trusting: memory.baseAddress! + at)
+  while at < memory.byteCount {
+    let rest = memory.extracting(at..<memory.byteCount)
+    guard case .valid(let length) = EntryCheck(rest), let entry = EntryHeader(rest) else { throw .damagedEntries }
     guard entry.lastOffset.value <= RaftLimits.maximumNumber, entry.term <= RaftLimits.maximumNumber else {
       throw .outOfBounds
     }

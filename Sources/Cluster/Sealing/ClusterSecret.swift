@@ -70,7 +70,7 @@ public struct ClusterKey: Sendable, CustomStringConvertible, CustomReflectable {
     linkKey = HKDF.deriveKey(master, "tidings link v1")
     sessionTickets = SessionTicketSecret(HKDF.deriveKey(master, "tidings ticket v1"))
     let name = HKDF.deriveKey(master, "tidings gossip v1 id")
-    id = SealKeyID(UInt32(littleEndian: unsafe name.bytes.unsafeLoadUnaligned(fromByteOffset: 0, as: UInt32.self)))
+    id = SealKeyID(name.bytes.littleEndian(UInt32.self, at: 0))
   }
 
   public var description: String { "key \(id.hexadecimal)" }

@@ -154,7 +154,7 @@ extension ByteBuffer {
       append(littleEndian: entry.ticket.value)
       if let head = entry.expectedHead { append(head) }
     }
-    batch.records.withUnsafeBytes { append($0) }
+    batch.records.withBytes { append($0) }
   }
 }
 
@@ -212,14 +212,13 @@ extension FieldReader<WireError> {
     }
     let drafts = try rest(of: payload)
     guard PublishBatch.isWithinLimit(bytes: drafts.count, records: count) else { throw .tooLong }
-    try drafts.withUnsafeBytes { memory throws(WireError) in
-      var at = 0
-      for index in entries.indices {
-        entries[index].length = try RecordValidator.validateDraft(UnsafeRawBufferPointer(rebasing: memory[at...]))
-        at += entries[index].length
-      }
-      guard at == memory.count else { throw .trailingBytes }
+    let memory = drafts.bytes
+    var at = 0
+    for index in entries.indices {
+      entries[index].length = try RecordValidator.validateDraft(memory.extracting(at..<memory.byteCount))
+      at += entries[index].length
     }
+    guard at == memory.byteCount else { throw .trailingBytes }
     let batch = PublishBatch(capacity: drafts.count)
     batch.records.append(drafts)
     batch.entries = entries

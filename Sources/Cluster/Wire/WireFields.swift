@@ -41,9 +41,7 @@ extension FieldReader<WireError> {
   mutating func value<T: Coded>(_ type: T.Type = T.self) throws(WireError) -> T {
     let found: (value: T, length: Int)
     do throws(CodingError) {
-      found = try bytes.extracting(last: remaining).withUnsafeBytes { rest throws(CodingError) in
-        try Coder.decodeFirst(type, from: rest)
-      }
+      found = try Coder.decodeFirst(type, from: bytes.extracting(last: remaining))
     } catch { throw WireError(error) }
     _ = try skip(found.length)
     return found.value

@@ -92,13 +92,13 @@ public struct PasswordHash: Hashable, Sendable, CustomStringConvertible {
 
   private static func encoded(_ bytes: Bytes) -> String {
     var buffer = ByteBuffer()
-    bytes.withUnsafeBytes { Base64.append(encoded: $0, into: &buffer) }
+    Base64.append(encoded: bytes.bytes, into: &buffer)
     return buffer.freeze().text
   }
 
   private static func decoded(_ text: Substring) -> Bytes? {
     var buffer = ByteBuffer()
-    let isValid = Array(text.utf8).withUnsafeBytes { Base64.append(decoded: $0, into: &buffer) }
+    let isValid = Base64.append(decoded: Bytes(Array(text.utf8)).bytes, into: &buffer)
     return isValid ? buffer.freeze() : nil
   }
 }

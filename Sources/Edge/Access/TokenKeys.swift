@@ -133,7 +133,7 @@ final class TokenKey: @unchecked Sendable {
     if ["-----BEGIN", "http://", "https://"].contains(where: text.hasPrefix) { return true }
     if text.split(separator: "\"").contains("kty") { return true }
     var start = ByteBuffer()
-    guard Bytes(String(text.prefix(12))).withUnsafeBytes({ Base64.append(decoded: $0, into: &start) }) else {
+    guard Base64.append(decoded: Bytes(String(text.prefix(12))).bytes, into: &start) else {
       return false
     }
     // A SubjectPublicKeyInfo begins with two sequences and an object identifier. The first length has 1 to 3 bytes.

@@ -103,14 +103,14 @@ enum TokenText {
     var buffer = ByteBuffer()
     // The standard forbids padding here (RFC 7515, section 2).
     guard !text.contains("="),
-      Array(text.utf8).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &buffer) })
+      Base64.append(decoded: Bytes(text).bytes, variant: .urlSafe, into: &buffer)
     else { return nil }
     return buffer.withUnsafeBytes { [UInt8]($0) }
   }
 
   static func encode(_ bytes: [UInt8]) -> String {
     var buffer = ByteBuffer()
-    bytes.withUnsafeBytes { Base64.append(encoded: $0, into: &buffer) }
+    Base64.append(encoded: bytes.span.bytes, into: &buffer)
     return String(buffer.freeze().text.compactMap { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 == "=" ? nil : $0 })
   }
 }

@@ -111,11 +111,13 @@ public struct Permissions: Sendable, Hashable {
   }
 
   @usableFromInline func scopesCover(_ action: Action, _ text: UnsafeRawBufferPointer) -> Bool {
-    Permissions.covers(scopes[action], action == .subscribe ? Permissions.removingSharePrefix(text) : text)
+    Permissions.covers(
+      scopes[action],
+      text.bytes.extracting(droppingFirst: action == .subscribe ? Permissions.lengthOfSharePrefix(text.bytes) : 0))
   }
 
   /// Whether the client's messages on this topic are stamped with its user name.
-  public func stamps(_ topic: UnsafeRawBufferPointer) -> Bool { Permissions.covers(scopes.stamped, topic) }
+  public func stamps(_ topic: UnsafeRawBufferPointer) -> Bool { Permissions.covers(scopes.stamped, topic.bytes) }
 
   public func allows(_ action: Action, _ text: String) -> Bool {
     var text = text
@@ -131,26 +133,20 @@ public struct Permissions: Sendable, Hashable {
     }
   }
 
-  private static func covers(_ reach: Scope, _ text: UnsafeRawBufferPointer) -> Bool {
+  private static func covers(_ reach: Scope, _ text: RawSpan) -> Bool {
     switch reach {
     case .everything: true
     case .filters(let filters):
-      filters.contains { filter in filter.withUnsafeBytes { FilterCover.covers($0, text) } }
+      filters.contains { FilterCover.covers($0.bytes, text) }
     }
   }
 
-  private static func removingSharePrefix(_ filter: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+  /// The length of `$share/GROUP/`, or 0 if the filter does not begin so.
+  private static func lengthOfSharePrefix(_ filter: RawSpan) -> Int {
     let prefix: StaticString = "$share/"
-    guard filter.count > prefix.utf8CodeUnitCount,
-      filter.prefix(prefix.utf8CodeUnitCount).elementsEqual(prefix.asBytes),
-      let slash = filter[prefix.utf8CodeUnitCount...].firstIndex(of: UInt8(ascii: "/"))
-    else { return filter }
-    return UnsafeRawBufferPointer(rebasing: filter[(slash + 1)...])
-  }
-}
-
-extension StaticString {
-  fileprivate var asBytes: UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(start: utf8Start, count: utf8CodeUnitCount)
+    guard filter.starts(with: prefix),
+      let slash = filter.firstIndex(of: UInt8(ascii: "/"), from: prefix.utf8CodeUnitCount)
+    else { return 0 }
+    return slash + 1
   }
 }

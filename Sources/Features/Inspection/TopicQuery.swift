@@ -85,8 +85,7 @@ public struct TopicQuery: Coded {
   private func rowName(of topic: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer? {
     guard let prefix else { return topic }
     guard prefix.withUnsafeBytes({ topic.starts(with: $0) }) else { return nil }
-    return UnsafeRawBufferPointer(
-      rebasing: topic[..<(topic[prefix.count...].firstIndex(of: UInt8(ascii: "/")) ?? topic.count)])
+    return topic.slice(0..<(topic.bytes.firstIndex(of: UInt8(ascii: "/"), from: prefix.count) ?? topic.count))
   }
 
   fileprivate func precedes(_ row: TopicRow, _ name: UnsafeRawBufferPointer, _ summary: TopicSummary) -> Bool {

@@ -121,7 +121,7 @@ extension Bytes {
     return withUnsafeBytes { text in
       part.withUnsafeBytes { part in
         (0...text.count - part.count).contains {
-          part.isEqual(to: UnsafeRawBufferPointer(rebasing: text[$0..<$0 + part.count]))
+          part.isEqual(to: text.slice($0..<$0 + part.count))
         }
       }
     }

@@ -149,8 +149,8 @@ extension StreamChange {
       if flags & StreamChange.hasOwner != 0 { change.owner = try reader.counted() }
       switch code {
       case .create:
-        let rest = UnsafeRawBufferPointer(rebasing: details[try reader.skip(reader.remaining)])
-        guard var properties = try? Coder.decode(StreamProperties.self, from: rest) else { return nil }
+        let rest = details.slice(try reader.skip(reader.remaining))
+        guard var properties = try? Coder.decode(StreamProperties.self, from: rest.bytes) else { return nil }
         properties.contentType = Bytes(copying: record.contentType)
         change.action = .create(properties)
       case .append: break
@@ -167,7 +167,7 @@ extension StreamChange {
 
   private var isWithinLimits: Bool {
     if let producer, max(producer.epoch, producer.sequence) > StreamLimits.largestNumber { return false }
-    if case .fork(let topic) = action, topic.withUnsafeBytes(Topic.validationError) != nil { return false }
+    if case .fork(let topic) = action, Topic.validationError(topic.bytes) != nil { return false }
     return max(producer?.name.count ?? 0, sequence?.count ?? 0, owner.count) <= StreamLimits.nameLength
   }
 }

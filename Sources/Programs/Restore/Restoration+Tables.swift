@@ -176,7 +176,7 @@ extension Restoration {
       if !storedSubscriptions.isEmpty {
         filters = try MQTTSessionState.subscriptions(decoding: storedSubscriptions.bytes).map { stored in
           let bytes = stored.subscription.filter
-          return bytes.withUnsafeBytes(Filter.validationError) == nil ? try Filter(bytes) : nil
+          return Filter.validationError(bytes.bytes) == nil ? try Filter(bytes) : nil
         }
       }
     } catch { throw RestoreError("the MQTT session of '\(Owner.unqualify(client).text)' cannot be read: \(error)") }

@@ -52,7 +52,7 @@ struct BatchEvent {
   /// Returns false if the event is not plain, and then does nothing.
   func publishIfPlain(from body: RawSpan, by client: Client, as number: UInt32) throws(Problem) -> Bool {
     guard !needsDecoding, let data, key.count <= RequestLimits.keyLength,
-      body.extracting(topic).withUnsafeBytes({ Topic.validationError($0) }) == nil,
+      Topic.validationError(body.extracting(topic)) == nil,
       type.isEmpty || (try? EventType.check(body.extracting(type))) != nil
     else { return false }
     let contentType = isJSON ? Self.jsonType : Bytes()

@@ -136,7 +136,7 @@ public struct EventDraft {
           var buffer = ByteBuffer()
           guard member.kind == .string else { return .failure(Problem(.badRequest, "'data_base64' must be a string.")) }
           let text = try JSONText.bytes(input, member.value)
-          guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &buffer) }) else {
+          guard Base64.append(decoded: text.bytes, into: &buffer) else {
             return .failure(Problem(.badRequest, "'data_base64' is not valid base64."))
           }
           event.payload = buffer.freeze()
@@ -202,7 +202,7 @@ public struct EventDraft {
   }
 
   private func validated() -> Result<EventDraft, Problem> {
-    if let problem = topic.withUnsafeBytes(Topic.validationError) {
+    if let problem = Topic.validationError(topic.bytes) {
       return .failure(Problem(.badRequest, "Invalid topic: \(problem.description)."))
     }
     var event = self

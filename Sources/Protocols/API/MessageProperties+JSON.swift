@@ -15,7 +15,7 @@ extension MessageProperties {
     case "correlationData_base64":
       var data = ByteBuffer()
       let text = try Self.text(member.kind, member.value, of: name, in: input)
-      guard text.withUnsafeBytes({ Base64.append(decoded: $0, into: &data) }) else {
+      guard Base64.append(decoded: text.bytes, into: &data) else {
         throw Problem(.badRequest, "'\(name)' is not valid base64.")
       }
       correlationData = data.freeze()

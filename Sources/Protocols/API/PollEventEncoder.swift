@@ -20,9 +20,9 @@ final class PollEventEncoder: EventEncoder {
 
 extension JSONBuilder {
   /// The member `events`, from the output of a `PollEventEncoder`.
-  mutating func member(events: UnsafeRawBufferPointer) {
+  mutating func member(events: RawSpan) {
     array("events") {
-      if !events.isEmpty { $0.value(nil) { $0.append(UnsafeRawBufferPointer(rebasing: events.dropLast())) } }
+      if !events.isEmpty { $0.value(nil) { $0.append(events.extracting(droppingLast: 1)) } }
     }
   }
 }

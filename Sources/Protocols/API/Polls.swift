@@ -141,7 +141,7 @@ final class Polls {
     }
     var body = ByteBuffer(capacity: result.events.count + cursor.count + 256)
     body.appendObject { json in
-      result.events.withUnsafeBytes { json.member(events: $0) }
+      json.member(events: result.events.bytes)
       json.member("cursor", text: cursor)
       renderer.addOrigins(of: result.positions, to: &json)
       if let gap = result.gap { json.object("gap") { $0.members(of: gap) } }

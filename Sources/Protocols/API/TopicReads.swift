@@ -25,7 +25,7 @@ final class TopicReads {
   /// `GET /v1/topics/{topic}`: the current value, as it was published.
   func readCurrentValue(_ request: Request) throws(Problem) {
     let topic = try request.name()
-    if let problem = topic.withUnsafeBytes(Topic.validationError) {
+    if let problem = Topic.validationError(topic.bytes) {
       throw Problem(.badRequest, "Invalid topic: \(problem.description).")
     }
     let answer = request.onSuccess { [self] (page: ReadReply.Page) throws(Problem) in
@@ -184,7 +184,7 @@ final class TopicReads {
       let isFull =
         rendered < records.count || rendered == limit || records.reduce(0) { $0 + $1.count } >= HistoryRequest.pageBytes
       let body = Bytes.object { json in
-        events.withUnsafeBytes { json.member(events: $0) }
+        json.member(events: events.bytes)
         if let newest { json.member("cursor", text: edge.renderer.text(of: [edge.shardMap.position(shard, newest)])) }
         if let before, isFull { json.member("before", edge.shardMap.position(shard, before).description) }
       }

@@ -193,7 +193,7 @@ private final class WorkerRequest: RequestProtocol {
     }
     guard events.count > 0 || !gaps.isEmpty else { return request.respond(.noContent) }
     request.respond(json: { json in
-      events.withUnsafeBytes { json.member(events: $0) }
+      json.member(events: events.bytes)
       if !gaps.isEmpty { json.array("gaps") { json in for gap in gaps { json.object { $0.members(of: gap) } } } }
     })
   }

@@ -109,7 +109,7 @@ enum RevocationRoutes {
     if let topic = topics.first.map({ Bytes($0.subject) }) {
       let root = topic.array.suffix(2).elementsEqual("/#".utf8) ? topic.slice(0..<topic.count - 2) : topic
       guard kind == .user, topics.count == 1, topic.count <= Topic.maximumLength,
-        root.withUnsafeBytes(Topic.validationError) == nil
+        Topic.validationError(root.bytes) == nil
       else {
         throw Problem(
           .badRequest,

@@ -48,7 +48,7 @@ final class StatusRoutes {
       guard let client = edge.client(key), let stream = client.session as? EventStreamProtocol else { return true }
       if client.output.isEmpty {
         client.write(asChunk: stream.isChunked) { buffer in
-          status.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
+          SSEEncoder.append(data: status.bytes, into: &buffer)
         }
       }
       return false

@@ -44,7 +44,7 @@ final class StreamService {
     let head = http.head
     let client = http.client
     let topic = request.topic
-    if let problem = topic.withUnsafeBytes(Topic.validationError) {
+    if let problem = Topic.validationError(topic.bytes) {
       throw Problem(.badRequest, "Invalid name of a stream: \(problem.description).")
     }
     if head.method == .get || head.method == .head {

@@ -72,7 +72,7 @@ final class ForkCopy: StreamSink {
     } else {
       isDone = true
       guard missing > 0, missing <= record.payload.count else { return }
-      append(StreamMessage(Bytes(copying: UnsafeRawBufferPointer(rebasing: record.payload[..<missing])), isJSON: false))
+      append(StreamMessage(Bytes(copying: record.payload.slice(0..<missing)), isJSON: false))
       missing = 0
     }
   }

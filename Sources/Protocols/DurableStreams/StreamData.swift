@@ -82,10 +82,10 @@ enum StreamFormat {
     if record.flags.contains(.json) {
       data.append(record.payload)
     } else if record.flags.contains(.text) {
-      data.append(jsonString: record.payload)
+      data.append(jsonString: record.payload.bytes)
     } else {
       data.append(UInt8(ascii: "\""))
-      Base64.append(encoded: record.payload, into: &data)
+      Base64.append(encoded: record.payload.bytes, into: &data)
       data.append(UInt8(ascii: "\""))
     }
   }

@@ -95,7 +95,7 @@ struct StreamHeaders {
     }
     var topic = ByteBuffer()
     guard let path = StreamPath.topic(in: source, span), PercentCoding.decode(path, in: span, into: &topic),
-      topic.withUnsafeBytes(Topic.validationError) == nil
+      Topic.validationError(topic.bytes) == nil
     else { throw Problem(.badRequest, "Stream-Forked-From must be the path of a stream, such as /v1/streams/chat/42.") }
     forkedFrom = topic.freeze()
     if let position {

@@ -215,13 +215,11 @@ final class StreamWatcher: RequestProtocol {
       if let body {
         if format == .binary {
           buffer.append("event: data\ndata: ")
-          body.withUnsafeBytes { Base64.append(encoded: $0, into: &buffer) }
+          Base64.append(encoded: body.bytes, into: &buffer)
           buffer.append("\n\n")
         } else {
           let type = Bytes("data")
-          type.withUnsafeBytes { type in
-            body.withUnsafeBytes { SSEEncoder.append(type: type, data: $0, isCompact: true, into: &buffer) }
-          }
+          SSEEncoder.append(type: type.bytes, data: body.bytes, isCompact: true, into: &buffer)
         }
       }
       buffer.append("event: control\ndata:")

@@ -120,26 +120,22 @@ final class BodyPublisher {
       pending.append(piece)
       offset = piece.byteCount
     case .lines:
-      piece.withUnsafeBytes { bytes in
-        while offset < bytes.count, problem == nil, hasRoom {
-          let end = bytes[offset...].firstIndex(of: UInt8(ascii: "\n")) ?? bytes.count
-          pending.append(UnsafeRawBufferPointer(rebasing: bytes[offset..<end]))
-          offset = min(end + 1, bytes.count)
-          if end < bytes.count { publishLine(client) }
-        }
+      while offset < piece.byteCount, problem == nil, hasRoom {
+        let end = piece.firstIndex(of: UInt8(ascii: "\n"), from: offset) ?? piece.byteCount
+        pending.append(piece.extracting(offset..<end))
+        offset = min(end + 1, piece.byteCount)
+        if end < piece.byteCount { publishLine(client) }
       }
     case .events:
-      piece.withUnsafeBytes { bytes in
-        while problem == nil, hasRoom {
-          switch events.next(bytes, &offset) {
-          case .needMore:
-            offset = bytes.count
-            return
-          case .retry: continue
-          case .event:
-            events.withEvent { _, type, data in publish(Bytes(copying: data), type: Bytes(copying: type), client) }
-          case .tooBig: fail(Problem(.contentTooLarge, "An event is larger than --max-message."))
-          }
+      decoding: while problem == nil, hasRoom {
+        switch events.next(piece, &offset) {
+        case .needMore:
+          offset = piece.byteCount
+          break decoding
+        case .retry: continue
+        case .event:
+          events.withEvent { _, type, data in publish(Bytes(copying: data), type: Bytes(copying: type), client) }
+        case .tooBig: fail(Problem(.contentTooLarge, "An event is larger than --max-message."))
         }
       }
     }
@@ -174,9 +170,7 @@ final class BodyPublisher {
       let length =
         isLast
         ? available
-        : pending.withUnsafeBytes {
-          UTF8Validator.completeLength(of: UnsafeRawBufferPointer(rebasing: $0[..<available]))
-        }
+        : pending.withBytes { UTF8Validator.completeLength(of: $0.extracting(0..<available)) }
       guard length > 0 else { return }
       publish(Bytes(copying: pending.bytes.extracting(0..<length)), type: type, client)
       pending.removeFirst(length)
@@ -346,7 +340,7 @@ extension HTTPSession {
     options.connection = .close
     let isPublish = route.handler == nil && head.method == .post
     let topicStart = topics.count
-    var topic: Bytes { topics.withUnsafeBytes { Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[topicStart...])) } }
+    var topic: Bytes { topics.withBytes { Bytes(copying: $0.extracting(topicStart...)) } }
     do throws(Problem) {
       try examineRequest(client, &options)
       guard isPublish else {

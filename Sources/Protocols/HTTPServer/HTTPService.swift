@@ -140,9 +140,9 @@ public final class HTTPService {
 
   /// Returns whether the type is JSON, or nil if it is not valid.
   func examine(contentType text: RawSpan) -> Bool? {
-    if !text.withUnsafeBytes({ new in lastContentType.text.withUnsafeBytes { new.isEqual(to: $0) } }) {
+    if !lastContentType.text.withBytes({ text.isEqual(to: $0) }) {
       let all = 0..<text.byteCount
-      guard MediaType.isWellFormed(all, in: text), text.withUnsafeBytes(UTF8Validator.isValid) else { return nil }
+      guard MediaType.isWellFormed(all, in: text), UTF8Validator.isValid(text) else { return nil }
       lastContentType = (Bytes(copying: text), MediaType.isJSON(all, in: text))
     }
     return lastContentType.isJSON

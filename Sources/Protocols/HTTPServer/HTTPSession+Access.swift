@@ -93,7 +93,7 @@ extension HTTPSession {
       case "basic":
         guard !isForeignPage else { return .success(nil) }
         var decoded = ByteBuffer()
-        guard Array(value.utf8).withUnsafeBytes({ Base64.append(decoded: $0, into: &decoded) }) else { break }
+        guard Base64.append(decoded: Bytes(Array(value.utf8)).bytes, into: &decoded) else { break }
         let pair = decoded.freeze()
         guard let colon = pair.withUnsafeBytes({ $0.firstIndex(of: UInt8(ascii: ":")) }) else { break }
         return .success(.password(user: pair.slice(0..<colon).text, password: pair.slice(colon + 1..<pair.count)))
@@ -132,7 +132,7 @@ extension HTTPSession {
   func checkHost(_ client: Client) throws(Problem) {
     guard let hosts = http.settings.hosts, let name = head.authority else { return }
     let isAllowed = headBytes.withUnsafeBytes {
-      hosts.allows(UnsafeRawBufferPointer(rebasing: $0[name]), isFromBrowser: { isFromBrowser })
+      hosts.allows($0.slice(name), isFromBrowser: { isFromBrowser })
     }
     // With TLS, the browser has checked the name against the certificate.
     if isAllowed || edge.socketFacts.isEncrypted(client) || route.traits.contains(.acceptsAnyHost) { return }

@@ -45,7 +45,7 @@ extension HTTPSession {
   ) {
     topics.withUnsafeBytes {
       http.appendPublishResponse(
-        UnsafeRawBufferPointer(rebasing: $0[response.topic]), position, time, isDuplicate: isDuplicate,
+        $0.slice(response.topic), position, time, isDuplicate: isDuplicate,
         options(of: response), into: &client.output.own)
     }
   }
@@ -95,9 +95,7 @@ extension HTTPSession {
       var isValid = true
       let topic: Range<Int>
       if let known,
-        input.withUnsafeBytes({
-          UnsafeRawBufferPointer(rebasing: $0[known.path]).isEqual(to: .init(rebasing: $0[pathInInput]))
-        })
+        input.extracting(known.path).isEqual(to: input.extracting(pathInInput))
       {
         topic = known.topic
       } else {
@@ -187,7 +185,7 @@ extension HTTPSession {
     let start = topics.count
     let path = head.path.dropFirst(Router.topicsPath.utf8CodeUnitCount)
     guard PercentCoding.decode(path, in: headSpan, into: &topics) else { throw Self.invalidEncoding }
-    let error = topics.withUnsafeBytes { Topic.validationError(UnsafeRawBufferPointer(rebasing: $0[start...])) }
+    let error = topics.withBytes { Topic.validationError($0.extracting(start..<$0.byteCount)) }
     if let error { throw Problem(.badRequest, "Invalid topic: \(error.description).") }
   }
 

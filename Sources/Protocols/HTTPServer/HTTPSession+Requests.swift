@@ -101,7 +101,7 @@ extension HTTPSession {
 
   private func requireAccessToRequestedTopic(_ client: Client) throws(Problem) {
     let topic = requestedTopic
-    guard topic.withUnsafeBytes(Topic.validationError) == nil else { return }
+    guard Topic.validationError(topic.bytes) == nil else { return }
     do { try client.requireAccess(toTopic: topic.bytes) } catch {
       edge.counters.publishErrors += 1
       throw error
@@ -256,9 +256,7 @@ extension HTTPSession {
       // The end of the output only served as memory.
       if let body { client.output.own.append(body.bytes) }
       pendingResponses[index].state = .rendered
-      renderedResponses[sequence] = client.output.own.withUnsafeBytes {
-        Bytes(copying: UnsafeRawBufferPointer(rebasing: $0[start...]))
-      }
+      renderedResponses[sequence] = client.output.own.withBytes { Bytes(copying: $0.extracting(start...)) }
       renderedBytes += client.output.own.count - start
       client.output.own.truncate(to: start)
       return reserveMemory(client)

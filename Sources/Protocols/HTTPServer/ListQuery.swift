@@ -36,7 +36,7 @@ public struct ListQuery {
       search = Bytes(value)
     case "after":
       var key = ByteBuffer()
-      guard Bytes(value).withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &key) }),
+      guard Base64.append(decoded: Bytes(value).bytes, variant: .urlSafe, into: &key),
         key.count <= OwnedItem.maximumIDLength
       else {
         throw .invalidPage
@@ -61,7 +61,7 @@ extension JSONBuilder {
   /// Writes a value for the parameter `after`.
   public mutating func member(_ name: StaticString, pageKey: Bytes) {
     var text = ByteBuffer()
-    pageKey.withUnsafeBytes { Base64.append(encoded: $0, into: &text) }
+    Base64.append(encoded: pageKey.bytes, into: &text)
     member(name, String(text.freeze().text.compactMap { $0 == "+" ? "-" : $0 == "/" ? "_" : $0 == "=" ? nil : $0 }))
   }
 

@@ -33,7 +33,7 @@ extension MessageProperties {
       func lowercased(_ range: Range<Int>) -> Bytes { Bytes(span.text(range).lowercased()) }
       if Self.has(line.name, prefix: "ce-", span) {
         // CloudEvents prescribes percent-encoding, but not all of its libraries use it.
-        let decoded = Self.decode(line.value, span).flatMap { $0.withUnsafeBytes(UTF8Validator.isValid) ? $0 : nil }
+        let decoded = Self.decode(line.value, span).flatMap { UTF8Validator.isValid($0.bytes) ? $0 : nil }
         try add(lowercased(line.name.dropFirst(3)), decoded ?? Bytes(copying: span.extracting(line.value)))
       } else if isNamed("traceparent") || isNamed("tracestate") || isNamed("baggage") {
         try trace.add(lowercased(line.name), joining: Bytes(copying: span.extracting(line.value)))
@@ -64,7 +64,7 @@ extension MessageProperties {
   private static func has(_ name: Range<Int>, prefix: StaticString, _ span: RawSpan) -> Bool {
     guard name.count >= prefix.utf8CodeUnitCount else { return false }
     for index in 0..<prefix.utf8CodeUnitCount
-    where span.byte(at: name.lowerBound + index) | 0x20 != prefix.utf8Start[index] { return false }
+    where span.byte(at: name.lowerBound + index) | 0x20 != prefix.bytes.byte(at: index) { return false }
     return true
   }
 

@@ -29,7 +29,7 @@ struct PublishHeaders {
       self.isJSON = isJSON
     }
     if let type = head.first(.tidingsEvent) {
-      guard span.extracting(type).withUnsafeBytes(UTF8Validator.isValid) else {
+      guard UTF8Validator.isValid(span.extracting(type)) else {
         throw Problem(.badRequest, "Tidings-Event must be UTF-8 text.")
       }
       do { try EventType.check(span.extracting(type)) } catch {

@@ -50,7 +50,7 @@ private final class CompressedResponse {
   func compressNextPart() {
     let deflater = request.http.responseDeflater
     let part = body.slice(writer.length..<min(body.count, writer.length + Self.bytesPerPart))
-    part.withUnsafeBytes { writer.append($0, with: deflater) }
+    writer.append(part.bytes, with: deflater)
     guard writer.length == body.count else { return request.client.runInTurn { [self] in compressNextPart() } }
     memory = nil
     send(writer.finish())

@@ -11,11 +11,9 @@ extension Request {
     _ accept: (_ chosen: Int?, DeflateAgreement?) throws(Problem) -> any ClientProtocol
   ) throws(Problem) {
     var handshake = WebSocketHandshake(protocols: protocols, allowsCompression: allowsCompression)
-    session.headBytes.withUnsafeBytes { bytes in
+    session.headBytes.withBytes { head in
       for field in session.head.fields.lines {
-        handshake.addField(
-          name: UnsafeRawBufferPointer(rebasing: bytes[field.name]),
-          value: UnsafeRawBufferPointer(rebasing: bytes[field.value]))
+        handshake.addField(name: head.extracting(field.name), value: head.extracting(field.value))
       }
     }
     let result = Result { () throws(WebSocketHandshakeError) in
@@ -63,10 +61,10 @@ extension Request {
 /// Frames that every protocol over WebSocket sends.
 extension ClientCommands {
   /// Answers a ping, a close frame or a violation of the protocol in `input`. Returns whether the WebSocket stays open.
-  public func handleControl(_ event: WebSocketEvent, in input: UnsafeMutableRawBufferPointer) -> Bool {
+  public func handleControl(_ event: WebSocketEvent, in input: RawSpan) -> Bool {
     switch event {
     case .ping(let range):
-      write { WebSocketEncoder.append(.pong, UnsafeRawBufferPointer(rebasing: input[range]), into: &$0) }
+      write { WebSocketEncoder.append(.pong, input.extracting(range), into: &$0) }
       return true
     case .pong, .message, .needMore: return true
     case .close(let close):

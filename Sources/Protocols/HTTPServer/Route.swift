@@ -69,9 +69,8 @@ public final class Route {
     guard suffix.map({ path.count >= prefix.count + $0.count + min(1, $0.count) }) ?? (path.count == prefix.count)
     else { return nil }
     let name = path.lowerBound + prefix.count..<path.upperBound - (suffix?.count ?? 0)
-    return span.withUnsafeBytes {
-      $0[path].starts(with: prefix) && $0[name.upperBound..<path.upperBound].elementsEqual(suffix ?? [])
-    } ? name : nil
+    guard span.extracting(path.lowerBound..<name.lowerBound).isEqual(to: prefix) else { return nil }
+    return span.extracting(name.upperBound..<path.upperBound).isEqual(to: suffix ?? []) ? name : nil
   }
 
   var bodyAllowance: Int { privilege == .admin || privilege == .server ? Self.adminBodyBytes : 0 }

@@ -25,7 +25,7 @@ final class MQTTEventEncoder: EventEncoder {
     if isFramed {
       packet.removeAll()
       appendPacket(record, wall: time, into: &packet)
-      packet.withUnsafeBytes { WebSocketEncoder.append(.binary, $0, into: &buffer) }
+      packet.withBytes { WebSocketEncoder.append(.binary, $0, into: &buffer) }
     } else {
       appendPacket(record, wall: time, into: &buffer)
     }

@@ -83,13 +83,10 @@ struct MQTTRecordFields {
 
 extension Bytes {
   init(static text: StaticString) {
-    self.init(copying: UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
+    self.init(copying: text.bytes)
   }
 
   func isEqual(to text: StaticString) -> Bool {
-    count == text.utf8CodeUnitCount
-      && withUnsafeBytes {
-        $0.elementsEqual(UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
-      }
+    bytes.isEqual(to: text)
   }
 }

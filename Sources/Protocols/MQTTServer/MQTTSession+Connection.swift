@@ -67,12 +67,8 @@ extension MQTTSession: ClientProtocol {
   }
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
-    input.withUnsafeMutableBytes { decode(inPlace: $0, client) }
-  }
-
-  private func decode(inPlace input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
     let consumed =
-      framing == nil ? processInput(UnsafeRawBufferPointer(input).bytes, client) : decodeFrames(input, client)
+      framing == nil ? processInput(input.bytes, client) : decodeFrames(&input, client)
     mqtt.traffic.bytesReceived += consumed
     client.reserve(channel.aliasBytes + 2 * subscriptions.totals.filterBytes, in: &memory)
     if framing == nil { client.releaseInput(upTo: consumed) }
@@ -231,7 +227,7 @@ extension MQTTSession {
     if framing == nil {
       client.output.own.append(bytes)
     } else {
-      bytes.withUnsafeBytes { WebSocketEncoder.append(.binary, $0, into: &client.output.own) }
+      WebSocketEncoder.append(.binary, bytes, into: &client.output.own)
     }
     client.scheduleWrite()
   }

@@ -182,11 +182,11 @@ extension MQTTSession {
   {
     request.withTopicAndPayload { topic, payload in
       if Topic.isSystem(topic) { return false }
-      if request.qos == .exactlyOnce, edge.clusterSettings.isUnstored(topic) { return false }
+      if request.qos == .exactlyOnce, topic.withUnsafeBytes(edge.clusterSettings.isUnstored) { return false }
       withUnsafeBytes(of: (MessageProperties.layout, request.qos.rawValue)) { properties in
-        var message = NewMessage(topic: topic.bytes, properties: properties.bytes, payload: payload.bytes)
+        var message = NewMessage(topic: topic, properties: properties.bytes, payload: payload)
         message.draft.publisher = publisher
-        message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
+        message.draft.flags = RecordFlags(payload: payload, isJSON: false)
         do throws(Problem) { try publish(&message, request.ticket, packetIdentifier: 0, client, edge) } catch {
           completePublish(request.ticket, MQTTPublishOutcome(error), client)
         }

@@ -7,27 +7,27 @@ internal import WebSocket
 /// MQTT over WebSocket: the same channel, with its packets in binary messages.
 extension MQTTSession {
   /// Decodes WebSocket frames, and returns the number of consumed bytes.
-  func decodeFrames(_ bytes: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
+  func decodeFrames(_ bytes: inout MutableRawSpan, _ client: Client) -> Int {
     var offset = 0
-    guard processUnframedInput(client) else { return bytes.count }
+    guard processUnframedInput(client) else { return bytes.byteCount }
     releasePackets(before: offset, client)
     // Input that the channel has not accepted yet pauses everything after it.
     while !isInputPaused(client), !client.isWaitingForTurn {
       defer { releasePackets(before: offset, client) }
-      switch framing!.receiver.next(bytes, &offset, inflater: mqtt.http.inflater) {
+      switch framing!.receiver.next(&bytes, &offset, inflater: mqtt.http.inflater) {
       case .needMore:
         return offset
       case .message(let message):
         // MQTT requires binary messages ([MQTT-6.0.0-1]).
         guard message.kind == .binary else {
           client.closeForProtocolError(.unsupportedData, "MQTT requires binary messages")
-          return bytes.count
+          return bytes.byteCount
         }
-        framing!.input.append(message.bytes)
-        guard processUnframedInput(client) else { return bytes.count }
-        if offset < bytes.count, client.yieldTurn() { return offset }
+        framing!.receiver.read(message, in: bytes.bytes) { framing!.input.append($0) }
+        guard processUnframedInput(client) else { return bytes.byteCount }
+        if offset < bytes.byteCount, client.yieldTurn() { return offset }
       case let event:
-        guard client.handleControl(event, in: bytes) else { return bytes.count }
+        guard client.handleControl(event, in: bytes.bytes) else { return bytes.byteCount }
       }
     }
     return offset

@@ -27,7 +27,7 @@ enum Patch {
     var done = 0
     func append(upTo end: Int, then common: Range<Int>, to patch: inout ByteBuffer) {
       patch.append(littleEndian: UInt32(end - done))
-      patch.append(UnsafeRawBufferPointer(rebasing: new[done..<end]))
+      patch.append(new.slice(done..<end))
       patch.append(littleEndian: UInt32(common.lowerBound))
       patch.append(littleEndian: UInt32(common.count))
       done = end + common.count
@@ -55,7 +55,7 @@ enum Patch {
   }
 
   private static func block(of bytes: UnsafeRawBufferPointer, at start: Int) -> UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(rebasing: bytes[start..<start + blockSize])
+    bytes.slice(start..<start + blockSize)
   }
 
   /// Returns nil if the patch was made from other bytes, is invalid, or gives more than `maximumLength`.

@@ -103,7 +103,7 @@ final class Authorizer {
   private static func claimsText(of token: Bytes) throws(TopicError) -> Bytes {
     let parts = token.array.split(separator: UInt8(ascii: "."))
     var text = ByteBuffer()
-    guard parts.count == 3, parts[1].withUnsafeBytes({ Base64.append(decoded: $0, variant: .urlSafe, into: &text) })
+    guard parts.count == 3, Base64.append(decoded: Bytes(Array(parts[1])).bytes, variant: .urlSafe, into: &text)
     else { throw TopicError("it has no claims") }
     return text.freeze()
   }

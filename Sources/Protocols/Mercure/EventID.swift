@@ -17,7 +17,7 @@ enum EventID {
     guard (1...MercureLimits.idBytes).contains(id.byteCount), EventType.isOneLine(id) else { return false }
     guard !id.byte(at: 0).isOne(of: "# "), !id.byte(at: id.byteCount - 1).isOne(of: " ") else { return false }
     let reserved = earliest
-    return !id.has(cursorMark, at: 0) && !id.isSame(as: reserved.bytes)
+    return !id.has(cursorMark, at: 0) && !id.isEqual(to: reserved.bytes)
   }
 
   static func append(_ position: Position, in cluster: ClusterID, into buffer: inout ByteBuffer) {
@@ -55,7 +55,7 @@ extension RecordView {
   func has(id: Bytes) -> Bool {
     var isFound = false
     MessageProperties.forEachValue(named: Update.Property.id, in: span) {
-      if $0.isSame(as: id.bytes) { isFound = true }
+      if $0.isEqual(to: id.bytes) { isFound = true }
     }
     return isFound
   }

@@ -21,7 +21,7 @@ struct Form {
   private static func decode(_ range: Range<Int>, _ text: RawSpan) throws(Problem) -> Bytes {
     var plain = ByteBuffer(capacity: range.count)
     guard PercentCoding.decode(range, in: text, plusIsSpace: true, into: &plain),
-      plain.withUnsafeBytes({ UTF8Validator.isValid($0) })
+      UTF8Validator.isValid(plain.bytes)
     else { throw Problem(.badRequest, "A field is not valid percent-encoded UTF-8.") }
     return plain.freeze()
   }

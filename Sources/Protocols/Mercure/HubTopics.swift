@@ -34,7 +34,7 @@ struct HubTopics {
 
   func topic(_ name: Bytes, in area: Area) throws(TopicError) -> Topic {
     let bytes = Bytes(start(of: area).utf8 + TopicEscape.escaped(name.array))
-    if let error = (name.isEmpty ? name : bytes).withUnsafeBytes(Topic.validationError) { throw error }
+    if let error = Topic.validationError((name.isEmpty ? name : bytes).bytes) { throw error }
     return Topic(trusting: bytes)
   }
 

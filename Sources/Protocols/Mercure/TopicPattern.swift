@@ -128,15 +128,13 @@ extension UInt8 {
   var endsPath: Bool { self == UInt8(ascii: "?") || self == UInt8(ascii: "#") }
   var isLetterOrDigit: Bool { isDecimalDigit || (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(self | 0x20) }
 
-  func isOne(of characters: StaticString) -> Bool { characters.withUTF8Buffer { $0.contains(self) } }
+  func isOne(of characters: StaticString) -> Bool { characters.bytes.contains(self) }
 }
 
 extension RawSpan {
   func has(_ text: [UInt8], at start: Int) -> Bool {
-    start + text.count <= byteCount && extracting(start..<start + text.count).isSame(as: text.span.bytes)
+    start + text.count <= byteCount && extracting(start..<start + text.count).isEqual(to: text.span.bytes)
   }
-
-  func isSame(as other: RawSpan) -> Bool { withUnsafeBytes { own in other.withUnsafeBytes { own.isEqual(to: $0) } } }
 
   /// Whether two hexadecimal digits follow each `%`.
   var hasOnlyWholeEscapes: Bool {

@@ -23,7 +23,7 @@ struct TopicSelector {
   }
 
   private static func patterns(_ kind: Kind, _ text: Bytes) throws(TopicError) -> [TopicPattern] {
-    if let error = TopicEscape.escaped(text.array).withUnsafeBytes(Topic.validationError) { throw error }
+    if let error = Topic.validationError(Bytes(TopicEscape.escaped(text.array)).bytes) { throw error }
     if text == Bytes("*") { return [try TopicPattern([.variable(.anything)], syntax: .plain)] }
     switch kind {
     case .urlPattern: return try URLPattern.patterns(of: text)

@@ -78,13 +78,13 @@ struct UpdateFilter {
   private func imitatesEvent(_ record: RecordView, topic: RawSpan) -> Bool {
     let type = record.type
     let reserved = Update.reservedType
-    return topic.has(Self.eventStart, at: 0) || type.bytes.isSame(as: reserved.bytes)
+    return topic.has(Self.eventStart, at: 0) || type.bytes.isEqual(to: reserved.bytes)
   }
 
   /// Whether an earlier topic of the update is selected. It searches backwards in growing steps; from the front, each
   /// record of the update would match the same first topics again.
   private func selectsTopic(before own: RawSpan, of record: RecordView) -> Bool {
-    var rest = 0..<(record.indexOfTopic { $0.isSame(as: own) } ?? 0)
+    var rest = 0..<(record.indexOfTopic { $0.isEqual(to: own) } ?? 0)
     var step = 1
     while !rest.isEmpty {
       if record.indexOfTopic(in: rest.suffix(step), where: selected.matches) != nil { return true }

@@ -86,7 +86,7 @@ private final class UpdateEncoder: EventEncoder {
       }
       if !record.isUnstored { appendID(of: record, shard, into: &buffer) }
       if record.flags.contains(.text) {
-        return record.payload.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
+        return SSEEncoder.append(data: record.payload, into: &buffer)
       }
       buffer.append("data: ")
       Base64.append(encoded: record.payload, into: &buffer)

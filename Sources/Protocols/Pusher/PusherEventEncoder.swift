@@ -71,13 +71,12 @@ extension ClientCommands {
   /// Some clients look only at the event, and others only at the frame.
   func close(with code: PusherCode, _ message: String) {
     sendError(code, message)
-    Bytes(message).withUnsafeBytes {
-      WebSocketEncoder.append(close: WebSocketCloseCode(rawValue: code.rawValue), reason: $0, into: &output.own)
-    }
+    WebSocketEncoder.append(
+      close: WebSocketCloseCode(rawValue: code.rawValue), reason: Bytes(message).bytes, into: &output.own)
     closeWhenSent()
   }
 
   private func sendFrame(_ fields: (inout JSONBuilder) -> Void) {
-    Bytes.object(fields).withUnsafeBytes { text in write { WebSocketEncoder.append(.text, text, into: &$0) } }
+    Bytes.object(fields).withBytes { text in write { WebSocketEncoder.append(.text, text, into: &$0) } }
   }
 }

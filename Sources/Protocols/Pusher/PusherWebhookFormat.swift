@@ -56,7 +56,7 @@ struct PusherWebhookFormat: WebhookFormat {
     if let sender = record.pusherSender {
       return event("client_event", channel) { json in
         json.member("event", type)
-        json.member("data", text: record.payload)
+        json.member("data", text: record.payload.bytes)
         json.member("socket_id", text: sender.socket)
         if let member = sender.member { json.member("user_id", text: member) }
       }

@@ -15,9 +15,9 @@ internal import Presence
 struct ChannelPrefix {
   static var nameLength: Int { 64 }
 
-  private let text: [UInt8]
+  private let text: Bytes
 
-  init(_ text: String) { self.text = Array(text.utf8) }
+  init(_ text: String) { self.text = Bytes(text) }
 
   /// Whether the text is a valid prefix: it keeps all channels in one shard, and has no special meaning in a pattern.
   static func isValid(_ text: String) -> Bool {
@@ -28,25 +28,25 @@ struct ChannelPrefix {
 
   /// Calls `body` with the topic of a client's channel. Returns nil if that would be too long.
   @inline(__always) func withTopic<Result>(
-    of channel: UnsafeRawBufferPointer, sharded: Bool, _ body: (UnsafeRawBufferPointer) -> Result
+    of channel: RawSpan, sharded: Bool, _ body: (RawSpan) -> Result
   ) -> Result? {
-    let length = text.count + channel.count
+    let length = text.count + channel.byteCount
     guard length <= Topic.maximumLength else { return nil }
-    return withUnsafeTemporaryAllocation(byteCount: Topic.maximumLength, alignment: 1) { name in
-      text.withUnsafeBytes(name.copyMemory)
-      UnsafeMutableRawBufferPointer(rebasing: name[text.count...]).copyMemory(from: channel)
-      return ChannelName.withTopic(of: UnsafeRawBufferPointer(rebasing: name[..<length]), sharded: sharded) {
-        $0.count <= Topic.maximumLength ? body($0) : nil
+    return withTemporaryBytes(count: Topic.maximumLength) { name in
+      name.store(text.bytes, at: 0)
+      name.store(channel, at: text.count)
+      return ChannelName.withTopic(of: name.bytes.extracting(0..<length), sharded: sharded) {
+        $0.byteCount <= Topic.maximumLength ? body($0) : nil
       }
     }
   }
 
-  func topic(of channel: UnsafeRawBufferPointer, sharded: Bool) -> Topic? {
+  func topic(of channel: RawSpan, sharded: Bool) -> Topic? {
     withTopic(of: channel, sharded: sharded) { Topic(trusting: Bytes(copying: $0)) }
   }
 
-  func glob(_ written: some Sequence<UInt8>) throws(RedisError) -> Glob {
-    guard let glob = Glob(Bytes(text + written.prefix(Glob.maximumLength + 1))) else {
+  func glob(_ written: RawSpan) throws(RedisError) -> Glob {
+    guard let glob = Glob(Bytes(text.array + written.extracting(first: Glob.maximumLength + 1).array)) else {
       throw RedisError("A pattern can have at most \(Glob.maximumLength - text.count) bytes.")
     }
     return glob
@@ -54,8 +54,9 @@ struct ChannelPrefix {
 
   // MARK: As the client has written it
 
-  @inline(__always) func channel(of fullName: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
-    UnsafeRawBufferPointer(rebasing: fullName.dropFirst(text.count))
+  @_lifetime(copy fullName)
+  @inline(__always) func channel(of fullName: RawSpan) -> RawSpan {
+    fullName.extracting(droppingFirst: text.count)
   }
 
   func pattern(of glob: Glob) -> Bytes { glob.text.slice(text.count..<glob.text.count) }
@@ -63,8 +64,8 @@ struct ChannelPrefix {
   func name(of subscription: CountedSubscription) -> Bytes {
     switch subscription {
     case .channel(let topic):
-      topic.bytes.withUnsafeBytes {
-        ChannelName.withName(of: $0, sharded: ChannelName.isSharded($0)) { Bytes(copying: channel(of: $0)) }
+      ChannelName.withName(of: topic.bytes.bytes, sharded: ChannelName.isSharded(topic.bytes.bytes)) {
+        Bytes(copying: channel(of: $0))
       } ?? Bytes()
     case .pattern(let glob, _): pattern(of: glob)
     }

@@ -1,3 +1,5 @@
+internal import Core
+
 /// The commands that Tidings knows.
 enum RedisCommand: String {
   case publish, spublish, subscribe, psubscribe, ssubscribe, unsubscribe, punsubscribe, sunsubscribe, pubsub
@@ -6,8 +8,8 @@ enum RedisCommand: String {
   @inline(__always) init?(_ request: RedisRequest) {
     let name = request[0]
     // Nearly all commands are PUBLISH. Setting the bit 0x20 turns an upper-case letter into lower case.
-    if name.count == 7, name.loadUnaligned(as: UInt32.self).bigEndian | 0x2020_2020 == 0x7075_626c,
-      name.loadUnaligned(fromByteOffset: 3, as: UInt32.self).bigEndian | 0x2020_2020 == 0x6c69_7368
+    if name.byteCount == 7, name.bigEndian(UInt32.self, at: 0) | 0x2020_2020 == 0x7075_626c,
+      name.bigEndian(UInt32.self, at: 3) | 0x2020_2020 == 0x6c69_7368
     {
       self = .publish
     } else {

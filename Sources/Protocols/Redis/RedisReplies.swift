@@ -16,15 +16,14 @@ extension ByteBuffer {
 
   mutating func append(integer: Int) { appendHead(":", integer) }
 
-  @inline(__always) mutating func append(string: UnsafeRawBufferPointer) {
-    appendHead("$", string.count)
+  @inline(__always) mutating func append(string: RawSpan) {
+    appendHead("$", string.byteCount)
     append(string)
     append("\r\n")
   }
 
   mutating func append(string: String) {
-    var string = string
-    string.withUTF8 { append(string: UnsafeRawBufferPointer($0)) }
+    string.withBytes { append(string: $0) }
   }
 
   /// Text that is meant to be read by people.
@@ -105,14 +104,13 @@ final class RedisMessageEncoder: EventEncoder {
   }
 
   func append(_ record: RecordSpan, into buffer: inout ByteBuffer) {
-    record.topic.withUnsafeBytes { topic in
-      let isSharded = ChannelName.isSharded(topic)
-      ChannelName.withName(of: topic, sharded: isSharded) { channel in
-        buffer.append(UInt8(ascii: version == .two ? "*" : ">"))
-        if isSharded { buffer.append("3\r\n$8\r\nsmessage\r\n") } else { buffer.append("3\r\n$7\r\nmessage\r\n") }
-        buffer.append(string: prefix.channel(of: channel))
-        record.payload.withUnsafeBytes { buffer.append(string: $0) }
-      }
+    let topic = record.topic
+    let isSharded = ChannelName.isSharded(topic)
+    ChannelName.withName(of: topic, sharded: isSharded) { channel in
+      buffer.append(UInt8(ascii: version == .two ? "*" : ">"))
+      if isSharded { buffer.append("3\r\n$8\r\nsmessage\r\n") } else { buffer.append("3\r\n$7\r\nmessage\r\n") }
+      buffer.append(string: prefix.channel(of: channel))
+      buffer.append(string: record.payload)
     }
   }
 }

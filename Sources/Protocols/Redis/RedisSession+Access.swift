@@ -112,7 +112,7 @@ extension RedisSession {
   /// A password alone belongs to the user `default`, as in Redis. A token is sent as the password.
   private func credentials(_ request: RedisRequest, user: Int?, password: Int) -> Credentials {
     .password(
-      user: user.map { String(decoding: request[$0], as: UTF8.self) } ?? "default",
+      user: user.map { request[$0].text } ?? "default",
       password: Bytes(copying: request[password]))
   }
 

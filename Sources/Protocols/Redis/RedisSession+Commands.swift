@@ -85,7 +85,7 @@ extension RedisSession {
   /// INFO. Every node reports itself as a standalone master that has loaded its data. The command never fails, because
   /// libraries send it when they connect.
   private func info(_ request: RedisRequest, _ client: Client) {
-    let wanted = Set((1..<min(request.count, RedisLimits.namesPerStep)).map(request.keyword))
+    let wanted = Set((1..<min(request.count, RedisLimits.namesPerStep)).map { request.keyword($0) })
     let wantsAll = wanted.isEmpty || !wanted.isDisjoint(with: ["all", "default", "everything"])
     let server =
       "redis_version:\(RedisService.version) redis_mode:standalone server_name:tidings tidings_version:\(redis.edge.settings.version)"
@@ -111,11 +111,11 @@ extension RedisSession {
   // MARK: CLIENT
 
   /// An empty name removes the name.
-  static func clientName(_ text: UnsafeRawBufferPointer) throws(RedisError) -> Bytes? {
+  static func clientName(_ text: RawSpan) throws(RedisError) -> Bytes? {
     guard text.allSatisfy({ $0 > 0x20 && $0 < 0x7f }) else {
       throw RedisError("Client names cannot contain spaces, newlines or special characters.")
     }
-    guard text.count <= RedisLimits.nameLength else {
+    guard text.byteCount <= RedisLimits.nameLength else {
       throw RedisError("Client names can have at most \(RedisLimits.nameLength) bytes.")
     }
     return text.isEmpty ? nil : Bytes(copying: text)
@@ -168,10 +168,10 @@ extension RedisSession {
       guard request.count <= 3 else {
         throw RedisError("unknown subcommand or wrong number of arguments for '\(request.text(1))'. Try PUBSUB HELP.")
       }
-      let glob = request.count == 3 ? try redis.prefix.glob(request[2]) : try redis.prefix.glob("*".utf8)
+      let glob = request.count == 3 ? try redis.prefix.glob(request[2]) : try redis.prefix.glob(Bytes("*").bytes)
       let then = answer(client) { [prefix = redis.prefix] (names: [Bytes], output) in
         output.appendHead("*", names.count)
-        for name in names { name.withUnsafeBytes { output.append(string: prefix.channel(of: $0)) } }
+        for name in names { output.append(string: prefix.channel(of: name.bytes)) }
       }
       redis.counts.listChannels(sharded: isSharded, matching: glob, client, then: then)
     default: throw .unknownSubcommand(request)

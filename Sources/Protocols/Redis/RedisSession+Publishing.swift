@@ -48,15 +48,17 @@ extension RedisSession: CountReceiver {
     let channel = request[1]
     let payload = request[2]
     let limit = redis.maximumMessage(of: client)
-    guard payload.count <= limit else {
+    guard payload.byteCount <= limit else {
       return refuse(tooLarge: RedisError("A message can have at most \(limit) bytes."), channel, client)
     }
-    return redis.prefix.withTopic(of: channel, sharded: sharded) { publish(payload, to: $0, client) }
+    return redis.prefix.withTopic(of: channel, sharded: sharded) { topic in
+      topic.withUnsafeBytes { publish(payload, to: $0, client) }
+    }
       ?? refuse(tooLarge: .longChannel, channel, client)
   }
 
   @inline(__always) private func publish(
-    _ payload: UnsafeRawBufferPointer, to topic: UnsafeRawBufferPointer, _ client: Client
+    _ payload: RawSpan, to topic: UnsafeRawBufferPointer, _ client: Client
   ) -> Bool {
     // Channels can be in several shards if there is no prefix, or there are retention rules. Order is guaranteed only
     // within a shard: another shard could push the next message sooner, for example during an election in the first.
@@ -71,16 +73,16 @@ extension RedisSession: CountReceiver {
       return false
     }
     let number = redis.edge.requestNumbers.next()
-    var message = NewMessage(topic: topic.bytes, payload: payload.bytes)
+    var message = NewMessage(topic: topic.bytes, payload: payload)
     message.number = number
-    message.draft.flags = RecordFlags(payload: payload.bytes, isJSON: false)
+    message.draft.flags = RecordFlags(payload: payload, isJSON: false)
     if !isStored { message.draft.flags.insert(.unstored) }
     do { try client.publish(&message) } catch { return refusePublish(RedisError(error), client) }
     let isCounted = !isSilent || !isStored
     if isCounted {
       redis.counts.countReceivers(ofPublished: topic, isStored: isStored, number: number, for: self, client)
     }
-    let bytes = RecordLayout.headerSize + topic.count + payload.count
+    let bytes = RecordLayout.headerSize + topic.count + payload.byteCount
     publishes.entries.append(
       RedisPublishes.Entry(number: number, isSilent: isSilent, bytes: bytes, subscribers: isCounted ? nil : 0))
     publishes.bytes += bytes
@@ -91,7 +93,7 @@ extension RedisSession: CountReceiver {
     return true
   }
 
-  private func refuse(tooLarge error: RedisError, _ channel: UnsafeRawBufferPointer, _ client: Client) -> Bool {
+  private func refuse(tooLarge error: RedisError, _ channel: RawSpan, _ client: Client) -> Bool {
     client.recordRefusal(.tooLarge, error.text, topic: Bytes(copying: channel))
     return refusePublish(error, client)
   }

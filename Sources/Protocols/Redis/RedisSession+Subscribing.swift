@@ -27,7 +27,7 @@ extension RedisSession: Subscriber {
 
   // MARK: Commands
 
-  private func subscription(_ kind: SubscriptionKind, _ name: UnsafeRawBufferPointer) throws(RedisError)
+  private func subscription(_ kind: SubscriptionKind, _ name: RawSpan) throws(RedisError)
     -> CountedSubscription
   {
     guard kind == .pattern else {
@@ -43,7 +43,7 @@ extension RedisSession: Subscriber {
   func changeSubscriptions(_ command: RedisCommand, _ request: RedisRequest, _ client: Client) -> Bool {
     guard let (kind, isAdding) = command.change else { return true }
     let change = openChange(isAdding: isAdding)
-    func confirm(_ name: UnsafeRawBufferPointer?) {
+    func confirm(_ name: RawSpan?) {
       change.replies.appendPush(of: 3, version)
       change.replies.append(string: command.rawValue)
       if let name { change.replies.append(string: name) } else { change.replies.appendNull(version) }
@@ -54,7 +54,7 @@ extension RedisSession: Subscriber {
     guard request.count > 1 else {
       while change.names < RedisLimits.namesPerStep, let subscription = subscriptions.last(kind) {
         remove(subscription, change)
-        redis.prefix.name(of: subscription).withUnsafeBytes(confirm)
+        confirm(redis.prefix.name(of: subscription).bytes)
       }
       if namesDone == 0 { confirm(nil) }
       return subscriptions.last(kind) == nil
@@ -232,14 +232,14 @@ extension RedisSession: Subscriber {
   private func endChannel(_ topic: Topic, _ client: Client) {
     let subscription = CountedSubscription.channel(topic)
     guard subscriptions.contains(subscription) else { return }
-    let isSharded = topic.bytes.withUnsafeBytes { ChannelName.isSharded($0) }
+    let isSharded = ChannelName.isSharded(topic.bytes.bytes)
     subscriptions.remove(subscription)
     redis.counts.remove(subscription)
     let count = subscriptions.count(with: isSharded ? .shardChannel : .channel)
     client.write { output in
       output.appendPush(of: 3, version)
       output.append(string: isSharded ? "sunsubscribe" : "unsubscribe")
-      redis.prefix.name(of: subscription).withUnsafeBytes { output.append(string: $0) }
+      output.append(string: redis.prefix.name(of: subscription).bytes)
       output.append(integer: count)
     }
   }
@@ -255,7 +255,7 @@ extension RedisSession: Subscriber {
       client.countDelivery(of: record)
     }
     if subscriptions.receivesPatterns {
-      ChannelName.withName(of: record.topic) { deliver(record, toPatternsOf: $0, client) }
+      ChannelName.withName(of: record.topic.bytes) { deliver(record, toPatternsOf: $0, client) }
     }
     return true
   }
@@ -274,7 +274,7 @@ extension RedisSession: Subscriber {
     return false
   }
 
-  private func deliver(_ record: RecordView, toPatternsOf channel: UnsafeRawBufferPointer, _ client: Client) {
+  private func deliver(_ record: RecordView, toPatternsOf channel: RawSpan, _ client: Client) {
     var matches = 0
     var steps = 0
     var body: SharedBody?
@@ -284,7 +284,7 @@ extension RedisSession: Subscriber {
       client.write { output in
         output.appendPush(of: 4, version)
         output.append("$8\r\npmessage\r\n")
-        redis.prefix.pattern(of: glob).withUnsafeBytes { output.append(string: $0) }
+        output.append(string: redis.prefix.pattern(of: glob).bytes)
         output.append(string: redis.prefix.channel(of: channel))
         output.appendHead("$", record.payload.count)
       }

@@ -75,13 +75,9 @@ final class RedisSession: ClientProtocol {
   // MARK: Commands
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
-    input.withUnsafeMutableBytes { decode(inPlace: $0, client) }
-  }
-
-  private func decode(inPlace input: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
     var start = 0
-    while start < input.count, !isInputPaused(client) {
-      if runFirstCommand(of: UnsafeMutableRawBufferPointer(rebasing: input[start...]), client) {
+    while start < input.byteCount, !isInputPaused(client) {
+      if runCommand(at: start, of: &input, client) {
         start += decoder.length
         decoder.beginNext()
         hasBegun = false
@@ -91,22 +87,24 @@ final class RedisSession: ClientProtocol {
         guard !hasEnded, subscriptions.change?.isCommitted == false else { break }
         commitChange(client)
       }
-      if !wasPublish, start < input.count, !isInputPaused(client), client.yieldTurn() { break }
+      if !wasPublish, start < input.byteCount, !isInputPaused(client), client.yieldTurn() { break }
     }
-    if hasEnded { return input.count }
+    if hasEnded { return input.byteCount }
     commitChange(client)
     client.reserve(subscriptions.patternBytes + decoder.heldBytes, in: &memory)
     return start
   }
 
   /// Returns false if the command is incomplete, or must be passed again.
-  private func runFirstCommand(of input: UnsafeMutableRawBufferPointer, _ client: Client) -> Bool {
+  private func runCommand(at offset: Int, of all: inout MutableRawSpan, _ client: Client) -> Bool {
     guard signIn.hasStarted || start(client) else { return false }
     let mustSignIn = client.mustSignIn
-    let request: RedisRequest?
+    var input = all._mutatingExtracting(offset..<all.byteCount)
+    let isComplete: Bool
     do throws(RedisProtocolError) {
-      request = try decoder.decode(
-        input, longestRequest: redis.maximumMessage(of: client) + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn)
+      isComplete = try decoder.decode(
+        &input, longestRequest: redis.maximumMessage(of: client) + RedisLimits.extraRequestBytes, mustSignIn: mustSignIn
+      )
     } catch {
       if finishEarlierCommands(client) {
         redis.edge.counters.protocolErrors += 1
@@ -116,7 +114,8 @@ final class RedisSession: ClientProtocol {
       }
       return false
     }
-    guard let request else { return false }
+    guard isComplete else { return false }
+    let request = decoder.request(in: input.bytes)
     guard request.count > 0 else { return true }
     let command = RedisCommand(request)
     let refusal = refusal(of: command, request, mustSignIn: mustSignIn)

@@ -73,7 +73,9 @@ struct RedisSubscriptions {
     switch subscription {
     case .channel(let topic):
       topic.bytes.withUnsafeBytes {
-        _ = ChannelName.isSharded($0) ? shardChannels.insert($0, default: number) : channels.insert($0, default: number)
+        _ =
+          ChannelName.isSharded($0.bytes)
+          ? shardChannels.insert($0, default: number) : channels.insert($0, default: number)
       }
     case .pattern(let glob, let filter):
       let pattern = Pattern(glob: glob, filter: filter, change: number)
@@ -131,7 +133,7 @@ extension Filter {
       isLiteral ? prefix.count : prefix.withUnsafeBytes { $0.lastIndex(of: UInt8(ascii: "/")) }.map { $0 + 1 } ?? 0
     let name = prefix.slice(0..<length)
     let levels =
-      isLiteral || length > 0 ? name.withUnsafeBytes { ChannelName.withTopic(of: $0) { Bytes(copying: $0) } } : Bytes()
+      isLiteral || length > 0 ? ChannelName.withTopic(of: name.bytes) { Bytes(copying: $0) } : Bytes()
     do throws(TopicError) { try self.init(isLiteral ? levels : Bytes(joining: [levels, Bytes("#")])) } catch {
       return nil
     }

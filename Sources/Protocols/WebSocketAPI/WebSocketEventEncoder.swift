@@ -43,11 +43,11 @@ final class WebSocketEventEncoder: EventEncoder {
         content.append(record.payload)
       }
       guard let deflater, content.count <= Deflater.largestMessage else {
-        return content.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, into: &buffer) }
+        return content.withBytes { WebSocketEncoder.append(opcode, $0, into: &buffer) }
       }
       compressed.removeAll()
-      content.withUnsafeBytes { deflater.compress($0, into: &compressed) }
-      compressed.withUnsafeBytes { WebSocketEncoder.append(opcode, $0, isCompressed: true, into: &buffer) }
+      content.withBytes { deflater.compress($0, into: &compressed) }
+      compressed.withBytes { WebSocketEncoder.append(opcode, $0, isCompressed: true, into: &buffer) }
     }
   }
 

@@ -30,20 +30,19 @@ final class WebSocketPageEncoder: PageEncoder {
   }
 
   func joinIntoPages(_ buffer: inout ByteBuffer, from start: Int) {
-    buffer.withUnsafeBytes { bytes in
-      var rest = UnsafeRawBufferPointer(rebasing: bytes[start...])
-      while !rest.isEmpty {
-        let (isPlainText, payload) = WebSocketEncoder.firstFrame(in: rest)
-        let fits = isPlainText && payload.count <= Self.largestPage
-        if !fits || page.count + payload.count > Self.largestPage { finishPage() }
-        if fits {
-          page.append(page.isEmpty ? UInt8(ascii: "[") : UInt8(ascii: ","))
-          page.append(UnsafeRawBufferPointer(rebasing: rest[payload]))
-        } else {
-          joined.append(UnsafeRawBufferPointer(rebasing: rest[..<payload.upperBound]))
-        }
-        rest = UnsafeRawBufferPointer(rebasing: rest[payload.upperBound...])
+    var at = start
+    while at < buffer.count {
+      let rest = buffer.bytes.extracting(at..<buffer.count)
+      let (isPlainText, payload) = WebSocketEncoder.firstFrame(in: rest)
+      let fits = isPlainText && payload.count <= Self.largestPage
+      if !fits || page.count + payload.count > Self.largestPage { finishPage() }
+      if fits {
+        page.append(page.isEmpty ? UInt8(ascii: "[") : UInt8(ascii: ","))
+        page.append(rest.extracting(payload))
+      } else {
+        joined.append(rest.extracting(0..<payload.upperBound))
       }
+      at += payload.upperBound
     }
     finishPage()
     buffer.truncate(to: start)
@@ -55,7 +54,7 @@ final class WebSocketPageEncoder: PageEncoder {
     guard !page.isEmpty else { return }
     page.append(UInt8(ascii: "]"))
     WebSocketEncoder.append(.text, sizeHint: page.count / 4, isCompressed: true, into: &joined) { frame in
-      page.withUnsafeBytes { deflater.compress($0, into: &frame) }
+      page.withBytes { deflater.compress($0, into: &frame) }
     }
     page.removeAll()
   }

@@ -61,11 +61,7 @@ extension WebSocketSession: ClientProtocol {
     }
   }
 
-  func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
-    input.withUnsafeMutableBytes { decode(inPlace: $0, client) }
-  }
-
-  private func decode(inPlace bytes: UnsafeMutableRawBufferPointer, _ client: Client) -> Int {
+  func receive(_ bytes: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.runningTime
     let input = self.input ?? beginInput()
     defer { endInput(input) }
@@ -73,17 +69,19 @@ extension WebSocketSession: ClientProtocol {
     while true {
       // Browsers also compress the message with which they sign in, so an unauthenticated client gets a little decompression.
       if !isEcho { input.receiver.limitNextMessage(to: client.largestMessage) }
-      switch input.receiver.next(bytes, &offset, inflater: service.http.inflater) {
+      switch input.receiver.next(&bytes, &offset, inflater: service.http.inflater) {
       case .needMore:
         return offset
       case .message(let message):
-        if isEcho { echo(message, client) } else { handleOperation(message, client) }
+        input.receiver.read(message, in: bytes.bytes) {
+          if isEcho { echo(message.kind, $0, client) } else { handleOperation(message.kind, $0, client) }
+        }
       case let event:
-        guard client.handleControl(event, in: bytes) else { return bytes.count }
+        guard client.handleControl(event, in: bytes.bytes) else { return bytes.byteCount }
       }
-      guard !client.isClosed, client.session === self else { return bytes.count }
+      guard !client.isClosed, client.session === self else { return bytes.byteCount }
       if input.receiver.isBetweenMessages { client.releaseInput(upTo: offset) }
-      if isInputPaused(client) || (offset < bytes.count && client.yieldTurn()) { return offset }
+      if isInputPaused(client) || (offset < bytes.byteCount && client.yieldTurn()) { return offset }
     }
   }
 
@@ -98,15 +96,13 @@ extension WebSocketSession: ClientProtocol {
     return status
   }
 
-  private func echo(_ message: WebSocketMessage, _ client: Client) {
-    if isCompressed, message.bytes.count <= Deflater.largestMessage {
+  private func echo(_ kind: WebSocketMessageKind, _ message: RawSpan, _ client: Client) {
+    if isCompressed, message.byteCount <= Deflater.largestMessage {
       edge.scratch.removeAll()
-      service.echoDeflater.compress(message.bytes, into: &edge.scratch)
-      edge.scratch.withUnsafeBytes {
-        WebSocketEncoder.append(message.kind.opcode, $0, isCompressed: true, into: &client.output.own)
-      }
+      service.echoDeflater.compress(message, into: &edge.scratch)
+      edge.scratch.withBytes { WebSocketEncoder.append(kind.opcode, $0, isCompressed: true, into: &client.output.own) }
     } else {
-      WebSocketEncoder.append(message.kind.opcode, message.bytes, into: &client.output.own)
+      WebSocketEncoder.append(kind.opcode, message, into: &client.output.own)
     }
     client.scheduleWrite()
   }

@@ -10,9 +10,8 @@ internal import WebSocket
 
 extension WebSocketSession {
   /// Handles one message of a `tidings.v1` client: an operation as JSON text, or a publish as a binary frame.
-  func handleOperation(_ message: WebSocketMessage, _ client: Client) {
-    if message.kind == .binary { return handleBinaryPublish(message.bytes, client) }
-    let text = message.bytes.bytes
+  func handleOperation(_ kind: WebSocketMessageKind, _ text: RawSpan, _ client: Client) {
+    if kind == .binary { return handleBinaryPublish(text, client) }
     do throws(JSONError) {
       try handleOperation(text, receivedAt: edge.wallTime, client)
     } catch {
@@ -114,7 +113,7 @@ extension WebSocketSession {
   }
 
   /// Handles a binary frame: the members of the operation as JSON on the first line, and the payload after it.
-  func handleBinaryPublish(_ bytes: UnsafeRawBufferPointer, _ client: Client) {
+  func handleBinaryPublish(_ bytes: RawSpan, _ client: Client) {
     guard let lineEnd = bytes.firstIndex(of: UInt8(ascii: "\n")) else {
       return sendError(
         client,
@@ -122,7 +121,7 @@ extension WebSocketSession {
           code: "bad-message",
           detail: "A binary message must be one line of JSON ({\"topic\":…,\"ref\":…}), then the payload."))
     }
-    let head = UnsafeRawBufferPointer(rebasing: bytes[..<lineEnd]).bytes
+    let head = bytes.extracting(..<lineEnd)
     var reference: Bytes?
     do throws(JSONError) {
       var members = JSONObjectReader(head)
@@ -140,7 +139,7 @@ extension WebSocketSession {
     case .failure(let problem):
       sendError(client, OperationError(code: "bad-request", detail: problem.detail), reference: reference)
     case .success(var event):
-      event.payload = Bytes(copying: UnsafeRawBufferPointer(rebasing: bytes[(lineEnd + 1)...]))
+      event.payload = Bytes(copying: bytes.extracting((lineEnd + 1)...))
       publish(event, reference, client)
     }
   }

@@ -14,7 +14,7 @@ public enum ClientCredentials: Sendable, Equatable {
     case .token(let token): return "Bearer \(token)"
     case .password(let user, let password):
       var encoded = ByteBuffer()
-      Array("\(user):\(password)".utf8).withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+      Base64.append(encoded: Bytes("\(user):\(password)").bytes, into: &encoded)
       return "Basic \(encoded.freeze().text)"
     }
   }

@@ -28,7 +28,7 @@ enum EventPayload {
         isJSON = PublishOptions.isJSON(try JSONText.string(json, member.value))
       } else if JSONText.member(member, in: json, isNamed: "data_base64"), member.kind == .string {
         let text = json.extracting(member.value.lowerBound + 1..<member.value.upperBound - 1)
-        let isDecoded = text.withUnsafeBytes { Base64.append(decoded: $0, into: &buffer) }
+        let isDecoded = Base64.append(decoded: text, into: &buffer)
         // Invalid base64 is printed as it is, so that nothing is hidden.
         if !isDecoded { buffer.append(text) }
       }

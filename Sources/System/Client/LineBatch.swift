@@ -91,10 +91,10 @@ struct LineBatch: ~Copyable {
       // The node treats a string in `data` as text, so a payload that is a JSON string is sent as base64.
       if options.isJSON, line.first(where: { $0 > 0x20 }) != UInt8(ascii: "\"") {
         json.value("data") { $0.append(compacting: line.bytes) }
-      } else if !options.isJSON, UTF8Validator.isValid(line) {
-        json.member("data", text: line)
+      } else if !options.isJSON, UTF8Validator.isValid(line.bytes) {
+        json.member("data", text: line.bytes)
       } else {
-        json.plainText("data_base64") { Base64.append(encoded: line, into: &$0) }
+        json.plainText("data_base64") { Base64.append(encoded: line.bytes, into: &$0) }
       }
     }
     body.append(UInt8(ascii: "\n"))

@@ -127,7 +127,7 @@ public final class LinePublisher {
       let end = lineEnd(from: start)
       return end < pending.count || isAtEnd ? end : nil
     }
-    let end = isAtEnd ? pending.count : pending.withUnsafeBytes(UTF8Validator.completeLength)
+    let end = isAtEnd ? pending.count : pending.withBytes(UTF8Validator.completeLength)
     return end > start ? end : nil
   }
 

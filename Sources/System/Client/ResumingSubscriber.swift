@@ -100,12 +100,14 @@ public final class ResumingSubscriber {
   private func processBody(_ body: UnsafeRawBufferPointer, _ decoder: inout SSEDecoder) throws(ClientError) {
     var at = 0
     while !hasReachedLimit {
-      switch decoder.next(body, &at) {
+      switch decoder.next(body.bytes, &at) {
       case .needMore: return
       case .retry(let milliseconds): backoff.setBase(.milliseconds(min(milliseconds, 1 << 30)))
       case .tooBig: throw .malformedResponse("an event is larger than any message")
       case .event:
-        let failure = decoder.withEvent { _, type, data in deliver(type, data) }
+        let failure = decoder.withEvent { _, type, data in
+          type.withUnsafeBytes { type in data.withUnsafeBytes { deliver(type, $0) } }
+        }
         if let failure { throw failure }
       }
     }

@@ -30,6 +30,11 @@ def test_patches_apply(tmp_path):
     runpy.run_path(str(ROOT / "Tests/Nightly/bugs/run"))["write_sources"](tmp_path)
 
 
+def test_planted_errors_apply(tmp_path):
+    """The parsers still have the conditions in which the check of bounds plants its errors"""
+    runpy.run_path(str(ROOT / "Tests/Nightly/bounds/run"))["write_sources"](tmp_path)
+
+
 def test_rehearsal_applies(tmp_path):
     """The patch for the rehearsal of an upgrade still applies"""
     runpy.run_path(str(ROOT / "Tests/Nightly/rehearsal/build"))["write_project"](tmp_path)

@@ -37,7 +37,7 @@ final class ExampleGenerator {
       var bytes: [UInt8] = T.blanks.count > 1 ? [UInt8(kind)] : []
       var addition: Int?
       building: while true {
-        switch Result(catching: { try bytes.withUnsafeBytes { try Coder.nextField(of: type, after: $0) } }) {
+        switch Result(catching: { try bytes.withUnsafeBytes { try Coder.nextField(of: type, after: $0.bytes) } }) {
         case .success(nil): return try T(decoding: Bytes(bytes))
         case .success(let field?):
           bytes += try invent(field, choices: choices, &random)

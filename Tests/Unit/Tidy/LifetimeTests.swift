@@ -37,7 +37,10 @@ struct LifetimeTests {
 
   @Test("Only the owners of memory tell the compiler how long a span lives, and none says for ever")
   func spans() {
-    let owners = ["ByteBuffer.swift", "Bytes.swift", "HTTPSession.swift", "RecordSpan.swift", "Request.swift"]
+    let owners = [
+      "ByteBuffer.swift", "Bytes.swift", "CheckedAccess.swift", "HTTPSession.swift", "RecordSpan.swift",
+      "Request.swift",
+    ]
     #expect(Self.namesOfFiles(with: "_overrideLifetime") == owners)
     #expect(Self.namesOfFiles(with: "immortal") == [])
   }

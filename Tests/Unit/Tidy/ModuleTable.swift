@@ -4,6 +4,7 @@ struct ModuleTable {
     let path: String
     let isPure: Bool
     let isPlugin: Bool
+    let isMemorySafe: Bool
     let imports: [String]
     let name: String
   }
@@ -14,14 +15,16 @@ struct ModuleTable {
 
   init(_ package: String) {
     var rows: [Row] = []
-    let module = /\w+\(\s*path: "([^"]+)", kind: \.(\w+),(?: heat: \.\w+,)?\s*imports: \[([^\]]*)\]\)/
+    let module =
+      /\w+\(\s*path: "([^"]+)", kind: \.(\w+),(?:\s*heat: \.\w+,)?(\s*isMemorySafe: true,)?\s*imports: \[([^\]]*)\]\)/
     for match in package.matches(of: module) {
       let name = String(match.1.split(separator: "/").last!)
       let isPlugin = match.2 == "plugin"
-      let imports = ModuleTable.quotedNames(match.3)
+      let imports = ModuleTable.quotedNames(match.4)
       rows.append(
         Row(
-          path: String(match.1), isPure: isPlugin || match.2 == "pure", isPlugin: isPlugin, imports: imports, name: name
+          path: String(match.1), isPure: isPlugin || match.2 == "pure", isPlugin: isPlugin,
+          isMemorySafe: match.3 != nil, imports: imports, name: name
         ))
     }
     self.rows = rows

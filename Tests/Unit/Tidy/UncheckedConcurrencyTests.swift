@@ -17,7 +17,7 @@ struct UncheckedConcurrencyTests {
     "Sources/Broker/Replica/Splitting/Birth.swift": "the state is a value, and nothing changes this copy of it",
     "Sources/Broker/Replica/Computation.swift":
       "the event loop reads the result only after the other thread has returned it",
-    "Sources/Protocols/Codecs/HTTP2/HTTP2Server.swift":
+    "Sources/Protocols/Codecs/HTTP2/NGHTTP2Session.swift":
       "nghttp2's table of functions is complete before it is shared, and never changes",
     "Sources/System/Linux/EPoller.swift":
       "only the poller's own thread uses the events, and the descriptors never change",

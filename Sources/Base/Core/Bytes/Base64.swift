@@ -11,76 +11,69 @@ public enum Base64 {
   @inlinable public static func encodedLength(_ count: Int) -> Int { (count + 2) / 3 * 4 }
 
   /// Appends `bytes` in the standard encoding, with padding.
-  public static func append(encoded bytes: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
-    guard let source = bytes.baseAddress, bytes.count > 0 else { return }
-    let alphabet = standardAlphabet.utf8Start
-    let length = encodedLength(bytes.count)
-    var out = buffer.reserve(length)
-    @inline(__always) func put(_ group: UInt32, _ index: Int) {
-      let sextet = Int(group >> UInt32(18 - 6 * index)) & 63
-      out.storeBytes(of: alphabet[sextet], toByteOffset: index, as: UInt8.self)
+  public static func append(encoded bytes: RawSpan, into buffer: inout ByteBuffer) {
+    guard !bytes.isEmpty else { return }
+    func octet(_ offset: Int) -> UInt32 { UInt32(bytes.byte(at: offset)) }
+    buffer.append(count: encodedLength(bytes.byteCount)) { text in
+      var at = 0
+      var written = 0
+      while bytes.byteCount - at >= 3 {
+        store(octet(at) << 16 | octet(at + 1) << 8 | octet(at + 2), in: &text, at: written)
+        written += 4
+        at += 3
+      }
+      let left = bytes.byteCount - at
+      guard left > 0 else { return }
+      store(octet(at) << 16 | (left == 2 ? octet(at + 1) << 8 : 0), in: &text, at: written)
+      if left == 1 { text.store(padding, at: written + 2) }
+      text.store(padding, at: written + 3)
     }
-    @inline(__always) func octet(_ offset: Int) -> UInt32 {
-      UInt32(source.load(fromByteOffset: offset, as: UInt8.self))
-    }
-    var at = 0
-    while bytes.count - at >= 3 {
-      let group = octet(at) << 16 | octet(at + 1) << 8 | octet(at + 2)
-      put(group, 0)
-      put(group, 1)
-      put(group, 2)
-      put(group, 3)
-      out += 4
-      at += 3
-    }
-    let left = bytes.count - at
-    if left > 0 {
-      let group = octet(at) << 16 | (left == 2 ? octet(at + 1) << 8 : 0)
-      put(group, 0)
-      put(group, 1)
-      if left == 2 { put(group, 2) } else { out.storeBytes(of: padding, toByteOffset: 2, as: UInt8.self) }
-      out.storeBytes(of: padding, toByteOffset: 3, as: UInt8.self)
-    }
-    buffer.advance(length)
   }
 
-  public static func append(encoded bytes: RawSpan, into buffer: inout ByteBuffer) {
-    bytes.withUnsafeBytes { append(encoded: $0, into: &buffer) }
+  /// Writes 24 bits as four digits.
+  @inline(__always) private static func store(_ group: UInt32, in text: inout MutableRawSpan, at offset: Int) {
+    let alphabet = standardAlphabet
+    func digit(_ shift: UInt32) -> UInt8 { alphabet.bytes.byte(at: Int(group &>> shift) & 63) }
+    text.storeBytes(of: SIMD4(digit(18), digit(12), digit(6), digit(0)), toByteOffset: offset, as: SIMD4<UInt8>.self)
   }
 
   /// Decodes `text` and appends the result. If `text` is not valid base64, it appends nothing and returns false.
   public static func append(
-    decoded text: UnsafeRawBufferPointer, variant: Variant = .standard, into buffer: inout ByteBuffer
+    decoded text: RawSpan, variant: Variant = .standard, into buffer: inout ByteBuffer
   ) -> Bool {
-    var digits = text.count
-    while digits > 0, text.count - digits < 2, text[digits - 1] == padding { digits -= 1 }
-    let isPadded = digits < text.count
+    var digits = text.byteCount
+    while digits > 0, text.byteCount - digits < 2, text.byte(at: digits - 1) == padding { digits -= 1 }
+    let isPadded = digits < text.byteCount
     guard digits % 4 != 1 else { return false }
-    guard text.count % 4 == 0 || (variant == .urlSafe && !isPadded) else { return false }
+    guard text.byteCount % 4 == 0 || (variant == .urlSafe && !isPadded) else { return false }
     guard digits > 0 else { return text.isEmpty }
 
-    let length = digits * 3 / 4
-    let start = buffer.reserve(length)
+    let start = buffer.count
+    var isValid = false
+    buffer.append(count: digits * 3 / 4) { isValid = decode(text.extracting(0..<digits), variant, into: &$0) }
+    if !isValid { buffer.truncate(to: start) }
+    return isValid
+  }
+
+  private static func decode(_ digits: RawSpan, _ variant: Variant, into bytes: inout MutableRawSpan) -> Bool {
     var written = 0
     var group: UInt32 = 0
     var bits = 0
-    for index in 0..<digits {
-      guard let sextet = value(of: text[index], variant) else { return false }
+    for index in 0..<digits.byteCount {
+      guard let sextet = value(of: digits.byte(at: index), variant) else { return false }
       group = group << 6 | sextet
       bits += 6
       if bits >= 8 {
         bits -= 8
-        start.storeBytes(of: UInt8(truncatingIfNeeded: group >> UInt32(bits)), toByteOffset: written, as: UInt8.self)
+        bytes.store(UInt8(truncatingIfNeeded: group >> UInt32(bits)), at: written)
         written += 1
       }
     }
-    guard group & (1 << UInt32(bits) - 1) == 0 else { return false }
-    buffer.advance(written)
-    return true
+    return group & (1 << UInt32(bits) - 1) == 0
   }
 
   /// The digit for the lowest six bits.
-  static func urlSafeDigit(_ number: UInt64) -> UInt8 { urlSafeAlphabet.utf8Start[Int(number & 63)] }
+  static func urlSafeDigit(_ number: UInt64) -> UInt8 { urlSafeAlphabet.bytes.byte(at: Int(number & 63)) }
 
   private static var urlSafeAlphabet: StaticString {
     "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_"

@@ -30,6 +30,11 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     }
   }
 
+  /// Lends `bytes`. Swift 6.3 rejects `bytes` itself on a property of an object that is not used afterwards.
+  @inlinable @inline(__always) public func withBytes<R, E: Error>(_ body: (RawSpan) throws(E) -> R) throws(E) -> R {
+    try body(bytes)
+  }
+
   @inlinable public func withUnsafeBytes<R, E: Error>(_ body: (UnsafeRawBufferPointer) throws(E) -> R) throws(E) -> R {
     try body(UnsafeRawBufferPointer(start: base, count: count))
   }
@@ -49,6 +54,9 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
     if capacity &- count < max(extra, 1) { grow(by: max(extra, 1)) }
     return base.unsafelyUnwrapped + count
   }
+
+  /// Makes sure that `extra` more bytes can be appended without another allocation.
+  @inlinable @inline(__always) public mutating func makeRoom(for extra: Int) { _ = reserve(extra) }
 
   @inlinable public mutating func advance(_ written: Int) {
     precondition(written >= 0 && written <= capacity &- count, "advanced past the reserved space")
@@ -97,6 +105,24 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
   @inlinable @inline(__always) public mutating func append(_ text: StaticString) {
     reserve(text.utf8CodeUnitCount).copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
     used &+= text.utf8CodeUnitCount
+  }
+
+  /// Appends three literals with one check of the capacity.
+  @inlinable @inline(__always) public mutating func append(_ a: StaticString, _ b: StaticString, _ c: StaticString) {
+    let (second, third) = (a.utf8CodeUnitCount, a.utf8CodeUnitCount + b.utf8CodeUnitCount)
+    let target = reserve(third + c.utf8CodeUnitCount)
+    target.copyMemory(from: a.utf8Start, byteCount: a.utf8CodeUnitCount)
+    (target + second).copyMemory(from: b.utf8Start, byteCount: b.utf8CodeUnitCount)
+    (target + third).copyMemory(from: c.utf8Start, byteCount: c.utf8CodeUnitCount)
+    used &+= third + c.utf8CodeUnitCount
+  }
+
+  /// Appends `length` bytes, all of which `fill` must write.
+  @inlinable @inline(__always) public mutating func append(count length: Int, fill: (inout MutableRawSpan) -> Void) {
+    let target = reserve(length)
+    var added = unsafe MutableRawSpan(_unsafeStart: target, byteCount: length)
+    fill(&added)
+    used &+= length
   }
 
   @inlinable public mutating func append(_ bytes: [UInt8]) {
@@ -159,12 +185,19 @@ public struct ByteBuffer: ~Copyable, @unchecked Sendable {
 
   /// Replaces a part of the buffer. The bytes after it move only if the length differs.
   public mutating func replace(_ range: Range<Int>, with bytes: UnsafeRawBufferPointer) {
-    precondition(range.lowerBound >= 0 && range.upperBound <= count, "replace outside the buffer")
-    let growth = bytes.count - range.count
+    replace(range, count: bytes.count) { $0.store(bytes.bytes, at: 0) }
+  }
+
+  /// Replaces a part of the buffer by `length` bytes, all of which `fill` must write.
+  @inlinable @inline(__always)
+  public mutating func replace(_ range: Range<Int>, count length: Int, fill: (inout MutableRawSpan) -> Void) {
+    precondition(range.lowerBound >= 0 && range.upperBound <= count && length >= 0, "replace outside the buffer")
+    let growth = length - range.count
     let start = reserve(growth) - count + range.lowerBound
-    if growth != 0 { (start + bytes.count).copyMemory(from: start + range.count, byteCount: count - range.upperBound) }
-    if let source = bytes.baseAddress { start.copyMemory(from: source, byteCount: bytes.count) }
+    if growth != 0 { (start + length).copyMemory(from: start + range.count, byteCount: count - range.upperBound) }
     used += growth
+    var part = unsafe MutableRawSpan(_unsafeStart: start, byteCount: length)
+    fill(&part)
   }
 
   public mutating func removeAll(keepingCapacity: Bool = true) {

@@ -47,6 +47,11 @@ public struct Bytes: @unchecked Sendable {
     }
   }
 
+  /// Lends `bytes`. Swift 6.3 rejects `bytes` itself on an element of an array, and on some properties of objects.
+  @inlinable @inline(__always) public func withBytes<R, E: Error>(_ body: (RawSpan) throws(E) -> R) throws(E) -> R {
+    try body(bytes)
+  }
+
   @inlinable public func withUnsafeBytes<R, E: Error>(_ body: (UnsafeRawBufferPointer) throws(E) -> R) throws(E) -> R {
     defer { extendLifetime(storage) }
     return try body(UnsafeRawBufferPointer(start: readPointer, count: count))
@@ -159,19 +164,5 @@ extension UnsafeRawPointer {
     var index = count &- 8
     while index > 0, isSame(at: index) { index &-= 8 }
     return index <= 0 && isSame(at: 0)
-  }
-}
-
-extension RawSpan {
-  @inlinable @inline(__always) public func byte(at offset: Int) -> UInt8 {
-    unsafe unsafeLoad(fromByteOffset: offset, as: UInt8.self)
-  }
-
-  /// Invalid UTF-8 is replaced.
-  public var text: String { text(0..<byteCount) }
-
-  /// Returns the bytes of `range` as text. Invalid UTF-8 is replaced.
-  public func text(_ range: Range<Int>) -> String {
-    withUnsafeBytes { String(decoding: UnsafeRawBufferPointer(rebasing: $0[range]), as: UTF8.self) }
   }
 }

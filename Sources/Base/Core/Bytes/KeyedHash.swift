@@ -20,6 +20,8 @@ public enum KeyedHash {
     return StableHash.mix(hash ^ UInt64(truncatingIfNeeded: bytes.count) ^ (UInt64(scope) &<< 32), key.end)
   }
 
+  @inlinable public static func of(_ bytes: RawSpan) -> UInt64 { bytes.withUnsafeBytes { of($0) } }
+
   @inlinable public static func of(_ number: UInt64) -> UInt64 {
     let key = KeyedHash.key
     return StableHash.mix(StableHash.mix(number ^ key.start, key.factor), key.end)

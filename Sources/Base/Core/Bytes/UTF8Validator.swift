@@ -14,34 +14,28 @@ public struct UTF8Validator: Sendable {
   @inlinable public var isComplete: Bool { missingBytes == 0 }
 
   /// Checks the next bytes. After it has returned false, it always returns false.
-  @inlinable public mutating func consume(_ bytes: RawSpan) -> Bool {
-    bytes.withUnsafeBytes { consume($0) }
-  }
-
-  /// Checks the next bytes. After it has returned false, it always returns false.
-  public mutating func consume(_ bytes: UnsafeRawBufferPointer) -> Bool {
-    guard let start = bytes.baseAddress else { return !hasFailed }
-    let end = bytes.count
+  public mutating func consume(_ bytes: RawSpan) -> Bool {
+    let end = bytes.byteCount
     var at = 0
     while true {
       while missingBytes > 0 {
         guard at < end else { return !hasFailed }
-        let byte = start.load(fromByteOffset: at, as: UInt8.self)
+        let byte = bytes.byte(at: at)
         guard byte >= lowest, byte <= highest else { return fail() }
         at += 1
         missingBytes -= 1
         lowest = 0x80
         highest = 0xbf
       }
-      at = UTF8Validator.skipCharacters(start, from: at, to: end)
+      at = UTF8Validator.skipCharacters(bytes, from: at)
       guard at < end else { return true }
-      guard beginCharacter(start.load(fromByteOffset: at, as: UInt8.self)) else { return fail() }
+      guard beginCharacter(bytes.byte(at: at)) else { return fail() }
       at += 1
     }
   }
 
   /// Returns whether `bytes` are complete, valid UTF-8.
-  public static func isValid(_ bytes: UnsafeRawBufferPointer) -> Bool {
+  public static func isValid(_ bytes: RawSpan) -> Bool {
     if isShortASCII(bytes) { return true }
     var validator = UTF8Validator()
     return validator.consume(bytes) && validator.isComplete
@@ -49,38 +43,39 @@ public struct UTF8Validator: Sendable {
 
   /// Most messages are short and ASCII, which needs no branch for each part. For a long text, a second pass would cost
   /// more than this saves.
-  @inline(__always) private static func isShortASCII(_ bytes: UnsafeRawBufferPointer) -> Bool {
-    guard (16...512).contains(bytes.count), let start = bytes.baseAddress else { return false }
-    var all = start.loadUnaligned(as: SIMD2<UInt64>.self)
-    var at = bytes.count &- 16
+  @inline(__always) private static func isShortASCII(_ bytes: RawSpan) -> Bool {
+    guard (16...512).contains(bytes.byteCount) else { return false }
+    var all = bytes.vector(SIMD2<UInt64>.self, at: 0)
+    var at = bytes.byteCount &- 16
     while at > 0 {
-      all |= start.loadUnaligned(fromByteOffset: at, as: SIMD2<UInt64>.self)
+      all |= bytes.vector(SIMD2<UInt64>.self, at: at)
       at &-= 16
     }
     return (all.x | all.y) & 0x8080_8080_8080_8080 == 0
   }
 
   /// Returns the length of `text` without an incomplete character at its end. Text can be divided there.
-  public static func completeLength(of text: UnsafeRawBufferPointer) -> Int {
-    for missing in 1...3 where missing <= text.count {
-      let byte = text[text.count - missing]
+  public static func completeLength(of text: RawSpan) -> Int {
+    for missing in 1...3 where missing <= text.byteCount {
+      let byte = text.byte(at: text.byteCount - missing)
       if byte & 0xc0 == 0x80 { continue }
       let length = byte >= 0xf0 ? 4 : byte >= 0xe0 ? 3 : byte >= 0xc0 ? 2 : 1
-      return length > missing ? text.count - missing : text.count
+      return length > missing ? text.byteCount - missing : text.byteCount
     }
-    return text.count
+    return text.byteCount
   }
 
   /// Skips valid characters, as long as at least four bytes are left. Returns the position of the first byte that is
-  /// invalid or too close to `end`. The caller checks that byte with the incremental state.
-  @inline(__always) private static func skipCharacters(_ start: UnsafeRawPointer, from: Int, to end: Int) -> Int {
-    @inline(__always) func byte(_ offset: Int) -> UInt8 { start.load(fromByteOffset: offset, as: UInt8.self) }
+  /// invalid or too close to the end. The caller checks that byte with the incremental state.
+  @inline(__always) private static func skipCharacters(_ bytes: RawSpan, from: Int) -> Int {
+    let end = bytes.byteCount
+    @inline(__always) func byte(_ offset: Int) -> UInt8 { bytes.byte(at: offset) }
     @inline(__always) func continues(_ offset: Int) -> Bool { byte(offset) & 0xc0 == 0x80 }
-    var at = skipASCII(start, from: from, to: end)
+    var at = skipASCII(bytes, from: from)
     while end - at >= 4 {
       let lead = byte(at)
       if lead < 0x80 {
-        at = skipASCII(start, from: at, to: end)
+        at = skipASCII(bytes, from: at)
       } else if lead < 0xe0 {
         guard lead >= 0xc2, continues(at + 1) else { return at }
         at += 2
@@ -98,27 +93,25 @@ public struct UTF8Validator: Sendable {
         at += 4
       }
     }
-    return skipASCII(start, from: at, to: end)
+    return skipASCII(bytes, from: at)
   }
 
-  /// Returns the position of the first byte at or after `from` that is not ASCII, or `end`.
-  @inline(__always) private static func skipASCII(_ start: UnsafeRawPointer, from: Int, to end: Int) -> Int {
+  /// Returns the position of the first byte at or after `from` that is not ASCII, or the number of bytes.
+  @inline(__always) private static func skipASCII(_ bytes: RawSpan, from: Int) -> Int {
+    let end = bytes.byteCount
     let highBits: UInt64 = 0x8080_8080_8080_8080
     var at = from
     while end - at >= 32 {
-      let first = start.loadUnaligned(fromByteOffset: at, as: UInt64.self)
-      let second = start.loadUnaligned(fromByteOffset: at + 8, as: UInt64.self)
-      let third = start.loadUnaligned(fromByteOffset: at + 16, as: UInt64.self)
-      let fourth = start.loadUnaligned(fromByteOffset: at + 24, as: UInt64.self)
-      if (first | second | third | fourth) & highBits != 0 { break }
+      let words = bytes.vector(SIMD4<UInt64>.self, at: at)
+      if (words[0] | words[1] | words[2] | words[3]) & highBits != 0 { break }
       at += 32
     }
     while end - at >= 8 {
-      let found = UInt64(littleEndian: start.loadUnaligned(fromByteOffset: at, as: UInt64.self)) & highBits
+      let found = bytes.word(at: at) & highBits
       if found != 0 { return at + found.trailingZeroBitCount / 8 }
       at += 8
     }
-    while at < end, start.load(fromByteOffset: at, as: UInt8.self) < 0x80 { at += 1 }
+    while at < end, bytes.byte(at: at) < 0x80 { at += 1 }
     return at
   }
 

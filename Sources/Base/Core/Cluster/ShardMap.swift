@@ -281,7 +281,7 @@ public final class ShardMap: Sendable {
         // All matching topics begin with the levels before the first wildcard.
         let fixed = text.prefix { $0 != UInt8(ascii: "+") && $0 != UInt8(ascii: "#") }
         guard !fixed.isEmpty else { return nil }
-        return sharedKey(of: UnsafeRawBufferPointer(rebasing: fixed.dropLast()), prefixes).map { StableHash.of($0) }
+        return sharedKey(of: text.slice(0..<fixed.count - 1), prefixes).map { StableHash.of($0) }
       }
     }
   }
@@ -290,10 +290,10 @@ public final class ShardMap: Sendable {
   @inline(__always)
   private static func sharedKey(of levels: UnsafeRawBufferPointer, _ prefixes: [Filter]) -> UnsafeRawBufferPointer? {
     if levels.first == UInt8(ascii: "@") {
-      return UnsafeRawBufferPointer(rebasing: levels.prefix { $0 != UInt8(ascii: "/") })
+      return levels.slice(0..<(levels.bytes.firstIndex(of: UInt8(ascii: "/")) ?? levels.count))
     }
-    let lengths = prefixes.lazy.compactMap { $0.bytes.withUnsafeBytes { FilterCover.length(of: $0, in: levels) } }
-    return lengths.min().map { UnsafeRawBufferPointer(rebasing: levels[..<$0]) }
+    let lengths = prefixes.lazy.compactMap { FilterCover.length(of: $0.bytes.bytes, in: levels.bytes) }
+    return lengths.min().map { levels.slice(0..<$0) }
   }
 
   // MARK: Ancestry
@@ -335,12 +335,12 @@ public final class ShardMap: Sendable {
 extension Filter {
   /// Whether this filter matches every topic that `other` matches.
   public func covers(_ other: Filter) -> Bool {
-    bytes.withUnsafeBytes { own in other.bytes.withUnsafeBytes { FilterCover.covers(own, $0) } }
+    FilterCover.covers(bytes.bytes, other.bytes.bytes)
   }
 
   /// Whether some topic matches both.
   public func overlaps(_ other: Filter) -> Bool {
-    bytes.withUnsafeBytes { own in other.bytes.withUnsafeBytes { FilterCover.overlap(own, $0) } }
+    FilterCover.overlap(bytes.bytes, other.bytes.bytes)
   }
 }
 

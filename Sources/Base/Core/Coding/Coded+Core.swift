@@ -56,7 +56,7 @@ extension Topic: Coded {
 
   public func coded(by c: Coder) -> Topic {
     let name = c.bytes(bytes, atMost: Topic.maximumLength)
-    guard let error = name.withUnsafeBytes(Topic.validationError) else { return Topic(trusting: name) }
+    guard let error = Topic.validationError(name.bytes) else { return Topic(trusting: name) }
     c.require(false, .invalid("\(error)"))
     return self
   }

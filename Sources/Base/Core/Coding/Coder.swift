@@ -51,7 +51,8 @@ public enum CodingError: Error, Hashable, Sendable, CustomStringConvertible {
 /// additions, each `u8 tag, u32 length, field`, and then a zero. Kafka's tagged fields are the model.
 public final class Coder {
   private var output = ByteBuffer()
-  /// Nil while encoding. It is valid during `decode`, and the coder does not outlive that call.
+  /// Nil while encoding. It is valid during `decode`, and the coder does not outlive that call. A class cannot
+  /// store a span, so each read makes one of this pointer.
   private let input: UnsafeRawBufferPointer?
   private var position = 0
   private var failure: CodingError?
@@ -74,20 +75,22 @@ public final class Coder {
   }
 
   /// Decodes the value at the start of the bytes, and returns it with its length.
-  public static func decodeFirst<T: Coded>(_ type: T.Type, from bytes: UnsafeRawBufferPointer) throws(CodingError) -> (
+  public static func decodeFirst<T: Coded>(_ type: T.Type, from bytes: RawSpan) throws(CodingError) -> (
     value: T, length: Int
   ) {
-    let coder = Coder(input: bytes)
-    let value = coder.read(type)
+    let (coder, value) = bytes.withUnsafeBytes { input in
+      let coder = Coder(input: input)
+      return (coder, coder.read(type))
+    }
     if let failure = coder.failure { throw failure }
     guard let value else { throw .truncated }
     return (value, coder.position)
   }
 
   /// Decodes bytes that are exactly one value.
-  public static func decode<T: Coded>(_ type: T.Type, from bytes: UnsafeRawBufferPointer) throws(CodingError) -> T {
+  public static func decode<T: Coded>(_ type: T.Type, from bytes: RawSpan) throws(CodingError) -> T {
     let (value, length) = try decodeFirst(type, from: bytes)
-    guard length == bytes.count else { throw .trailingBytes }
+    guard length == bytes.byteCount else { throw .trailingBytes }
     return value
   }
 
@@ -99,12 +102,12 @@ public final class Coder {
   // MARK: Numbers
 
   public func number<T: FixedWidthInteger & BitwiseCopyable>(_ value: T) -> T {
-    guard input != nil else {
+    guard let input else {
       output.append(littleEndian: value)
       return value
     }
     expect(.number(bytes: MemoryLayout<T>.size))
-    return take(MemoryLayout<T>.size).map { T(littleEndian: $0.loadUnaligned(as: T.self)) } ?? 0
+    return take(MemoryLayout<T>.size).map { input.bytes.littleEndian(T.self, at: $0.lowerBound) } ?? 0
   }
 
   /// A number from 0 to `limit`, as u32.
@@ -149,17 +152,17 @@ public final class Coder {
   public func bytes(_ value: Bytes, atMost limit: Int) -> Bytes {
     expect(.bytes(limit: limit))
     let length = bounded(value.count, limit, .tooLong(limit: limit))
-    guard input != nil else {
+    guard let input else {
       output.append(value)
       return value
     }
-    return take(length).map { Bytes(copying: $0) } ?? Bytes()
+    return take(length).map { Bytes(copying: input.bytes.extracting($0)) } ?? Bytes()
   }
 
   /// Bytes that must be UTF-8.
   public func text(_ value: Bytes, atMost limit: Int) -> Bytes {
     let text = bytes(value, atMost: limit)
-    require(text.withUnsafeBytes { String(validating: $0, as: UTF8.self) != nil }, .invalid("a text is not UTF-8"))
+    require(UTF8Validator.isValid(text.bytes), .invalid("a text is not UTF-8"))
     return text
   }
 
@@ -218,17 +221,17 @@ public final class Coder {
     if blanks.count == 1 { return whole(blanks[0]) }
     require(position < input.count, .truncated)
     guard failure == nil else { return nil }
-    let kind = input[position]
+    let kind = input.bytes.byte(at: position)
     require(Int(kind) < blanks.count, .unknownKind(kind))
     return failure == nil ? whole(blanks[Int(kind)]) : nil
   }
 
-  private func take(_ count: Int) -> UnsafeRawBufferPointer? {
+  private func take(_ count: Int) -> Range<Int>? {
     guard let input else { return nil }
     require(count <= input.count - position, .truncated)
     guard failure == nil else { return nil }
     defer { position += count }
-    return UnsafeRawBufferPointer(rebasing: input[position..<position + count])
+    return position..<position + count
   }
 }
 
@@ -277,7 +280,7 @@ extension Coder {
     additions = (.max, start..<place)
     require(place - start <= limit, .tooLong(limit: limit))
     guard let input, failure == nil else { return kept }
-    return Array(input[first..<position])
+    return input.bytes.extracting(first..<position).array
   }
 
   /// Lets a group of fields gain additions later, although the group is not a `Coded` value of its own.
@@ -300,7 +303,7 @@ extension Coder {
 
   private var nextByte: UInt8? {
     guard let input, failure == nil, position < input.count else { return nil }
-    return input[position]
+    return input.bytes.byte(at: position)
   }
 
   /// Ends the added fields, and returns where they begin. Additions must come last, because an older node would misread
@@ -340,11 +343,14 @@ extension Coder {
 
   /// Returns the kind of field that must follow `bytes`, or nil if they are a complete value. Tests use this to
   /// generate samples of any type. For an enumeration, `bytes` must include its kind.
-  package static func nextField(of type: (some Coded).Type, after bytes: UnsafeRawBufferPointer) throws(CodingError)
+  package static func nextField(of type: (some Coded).Type, after bytes: RawSpan) throws(CodingError)
     -> Field?
   {
-    let coder = Coder(input: bytes)
-    _ = coder.readFields(type)
+    let coder = bytes.withUnsafeBytes { input in
+      let coder = Coder(input: input)
+      _ = coder.readFields(type)
+      return coder
+    }
     if coder.missing == nil, let failure = coder.failure { throw failure }
     return coder.missing
   }
@@ -361,7 +367,7 @@ extension Coded {
   public static var blank: Self { blanks[0] }
 
   public init(decoding bytes: Bytes) throws(CodingError) {
-    self = try bytes.withUnsafeBytes { memory throws(CodingError) in try Coder.decode(Self.self, from: memory) }
+    self = try Coder.decode(Self.self, from: bytes.bytes)
   }
 
   /// Encodes a value that is known to be within its limits, because it was validated when it was created or decoded.

@@ -31,7 +31,7 @@ public struct FieldReader<Failure: FieldReaderError>: ~Escapable {
   @_lifetime(self: copy self)
   private mutating func number<T: FixedWidthInteger & BitwiseCopyable>(_ type: T.Type) throws(Failure) -> T {
     let range = try skip(MemoryLayout<T>.size)
-    return T(littleEndian: unsafe bytes.unsafeLoadUnaligned(fromByteOffset: range.lowerBound, as: T.self))
+    return bytes.littleEndian(T.self, at: range.lowerBound)
   }
 
   @_lifetime(self: copy self)
@@ -51,6 +51,6 @@ public struct FieldReader<Failure: FieldReaderError>: ~Escapable {
 
   /// Returns the bytes of `range` as text, or nil if they are not valid UTF-8.
   public func text(_ range: Range<Int>) -> String? {
-    bytes.extracting(range).withUnsafeBytes { String(validating: $0, as: UTF8.self) }
+    bytes.extracting(range).textIfUTF8
   }
 }

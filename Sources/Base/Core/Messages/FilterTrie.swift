@@ -184,10 +184,10 @@ public struct FilterTrie {
         continue
       }
       var end = at
-      while end < topic.count, topic[end] != UInt8(ascii: "/") { end += 1 }
+      while end < topic.count, topic.bytes.byte(at: end) != UInt8(ascii: "/") { end += 1 }
       if here.singleLevelChild != 0, wildcardsCount { stack.append((here.singleLevelChild, end + 1)) }
       if here.children > 0,
-        let next = children.index(of: UnsafeRawBufferPointer(rebasing: topic[at..<end]), scope: node)
+        let next = children.index(of: topic.slice(at..<end), scope: node)
       {
         stack.append((children[at: next], end + 1))
       }
@@ -198,8 +198,8 @@ public struct FilterTrie {
   /// Calls `body` for each level until it returns true. Returns whether it did.
   private static func forEachLevel(_ bytes: UnsafeRawBufferPointer, _ body: (UnsafeRawBufferPointer) -> Bool) -> Bool {
     var start = 0
-    for index in 0...bytes.count where index == bytes.count || bytes[index] == UInt8(ascii: "/") {
-      if body(UnsafeRawBufferPointer(rebasing: bytes[start..<index])) { return true }
+    for index in 0...bytes.count where index == bytes.count || bytes.bytes.byte(at: index) == UInt8(ascii: "/") {
+      if body(bytes.slice(start..<index)) { return true }
       start = index + 1
     }
     return false

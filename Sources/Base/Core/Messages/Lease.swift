@@ -25,9 +25,10 @@ public struct Lease: Sendable, Hashable {
 
   /// The lease in a record; nil if there is none.
   @inlinable @inline(__always) public init?(in record: RecordView) {
-    let properties = record.properties
-    guard properties.count == Lease.encodedLength, properties[0] == Lease.layout else { return nil }
-    self.init(milliseconds: UInt32(littleEndian: properties.loadUnaligned(fromByteOffset: 1, as: UInt32.self)))
+    let field = record.properties
+    let properties = field.bytes
+    guard properties.byteCount == Lease.encodedLength, properties.byte(at: 0) == Lease.layout else { return nil }
+    self.init(milliseconds: properties.littleEndian(UInt32.self, at: 1))
   }
 
   public var span: TimeSpan { .milliseconds(Int(milliseconds)) }

@@ -9,6 +9,14 @@ public struct RecordSpan: ~Escapable {
   @_lifetime(borrow view)
   @inlinable @inline(__always) init(_ view: borrowing RecordView) { self.view = copy view }
 
+  /// The record that `bytes` begin with, or nil if it is incomplete or its parts do not add up to its length. So no
+  /// part can lie outside the bytes. The checksum is not compared, because a record without a stamp has none yet.
+  @_lifetime(copy bytes)
+  public init?(checking bytes: RawSpan) {
+    guard let header = EntryHeader(bytes), header.isCompleteRecord else { return nil }
+    view = bytes.withUnsafeBytes { memory in RecordView(trusting: memory.baseAddress.unsafelyUnwrapped) }
+  }
+
   @inlinable public var length: Int { view.length }
   @inlinable public var flags: RecordFlags { view.flags }
   @inlinable public var offset: Offset { view.offset }

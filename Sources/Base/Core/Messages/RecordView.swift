@@ -88,52 +88,30 @@ public struct RecordView {
   }
 }
 
-/// The result of checking bytes where an entry is expected.
-public enum EntryCheck: Equatable, Sendable {
-  /// A complete, undamaged entry of this length.
-  case valid(length: Int)
-  /// The bytes end before the entry does.
-  case incomplete
-  /// The length, the kind, the length of a part or the checksum is wrong.
-  case damaged
-}
-
 extension RecordView {
   /// The maximum length of an entry: the largest message plus space for its topic, key and properties.
   public static let maximumLength = 128 << 20
 
-  /// Checks whether `bytes` begin with a complete entry. It never reads outside `bytes`.
-  public static func check(_ bytes: UnsafeRawBufferPointer) -> EntryCheck {
-    guard bytes.count >= RecordLayout.entryHeaderSize, let base = bytes.baseAddress else { return .incomplete }
-    let view = RecordView(trusting: base)
-    let length = view.length
-    guard length >= RecordLayout.entryHeaderSize, length <= maximumLength else { return .damaged }
-    guard let kind = view.kind else { return .damaged }
-    guard length <= bytes.count else { return .incomplete }
-    let sealed = UnsafeRawBufferPointer(rebasing: bytes[RecordLayout.kind..<length])
-    guard CRC32C.of(sealed) == view.checksum else { return .damaged }
-    if kind == .record {
-      guard length >= RecordLayout.headerSize, view.hasConsistentLength else { return .damaged }
-    }
-    if kind == .erased {
-      guard length == RecordLayout.entryHeaderSize, view.previous >= view.offset else { return .damaged }
-    }
-    return .valid(length: length)
+  /// Checks whether `bytes` begin with a complete entry.
+  public static func check(_ bytes: UnsafeRawBufferPointer) -> EntryCheck { EntryCheck(bytes.bytes) }
+
+  /// The length of the record that `memory` begins with, if `RecordSpan(checking:)` accepts it.
+  public static func draftLength(_ memory: UnsafeRawBufferPointer) -> Int? {
+    RecordSpan(checking: memory.bytes)?.length
   }
 }
 
-extension RecordView {
-  /// Returns the length of the record without a stamp that `memory` begins with. It has no checksum yet.
-  ///
-  /// Returns nil if the record is not complete or if its parts do not add up to its length.
-  public static func draftLength(_ memory: UnsafeRawBufferPointer) -> Int? {
-    guard memory.count >= RecordLayout.headerSize, let base = memory.baseAddress else { return nil }
-    let record = RecordView(trusting: base)
-    let length = record.length
-    guard length >= RecordLayout.headerSize, length <= memory.count, length <= maximumLength, record.kind == .record
-    else { return nil }
-    return record.hasConsistentLength ? length : nil
-  }
+// Views and tables give their topics as pointers. These overloads only make spans of them.
+extension Topic {
+  @inlinable public static func isSystem(_ bytes: UnsafeRawBufferPointer) -> Bool { isSystem(bytes.bytes) }
+}
+
+extension Filter {
+  @inlinable public func matches(_ topic: UnsafeRawBufferPointer) -> Bool { matches(topic.bytes) }
+}
+
+extension Bytes {
+  public func occurs(in text: UnsafeRawBufferPointer) -> Bool { occurs(in: text.bytes) }
 }
 
 /// Iterates over consecutive entries.

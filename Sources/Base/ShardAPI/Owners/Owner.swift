@@ -86,7 +86,7 @@ public struct Owner: Hashable, Sendable, CustomStringConvertible {
     guard let end = name.prefix(prefixLength).firstIndex(of: 0) else {
       return (UnsafeRawBufferPointer(start: nil, count: 0), name)
     }
-    return (UnsafeRawBufferPointer(rebasing: name[..<end]), UnsafeRawBufferPointer(rebasing: name[(end + 1)...]))
+    return (name.slice(0..<end), name.slice(end + 1..<name.count))
   }
 
   /// A stored name as the client has chosen it.

@@ -41,7 +41,7 @@ struct ReplicaSnapshot {
       else { return nil }
       let count = Int(UInt32(littleEndian: all.loadUnaligned(as: UInt32.self)))
       guard count <= sealed.count - 4,
-        let outline = LogMetadata(decoding: UnsafeRawBufferPointer(rebasing: all[4..<4 + count]))
+        let outline = LogMetadata(decoding: all.bytes.extracting(4..<4 + count))
       else { return nil }
       return (outline, 4 + count)
     }

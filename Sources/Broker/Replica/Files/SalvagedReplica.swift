@@ -127,7 +127,7 @@ package struct SalvagedReplica {
 
   private mutating func apply(_ entry: RecordView) throws(ReplicaOpenError) {
     term = max(term, entry.term)
-    if entry.kind == .membership, let changed = Membership(decoding: entry.body) { membership = changed }
+    if entry.kind == .membership, let changed = Membership(decoding: entry.body.bytes) { membership = changed }
     var outcomes: [CommandOutcome] = []
     do throws(ShardStateError) {
       guard let split = ShardSplit(in: entry), ancestry.contains(split.child) else {

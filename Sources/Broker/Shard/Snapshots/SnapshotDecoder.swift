@@ -178,7 +178,7 @@ public struct SnapshotDecoder: ~Copyable {
       let topic = try reader.copiedField()
       var entry = LeaseTable.Entry(lease: Lease(milliseconds: try reader.u32()), renewed: try reader.time())
       if !reader.isAtEnd { entry.creator = try reader.copiedField() }
-      guard topic.withUnsafeBytes({ Topic.validationError($0) == nil && state.restore(entry, of: $0) }) else {
+      guard topic.withUnsafeBytes({ Topic.validationError($0.bytes) == nil && state.restore(entry, of: $0) }) else {
         throw ShardStateError.malformedSnapshot("invalid lease")
       }
     case .deposit:

@@ -71,7 +71,7 @@ extension MessageProperties {
   public func validate() throws(Problem) {
     guard size <= Self.maximumSize else { throw Self.tooLarge }
     guard let topic = responseTopic else { return }
-    if let error = topic.withUnsafeBytes(Topic.validationError) {
+    if let error = Topic.validationError(topic.bytes) {
       throw Problem(.badRequest, "Invalid response topic: \(error.description).")
     }
     guard Self.isText(topic) else {
@@ -130,10 +130,9 @@ extension JSONBuilder {
     let properties = MessageProperties(record)
     if !properties.pairs.isEmpty { object("properties") { $0.members(grouping: properties.pairs) } }
     if let topic = properties.responseTopic { member("responseTopic", text: topic) }
-    properties.correlationData?.withUnsafeBytes { data in
-      if UTF8Validator.isValid(data) { return member("correlationData", text: data) }
-      plainText("correlationData_base64") { Base64.append(encoded: data, into: &$0) }
-    }
+    guard let data = properties.correlationData else { return }
+    if UTF8Validator.isValid(data.bytes) { return member("correlationData", text: data) }
+    plainText("correlationData_base64") { Base64.append(encoded: data.bytes, into: &$0) }
   }
 
   private mutating func members(grouping pairs: [(name: Bytes, value: Bytes)]) {

@@ -90,7 +90,7 @@ extension Problem {
 extension RecordFlags {
   /// Determines once whether a payload is text or JSON, for all later renderings.
   public init(payload: RawSpan, isJSON: Bool) {
-    let isText = payload.withUnsafeBytes { UTF8Validator.isValid($0) }
+    let isText = UTF8Validator.isValid(payload)
     if isText, isJSON, JSONValidator.validate(payload) == nil {
       self = [.text, .json]
     } else {

@@ -17,7 +17,7 @@ public enum CountedSubscription {
   var holding: Holding {
     switch self {
     case .channel(let topic):
-      Holding(kind: topic.bytes.withUnsafeBytes { ChannelName.isSharded($0) } ? .shardChannel : .channel, topic: topic)
+      Holding(kind: ChannelName.isSharded(topic.bytes.bytes) ? .shardChannel : .channel, topic: topic)
     case .pattern(let glob, let filter): Holding(kind: .pattern, topic: .blank, key: glob.text, value: filter.bytes)
     }
   }
@@ -44,11 +44,11 @@ public struct CountQuestions: Sendable {
     packed.withUnsafeBytes { bytes in
       let start = position + Self.headerLength
       guard start <= bytes.count else { return nil }
-      let withPatterns = bytes[position] != 0
-      let end = start + Int(bytes[position + 1]) + Int(bytes[position + 2]) << 8
+      let withPatterns = bytes.bytes.byte(at: position) != 0
+      let end = start + Int(bytes.bytes.littleEndian(UInt16.self, at: position + 1))
       guard end <= bytes.count else { return nil }
       position = end
-      return body(UnsafeRawBufferPointer(rebasing: bytes[start..<end]), withPatterns)
+      return body(bytes.slice(start..<end), withPatterns)
     }
   }
 }

@@ -76,12 +76,12 @@ public struct Glob: Sendable {
   public var isLiteral: Bool { stars.isEmpty && tokens.allSatisfy { $0 < Self.anyByte } }
 
   /// Adds the work that it has done to `steps`.
-  public func matches(_ name: UnsafeRawBufferPointer, steps: inout Int) -> Bool {
+  public func matches(_ name: RawSpan, steps: inout Int) -> Bool {
     func isAt(_ start: Int, _ segment: Range<Int>) -> Bool {
       for index in segment {
         steps += 1
         let token = tokens[index]
-        let byte = name[start + index - segment.lowerBound]
+        let byte = name.byte(at: start + index - segment.lowerBound)
         if token == UInt16(byte) || token == Self.anyByte { continue }
         guard token >= Self.firstSet, sets[Int(token - Self.firstSet)][Int(byte >> 6)] >> UInt64(byte & 63) & 1 == 1
         else { return false }
@@ -90,10 +90,10 @@ public struct Glob: Sendable {
     }
     steps += 1
     guard let first = stars.first, let last = stars.last else {
-      return name.count == tokens.count && isAt(0, tokens.indices)
+      return name.byteCount == tokens.count && isAt(0, tokens.indices)
     }
-    let end = name.count - (tokens.count - last)
-    guard name.count >= tokens.count, isAt(0, 0..<first), isAt(end, last..<tokens.count) else { return false }
+    let end = name.byteCount - (tokens.count - last)
+    guard name.byteCount >= tokens.count, isAt(0, 0..<first), isAt(end, last..<tokens.count) else { return false }
     var position = first
     for star in 1..<stars.count {
       let segment = stars[star - 1]..<stars[star]

@@ -156,7 +156,7 @@ public final class SubscriberCountService {
     let last = shard.lastQuestion
     let isRepeated =
       shard.questionCount > 0 && last.withPatterns == withPatterns
-      && shard.questions.withUnsafeBytes { topic.isEqual(to: UnsafeRawBufferPointer(rebasing: $0[last.topic])) }
+      && shard.questions.withUnsafeBytes { topic.isEqual(to: $0.slice(last.topic)) }
     if !isRepeated {
       if shard.questionCount == PresenceLimits.messageEntries || shard.questions.count >= PresenceLimits.messageBytes {
         sendQuestions(to: shard)
@@ -178,9 +178,7 @@ public final class SubscriberCountService {
   ) {
     func name(of summary: HoldingSummary) -> Bytes? {
       guard client.allows(.subscribe, summary.topic.bytes) else { return nil }
-      return summary.topic.bytes.withUnsafeBytes {
-        ChannelName.withName(of: $0, sharded: sharded) { Bytes(copying: $0) }
-      }
+      return ChannelName.withName(of: summary.topic.bytes.bytes, sharded: sharded) { Bytes(copying: $0) }
     }
     let listing = Listing(kind: sharded ? .shardChannel : .channel, glob: glob)
     listings.list(listing, client, convert: name, limit: Self.limitOfListing, then: then)

@@ -30,11 +30,11 @@ extension HoldingTable {
   }
 
   func count(_ topic: UnsafeRawBufferPointer, withPatterns: Bool, steps: inout Int) -> Int {
-    let kind: Holding.Kind = ChannelName.isSharded(topic) ? .shardChannel : .channel
+    let kind: Holding.Kind = ChannelName.isSharded(topic.bytes) ? .shardChannel : .channel
     var count = sections[kind.section][topic]?.count ?? 0
     guard withPatterns, !patterns.isEmpty else { return count }
     var used = 0
-    _ = ChannelName.withName(of: topic) { name in
+    _ = ChannelName.withName(of: topic.bytes) { name in
       for index in 0..<patterns.count where patterns[at: index].glob.matches(name, steps: &used) {
         count += patterns[at: index].row.count
       }
@@ -76,7 +76,8 @@ extension Listing {
       guard kind != .roster else { return row.key.isEmpty && prefix.withUnsafeBytes { topic.starts(with: $0) } }
       guard let glob else { return true }
       steps += topic.count
-      return ChannelName.withName(of: topic, sharded: kind == .shardChannel) { glob.matches($0, steps: &steps) } == true
+      return ChannelName.withName(of: topic.bytes, sharded: kind == .shardChannel) { glob.matches($0, steps: &steps) }
+        == true
     }
   }
 }

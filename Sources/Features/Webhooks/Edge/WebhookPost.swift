@@ -143,7 +143,7 @@ extension Webhook {
 extension Bytes {
   fileprivate var base64: String {
     var text = ByteBuffer()
-    withUnsafeBytes { Base64.append(encoded: $0, into: &text) }
+    Base64.append(encoded: bytes, into: &text)
     return text.freeze().text
   }
 }

@@ -58,7 +58,7 @@ struct BackupManifest {
 
   var encoded: Bytes {
     var map = ByteBuffer()
-    shardMap.encodedWithinLimits().withUnsafeBytes { Base64.append(encoded: $0, into: &map) }
+    Base64.append(encoded: shardMap.encodedWithinLimits().bytes, into: &map)
     var text = "tidings backup \(level.number)\nrelease \(level.release)\ntime \(time)\n"
     text += "shards \(map.freeze().text)\n"
     if let cluster, level >= .third { text += "cluster \(cluster)\n" }
@@ -86,7 +86,7 @@ extension BackupManifest {
     guard lines.count > 4, lines[2].count == 2 else { throw damaged }
     self.init(level: level, time: lines[2][1])
     var map = ByteBuffer()
-    guard lines[3].count == 2, Bytes(lines[3][1]).withUnsafeBytes({ Base64.append(decoded: $0, into: &map) }) else {
+    guard lines[3].count == 2, Base64.append(decoded: Bytes(lines[3][1]).bytes, into: &map) else {
       throw damaged
     }
     do throws(CodingError) { shardMap = try ShardMap(decoding: map.freeze()) } catch { throw damaged }

@@ -23,11 +23,11 @@ struct EventLineEncoder {
     // A topic stays closed when its last message expires.
     if isExpired, !closes { return .expired }
     buffer.appendObject { json in
-      json.member("topic", text: record.topic)
+      json.member("topic", text: record.topic.bytes)
       json.member("position", "\(shard).\(record.offset)")
       json.member("time", record.time)
       if !record.sender.isEmpty {
-        json.member("sender", text: record.sender)
+        json.member("sender", text: record.sender.bytes)
       }
       json.member("key", key(of: record, shard))
       if record.flags.contains(.clear) {
@@ -46,10 +46,10 @@ struct EventLineEncoder {
 
   private func appendMessage(_ record: RecordView, _ json: inout JSONBuilder) {
     if !record.type.isEmpty {
-      json.member("type", text: record.type)
+      json.member("type", text: record.type.bytes)
     }
     if !record.contentType.isEmpty {
-      json.member("datacontenttype", text: record.contentType)
+      json.member("datacontenttype", text: record.contentType.bytes)
     }
     if record.timeToLiveMilliseconds > 0 {
       // The republished message lives only for the time that is left.
@@ -77,9 +77,9 @@ struct EventLineEncoder {
     if record.flags.contains(.json) {
       json.value("data") { $0.append(compacting: record.payload.bytes) }
     } else if record.flags.contains(.text), !type.contains("json") {
-      json.member("data", text: record.payload)
+      json.member("data", text: record.payload.bytes)
     } else {
-      json.plainText("data_base64") { Base64.append(encoded: record.payload, into: &$0) }
+      json.plainText("data_base64") { Base64.append(encoded: record.payload.bytes, into: &$0) }
     }
   }
 }

@@ -80,7 +80,7 @@ enum TopicsCommand {
           json.member("text", text)
         } else {
           var encoded = ByteBuffer()
-          response.body.withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+          Base64.append(encoded: response.body.bytes, into: &encoded)
           json.member("base64", text: encoded.freeze())
         }
       }

@@ -50,24 +50,23 @@ final class ServerSentEventEncoder: EventEncoder {
   func appendSimple(_ record: RecordSpan, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? {
     let payload = record.payload
     guard !isJSON, record.flags.subtracting([.json, .retain]) == .text, record.type.isEmpty,
-      payload.withUnsafeBytes({ SSEEncoder.isOneLine($0) })
+      SSEEncoder.isOneLine(payload)
     else { return nil }
     let length = "data: \n\n".utf8.count + payload.byteCount + HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     appendHead(cursor: cursor, before: length, into: &buffer)
-    let start = buffer.reserve(length)
-    Self.store("data: ", at: start)
-    payload.withUnsafeBytes {
-      UnsafeMutableRawBufferPointer(start: start + "data: ".utf8.count, count: $0.count).copyMemory(from: $0)
+    buffer.append(count: length) { text in
+      text.store(Self.beforeData.bytes, at: 0)
+      text.store(payload, at: Self.beforeData.utf8CodeUnitCount)
+      text.store(Self.afterData.bytes, at: length - Self.afterData.utf8CodeUnitCount)
     }
-    Self.store("\n\n\r\n", at: start + (length - 4))
-    let used = isChunked ? length : length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
-    buffer.advance(used)
-    return used
+    if isChunked { return length }
+    buffer.truncate(to: buffer.count - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount)
+    return length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
   }
 
-  @inline(__always) private static func store(_ text: StaticString, at target: UnsafeMutableRawPointer) {
-    target.copyMemory(from: text.utf8Start, byteCount: text.utf8CodeUnitCount)
-  }
+  private static var beforeData: StaticString { "data: " }
+  /// The end of the event, and of its chunk.
+  private static var afterData: StaticString { "\n\n\r\n" }
 
   private func appendEvent(_ kind: EventKind, _ record: RecordSpan, _ shard: ShardID, into buffer: inout ByteBuffer) {
     if kind.reservedType != nil || (!record.type.isEmpty && EventType.isOneLine(record.type)) {
@@ -85,9 +84,9 @@ final class ServerSentEventEncoder: EventEncoder {
       renderer.appendEvent(kind, record, shard, into: &buffer)
       buffer.append("\n\n")
     } else if kind == .closed {
-      record.topic.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
+      SSEEncoder.append(data: record.topic, into: &buffer)
     } else if record.flags.contains(.text) || record.payload.isEmpty {
-      record.payload.withUnsafeBytes { SSEEncoder.append(data: $0, into: &buffer) }
+      SSEEncoder.append(data: record.payload, into: &buffer)
     } else {
       buffer.append("data: ")
       Base64.append(encoded: record.payload, into: &buffer)

@@ -92,7 +92,7 @@ extension ClientCommands {
       context.administration.filters(of: self, atMost: RequestLimits.filters).filters.map(\.bytes)
       + access.permissions.filters(for: .publish)
     return filters.contains { filter in
-      filter.withUnsafeBytes { wide in used.contains { $0.withUnsafeBytes { FilterCover.covers(wide, $0) } } }
+      used.contains { FilterCover.covers(filter.bytes, $0.bytes) }
     }
   }
 }

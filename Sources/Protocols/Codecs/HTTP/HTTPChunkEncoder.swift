@@ -5,9 +5,7 @@ public enum HTTPChunkEncoder {
   /// Appends the line before a chunk of `count` bytes. The caller then sends the bytes, followed by `chunkEnd`.
   @inlinable @inline(__always) public static func chunkStart(count: Int, into buffer: inout ByteBuffer) {
     precondition(count > 0, "a chunk must not be empty, because that would end the body")
-    let line = lineLength(count)
-    storeLine(count, at: buffer.reserve(line))
-    buffer.advance(line)
+    buffer.append(count: lineLength(count)) { storeLine(count, in: &$0) }
   }
 
   /// The bytes after the data of a chunk.
@@ -27,13 +25,8 @@ public enum HTTPChunkEncoder {
     let count = buffer.count - start
     guard count > 0 else { return 0 }
     let line = lineLength(count)
-    _ = buffer.reserve(line + 2)
-    buffer.advance(line)
-    buffer.withUnsafeMutableBytes { bytes in
-      let chunk = bytes.baseAddress.unsafelyUnwrapped + start
-      (chunk + line).copyMemory(from: chunk, byteCount: count)
-      storeLine(count, at: chunk)
-    }
+    buffer.makeRoom(for: line + 2)
+    buffer.replace(start..<start, count: line) { storeLine(count, in: &$0) }
     buffer.append(chunkEnd)
     return line
   }
@@ -44,13 +37,13 @@ public enum HTTPChunkEncoder {
   }
 
   /// Writes the line before a chunk: its length in hexadecimal.
-  @inlinable @inline(__always) static func storeLine(_ count: Int, at start: UnsafeMutableRawPointer) {
+  @inlinable @inline(__always) static func storeLine(_ count: Int, in line: inout MutableRawSpan) {
     var rest = count
-    var at = lineLength(count) &- 2
-    (start + at).copyMemory(from: chunkEnd.utf8Start, byteCount: 2)
+    var at = line.byteCount &- 2
+    line.store(chunkEnd.bytes, at: at)
     while at > 0 {
       at &-= 1
-      start.storeBytes(of: hexadecimalDigit(UInt8(truncatingIfNeeded: rest) & 15), toByteOffset: at, as: UInt8.self)
+      line.store(hexadecimalDigit(UInt8(truncatingIfNeeded: rest) & 15), at: at)
       rest &>>= 4
     }
   }

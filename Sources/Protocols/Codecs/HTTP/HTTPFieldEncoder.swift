@@ -32,8 +32,7 @@ public enum HTTPFieldEncoder {
 
   /// Appends a header whose value comes from outside, as text. Control characters are replaced by spaces.
   public static func field(_ name: StaticString, text value: String, into buffer: inout ByteBuffer) {
-    var value = value
-    value.withUTF8 { field(name, bytes: $0.span.bytes, into: &buffer) }
+    value.withBytes { field(name, bytes: $0, into: &buffer) }
   }
 
   /// Appends a header whose name also comes from outside. Returns false and appends nothing if the name is not a valid

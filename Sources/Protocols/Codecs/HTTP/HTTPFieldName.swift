@@ -226,18 +226,18 @@ private struct CaseInsensitiveName: ~Escapable {
     // Setting this bit converts letters to lower case. It does not turn any other token character into a letter or a
     // hyphen.
     let fold: UInt64 = 0x2020_2020_2020_2020
-    let known = UnsafeRawPointer(text.utf8Start)
+    let known = text.bytes
     guard count >= 8 else {
-      for index in 0..<count where input.byte(at: start + index) | 0x20 != text.utf8Start[index] { return false }
+      for index in 0..<count where input.byte(at: start + index) | 0x20 != known.byte(at: index) { return false }
       return true
     }
     var index = 0
     while index + 8 <= count {
-      let word = UInt64(littleEndian: known.loadUnaligned(fromByteOffset: index, as: UInt64.self))
+      let word = known.word(at: index)
       if input.word(at: start + index) | fold != word { return false }
       index += 8
     }
-    let last = UInt64(littleEndian: known.loadUnaligned(fromByteOffset: count - 8, as: UInt64.self))
+    let last = known.word(at: count - 8)
     return input.word(at: start + count - 8) | fold == last
   }
 }

@@ -33,13 +33,7 @@ public struct HTTPRequestPattern {
     @inline(__always) func skip(_ part: Range<Int>, at start: Int) -> Int? {
       let count = part.upperBound &- part.lowerBound
       guard count <= end &- start else { return nil }
-      precondition(part.upperBound <= earlier.byteCount)
-      let isEqual = input.withUnsafeBytes { new in
-        earlier.withUnsafeBytes { old in
-          guard let new = new.baseAddress, let old = old.baseAddress else { return false }
-          return (new + start).isEqual(to: old + part.lowerBound, count: count)
-        }
-      }
+      let isEqual = input.extracting(start..<start &+ count).isEqual(to: earlier.extracting(part))
       return isEqual ? start &+ count : nil
     }
     guard let pathStart = skip(0..<path.lowerBound, at: 0) else { return nil }

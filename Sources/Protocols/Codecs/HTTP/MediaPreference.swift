@@ -60,7 +60,7 @@ public enum MediaPreference {
     guard essence.count >= 3, input.starts(with: "/*", at: essence.upperBound - 2) else { return 0 }
     let length = essence.count - 1
     guard offer.utf8CodeUnitCount > length else { return 0 }
-    for index in 0..<length where input.byte(at: essence.lowerBound + index).lowercased != offer.utf8Start[index] {
+    for index in 0..<length where input.byte(at: essence.lowerBound + index).lowercased != offer.bytes.byte(at: index) {
       return 0
     }
     return 2

@@ -9,7 +9,7 @@ public enum PercentCoding {
     _ range: Range<Int>, in input: RawSpan, plusIsSpace: Bool = false, into buffer: inout ByteBuffer
   ) -> Bool {
     let text = input.extracting(range)
-    if !plusIsSpace, !text.withUnsafeBytes({ $0.contains(UInt8(ascii: "%")) }) {
+    if !plusIsSpace, !text.contains(UInt8(ascii: "%")) {
       buffer.append(text)
       return true
     }
@@ -27,7 +27,7 @@ public enum PercentCoding {
     var cursor = Cursor(range, plusIsSpace: plusIsSpace)
     var index = 0
     while let byte = cursor.next(in: input) {
-      guard index < text.utf8CodeUnitCount, byte == text.utf8Start[index] else { return false }
+      guard index < text.utf8CodeUnitCount, byte == text.bytes.byte(at: index) else { return false }
       index += 1
     }
     return !cursor.isMalformed && index == text.utf8CodeUnitCount

@@ -1,22 +1,12 @@
 import Core
 
 extension RawSpan {
-  @inline(__always) func word(at offset: Int) -> UInt64 {
-    UInt64(littleEndian: unsafeLoadUnaligned(fromByteOffset: offset, as: UInt64.self))
-  }
-
-  /// One check before a loop, instead of one for each byte.
-  @inline(__always) private func checkBounds(_ start: Int, _ end: Int) {
-    precondition(start >= 0 && end >= 0 && end <= byteCount, "the range is outside the input")
-  }
-
   /// Returns the offset of the first control character in `start..<end`, including tab, or `end`. It checks eight bytes
   /// at a time.
   @inline(__always) func firstControl(from start: Int, to end: Int) -> Int {
-    checkBounds(start, end)
     var at = start
     while at <= end &- 8 {
-      let word = UInt64(littleEndian: unsafeLoadUnaligned(fromUncheckedByteOffset: at, as: UInt64.self))
+      let word = word(at: at)
       let below = (word &- 0x2020_2020_2020_2020) & ~word
       let delete = word ^ 0x7f7f_7f7f_7f7f_7f7f
       // A borrow can set a wrong flag only above a correct one, and only the lowest flag is used.
@@ -30,9 +20,8 @@ extension RawSpan {
 
   /// Returns the offset of the first byte in `start..<end` that is not in `set`, or `end`.
   @inline(__always) func first(notIn set: CharacterClass, from start: Int, to end: Int) -> Int {
-    checkBounds(start, end)
     var at = start
-    while at < end, set.contains(unsafeLoad(fromUncheckedByteOffset: at, as: UInt8.self)) { at &+= 1 }
+    while at < end, set.contains(byte(at: at)) { at &+= 1 }
     return at
   }
 
@@ -73,8 +62,7 @@ extension RawSpan {
 
   /// Whether the bytes at `offset` begin with `text`. There must be at least as many bytes as in `text`.
   @inline(__always) func starts(with text: StaticString, at offset: Int) -> Bool {
-    let wanted = UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount)
-    return extracting(offset..<offset + wanted.count).withUnsafeBytes { $0.isEqual(to: wanted) }
+    extracting(offset..<offset + text.utf8CodeUnitCount).isEqual(to: text)
   }
 
   /// Whether the bytes in `range` are equal to `text`, ignoring case. `text` must be in lower case.
@@ -82,7 +70,7 @@ extension RawSpan {
     guard range.count == text.utf8CodeUnitCount else { return false }
     var index = 0
     while index < range.count {
-      if byte(at: range.lowerBound + index).lowercased != text.utf8Start[index] { return false }
+      if byte(at: range.lowerBound + index).lowercased != text.bytes.byte(at: index) { return false }
       index += 1
     }
     return true

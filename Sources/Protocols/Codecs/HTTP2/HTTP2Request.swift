@@ -12,10 +12,10 @@ public struct HTTP2Request {
   public private(set) var cookies: [Bytes] = []
   private(set) var size = 0
 
-  mutating func add(_ name: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer) {
-    size += name.count + value.count + 32
+  mutating func add(_ name: RawSpan, _ value: RawSpan) {
+    size += name.byteCount + value.byteCount + 32
     let text = Bytes(copying: value)
-    switch String(decoding: name, as: UTF8.self) {
+    switch name.text {
     case ":method": method = text
     case ":path": path = text
     case ":authority": authority = text
@@ -27,6 +27,6 @@ public struct HTTP2Request {
   }
 
   public func first(_ name: StaticString) -> Bytes? {
-    fields.first { field in field.name.count == name.utf8CodeUnitCount && field.name == Bytes("\(name)") }?.value
+    fields.first { $0.name.bytes.isEqual(to: name) }?.value
   }
 }

@@ -81,13 +81,10 @@ extension MQTTConnect {
     _ reader: inout MQTTFieldReader, _ version: inout MQTTVersion?
   ) throws(MQTTDecodeError) -> (MQTTVersion, isBridge: Bool) {
     let name = try reader.binary()
-    func isNamed(_ version: MQTTVersion, _ bytes: RawSpan) -> Bool {
-      let expected = UnsafeRawBufferPointer(
-        start: version.protocolName.utf8Start, count: version.protocolName.utf8CodeUnitCount)
-      return bytes.withUnsafeBytes { $0.elementsEqual(expected) }
+    let isOld = reader.bytes.extracting(name).isEqual(to: MQTTVersion.v31.protocolName)
+    guard isOld || reader.bytes.extracting(name).isEqual(to: MQTTVersion.v5.protocolName) else {
+      throw .unknownProtocolName
     }
-    let isOld = isNamed(.v31, reader.bytes.extracting(name))
-    guard isOld || isNamed(.v5, reader.bytes.extracting(name)) else { throw .unknownProtocolName }
     let level = try reader.byte()
     let isBridge = level & bridgeBit != 0
     if let decodedVersion = MQTTVersion(rawValue: level & ~bridgeBit), (decodedVersion == .v31) == isOld,

@@ -36,13 +36,13 @@ struct MQTTFieldReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func u16() throws(MQTTDecodeError) -> UInt16 {
     let range = try skip(2)
-    return UInt16(bigEndian: unsafe bytes.unsafeLoadUnaligned(fromByteOffset: range.lowerBound, as: UInt16.self))
+    return bytes.bigEndian(UInt16.self, at: range.lowerBound)
   }
 
   @_lifetime(self: copy self)
   mutating func u32() throws(MQTTDecodeError) -> UInt32 {
     let range = try skip(4)
-    return UInt32(bigEndian: unsafe bytes.unsafeLoadUnaligned(fromByteOffset: range.lowerBound, as: UInt32.self))
+    return bytes.bigEndian(UInt32.self, at: range.lowerBound)
   }
 
   /// Reads a variable integer, which must be in its shortest form.
@@ -70,8 +70,7 @@ struct MQTTFieldReader: ~Escapable {
   @_lifetime(self: copy self)
   mutating func text() throws(MQTTDecodeError) -> Range<Int> {
     let range = try binary()
-    try bytes.extracting(range).withUnsafeBytes { bytes throws(MQTTDecodeError) in try MQTTFieldReader.checkText(bytes)
-    }
+    try MQTTFieldReader.checkText(bytes.extracting(range))
     return range
   }
 
@@ -89,10 +88,11 @@ struct MQTTFieldReader: ~Escapable {
   ///
   /// Control characters are accepted here, because rejecting them is optional (section 1.5.4). `Topic` and `Filter`
   /// reject them. A byte order mark must be preserved ([MQTT-1.5.4-3]).
-  private static func checkText(_ bytes: UnsafeRawBufferPointer) throws(MQTTDecodeError) {
+  private static func checkText(_ bytes: RawSpan) throws(MQTTDecodeError) {
     var union: UInt8 = 0
     var hasNull = false
-    for byte in bytes {
+    for index in 0..<bytes.byteCount {
+      let byte = bytes.byte(at: index)
       union |= byte
       hasNull = hasNull || byte == 0
     }

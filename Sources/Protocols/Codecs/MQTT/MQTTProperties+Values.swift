@@ -169,11 +169,7 @@ extension MQTTProperties {
   /// Returns the value of the first user property with this name.
   public func userProperty(_ name: StaticString) -> Bytes? {
     for property in list {
-      guard case .pair(let key, let value) = property.value, key.count == name.utf8CodeUnitCount else { continue }
-      let isSame = key.withUnsafeBytes {
-        $0.elementsEqual(UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount))
-      }
-      if isSame { return value }
+      if case .pair(let key, let value) = property.value, key.bytes.isEqual(to: name) { return value }
     }
     return nil
   }

@@ -85,10 +85,8 @@ public struct MQTTPropertyReader: ~Escapable {
     case .topicAlias:
       guard part.number != 0 else { throw .topicAliasZero }
     case .responseTopic:
-      let isName = fields.bytes.extracting(part.value).withUnsafeBytes { name in
-        !name.isEmpty && !name.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }
-      }
-      guard isName else { throw .responseTopicInvalid }
+      let name = fields.bytes.extracting(part.value)
+      guard !name.isEmpty, !Filter.hasWildcard(name) else { throw .responseTopicInvalid }
     default: break
     }
   }

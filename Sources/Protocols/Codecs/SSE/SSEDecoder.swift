@@ -41,39 +41,39 @@ public struct SSEDecoder: ~Copyable {
 
   /// Gives access to the completed event without a copy. The type is empty if the stream did not set one.
   public func withEvent<R>(
-    _ body: (_ id: UnsafeRawBufferPointer, _ type: UnsafeRawBufferPointer, _ data: UnsafeRawBufferPointer) -> R
+    _ body: (_ id: RawSpan, _ type: RawSpan, _ data: RawSpan) -> R
   ) -> R {
-    id.withUnsafeBytes { id in type.withUnsafeBytes { type in data.withUnsafeBytes { body(id, type, $0) } } }
+    body(id.bytes, type.bytes, data.bytes)
   }
 
   /// Decodes input from `offset` and advances `offset` past the consumed bytes. The decoder does not need them again.
-  public mutating func next(_ input: UnsafeRawBufferPointer, _ offset: inout Int) -> SSEStep {
+  public mutating func next(_ input: RawSpan, _ offset: inout Int) -> SSEStep {
     if isDelivered { startEvent() }
-    while !isTooBig, offset < input.count {
+    while !isTooBig, offset < input.byteCount {
       if endedWithCarriageReturn {
         endedWithCarriageReturn = false
-        if input[offset] == LineBreaks.lineFeed {
+        if input.byte(at: offset) == LineBreaks.lineFeed {
           offset += 1
           continue
         }
       }
       let end = LineBreaks.first(in: input, from: offset)
-      let part = UnsafeRawBufferPointer(rebasing: input[offset..<end])
-      guard part.count <= maximumEventSize - line.count - data.count else {
+      let part = input.extracting(offset..<end)
+      guard part.byteCount <= maximumEventSize - line.count - data.count else {
         isTooBig = true
         break
       }
-      guard end < input.count else {
+      guard end < input.byteCount else {
         line.append(part)
         offset = end
         return .needMore
       }
-      endedWithCarriageReturn = input[end] == LineBreaks.carriageReturn
+      endedWithCarriageReturn = input.byte(at: end) == LineBreaks.carriageReturn
       offset = end + 1
       if let step = endLine(part) { return step }
     }
     guard isTooBig else { return .needMore }
-    offset = input.count
+    offset = input.byteCount
     return .tooBig
   }
 
@@ -84,46 +84,47 @@ public struct SSEDecoder: ~Copyable {
   }
 
   /// Processes a complete line: the part that is already buffered, followed by `part`.
-  private mutating func endLine(_ part: UnsafeRawBufferPointer) -> SSEStep? {
+  private mutating func endLine(_ part: RawSpan) -> SSEStep? {
     if line.isEmpty, !isFirstLine { return processLine(part) }
     line.append(part)
-    if isFirstLine, line.withUnsafeBytes({ $0.starts(with: SSEDecoder.byteOrderMark) }) {
-      line.removeFirst(SSEDecoder.byteOrderMark.count)
+    if isFirstLine, line.bytes.starts(with: SSEDecoder.byteOrderMark) {
+      line.removeFirst(SSEDecoder.byteOrderMark.utf8CodeUnitCount)
     }
     isFirstLine = false
     // Swapped out, because `processLine` mutates the decoder while it reads the line.
     var whole = ByteBuffer()
     swap(&whole, &line)
-    let step = whole.withUnsafeBytes { processLine($0) }
+    let step = processLine(whole.bytes)
     whole.removeAll()
     swap(&whole, &line)
     return step
   }
 
-  private static var byteOrderMark: [UInt8] { [0xef, 0xbb, 0xbf] }
+  private static var byteOrderMark: StaticString { "\u{feff}" }
 
-  private mutating func processLine(_ line: UnsafeRawBufferPointer) -> SSEStep? {
+  private mutating func processLine(_ line: RawSpan) -> SSEStep? {
     guard !line.isEmpty else { return dispatch() }
-    let colon = line.firstIndex(of: UInt8(ascii: ":")) ?? line.count
-    let name = UnsafeRawBufferPointer(rebasing: line[..<colon])
-    var valueStart = min(colon + 1, line.count)
-    if valueStart < line.count, line[valueStart] == UInt8(ascii: " ") { valueStart += 1 }
-    let value = UnsafeRawBufferPointer(rebasing: line[valueStart...])
-    if SSEDecoder.matches(name, "data") {
+    let colon = line.firstIndex(of: UInt8(ascii: ":")) ?? line.byteCount
+    let name = line.extracting(..<colon)
+    var valueStart = min(colon + 1, line.byteCount)
+    if valueStart < line.byteCount, line.byte(at: valueStart) == UInt8(ascii: " ") { valueStart += 1 }
+    let value = line.extracting(valueStart...)
+    if name.isEqual(to: "data") {
       data.append(value)
       data.append(LineBreaks.lineFeed)
-    } else if SSEDecoder.matches(name, "id") {
+    } else if name.isEqual(to: "id") {
       if !value.contains(0) { SSEDecoder.set(&nextID, value) }
-    } else if SSEDecoder.matches(name, "event") {
+    } else if name.isEqual(to: "event") {
       SSEDecoder.set(&type, value)
-    } else if SSEDecoder.matches(name, "retry") {
+    } else if name.isEqual(to: "retry") {
       return SSEDecoder.parseRetry(value)
     }
     return nil
   }
 
   private mutating func dispatch() -> SSEStep? {
-    nextID.withUnsafeBytes { SSEDecoder.set(&id, $0) }
+    id.removeAll()
+    id.append(contentsOf: nextID)
     guard !data.isEmpty else {
       type.removeAll()
       return nil
@@ -133,23 +134,19 @@ public struct SSEDecoder: ~Copyable {
     return .event
   }
 
-  private static func set(_ buffer: inout ByteBuffer, _ value: UnsafeRawBufferPointer) {
+  private static func set(_ buffer: inout ByteBuffer, _ value: RawSpan) {
     buffer.removeAll()
     buffer.append(value)
   }
 
-  private static func matches(_ name: UnsafeRawBufferPointer, _ word: StaticString) -> Bool {
-    name.count == word.utf8CodeUnitCount && name.indices.allSatisfy { name[$0] == word.utf8Start[$0] }
-  }
-
   /// Parses a delay, which must consist of digits only. Returns nil for anything else, and `Int.max` if the number is
   /// too large.
-  private static func parseRetry(_ value: UnsafeRawBufferPointer) -> SSEStep? {
+  private static func parseRetry(_ value: RawSpan) -> SSEStep? {
     guard !value.isEmpty, value.allSatisfy({ $0 >= UInt8(ascii: "0") && $0 <= UInt8(ascii: "9") }) else { return nil }
     var milliseconds = 0
-    for digit in value {
+    for index in 0..<value.byteCount {
       let (tens, overflows) = milliseconds.multipliedReportingOverflow(by: 10)
-      let (sum, overflowsToo) = tens.addingReportingOverflow(Int(digit - UInt8(ascii: "0")))
+      let (sum, overflowsToo) = tens.addingReportingOverflow(Int(value.byte(at: index) - UInt8(ascii: "0")))
       guard !overflows, !overflowsToo else { return .retry(milliseconds: .max) }
       milliseconds = sum
     }

@@ -8,7 +8,7 @@ public enum SSEEncoder {
   /// Every CR LF, CR or LF in `data` is a line break, which clients receive as one LF. Empty data is a valid event.
   /// With `isCompact`, no space follows `data:`, unless the line itself begins with one.
   public static func append(
-    id: UnsafeRawBufferPointer? = nil, type: UnsafeRawBufferPointer? = nil, data: UnsafeRawBufferPointer,
+    id: RawSpan? = nil, type: RawSpan? = nil, data: RawSpan,
     isCompact: Bool = false, into buffer: inout ByteBuffer
   ) {
     if let id { append(field: "id: ", id, into: &buffer) }
@@ -27,18 +27,18 @@ public enum SSEEncoder {
   }
 
   /// Whether `type` can be an event type: valid UTF-8 without line breaks or NUL.
-  public static func isAcceptableType(_ type: UnsafeRawBufferPointer) -> Bool { isSingleLineText(type) }
+  public static func isAcceptableType(_ type: RawSpan) -> Bool { isSingleLineText(type) }
 
   /// Whether `id` can be an event ID: valid UTF-8 without line breaks or NUL. Clients ignore an ID that contains NUL.
-  public static func isAcceptableID(_ id: UnsafeRawBufferPointer) -> Bool { isSingleLineText(id) }
+  public static func isAcceptableID(_ id: RawSpan) -> Bool { isSingleLineText(id) }
 
-  public static func isOneLine(_ text: UnsafeRawBufferPointer) -> Bool { LineBreaks.first(in: text) == text.count }
+  public static func isOneLine(_ text: RawSpan) -> Bool { LineBreaks.first(in: text) == text.byteCount }
 
-  private static func isSingleLineText(_ text: UnsafeRawBufferPointer) -> Bool {
+  private static func isSingleLineText(_ text: RawSpan) -> Bool {
     isOneLine(text) && !text.contains(0) && UTF8Validator.isValid(text)
   }
 
-  private static func append(field name: StaticString, _ value: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+  private static func append(field name: StaticString, _ value: RawSpan, into buffer: inout ByteBuffer) {
     assert(isSingleLineText(value), "check the value with isAcceptableID or isAcceptableType first")
     buffer.append(name)
     buffer.append(value)
@@ -46,19 +46,23 @@ public enum SSEEncoder {
   }
 
   private static func append(
-    lines text: UnsafeRawBufferPointer, isCompact: Bool, into buffer: inout ByteBuffer
+    lines text: RawSpan, isCompact: Bool, into buffer: inout ByteBuffer
   ) {
     var start = 0
     while true {
       let end = LineBreaks.first(in: text, from: start)
       buffer.append("data:")
       // Clients remove one space.
-      if !isCompact || (start < end && text[start] == UInt8(ascii: " ")) { buffer.append(UInt8(ascii: " ")) }
-      buffer.append(UnsafeRawBufferPointer(rebasing: text[start..<end]))
+      if !isCompact || (start < end && text.byte(at: start) == UInt8(ascii: " ")) { buffer.append(UInt8(ascii: " ")) }
+      buffer.append(text.extracting(start..<end))
       buffer.append(LineBreaks.lineFeed)
-      guard end < text.count else { return }
+      guard end < text.byteCount else { return }
       start = end + 1
-      if text[end] == LineBreaks.carriageReturn, start < text.count, text[start] == LineBreaks.lineFeed { start += 1 }
+      if text.byte(at: end) == LineBreaks.carriageReturn, start < text.byteCount,
+        text.byte(at: start) == LineBreaks.lineFeed
+      {
+        start += 1
+      }
     }
   }
 }

@@ -17,7 +17,7 @@ public struct DeflateAgreement: Equatable, Sendable {
   }
 
   /// Returns the first supported offer in a client's `Sec-WebSocket-Extensions` value, or nil if there is none.
-  public static func accept(offers: UnsafeRawBufferPointer) -> DeflateAgreement? {
+  public static func accept(offers: RawSpan) -> DeflateAgreement? {
     var scanner = FieldScanner(offers)
     while !scanner.isAtEnd {
       if let parameters = DeflateParameters(&scanner), let agreement = accept(parameters) { return agreement }
@@ -56,28 +56,27 @@ struct DeflateParameters {
     guard equalsIgnoringCase(scanner.token(), "permessage-deflate") else { return nil }
     while scanner.consume(UInt8(ascii: ";")) {
       let name = scanner.token()
-      var value: UnsafeRawBufferPointer?
       if scanner.consume(UInt8(ascii: "=")) {
-        guard let written = scanner.tokenOrQuoted() else { return nil }
-        value = written
+        guard let value = scanner.tokenOrQuoted(), add(name, value) else { return nil }
+      } else {
+        guard add(name, nil) else { return nil }
       }
-      guard add(name, value) else { return nil }
     }
     scanner.skipSpace()
     guard scanner.isAtEnd || scanner.isAtComma else { return nil }
   }
 
-  private mutating func add(_ name: UnsafeRawBufferPointer, _ value: UnsafeRawBufferPointer?) -> Bool {
-    if equals(name, "server_no_context_takeover") {
+  private mutating func add(_ name: RawSpan, _ value: RawSpan?) -> Bool {
+    if name.isEqual(to: "server_no_context_takeover") {
       guard value == nil, !serverNoTakeover else { return false }
       serverNoTakeover = true
-    } else if equals(name, "client_no_context_takeover") {
+    } else if name.isEqual(to: "client_no_context_takeover") {
       guard value == nil, !clientNoTakeover else { return false }
       clientNoTakeover = true
-    } else if equals(name, "server_max_window_bits") {
+    } else if name.isEqual(to: "server_max_window_bits") {
       guard let value, let bits = DeflateParameters.windowBits(value), serverWindowBits == nil else { return false }
       serverWindowBits = bits
-    } else if equals(name, "client_max_window_bits") {
+    } else if name.isEqual(to: "client_max_window_bits") {
       guard !hasClientWindow else { return false }
       if let value { guard DeflateParameters.windowBits(value) != nil else { return false } }
       hasClientWindow = true
@@ -88,10 +87,12 @@ struct DeflateParameters {
   }
 
   /// Parses a window size: 8 to 15 in decimal, without a leading zero.
-  private static func windowBits(_ value: UnsafeRawBufferPointer) -> Int? {
-    if value.count == 1, value[0] == UInt8(ascii: "8") || value[0] == UInt8(ascii: "9") { return Int(value[0]) - 48 }
-    guard value.count == 2, value[0] == UInt8(ascii: "1") else { return nil }
-    guard value[1] >= UInt8(ascii: "0"), value[1] <= UInt8(ascii: "5") else { return nil }
-    return 10 + Int(value[1]) - 48
+  private static func windowBits(_ value: RawSpan) -> Int? {
+    if value.byteCount == 1, value.byte(at: 0) == UInt8(ascii: "8") || value.byte(at: 0) == UInt8(ascii: "9") {
+      return Int(value.byte(at: 0)) - 48
+    }
+    guard value.byteCount == 2, value.byte(at: 0) == UInt8(ascii: "1") else { return nil }
+    guard value.byte(at: 1) >= UInt8(ascii: "0"), value.byte(at: 1) <= UInt8(ascii: "5") else { return nil }
+    return 10 + Int(value.byte(at: 1)) - 48
   }
 }

@@ -1,4 +1,3 @@
-import CZlib
 public import Core
 
 /// Writes a gzip file (RFC 1952) part by part, with a `Deflater` that others use in between.
@@ -13,16 +12,16 @@ public struct GzipWriter: ~Copyable {
   private static let emptyLastBlock: [UInt8] = [3, 0]
 
   private var output = ByteBuffer()
-  private var checksum: uLong = 0
+  private var checksum: UInt = 0
   /// The size of the parts so far, before compression.
   public private(set) var length = 0
 
   public init() { output.append(Self.header) }
 
-  public mutating func append(_ part: UnsafeRawBufferPointer, with deflater: Deflater) {
-    guard let start = part.baseAddress, !part.isEmpty else { return }
-    checksum = crc32(checksum, start.assumingMemoryBound(to: UInt8.self), UInt32(part.count))
-    length += part.count
+  public mutating func append(_ part: RawSpan, with deflater: Deflater) {
+    guard !part.isEmpty else { return }
+    checksum = ZlibStream.checksum(of: part, continuing: checksum)
+    length += part.byteCount
     deflater.compress(part, into: &output)
     output.append(Self.endOfPart)
   }

@@ -1,9 +1,15 @@
 import Core
 
-/// A complete message. The bytes are valid until the next call of the assembler.
+/// A complete message. `WebSocketReceiver.read` lends its bytes, until the receiver's next call of `next`.
 public struct WebSocketMessage {
-  public var kind: WebSocketMessageKind
-  public var bytes: UnsafeRawBufferPointer
+  enum Place {
+    case input(Range<Int>)
+    case assembler
+    case inflater(Inflater)
+  }
+
+  public let kind: WebSocketMessageKind
+  let place: Place
 }
 
 /// Joins the pieces of a message and decompresses it.
@@ -24,19 +30,29 @@ public struct MessageAssembler: ~Copyable {
 
   /// Adds the next piece, whose range refers to `input`. Returns the message if it is complete.
   public mutating func add(
-    _ piece: WebSocketPiece, of input: UnsafeMutableRawBufferPointer, inflater: Inflater?
+    _ piece: WebSocketPiece, of input: RawSpan, inflater: Inflater?
   ) throws(WebSocketError) -> WebSocketMessage? {
     if isDelivered { release() }
-    let bytes = UnsafeRawBufferPointer(rebasing: input[piece.range])
+    let bytes = input.extracting(piece.range)
     guard piece.isLast, buffer.isEmpty else {
       // The decoder has already rejected larger messages.
-      precondition(bytes.count <= Inflater.largestCompressedSize(of: maximumMessageSize) - buffer.count)
+      precondition(bytes.byteCount <= Inflater.largestCompressedSize(of: maximumMessageSize) - buffer.count)
       buffer.append(bytes)
       guard piece.isLast else { return nil }
       isDelivered = true
-      return try finish(piece, UnsafeRawBufferPointer(start: buffer.readPointer, count: buffer.count), inflater)
+      return try finish(piece, buffer.bytes, at: .assembler, inflater)
     }
-    return try finish(piece, bytes, inflater)
+    return try finish(piece, bytes, at: .input(piece.range), inflater)
+  }
+
+  @inline(__always) func read<Result>(_ message: WebSocketMessage, in input: RawSpan, _ body: (RawSpan) -> Result)
+    -> Result
+  {
+    switch message.place {
+    case .input(let range): body(input.extracting(range))
+    case .assembler: body(buffer.bytes)
+    case .inflater(let inflater): body(inflater.output.bytes)
+    }
   }
 
   /// Releases the memory of a message that the caller has processed.
@@ -47,11 +63,11 @@ public struct MessageAssembler: ~Copyable {
   }
 
   private func finish(
-    _ piece: WebSocketPiece, _ bytes: UnsafeRawBufferPointer, _ inflater: Inflater?
+    _ piece: WebSocketPiece, _ bytes: RawSpan, at place: WebSocketMessage.Place, _ inflater: Inflater?
   ) throws(WebSocketError) -> WebSocketMessage {
-    guard piece.isCompressed else { return WebSocketMessage(kind: piece.kind, bytes: bytes) }
+    guard piece.isCompressed else { return WebSocketMessage(kind: piece.kind, place: place) }
     guard let inflater else { preconditionFailure("pass an inflater if compression is allowed") }
-    let plain = try inflater.inflate(bytes, limit: maximumMessageSize, isText: piece.kind == .text)
-    return WebSocketMessage(kind: piece.kind, bytes: plain)
+    try inflater.inflate(bytes, limit: maximumMessageSize, isText: piece.kind == .text)
+    return WebSocketMessage(kind: piece.kind, place: .inflater(inflater))
   }
 }

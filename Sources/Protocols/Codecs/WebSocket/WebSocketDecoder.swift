@@ -60,40 +60,39 @@ public struct WebSocketDecoder: Sendable {
   var isBetweenMessages: Bool { phase == .header && message == nil }
 
   /// Decodes input from `offset` and advances `offset` past the consumed bytes. The decoder does not need them again.
-  public mutating func next(_ input: UnsafeMutableRawBufferPointer, _ offset: inout Int) -> WebSocketStep {
+  public mutating func next(_ input: inout MutableRawSpan, _ offset: inout Int) -> WebSocketStep {
     do {
-      return try decode(input, &offset)
+      return try decode(&input, &offset)
     } catch {
       phase = .finished
-      offset = input.count
+      offset = input.byteCount
       return .failed(error)
     }
   }
 
   private mutating func decode(
-    _ input: UnsafeMutableRawBufferPointer, _ offset: inout Int
+    _ input: inout MutableRawSpan, _ offset: inout Int
   ) throws(WebSocketError) -> WebSocketStep {
     while true {
       switch phase {
       case .header:
-        let available = UnsafeRawBufferPointer(rebasing: input[offset...])
-        guard let header = try readHeader(available) else { return .needMore }
+        guard let header = try readHeader(input.bytes.extracting(offset..<input.byteCount)) else { return .needMore }
         if header.opcode.isControl {
           let end = offset + header.size + header.length
-          guard end <= input.count else { return .needMore }
+          guard end <= input.byteCount else { return .needMore }
           let payload = offset + header.size..<end
           offset = end
-          return try decodeControlFrame(header, payload, input)
+          return try decodeControlFrame(header, payload, &input)
         }
         try beginPayload(header)
         offset += header.size
       case .payload:
-        let range = offset..<offset + min(remaining, input.count - offset)
+        let range = offset..<offset + min(remaining, input.byteCount - offset)
         guard !range.isEmpty || remaining == 0 else { return .needMore }
         offset = range.upperBound
-        if let piece = try decodePayload(range, input) { return .data(piece) }
+        if let piece = try decodePayload(range, &input) { return .data(piece) }
       case .finished:
-        offset = input.count
+        offset = input.byteCount
         return .finished
       }
     }
@@ -109,9 +108,9 @@ public struct WebSocketDecoder: Sendable {
   }
 
   /// Reads a frame header. Returns nil if it is incomplete. Each error is thrown at the first byte that proves it.
-  private func readHeader(_ bytes: UnsafeRawBufferPointer) throws(WebSocketError) -> Header? {
-    guard let start = bytes.baseAddress, bytes.count >= 1 else { return nil }
-    let first = start.load(as: UInt8.self)
+  private func readHeader(_ bytes: RawSpan) throws(WebSocketError) -> Header? {
+    guard bytes.byteCount >= 1 else { return nil }
+    let first = bytes.byte(at: 0)
     let isFinal = first & FrameLayout.finalBit != 0
     let isCompressed = first & FrameLayout.compressedBit != 0
     guard first & FrameLayout.otherReservedBits == 0 else { throw .reservedBits }
@@ -122,20 +121,20 @@ public struct WebSocketDecoder: Sendable {
     guard opcode != .continuation || message != nil else { throw .unexpectedContinuation }
     guard !startsMessage || message == nil else { throw .messageUnfinished }
 
-    guard bytes.count >= 2 else { return nil }
-    let second = start.load(fromByteOffset: 1, as: UInt8.self)
+    guard bytes.byteCount >= 2 else { return nil }
+    let second = bytes.byte(at: 1)
     guard (second & FrameLayout.maskBit != 0) == expectsMask else { throw expectsMask ? .notMasked : .masked }
     var length = Int(second & FrameLayout.lengthBits)
     var size = 2
     guard !opcode.isControl || length <= FrameLayout.largestControlPayload else { throw .controlFrameTooLong }
     if length == FrameLayout.twoByteLength {
-      guard bytes.count >= 4 else { return nil }
-      length = Int(UInt16(bigEndian: start.loadUnaligned(fromByteOffset: 2, as: UInt16.self)))
+      guard bytes.byteCount >= 4 else { return nil }
+      length = Int(bytes.bigEndian(UInt16.self, at: 2))
       guard length >= FrameLayout.twoByteLength else { throw .lengthNotMinimal }
       size = 4
     } else if length == FrameLayout.eightByteLength {
-      guard bytes.count >= 10 else { return nil }
-      let long = UInt64(bigEndian: start.loadUnaligned(fromByteOffset: 2, as: UInt64.self))
+      guard bytes.byteCount >= 10 else { return nil }
+      let long = bytes.bigEndian(UInt64.self, at: 2)
       guard long >> 63 == 0 else { throw .lengthOutOfRange }
       guard long > UInt64(UInt16.max) else { throw .lengthNotMinimal }
       length = Int(long)
@@ -145,8 +144,8 @@ public struct WebSocketDecoder: Sendable {
     if !opcode.isControl { try checkSize(length, startsMessage: startsMessage, isCompressed: isCompressed) }
     var key: UInt32 = 0
     if expectsMask {
-      guard bytes.count >= size + 4 else { return nil }
-      key = UInt32(littleEndian: start.loadUnaligned(fromByteOffset: size, as: UInt32.self))
+      guard bytes.byteCount >= size + 4 else { return nil }
+      key = bytes.littleEndian(UInt32.self, at: size)
       size += 4
     }
     return Header(
@@ -177,13 +176,12 @@ public struct WebSocketDecoder: Sendable {
 
   /// Unmasks and validates the next bytes of a payload. Returns nil for an empty frame that does not end a message.
   private mutating func decodePayload(
-    _ range: Range<Int>, _ input: UnsafeMutableRawBufferPointer
+    _ range: Range<Int>, _ input: inout MutableRawSpan
   ) throws(WebSocketError) -> WebSocketPiece? {
     guard let kind = message else { preconditionFailure("a payload belongs to a message") }
-    let bytes = UnsafeMutableRawBufferPointer(rebasing: input[range])
-    mask.apply(to: bytes)
+    mask.apply(to: range, of: &input)
     let isPlainText = kind == .text && !isCompressed
-    if isPlainText, !text.consume(UnsafeRawBufferPointer(bytes)) { throw .textNotUTF8 }
+    if isPlainText, !text.consume(input.bytes.extracting(range)) { throw .textNotUTF8 }
     remaining -= range.count
     guard remaining == 0 else {
       return WebSocketPiece(kind: kind, range: range, isCompressed: isCompressed, isLast: false)
@@ -198,24 +196,24 @@ public struct WebSocketDecoder: Sendable {
   }
 
   private mutating func decodeControlFrame(
-    _ header: Header, _ range: Range<Int>, _ input: UnsafeMutableRawBufferPointer
+    _ header: Header, _ range: Range<Int>, _ input: inout MutableRawSpan
   ) throws(WebSocketError) -> WebSocketStep {
     var mask = header.mask
-    let payload = UnsafeMutableRawBufferPointer(rebasing: input[range])
-    mask.apply(to: payload)
+    mask.apply(to: range, of: &input)
     switch header.opcode {
     case .ping: return .ping(range)
     case .pong: return .pong(range)
     default: break
     }
+    let payload = input.bytes.extracting(range)
     guard !payload.isEmpty else {
       phase = .finished
       return .close(WebSocketClose(code: nil, reason: range))
     }
-    guard payload.count >= 2 else { throw .closePayloadTooShort }
-    let code = WebSocketCloseCode(rawValue: UInt16(payload[0]) << 8 | UInt16(payload[1]))
+    guard payload.byteCount >= 2 else { throw .closePayloadTooShort }
+    let code = WebSocketCloseCode(rawValue: payload.bigEndian(UInt16.self, at: 0))
     guard code.mayBeSent else { throw .closeCodeNotAllowed }
-    guard UTF8Validator.isValid(UnsafeRawBufferPointer(rebasing: payload[2...])) else { throw .closeReasonNotUTF8 }
+    guard UTF8Validator.isValid(payload.extracting(2...)) else { throw .closeReasonNotUTF8 }
     phase = .finished
     return .close(WebSocketClose(code: code, reason: range.lowerBound + 2..<range.upperBound))
   }

@@ -15,17 +15,17 @@ public enum WebSocketEncoder {
     header opcode: WebSocketOpcode, payloadCount: Int, isFinal: Bool = true, isCompressed: Bool = false,
     into buffer: inout ByteBuffer
   ) {
-    let size = headerSize(payloadCount: payloadCount)
-    write(opcode, payloadCount, isFinal, isCompressed, mask: 0, to: buffer.reserve(size))
-    buffer.advance(size)
+    buffer.append(count: headerSize(payloadCount: payloadCount)) {
+      write(opcode, payloadCount, isFinal, isCompressed, mask: 0, to: &$0)
+    }
   }
 
   /// Appends a server frame.
   public static func append(
-    _ opcode: WebSocketOpcode, _ payload: UnsafeRawBufferPointer, isFinal: Bool = true, isCompressed: Bool = false,
+    _ opcode: WebSocketOpcode, _ payload: RawSpan, isFinal: Bool = true, isCompressed: Bool = false,
     into buffer: inout ByteBuffer
   ) {
-    append(header: opcode, payloadCount: payload.count, isFinal: isFinal, isCompressed: isCompressed, into: &buffer)
+    append(header: opcode, payloadCount: payload.byteCount, isFinal: isFinal, isCompressed: isCompressed, into: &buffer)
     buffer.append(payload)
   }
 
@@ -39,8 +39,8 @@ public enum WebSocketEncoder {
   ) {
     let estimatedSize = headerSize(payloadCount: sizeHint)
     let start = buffer.count
-    _ = buffer.reserve(estimatedSize + sizeHint)
-    buffer.advance(estimatedSize)
+    buffer.makeRoom(for: estimatedSize + sizeHint)
+    buffer.append(count: estimatedSize) { _ in }
     body(&buffer)
     writeReservedHeader(opcode, isCompressed, headerAt: start, estimatedSize, &buffer)
   }
@@ -51,50 +51,40 @@ public enum WebSocketEncoder {
   ) {
     let count = buffer.count - start - estimatedSize
     precondition(count >= 0, "the body must not remove existing bytes from the buffer")
-    let size = headerSize(payloadCount: count)
-    if size > estimatedSize { _ = buffer.reserve(size - estimatedSize) }
-    buffer.withUnsafeMutableBytes { bytes in
-      let header = bytes.baseAddress.unsafelyUnwrapped + start
-      if size != estimatedSize { (header + size).copyMemory(from: header + estimatedSize, byteCount: count) }
-      write(opcode, count, true, isCompressed, mask: 0, to: header)
-    }
-    if size > estimatedSize {
-      buffer.advance(size - estimatedSize)
-    } else {
-      buffer.truncate(to: buffer.count - (estimatedSize - size))
+    buffer.replace(start..<start + estimatedSize, count: headerSize(payloadCount: count)) {
+      write(opcode, count, true, isCompressed, mask: 0, to: &$0)
     }
   }
 
   /// Appends a client frame, masked with `mask`.
   public static func append(
-    masked opcode: WebSocketOpcode, _ payload: UnsafeRawBufferPointer, mask: WebSocketMask, isFinal: Bool = true,
+    masked opcode: WebSocketOpcode, _ payload: RawSpan, mask: WebSocketMask, isFinal: Bool = true,
     isCompressed: Bool = false, into buffer: inout ByteBuffer
   ) {
-    let size = headerSize(payloadCount: payload.count) + 4
-    let start = buffer.reserve(size + payload.count)
-    write(opcode, payload.count, isFinal, isCompressed, mask: FrameLayout.maskBit, to: start)
-    start.storeBytes(of: mask.littleEndian.littleEndian, toByteOffset: size - 4, as: UInt32.self)
-    let body = UnsafeMutableRawBufferPointer(start: start + size, count: payload.count)
-    body.copyMemory(from: payload)
-    var mask = mask
-    mask.apply(to: body)
-    buffer.advance(size + payload.count)
+    let size = headerSize(payloadCount: payload.byteCount) + 4
+    buffer.append(count: size + payload.byteCount) { frame in
+      write(opcode, payload.byteCount, isFinal, isCompressed, mask: FrameLayout.maskBit, to: &frame)
+      frame.storeBytes(of: mask.littleEndian.littleEndian, toByteOffset: size - 4, as: UInt32.self)
+      frame.store(payload, at: size)
+      var mask = mask
+      mask.apply(to: size..<frame.byteCount, of: &frame)
+    }
   }
 
   /// Appends the payload of a close frame. A reason that is too long is truncated between two characters.
   public static func append(
-    closePayload code: WebSocketCloseCode, reason: UnsafeRawBufferPointer, into buffer: inout ByteBuffer
+    closePayload code: WebSocketCloseCode, reason: RawSpan, into buffer: inout ByteBuffer
   ) {
     precondition(code.mayBeSent, "this code is not allowed in a close frame")
-    var end = min(reason.count, largestCloseReason)
-    if end < reason.count { while end > 0, reason[end] & 0xc0 == 0x80 { end -= 1 } }
+    var end = min(reason.byteCount, largestCloseReason)
+    if end < reason.byteCount { while end > 0, reason.byte(at: end) & 0xc0 == 0x80 { end -= 1 } }
     buffer.append(bigEndian: code.rawValue)
-    buffer.append(UnsafeRawBufferPointer(rebasing: reason[..<end]))
+    buffer.append(reason.extracting(..<end))
   }
 
   /// Appends a server's close frame.
   public static func append(
-    close code: WebSocketCloseCode, reason: UnsafeRawBufferPointer, into buffer: inout ByteBuffer
+    close code: WebSocketCloseCode, reason: RawSpan, into buffer: inout ByteBuffer
   ) {
     append(.close, sizeHint: 0, into: &buffer) { append(closePayload: code, reason: reason, into: &$0) }
   }
@@ -103,8 +93,7 @@ public enum WebSocketEncoder {
   public static func append(
     close code: WebSocketCloseCode, reason: StaticString = "", into buffer: inout ByteBuffer
   ) {
-    let text = UnsafeRawBufferPointer(start: reason.utf8Start, count: reason.utf8CodeUnitCount)
-    append(close: code, reason: text, into: &buffer)
+    append(close: code, reason: reason.bytes, into: &buffer)
   }
 
   /// Appends the server's reply to a close frame. It repeats the peer's code, and is empty if the peer sent none.
@@ -113,35 +102,35 @@ public enum WebSocketEncoder {
   }
 
   /// Describes the first of some frames that this encoder has written for a server. The frame ends with its payload.
-  public static func firstFrame(in frames: UnsafeRawBufferPointer) -> (isPlainText: Bool, payload: Range<Int>) {
+  public static func firstFrame(in frames: RawSpan) -> (isPlainText: Bool, payload: Range<Int>) {
     let (start, count) =
-      switch frames[1] {
+      switch frames.byte(at: 1) {
       case UInt8(FrameLayout.twoByteLength):
-        (4, Int(frames.loadUnaligned(fromByteOffset: 2, as: UInt16.self).bigEndian))
+        (4, Int(frames.bigEndian(UInt16.self, at: 2)))
       case UInt8(FrameLayout.eightByteLength):
-        (10, Int(frames.loadUnaligned(fromByteOffset: 2, as: UInt64.self).bigEndian))
-      default: (2, Int(frames[1]))
+        (10, Int(frames.bigEndian(UInt64.self, at: 2)))
+      default: (2, Int(frames.byte(at: 1)))
       }
-    return (frames[0] == FrameLayout.finalBit | WebSocketOpcode.text.rawValue, start..<start + count)
+    return (frames.byte(at: 0) == FrameLayout.finalBit | WebSocketOpcode.text.rawValue, start..<start + count)
   }
 
   private static func write(
     _ opcode: WebSocketOpcode, _ payloadCount: Int, _ isFinal: Bool, _ isCompressed: Bool, mask: UInt8,
-    to start: UnsafeMutableRawPointer
+    to header: inout MutableRawSpan
   ) {
     precondition(
       !opcode.isControl || payloadCount <= FrameLayout.largestControlPayload, "a control frame has at most 125 bytes")
     let first = opcode.rawValue | (isFinal ? FrameLayout.finalBit : 0) | (isCompressed ? FrameLayout.compressedBit : 0)
-    start.storeBytes(of: first, as: UInt8.self)
+    header.store(first, at: 0)
     switch headerSize(payloadCount: payloadCount) {
     case 2:
-      start.storeBytes(of: UInt8(payloadCount) | mask, toByteOffset: 1, as: UInt8.self)
+      header.store(UInt8(payloadCount) | mask, at: 1)
     case 4:
-      start.storeBytes(of: UInt8(FrameLayout.twoByteLength) | mask, toByteOffset: 1, as: UInt8.self)
-      start.storeBytes(of: UInt16(payloadCount).bigEndian, toByteOffset: 2, as: UInt16.self)
+      header.store(UInt8(FrameLayout.twoByteLength) | mask, at: 1)
+      header.storeBytes(of: UInt16(payloadCount).bigEndian, toByteOffset: 2, as: UInt16.self)
     default:
-      start.storeBytes(of: UInt8(FrameLayout.eightByteLength) | mask, toByteOffset: 1, as: UInt8.self)
-      start.storeBytes(of: UInt64(payloadCount).bigEndian, toByteOffset: 2, as: UInt64.self)
+      header.store(UInt8(FrameLayout.eightByteLength) | mask, at: 1)
+      header.storeBytes(of: UInt64(payloadCount).bigEndian, toByteOffset: 2, as: UInt64.self)
     }
   }
 }

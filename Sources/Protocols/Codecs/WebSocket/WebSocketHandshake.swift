@@ -1,4 +1,3 @@
-internal import COpenSSL
 public import Core
 
 /// The reason why a request cannot be upgraded to WebSocket.
@@ -60,9 +59,9 @@ public struct WebSocketHandshake {
   }
 
   /// Adds a header field of the request. Call it for all fields in their order; unrelated fields are ignored.
-  public mutating func addField(name: UnsafeRawBufferPointer, value: UnsafeRawBufferPointer) {
+  public mutating func addField(name: RawSpan, value: RawSpan) {
     let value = WebSocketHandshake.trimmed(value)
-    switch name.count {
+    switch name.byteCount {
     case 7 where equalsIgnoringCase(name, "upgrade"):
       hasUpgrade = hasUpgrade || WebSocketHandshake.containsToken(value, "websocket")
     case 10 where equalsIgnoringCase(name, "connection"):
@@ -70,7 +69,7 @@ public struct WebSocketHandshake {
     case 17 where equalsIgnoringCase(name, "sec-websocket-key"):
       parseKey(value)
     case 21 where equalsIgnoringCase(name, "sec-websocket-version"):
-      hasInvalidVersion = hasInvalidVersion || !equals(value, "13")
+      hasInvalidVersion = hasInvalidVersion || !value.isEqual(to: "13")
       hasVersion = true
     case 22 where equalsIgnoringCase(name, "sec-websocket-protocol"):
       parseProtocols(value)
@@ -107,21 +106,18 @@ public struct WebSocketHandshake {
   }
 
   /// Appends the value of `Sec-WebSocket-Accept` for `key`.
-  public static func append(acceptOf key: UnsafeRawBufferPointer, into buffer: inout ByteBuffer) {
+  public static func append(acceptOf key: RawSpan, into buffer: inout ByteBuffer) {
     var joined = ByteBuffer(capacity: 64)
     joined.append(key)
     joined.append("258EAFA5-E914-47DA-95CA-C5AB0DC85B11")
-    var digest = [UInt8](repeating: 0, count: Int(SHA_DIGEST_LENGTH))
-    let status = EVP_Digest(joined.readPointer, joined.count, &digest, nil, EVP_sha1(), nil)
-    precondition(status == 1, "OpenSSL does not support SHA-1")
-    digest.withUnsafeBytes { Base64.append(encoded: $0, into: &buffer) }
+    Base64.append(encoded: SHA1.digest(of: joined.bytes).bytes, into: &buffer)
   }
 
   private static let keyLength = 24
 
-  private mutating func parseKey(_ key: UnsafeRawBufferPointer) {
+  private mutating func parseKey(_ key: RawSpan) {
     var nonce = ByteBuffer()
-    guard accept == nil, key.count == WebSocketHandshake.keyLength else {
+    guard accept == nil, key.byteCount == WebSocketHandshake.keyLength else {
       hasInvalidKey = true
       return
     }
@@ -134,18 +130,18 @@ public struct WebSocketHandshake {
     accept = value.freeze()
   }
 
-  private mutating func parseProtocols(_ value: UnsafeRawBufferPointer) {
+  private mutating func parseProtocols(_ value: RawSpan) {
     var scanner = FieldScanner(value)
     while protocolIndex == nil, !scanner.isAtEnd {
       scanner.skipSpace()
       let name = scanner.token()
       scanner.skipSpace()
-      if scanner.isAtEnd || scanner.isAtComma { protocolIndex = protocols.firstIndex { equals(name, $0) } }
+      if scanner.isAtEnd || scanner.isAtComma { protocolIndex = protocols.firstIndex { name.isEqual(to: $0) } }
       scanner.skipElement()
     }
   }
 
-  private static func containsToken(_ value: UnsafeRawBufferPointer, _ word: StaticString) -> Bool {
+  private static func containsToken(_ value: RawSpan, _ word: StaticString) -> Bool {
     var scanner = FieldScanner(value)
     while !scanner.isAtEnd {
       scanner.skipSpace()
@@ -157,12 +153,13 @@ public struct WebSocketHandshake {
     return false
   }
 
-  private static func trimmed(_ value: UnsafeRawBufferPointer) -> UnsafeRawBufferPointer {
+  @_lifetime(copy value)
+  private static func trimmed(_ value: RawSpan) -> RawSpan {
     var lower = 0
-    var upper = value.count
+    var upper = value.byteCount
     func isSpace(_ byte: UInt8) -> Bool { byte == UInt8(ascii: " ") || byte == UInt8(ascii: "\t") }
-    while lower < upper, isSpace(value[lower]) { lower += 1 }
-    while upper > lower, isSpace(value[upper - 1]) { upper -= 1 }
-    return UnsafeRawBufferPointer(rebasing: value[lower..<upper])
+    while lower < upper, isSpace(value.byte(at: lower)) { lower += 1 }
+    while upper > lower, isSpace(value.byte(at: upper - 1)) { upper -= 1 }
+    return value.extracting(lower..<upper)
   }
 }

@@ -1,4 +1,6 @@
-/// What a connection received. Ranges refer to the input. Bytes are valid until the next call of `next`.
+internal import Core
+
+/// What a connection received. Ranges refer to the input.
 public enum WebSocketEvent {
   /// The receiver needs more input. Pass the bytes that it did not consume again: at most a frame header or a control
   /// frame.
@@ -43,19 +45,25 @@ public struct WebSocketReceiver: ~Copyable {
     assembler.maximumMessageSize = size
   }
 
+  /// Lends the bytes of the message that `next` has just returned for `input`.
+  @inline(__always)
+  public func read<Result>(_ message: WebSocketMessage, in input: RawSpan, _ body: (RawSpan) -> Result) -> Result {
+    assembler.read(message, in: input, body)
+  }
+
   /// Decodes input from `offset` and advances `offset` past the consumed bytes.
   ///
   /// `inflater` is required if compression is allowed. All connections of a thread can share one.
   public mutating func next(
-    _ input: UnsafeMutableRawBufferPointer, _ offset: inout Int, inflater: Inflater? = nil
+    _ input: inout MutableRawSpan, _ offset: inout Int, inflater: Inflater? = nil
   ) -> WebSocketEvent {
     assembler.release()
     while true {
       guard !hasFailed else {
-        offset = input.count
+        offset = input.byteCount
         return .finished
       }
-      switch decoder.next(input, &offset) {
+      switch decoder.next(&input, &offset) {
       case .needMore: return .needMore
       case .ping(let range): return .ping(range)
       case .pong(let range): return .pong(range)
@@ -64,10 +72,10 @@ public struct WebSocketReceiver: ~Copyable {
       case .finished: return .finished
       case .data(let piece):
         do throws(WebSocketError) {
-          if let message = try assembler.add(piece, of: input, inflater: inflater) { return .message(message) }
+          if let message = try assembler.add(piece, of: input.bytes, inflater: inflater) { return .message(message) }
         } catch {
           hasFailed = true
-          offset = input.count
+          offset = input.byteCount
           return .failed(error)
         }
       }

@@ -66,7 +66,7 @@ final class HTTP2Session: ClientProtocol {
 
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.runningTime
-    input.withUnsafeBytes { server.receive($0, at: lastInput) }
+    server.receive(input.bytes, at: lastInput)
     passOnEvents()
     schedule()
     watch(client)
@@ -201,9 +201,9 @@ extension HTTP2Session: HTTP2StreamHandler {
     newStreams.append(stream)
   }
 
-  func dataReceived(_ data: UnsafeRawBufferPointer, on number: Int32) {
+  func dataReceived(_ data: RawSpan, on number: Int32) {
     guard let stream = streams[number], !stream.isAbandoned else {
-      server.consume(data.count, of: number)
+      server.consume(data.byteCount, of: number)
       return
     }
     stream.append(data: data)
@@ -221,9 +221,9 @@ extension HTTP2Session: HTTP2StreamHandler {
     events.append((stream, .error))
   }
 
-  func takeOutput(of number: Int32, into target: UnsafeMutableRawBufferPointer) -> (count: Int, isEnd: Bool) {
+  func takeOutput(of number: Int32, into target: inout MutableRawSpan) -> (count: Int, isEnd: Bool) {
     guard let stream = streams[number] else { return (0, true) }
-    let output = stream.takeOutput(into: target)
+    let output = stream.takeOutput(into: &target)
     // The edge is done with the stream. The rest of the request, if there is any, is discarded.
     if output.isEnd, !stream.isAbandoned { events.append((stream, .error)) }
     return output
@@ -234,7 +234,7 @@ extension HTTP2Request {
   /// Appends the request as HTTP/1.1. nghttp2 has checked names and values. A path with a space would change the
   /// meaning of the line, so it is replaced by one that no route accepts.
   fileprivate func append(asText buffer: inout ByteBuffer, isChunked: Bool, isWebSocket: Bool) {
-    let isPlain = path.withUnsafeBytes { $0.allSatisfy { $0 > 0x20 && $0 != 0x7f } } && !path.isEmpty
+    let isPlain = path.bytes.allSatisfy { $0 > 0x20 && $0 != 0x7f } && !path.isEmpty
     buffer.append(isWebSocket ? Bytes("GET") : method)
     buffer.append(" ")
     buffer.append(isPlain ? path : Bytes("/%"))

@@ -68,9 +68,7 @@ final class HTTP2Stream: CarriedSocket {
     let readable = input.count - earlyBytes
     guard readable > 0 else { return hasInputEnded && earlyBytes == 0 ? .closed : .wouldBlock }
     let count = min(target.byteCount, readable)
-    target.withUnsafeMutableBytes { target in
-      input.withUnsafeBytes { target.copyMemory(from: UnsafeRawBufferPointer(rebasing: $0[..<count])) }
-    }
+    input.withBytes { target.store($0.extracting(0..<count), at: 0) }
     input.removeFirst(count)
     if input.isEmpty {
       input.removeAll(keepingCapacity: false)
@@ -85,13 +83,13 @@ final class HTTP2Stream: CarriedSocket {
     return unreadBytes
   }
 
-  func append(data: UnsafeRawBufferPointer) {
+  func append(data: RawSpan) {
     // An empty chunk would end the body.
     guard !data.isEmpty else { return }
-    unreadBytes += data.count
-    if isWebSocket, !isUpgraded { earlyBytes += data.count }
+    unreadBytes += data.byteCount
+    if isWebSocket, !isUpgraded { earlyBytes += data.byteCount }
     if isChunked {
-      HTTPChunkEncoder.chunkStart(count: data.count, into: &input)
+      HTTPChunkEncoder.chunkStart(count: data.byteCount, into: &input)
       input.append(data)
       input.append("\r\n")
     } else {
@@ -193,10 +191,10 @@ final class HTTP2Stream: CarriedSocket {
     session.outputAvailable(on: self)
   }
 
-  func takeOutput(into target: UnsafeMutableRawBufferPointer) -> (count: Int, isEnd: Bool) {
-    let count = min(target.count, pendingOutput)
+  func takeOutput(into target: inout MutableRawSpan) -> (count: Int, isEnd: Bool) {
+    let count = min(target.byteCount, pendingOutput)
     if count > 0 {
-      target.copyMemory(from: UnsafeRawBufferPointer(start: output.readPointer + outputStart, count: count))
+      output.withBytes { target.store($0.extracting(outputStart..<outputStart + count), at: 0) }
       outputStart += count
       takenBytes += count
       session.bytesInStreams -= count

@@ -65,11 +65,7 @@ final class SystemTopicService {
 extension Filter {
   /// Whether the filter can match `$SYS` topics.
   var isSysFilter: Bool {
-    let name: StaticString = "$SYS"
-    return bytes.withUnsafeBytes { bytes in
-      bytes.starts(with: UnsafeRawBufferPointer(start: name.utf8Start, count: name.utf8CodeUnitCount))
-        && (bytes.count == name.utf8CodeUnitCount || bytes[name.utf8CodeUnitCount] == UInt8(ascii: "/"))
-    }
+    bytes.bytes.isEqual(to: "$SYS") || bytes.bytes.starts(with: "$SYS/")
   }
 }
 

@@ -59,27 +59,27 @@ final class PusherSession: ClientProtocol {
       client.close(with: .unknownApplication, client.recorded(.unknownKey).detail)
       return input.byteCount
     }
-    return input.withUnsafeMutableBytes { decode($0, application, client) }
+    return decode(&input, application, client)
   }
 
-  private func decode(_ bytes: UnsafeMutableRawBufferPointer, _ application: PusherApplication, _ client: Client) -> Int
-  {
+  private func decode(_ bytes: inout MutableRawSpan, _ application: PusherApplication, _ client: Client) -> Int {
     var offset = 0
     while true {
       let mayBeLarge = application.allowsLargeEvents && application.allowsClientEvents
       receiver.limitNextMessage(to: mayBeLarge ? client.largestMessage : PusherLimits.messageBytes)
-      switch receiver.next(bytes, &offset) {
+      switch receiver.next(&bytes, &offset) {
       case .needMore: return offset
       case .message(let message):
-        do throws(Problem) { try handle(ClientMessage(Bytes(copying: message.bytes)), application, client) } catch {
+        let text = receiver.read(message, in: bytes.bytes) { Bytes(copying: $0) }
+        do throws(Problem) { try handle(ClientMessage(text), application, client) } catch {
           client.sendError(error.kind == .tooManyRequests ? .rateLimit : nil, client.recorded(error).detail)
         }
-      case let event: guard client.handleControl(event, in: bytes) else { return bytes.count }
+      case let event: guard client.handleControl(event, in: bytes.bytes) else { return bytes.byteCount }
       }
-      guard !client.isClosed, client.session === self else { return bytes.count }
+      guard !client.isClosed, client.session === self else { return bytes.byteCount }
       if receiver.isBetweenMessages { client.releaseInput(upTo: offset) }
       isWaitingForAnswers = unanswered >= PusherLimits.unanswered
-      if isInputPaused(client) || (offset < bytes.count && client.yieldTurn()) { return offset }
+      if isInputPaused(client) || (offset < bytes.byteCount && client.yieldTurn()) { return offset }
     }
   }
 

@@ -23,7 +23,7 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
 public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let input = Bytes(copied(start, count))
   if case .event(_, let channel, let data, _) = try? ClientMessage(input) {
-    insist(data.withUnsafeBytes { UTF8Validator.isValid($0) }, "the data cannot be in a text frame")
+    insist(UTF8Validator.isValid(data.bytes), "the data cannot be in a text frame")
     check(channel)
   }
   for triggers in [try? Trigger.all(inEvent: input), try? Trigger.all(inBatch: input)] {
@@ -41,7 +41,7 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
 
 private func check(_ channel: Channel) {
   let topic = channel.topic(in: "app/").bytes
-  insist(topic.withUnsafeBytes(Topic.validationError) == nil, "the topic of a channel is not valid")
+  insist(Topic.validationError(topic.bytes) == nil, "the topic of a channel is not valid")
   insist(Channel(topic: topic) == channel, "the topic belongs to another channel")
   let isOpen = topic.array.count { $0 == UInt8(ascii: "/") } == 1
   insist(isOpen == (channel.kind == .public), "the filter of the public channels is wrong for \(channel.name)")

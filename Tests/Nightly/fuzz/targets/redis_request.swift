@@ -38,14 +38,14 @@ private func requests(_ bytes: [UInt8], step: Int, _ mustSignIn: Bool) -> [[[UIn
       let arguments: [[UInt8]]?
       do {
         arguments = try kept.withUnsafeMutableBytes { memory in
-          try decoder.decode(memory, longestRequest: 300, mustSignIn: mustSignIn).map { request in
-            if request.count > 0 {
-              insist(
-                RedisCommand(request) == RedisCommand(rawValue: request.keyword(0)),
-                "the shortcut finds another command")
-            }
-            return (0..<request.count).map { [UInt8](request[$0]) }
+          var span = memory.mutableBytes
+          guard try decoder.decode(&span, longestRequest: 300, mustSignIn: mustSignIn) else { return nil }
+          let request = decoder.request(in: span.bytes)
+          if request.count > 0 {
+            insist(
+              RedisCommand(request) == RedisCommand(rawValue: request.keyword(0)), "the shortcut finds another command")
           }
+          return (0..<request.count).map { request[$0].array }
         }
       } catch { return found + [[Array("\(error)".utf8)]] }
       guard let arguments else { break }
@@ -61,18 +61,18 @@ private func requests(_ bytes: [UInt8], step: Int, _ mustSignIn: Bool) -> [[[UIn
 private func checkTopic(of name: UnsafeRawBufferPointer) {
   let prefix = ChannelPrefix("")
   for sharded in [false, true] {
-    guard let topic = prefix.topic(of: name, sharded: sharded) else { continue }
+    guard let topic = prefix.topic(of: name.bytes, sharded: sharded) else { continue }
     topic.bytes.withUnsafeBytes { topic in
-      insist(Topic.validationError(topic) == nil && !Topic.isSystem(topic), "the topic of a channel is not valid")
+      insist(Topic.validationError(topic.bytes) == nil && !Topic.isSystem(topic), "the topic of a channel is not valid")
       insist(
-        ChannelName.withName(of: topic, sharded: sharded) { $0.isEqual(to: name) } == true,
+        ChannelName.withName(of: topic.bytes, sharded: sharded) { $0.isEqual(to: name.bytes) } == true,
         "the topic belongs to another channel")
       insist(
-        ChannelName.withName(of: topic, sharded: !sharded) { _ in true } == nil,
+        ChannelName.withName(of: topic.bytes, sharded: !sharded) { _ in true } == nil,
         "the topic belongs to two kinds of channels")
     }
-    if Topic.validationError(name) == nil,
-      let channel = ChannelName.withName(of: name, sharded: sharded, { prefix.topic(of: $0, sharded: sharded) })
+    if Topic.validationError(name.bytes) == nil,
+      let channel = ChannelName.withName(of: name.bytes, sharded: sharded, { prefix.topic(of: $0, sharded: sharded) })
     {
       insist(channel?.bytes == Bytes(copying: name), "a channel has two topics")
     }
@@ -81,9 +81,9 @@ private func checkTopic(of name: UnsafeRawBufferPointer) {
   let (pattern, channel) = (Bytes(Array(name.prefix(name.count / 2))), Bytes(Array(name.dropFirst(name.count / 2))))
   var steps = 0
   guard let glob = Glob(pattern), let filter = Filter(covering: glob),
-    channel.withUnsafeBytes({ glob.matches($0, steps: &steps) })
+    glob.matches(channel.bytes, steps: &steps)
   else { return }
   insist(
-    channel.withUnsafeBytes { prefix.topic(of: $0, sharded: false) }?.bytes.withUnsafeBytes(filter.matches) != false,
+    prefix.topic(of: channel.bytes, sharded: false)?.bytes.withUnsafeBytes(filter.matches) != false,
     "the filter of a pattern lacks a match")
 }

@@ -16,7 +16,7 @@ public func initialize(_: UnsafeMutableRawPointer?, _: UnsafeMutableRawPointer?)
 public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
   let lines = copied(start, count).split(separator: UInt8(ascii: "\n"), maxSplits: 2, omittingEmptySubsequences: false)
     .map { Array($0) }
-  guard lines.count == 3, lines[1].withUnsafeBytes(Topic.validationError) == nil else { return 0 }
+  guard lines.count == 3, lines[1].withUnsafeBytes({ Topic.validationError($0.bytes) }) == nil else { return 0 }
   var trie = FilterTrie()
   var filters: [Filter] = []
   for (number, line) in [lines[0], lines[2]].enumerated() {

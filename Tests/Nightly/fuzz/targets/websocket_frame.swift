@@ -49,13 +49,14 @@ private func outcomes(_ bytes: [UInt8], _ form: UInt8, step: Int) -> [[UInt8]] {
     shown = next
     var input = kept
     let taken = input.withUnsafeMutableBytes { memory -> Int? in
+      var span = memory.mutableBytes
       var offset = 0
       while true {
-        let event = receiver.next(memory, &offset, inflater: inflater)
+        let event = receiver.next(&span, &offset, inflater: inflater)
         insist(offset <= memory.count, "consumed more than the input")
         switch event {
         case .needMore: return offset
-        case .message(let message): outcomes.append([1] + [UInt8](message.bytes))
+        case .message(let message): outcomes.append([1] + receiver.read(message, in: span.bytes) { $0.array })
         case .ping(let range): outcomes.append([2] + memory[range])
         case .pong(let range): outcomes.append([3] + memory[range])
         case .close(let close): outcomes.append(Array("close \(String(describing: close.code))".utf8))

@@ -64,7 +64,7 @@ final class SimulatedOutcast {
 
   var authorization: String {
     var encoded = ByteBuffer()
-    Bytes("\(name):\(password ?? "")").withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+    Base64.append(encoded: Bytes("\(name):\(password ?? "")").bytes, into: &encoded)
     return "Authorization: Basic " + encoded.freeze().text
   }
 

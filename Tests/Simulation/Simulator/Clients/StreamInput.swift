@@ -13,7 +13,7 @@ final class EventStreamInput {
     bytes.withUnsafeBytes { bytes in
       var offset = 0
       while true {
-        switch decoder.next(bytes, &offset) {
+        switch decoder.next(bytes.bytes, &offset) {
         case .event: events.append(decoder.event)
         case .retry: continue
         case .needMore, .tooBig: return
@@ -45,10 +45,11 @@ final class WebSocketInput {
     var failure: CheckError?
     var offset = 0
     input.withUnsafeMutableBytes { input in
+      var span = input.mutableBytes
       while true {
-        switch receiver.next(input, &offset) {
+        switch receiver.next(&span, &offset) {
         case .needMore, .finished, .close: return
-        case .message(let message): messages.append(Bytes(copying: message.bytes))
+        case .message(let message): messages.append(receiver.read(message, in: span.bytes) { Bytes(copying: $0) })
         case .ping, .pong: continue
         case .failed(let error):
           failure = CheckError("received an invalid WebSocket frame: \(error)")
@@ -65,9 +66,8 @@ final class WebSocketInput {
 
   static func frame(_ message: Bytes, _ opcode: WebSocketOpcode) -> Bytes {
     var buffer = ByteBuffer()
-    message.withUnsafeBytes {
-      WebSocketEncoder.append(masked: opcode, $0, mask: WebSocketMask(littleEndian: 0x1234_5678), into: &buffer)
-    }
+    WebSocketEncoder.append(
+      masked: opcode, message.bytes, mask: WebSocketMask(littleEndian: 0x1234_5678), into: &buffer)
     return buffer.freeze()
   }
 }

@@ -4,14 +4,14 @@ import Testing
 @Suite struct Base64Tests {
   private func encoded(_ bytes: [UInt8]) -> String {
     var buffer = ByteBuffer()
-    bytes.withUnsafeBytes { Base64.append(encoded: $0, into: &buffer) }
+    Base64.append(encoded: bytes.span.bytes, into: &buffer)
     return buffer.freeze().text
   }
 
   private func decoded(_ text: String, _ variant: Base64.Variant = .standard) -> [UInt8]? {
     var buffer = ByteBuffer()
     buffer.append("kept")
-    let isGood = Array(text.utf8).withUnsafeBytes { Base64.append(decoded: $0, variant: variant, into: &buffer) }
+    let isGood = Base64.append(decoded: Bytes(text).bytes, variant: variant, into: &buffer)
     let all = buffer.freeze().array
     #expect(all.starts(with: Array("kept".utf8)))
     if !isGood { #expect(all.count == 4) }

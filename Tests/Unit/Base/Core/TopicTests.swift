@@ -22,7 +22,7 @@ struct TopicTests {
       let accepted = (0...UInt8.max).filter { byte in
         var topic = [UInt8](repeating: UInt8(ascii: "a"), count: length)
         topic[place] = byte
-        return topic.withUnsafeBytes(Topic.validationError) == nil
+        return Topic.validationError(topic.span.bytes) == nil
       }
       let printable: Range<UInt8> = 0x20..<0x7f
       #expect(accepted == printable.filter { !"+#".utf8.contains($0) })
@@ -55,7 +55,7 @@ struct TopicTests {
       [0xff], [0x61, 0xc3], [0xc0, 0xaf], [0xed, 0xa0, 0x80], [0xf4, 0x90, 0x80, 0x80], [0x80], [0xe2, 0x82, 0x61],
     ] as [[UInt8]])
   func notText(bytes: [UInt8]) {
-    let problem = bytes.withUnsafeBytes(Topic.validationError)
+    let problem = Topic.validationError(bytes.span.bytes)
     #expect(problem != nil)
   }
 

@@ -6,15 +6,15 @@ import Testing
   private func accepted(_ bytes: [UInt8]) -> Int {
     var validator = UTF8Validator()
     for (index, byte) in bytes.enumerated() {
-      guard [byte].withUnsafeBytes({ validator.consume($0) }) else { return index }
+      guard [byte].withUnsafeBytes({ validator.consume($0.bytes) }) else { return index }
     }
     return bytes.count
   }
 
   /// Returns whether `bytes` are valid. The result must be the same alone and with other text after them.
   private func isValid(_ bytes: [UInt8]) -> Bool {
-    let alone = bytes.withUnsafeBytes { UTF8Validator.isValid($0) }
-    let followed = (bytes + Array("more".utf8)).withUnsafeBytes { UTF8Validator.isValid($0) }
+    let alone = UTF8Validator.isValid(bytes.span.bytes)
+    let followed = UTF8Validator.isValid(Bytes(bytes + Array("more".utf8)).bytes)
     #expect(alone == followed, "\(bytes)")
     return alone
   }
@@ -60,9 +60,9 @@ import Testing
       "plain ascii that is longer than one word, κόσμε, €, 😀 and \u{10ffff} then more plain ascii to end it".utf8)
     for cut in 0...text.count {
       var validator = UTF8Validator()
-      #expect(text[..<cut].withUnsafeBytes { validator.consume($0) })
+      #expect(text[..<cut].withUnsafeBytes { validator.consume($0.bytes) })
       #expect(validator.isComplete == (String(validating: text[..<cut], as: UTF8.self) != nil))
-      #expect(text[cut...].withUnsafeBytes { validator.consume($0) })
+      #expect(text[cut...].withUnsafeBytes { validator.consume($0.bytes) })
       #expect(validator.isComplete)
     }
   }
@@ -82,9 +82,9 @@ import Testing
   @Test("After a failure, everything is rejected")
   func staysFailed() {
     var validator = UTF8Validator()
-    #expect(![UInt8(0xff)].withUnsafeBytes { validator.consume($0) })
-    #expect(!Array("a".utf8).withUnsafeBytes { validator.consume($0) })
-    let afterNothing = validator.consume(UnsafeRawBufferPointer(start: nil, count: 0))
+    #expect(![UInt8(0xff)].withUnsafeBytes { validator.consume($0.bytes) })
+    #expect(!Array("a".utf8).withUnsafeBytes { validator.consume($0.bytes) })
+    let afterNothing = validator.consume(RawSpan())
     #expect(!afterNothing)
     #expect(!validator.isComplete)
   }

@@ -85,7 +85,7 @@ struct JSON5Tests {
       "infinity", "nan", "'a", "'a\nb'", "'\\1'", "'\\01'", "'\\xG0'", "'\\u12'", "undefined", "[1 2]", "{a:1}}",
       "\"a'", "{a:1,,b:2}", "#", "tru", "{é\u{A0}:}",
     ])
-  func invalidTexts(text: String) {
+  func intextIfUTF8s(text: String) {
     #expect(throws: JSONError.self) { try parse(text) }
   }
 

@@ -42,7 +42,7 @@ struct JSONReaderTests {
   }
 
   @Test("The readers reject what the validator rejects, with the same error", arguments: JSONExamples.invalid)
-  func invalidTexts(text: String) {
+  func intextIfUTF8s(text: String) {
     let found = JSONValidator.validate(text.utf8.span.bytes)
     let opening = text.first { !$0.isWhitespace }
     do throws(JSONError) {

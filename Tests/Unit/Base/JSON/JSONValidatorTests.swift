@@ -9,7 +9,7 @@ struct JSONValidatorTests {
   }
 
   @Test("The validator and the parser accept every valid text", arguments: JSONExamples.valid)
-  func validTexts(text: String) {
+  func textIfUTF8s(text: String) {
     #expect(error(text) == nil)
     // The parser also rejects texts with an unclear meaning: lone surrogates and duplicate names.
     if text != "\"\\ud800\"" && text != "{\"a\":1,\"\\u0061\":2}" {
@@ -25,7 +25,7 @@ struct JSONValidatorTests {
   }
 
   @Test("The validator and the parser report the same error for every invalid text", arguments: JSONExamples.invalid)
-  func invalidTexts(text: String) {
+  func intextIfUTF8s(text: String) {
     let found = error(text)
     #expect(found != nil)
     do {

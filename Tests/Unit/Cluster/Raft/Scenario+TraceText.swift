@@ -11,7 +11,9 @@ extension Bytes {
       var words: [String] = []
       for entry in RecordSequence(trusting: memory) {
         var word = "\(entry.offset)@\(entry.term)"
-        if entry.kind == .membership, let membership = Membership(decoding: entry.body) { word += " (\(membership))" }
+        if entry.kind == .membership, let membership = Membership(decoding: entry.body.bytes) {
+          word += " (\(membership))"
+        }
         if entry.kind == .command, !entry.body.isEmpty { word += " \(String(decoding: entry.body, as: UTF8.self))" }
         words.append(word)
       }

@@ -187,7 +187,7 @@ struct TestDisk {
     for entry in cached.entries {
       entry.bytes.withUnsafeBytes { memory in
         let view = RecordView(trusting: memory.baseAddress!)
-        if view.kind == .membership, view.offset <= offset { found = Membership(decoding: view.body)! }
+        if view.kind == .membership, view.offset <= offset { found = Membership(decoding: view.body.bytes)! }
       }
     }
     return found

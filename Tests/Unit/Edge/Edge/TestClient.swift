@@ -152,7 +152,7 @@ final class TestClient {
     body.withUnsafeBytes { bytes in
       var offset = 0
       while true {
-        switch decoder.next(bytes, &offset) {
+        switch decoder.next(bytes.bytes, &offset) {
         case .event:
           let event = decoder.event
           found.append((event.lastEventID.text, event.type.text, event.data.text))
@@ -170,7 +170,7 @@ final class TestClient {
     var decoder = SSEDecoder()
     body.withUnsafeBytes { bytes in
       var offset = 0
-      while offset < bytes.count { if case .needMore = decoder.next(bytes, &offset) { break } }
+      while offset < bytes.count { if case .needMore = decoder.next(bytes.bytes, &offset) { break } }
     }
     return decoder.lastEventID.text
   }
@@ -223,9 +223,7 @@ final class TestClient {
   func sendFrame(_ text: String, _ opcode: WebSocketOpcode = .text) {
     var buffer = ByteBuffer()
     masks = masks &* 1_664_525 &+ 1_013_904_223
-    Array(text.utf8).withUnsafeBytes {
-      WebSocketEncoder.append(masked: opcode, $0, mask: WebSocketMask(littleEndian: masks), into: &buffer)
-    }
+    WebSocketEncoder.append(masked: opcode, Bytes(text).bytes, mask: WebSocketMask(littleEndian: masks), into: &buffer)
     send(buffer.withUnsafeBytes { Array($0) })
   }
 
@@ -236,11 +234,12 @@ final class TestClient {
     var bytes = Array(received[start...])
     var found: [String] = []
     bytes.withUnsafeMutableBytes { bytes in
+      var span = bytes.mutableBytes
       var offset = 0
       while true {
-        switch receiver.next(bytes, &offset) {
+        switch receiver.next(&span, &offset) {
         case .needMore, .finished: return
-        case .message(let message): found.append(String(decoding: message.bytes, as: UTF8.self))
+        case .message(let message): found.append(receiver.read(message, in: span.bytes) { $0.text })
         case .ping: found.append("ping")
         case .pong: found.append("pong")
         case .close(let close): found.append("close \(close.code.map { Int($0.rawValue) } ?? 0)")

@@ -41,5 +41,5 @@ struct AddressTests {
       "", "1.2.3", "1.2.3.4.5", "1.2.3.256", "01.2.3.4", "+1.2.3.4", ":::", "1::2::3", ":1", "1:2:3:4:5:6:7",
       "1:2:3:4::5:6:7:8", "12345::", "1.2.3.4::", "a",
     ])
-  func invalidText(host: String) { #expect(SocketAddress(numericHost: host) == nil) }
+  func intextIfUTF8(host: String) { #expect(SocketAddress(numericHost: host) == nil) }
 }

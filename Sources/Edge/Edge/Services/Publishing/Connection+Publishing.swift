@@ -31,7 +31,7 @@ extension Connection {
   /// Checks everything but the user's limits, and sets the sender.
   @inline(__always) func check(_ message: inout NewMessage, requiring permission: Permissions.Action) throws(Problem) {
     let topic = message.topic
-    if let error = topic.withUnsafeBytes({ Topic.validationError($0) }) {
+    if let error = Topic.validationError(topic) {
       throw refused(message, Problem(.badRequest, "Invalid topic: \(error.description)."))
     }
     // Most messages need no more than the rules.

@@ -41,10 +41,10 @@ extension MQTTChannel {
 
   private func problem(_ will: MQTTWill) -> (MQTTReasonCode, StaticString)? {
     // [MQTT-3.1.3-11].
-    if will.topic.withUnsafeBytes(Topic.validationError) != nil {
+    if Topic.validationError(will.topic.bytes) != nil {
       return (.topicNameInvalid, "The topic of the will is not valid.")
     }
-    if will.properties.isPayloadText == true, !will.payload.withUnsafeBytes(UTF8Validator.isValid) {
+    if will.properties.isPayloadText == true, !UTF8Validator.isValid(will.payload.bytes) {
       return (.payloadFormatInvalid, "The payload of the will is marked as UTF-8, but it is not valid UTF-8.")
     }
     return nil

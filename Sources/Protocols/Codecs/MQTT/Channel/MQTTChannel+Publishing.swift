@@ -33,7 +33,7 @@ extension MQTTChannel {
         publish, .topicNameInvalid, "Topics have at most 1,024 bytes and no control characters.",
         topic: publish.topic(in: input), into: &output)
     }
-    if publish.isPayloadText, !input.extracting(publish.payload).withUnsafeBytes(UTF8Validator.isValid) {
+    if publish.isPayloadText, !UTF8Validator.isValid(input.extracting(publish.payload)) {
       return refuse(
         publish, .payloadFormatInvalid, "The payload is marked as UTF-8, but it is not valid UTF-8.",
         topic: publish.topic(in: input), into: &output)
@@ -51,11 +51,8 @@ extension MQTTChannel {
 
   /// Returns nil for a valid topic, and for an empty one, which is allowed with a topic alias.
   private func topicProblem(_ topic: RawSpan) -> TopicProblem? {
-    guard topic.byteCount > 0 else { return nil }
-    return topic.withUnsafeBytes { name in
-      guard Topic.validationError(name) != nil else { return nil }
-      return name.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } ? .wildcard : .other
-    }
+    guard !topic.isEmpty, Topic.validationError(topic) != nil else { return nil }
+    return Filter.hasWildcard(topic) ? .wildcard : .other
   }
 
   /// Whether a QoS 1 or 2 message is new and allowed. If not, this function also sends the response.

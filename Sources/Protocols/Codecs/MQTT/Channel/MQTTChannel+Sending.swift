@@ -61,7 +61,7 @@ extension MQTTChannel {
 extension Bytes {
   /// Creates a reason string from a constant text.
   init(sentence text: StaticString) {
-    self.init(copying: UnsafeRawBufferPointer(start: text.utf8Start, count: text.utf8CodeUnitCount))
+    self.init(copying: text.bytes)
   }
 
   /// Creates a reason string from any text. It is truncated, and null characters are removed. Returns nil for an empty

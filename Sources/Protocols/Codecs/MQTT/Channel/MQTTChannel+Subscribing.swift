@@ -80,7 +80,7 @@ extension MQTTChannel {
   /// Returns the reason to refuse a filter that no client can subscribe to.
   private func problem(_ filter: Bytes) -> MQTTReasonCode? {
     guard MQTTSharedFilter.isShared(filter) else {
-      return filter.withUnsafeBytes(Filter.validationError) == nil ? nil : .topicFilterInvalid
+      return Filter.validationError(filter.bytes) == nil ? nil : .topicFilterInvalid
     }
     guard MQTTSharedFilter(filter) != nil else { return .topicFilterInvalid }
     return settings.isSharedSubscriptionAvailable ? nil : .sharedSubscriptionsNotSupported

@@ -24,7 +24,7 @@ struct MQTTIncomingAliases {
     }
     bytes += topic.byteCount - topics[index].count
     // Clients often define the same alias repeatedly.
-    let isSame = topics[index].withUnsafeBytes { known in topic.withUnsafeBytes { known.elementsEqual($0) } }
+    let isSame = topics[index].withBytes { topic.isEqual(to: $0) }
     if !isSame { topics[index] = Bytes(copying: topic) }
     return topics[index]
   }

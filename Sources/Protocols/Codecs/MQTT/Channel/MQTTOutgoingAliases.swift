@@ -30,9 +30,9 @@ struct MQTTOutgoingAliases {
 
   /// Selects an alias for `topic`, existing or new. Does not change anything.
   func selectAlias(_ topic: RawSpan) -> Choice {
-    let hash = topic.withUnsafeBytes { KeyedHash.of($0) }
+    let hash = KeyedHash.of(topic)
     for index in 0..<hashes.count where hashes[index] == hash {
-      let isSame = slots[index].topic.withUnsafeBytes { known in topic.withUnsafeBytes { known.elementsEqual($0) } }
+      let isSame = topic.isEqual(to: slots[index].topic)
       if isSame { return Choice(alias: UInt16(index + 1), isKnown: true, hash: hash) }
     }
     guard slots.count == limit else { return Choice(alias: UInt16(slots.count + 1), isKnown: false, hash: hash) }
@@ -47,13 +47,13 @@ struct MQTTOutgoingAliases {
     let index = Int(choice.alias) - 1
     if index == slots.count {
       hashes.append(choice.hash)
-      slots.append(Slot(topic: topic.withUnsafeBytes { [UInt8]($0) }, lastUse: uses))
+      slots.append(Slot(topic: topic.array, lastUse: uses))
       return
     }
     slots[index].lastUse = uses
     guard !choice.isKnown else { return }
     hashes[index] = choice.hash
     slots[index].topic.removeAll(keepingCapacity: true)
-    topic.withUnsafeBytes { slots[index].topic.append(contentsOf: $0) }
+    slots[index].topic.append(bytes: topic)
   }
 }

@@ -30,7 +30,7 @@ struct MQTTOutgoingMessages {
 
     var isExactlyOnce: Bool { qos == MQTTQoS.exactlyOnce.rawValue }
     var currentStage: Stage {
-      get { Stage(rawValue: stage).unsafelyUnwrapped }
+      get { Stage(rawValue: stage)! }
       set { stage = newValue.rawValue }
     }
   }

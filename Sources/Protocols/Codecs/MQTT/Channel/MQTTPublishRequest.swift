@@ -37,12 +37,11 @@ public struct MQTTPublishRequest: Sendable {
   public var payloadCount: Int { publish.payload.count }
 
   /// Passes on the topic and the payload of a plain message.
-  @inline(__always) public func withTopicAndPayload<R>(_ use: (UnsafeRawBufferPointer, UnsafeRawBufferPointer) -> R)
+  @inline(__always) public func withTopicAndPayload<R>(_ use: (RawSpan, RawSpan) -> R)
     -> R
   {
-    body.withUnsafeBytes {
-      use(UnsafeRawBufferPointer(rebasing: $0[publish.topic]), UnsafeRawBufferPointer(rebasing: $0[publish.payload]))
-    }
+    let all = body.bytes
+    return use(all.extracting(publish.topic), all.extracting(publish.payload))
   }
 
   public var qos: MQTTQoS { publish.qos }

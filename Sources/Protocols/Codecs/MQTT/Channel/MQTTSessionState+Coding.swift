@@ -37,13 +37,13 @@ extension MQTTSessionState {
     guard count <= maximumSubscriptions, count * 7 <= reader.remaining else { throw .truncated }
     var subscriptions: [Subscription] = []
     subscriptions.reserveCapacity(count)
-    var filters = ByteKeyTable<Bool>()
+    var filters = Set<Bytes>()
     for _ in 0..<count {
       let identifier = try reader.u32()
       guard identifier <= MQTTVariableInteger.maximum else { throw .invalidValue }
       let options = try reader.u8()
       let filter = Bytes(copying: reader.bytes.extracting(try reader.skip(Int(try reader.u16()))))
-      guard filter.withUnsafeBytes({ filters.insert($0, default: true).inserted }) else { throw .invalidValue }
+      guard filters.insert(filter).inserted else { throw .invalidValue }
       do {
         subscriptions.append(Subscription(try MQTTSubscription(filter, options: options, .v5), identifier: identifier))
       } catch {

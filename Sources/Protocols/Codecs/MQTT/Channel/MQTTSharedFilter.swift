@@ -9,9 +9,7 @@ public struct MQTTSharedFilter: Hashable, Sendable {
 
   /// Whether `filter` belongs to a shared subscription, valid or not.
   public static func isShared(_ filter: Bytes) -> Bool {
-    filter.withUnsafeBytes { bytes in
-      bytes.starts(with: UnsafeRawBufferPointer(start: prefix.utf8Start, count: prefix.utf8CodeUnitCount))
-    }
+    filter.bytes.starts(with: prefix)
   }
 
   /// Returns nil if `bytes` is not the filter of a shared subscription, if the group is empty or contains a wildcard,
@@ -19,11 +17,10 @@ public struct MQTTSharedFilter: Hashable, Sendable {
   public init?(_ bytes: Bytes) {
     guard MQTTSharedFilter.isShared(bytes) else { return nil }
     let start = MQTTSharedFilter.prefix.utf8CodeUnitCount
-    let slash = bytes.withUnsafeBytes { bytes in bytes[start...].firstIndex(of: UInt8(ascii: "/")) }
+    let slash = bytes.bytes.firstIndex(of: UInt8(ascii: "/"), from: start)
     guard let slash, slash > start else { return nil }
     group = bytes.slice(start..<slash)
     filter = bytes.slice(slash + 1..<bytes.count)
-    let hasWildcard = group.withUnsafeBytes { $0.contains { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") } }
-    if hasWildcard || filter.withUnsafeBytes(Filter.validationError) != nil { return nil }
+    if Filter.hasWildcard(group.bytes) || Filter.validationError(filter.bytes) != nil { return nil }
   }
 }

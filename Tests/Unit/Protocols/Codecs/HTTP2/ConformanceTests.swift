@@ -38,10 +38,10 @@ struct ConformanceTests {
     func requestArrived(_ request: HTTP2Request, on stream: Int32, hasBody: Bool) {
       if !hasBody { complete.append(stream) }
     }
-    func dataReceived(_ data: UnsafeRawBufferPointer, on stream: Int32) {}
+    func dataReceived(_ data: RawSpan, on stream: Int32) {}
     func inputEnded(on stream: Int32) { complete.append(stream) }
     func streamClosed(_ stream: Int32, isReset: Bool) {}
-    func takeOutput(of stream: Int32, into target: UnsafeMutableRawBufferPointer) -> (count: Int, isEnd: Bool) {
+    func takeOutput(of stream: Int32, into target: inout MutableRawSpan) -> (count: Int, isEnd: Bool) {
       (0, true)
     }
   }
@@ -61,7 +61,7 @@ struct ConformanceTests {
     let client = RawHTTP2Client()
     var frames: [RawHTTP2Client.Frame] = []
     func send(_ input: [UInt8]) {
-      input.withUnsafeBytes { server.receive($0, at: .zero) }
+      input.withUnsafeBytes { server.receive($0.bytes, at: .zero) }
       for stream in application.complete { server.respond(on: stream, status: 200, [], hasBody: false) }
       application.complete.removeAll()
       frames += client.frames(from: server)

@@ -18,12 +18,12 @@ struct HTTP2ServerTests {
       requests[stream] = request
       if !hasBody { complete.insert(stream) }
     }
-    func dataReceived(_ data: UnsafeRawBufferPointer, on stream: Int32) { bodies[stream, default: []] += data }
+    func dataReceived(_ data: RawSpan, on stream: Int32) { bodies[stream, default: []] += data.array }
     func inputEnded(on stream: Int32) { complete.insert(stream) }
     func streamClosed(_ stream: Int32, isReset: Bool) { closed[stream] = isReset }
-    func takeOutput(of stream: Int32, into target: UnsafeMutableRawBufferPointer) -> (count: Int, isEnd: Bool) {
-      let part = output[stream, default: []].prefix(target.count)
-      target.copyBytes(from: part)
+    func takeOutput(of stream: Int32, into target: inout MutableRawSpan) -> (count: Int, isEnd: Bool) {
+      let part = output[stream, default: []].prefix(target.byteCount)
+      target.store(Bytes(Array(part)).bytes, at: 0)
       output[stream]?.removeFirst(part.count)
       return (part.count, output[stream]?.isEmpty ?? true)
     }
@@ -36,7 +36,7 @@ struct HTTP2ServerTests {
   init() { server = HTTP2Server(application) }
 
   private func send(_ input: [UInt8], at now: RunningInstant = .zero) {
-    input.withUnsafeBytes { server.receive($0, at: now) }
+    input.withUnsafeBytes { server.receive($0.bytes, at: now) }
   }
   private func frames() -> [RawHTTP2Client.Frame] { client.frames(from: server) }
 

@@ -144,10 +144,10 @@ import Testing
     var decoder = SSEDecoder()
     Array("id: 3\nevent: t\ndata: x\n\n".utf8).withUnsafeBytes { bytes in
       var offset = 0
-      #expect(decoder.next(bytes, &offset) == .event)
-      let parts = decoder.withEvent { id, type, data in [id, type, data].map { String(decoding: $0, as: UTF8.self) } }
+      #expect(decoder.next(bytes.bytes, &offset) == .event)
+      let parts = decoder.withEvent { id, type, data in [id.text, type.text, data.text] }
       #expect(parts == ["3", "t", "x"])
-      #expect(decoder.next(bytes, &offset) == .needMore)
+      #expect(decoder.next(bytes.bytes, &offset) == .needMore)
     }
   }
 }

@@ -48,7 +48,9 @@ import Testing
   @Test("Text with line breaks, NUL or invalid UTF-8 is not an acceptable type or ID")
   func acceptable() {
     func isAcceptable(_ bytes: [UInt8]) -> Bool {
-      let verdicts = bytes.withUnsafeBytes { (SSEEncoder.isAcceptableType($0), SSEEncoder.isAcceptableID($0)) }
+      let verdicts = bytes.withUnsafeBytes {
+        (SSEEncoder.isAcceptableType($0.bytes), SSEEncoder.isAcceptableID($0.bytes))
+      }
       #expect(verdicts.0 == verdicts.1)
       return verdicts.0
     }

@@ -20,7 +20,7 @@ func read(
     piece.withUnsafeBytes { bytes in
       var offset = 0
       while true {
-        switch decoder.next(bytes, &offset) {
+        switch decoder.next(bytes.bytes, &offset) {
         case .needMore:
           precondition(offset == bytes.count, "the decoder must consume all bytes before it needs more")
           return
@@ -50,9 +50,9 @@ func encoded(id: String? = nil, type: String? = nil, data: [UInt8]) -> [UInt8] {
 private func append(_ id: [UInt8]?, _ type: [UInt8]?, _ data: [UInt8], into buffer: inout ByteBuffer) {
   (id ?? []).withUnsafeBytes { idBytes in
     (type ?? []).withUnsafeBytes { typeBytes in
-      data.withUnsafeBytes {
-        SSEEncoder.append(id: id == nil ? nil : idBytes, type: type == nil ? nil : typeBytes, data: $0, into: &buffer)
-      }
+      SSEEncoder.append(
+        id: id == nil ? nil : idBytes.bytes, type: type == nil ? nil : typeBytes.bytes, data: data.span.bytes,
+        into: &buffer)
     }
   }
 }

@@ -60,7 +60,7 @@ import WebSocket
     #expect(written { WebSocketEncoder.append(close: .normal, into: &$0) } == [0x88, 0x02, 0x03, 0xe8])
     let long = Array(String(repeating: "€", count: 60).utf8)
     let cut = written { buffer in
-      long.withUnsafeBytes { WebSocketEncoder.append(close: .goingAway, reason: $0, into: &buffer) }
+      WebSocketEncoder.append(close: .goingAway, reason: long.span.bytes, into: &buffer)
     }
     #expect(receive(cut, .client) == [.close(1001, String(repeating: "€", count: 41))])
   }

@@ -1,10 +1,11 @@
 import Core
 import Testing
-import WebSocket
+
+@testable import WebSocket
 
 @Suite struct CompressionTests {
   private func compressed(_ payload: [UInt8], _ deflater: Deflater = Deflater()) -> [UInt8] {
-    written { buffer in payload.withUnsafeBytes { deflater.compress($0, into: &buffer) } }
+    written { buffer in deflater.compress(payload.span.bytes, into: &buffer) }
   }
 
   private func message(_ opcode: WebSocketOpcode, _ wire: [UInt8]) -> [UInt8] { frame(opcode, wire, compressed: true) }
@@ -97,7 +98,7 @@ import WebSocket
   }
 
   @Test("Decompressed text must be valid UTF-8")
-  func invalidText() {
+  func intextIfUTF8() {
     for bad in TextTests.bad {
       #expect(receive(message(.text, compressed(bad)), .compressing) == [.failed(.textNotUTF8)])
       #expect(receive(message(.binary, compressed(bad)), .compressing) == [.binary(bad)])
@@ -123,13 +124,13 @@ import WebSocket
     let zeros = compressed([UInt8](repeating: 0x61, count: 32 << 20))
     #expect(zeros.count < 200_000)
     #expect(throws: WebSocketError.messageTooBig) {
-      try zeros.withUnsafeBytes { _ = try inflater.inflate($0, limit: 1 << 20, isText: true) }
+      try inflater.inflate(zeros.span.bytes, limit: 1 << 20, isText: true)
     }
     #expect(inflater.heldBytes <= 4 << 20)
     let bad = compressed([UInt8](repeating: 0xff, count: 32 << 20))
     let other = Inflater()
     #expect(throws: WebSocketError.textNotUTF8) {
-      try bad.withUnsafeBytes { _ = try other.inflate($0, limit: 32 << 20, isText: true) }
+      try other.inflate(bad.span.bytes, limit: 32 << 20, isText: true)
     }
     #expect(other.heldBytes <= 64 << 10)
   }
@@ -156,9 +157,10 @@ import WebSocket
     func feed(_ receiver: inout WebSocketReceiver, _ bytes: ArraySlice<UInt8>) {
       var bytes = Array(bytes)
       bytes.withUnsafeMutableBytes {
+        var span = $0.mutableBytes
         var offset = 0
-        if case .message(let message) = receiver.next($0, &offset, inflater: inflater) {
-          texts.append(String(decoding: message.bytes, as: UTF8.self))
+        if case .message(let message) = receiver.next(&span, &offset, inflater: inflater) {
+          texts.append(receiver.read(message, in: span.bytes) { $0.text })
         }
       }
     }

@@ -14,8 +14,9 @@ import WebSocket
           var bytes = plain
           var mask = testMask
           bytes.withUnsafeMutableBytes { all in
-            mask.apply(to: UnsafeMutableRawBufferPointer(rebasing: all[alignment..<alignment + cut]))
-            mask.apply(to: UnsafeMutableRawBufferPointer(rebasing: all[alignment + cut..<alignment + count]))
+            var span = all.mutableBytes
+            mask.apply(to: alignment..<alignment + cut, of: &span)
+            mask.apply(to: alignment + cut..<alignment + count, of: &span)
           }
           #expect(Array(bytes[alignment..<alignment + count]) == expected)
           #expect(bytes[..<alignment] == plain[..<alignment])

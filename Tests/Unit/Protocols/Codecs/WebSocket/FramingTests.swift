@@ -144,24 +144,28 @@ import WebSocket
     var receiver = WebSocketReceiver(role: .server)
     var bytes = frame(.binary, sample(500)) + frame(.binary, sample(300), final: false)
     bytes.withUnsafeMutableBytes { input in
+      var span = input.mutableBytes
       var offset = 0
-      guard case .message(let message) = receiver.next(input, &offset) else {
+      guard case .message(let message) = receiver.next(&span, &offset) else {
         return #expect(Bool(false), "no message")
       }
-      #expect(message.bytes.baseAddress == UnsafeRawPointer(input.baseAddress! + 8))
+      let place = receiver.read(message, in: span.bytes) { span.bytes.byteOffsets(of: $0) }
+      #expect(place == 8..<508)
       #expect(receiver.heldBytes == 0)
-      guard case .needMore = receiver.next(input, &offset) else { return #expect(Bool(false), "unexpected message") }
+      guard case .needMore = receiver.next(&span, &offset) else { return #expect(Bool(false), "unexpected message") }
       #expect(offset == input.count)
       #expect(receiver.heldBytes >= 300)
     }
     var rest = frame(.continuation, sample(3))
     rest.withUnsafeMutableBytes { input in
+      var span = input.mutableBytes
       var offset = 0
-      guard case .message(let message) = receiver.next(input, &offset) else {
+      guard case .message(let message) = receiver.next(&span, &offset) else {
         return #expect(Bool(false), "no message")
       }
-      #expect(message.bytes.count == 303)
-      guard case .needMore = receiver.next(input, &offset) else { return #expect(Bool(false), "unexpected message") }
+      let count = receiver.read(message, in: span.bytes) { $0.byteCount }
+      #expect(count == 303)
+      guard case .needMore = receiver.next(&span, &offset) else { return #expect(Bool(false), "unexpected message") }
       #expect(receiver.heldBytes == 0)
     }
   }

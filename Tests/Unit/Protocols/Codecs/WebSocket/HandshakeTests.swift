@@ -13,9 +13,7 @@ import WebSocket
   ) -> WebSocketHandshake {
     var handshake = WebSocketHandshake(protocols: protocols, allowsCompression: allowsCompression)
     for (name, value) in fields {
-      Array(name.utf8).withUnsafeBytes { name in
-        Array(value.utf8).withUnsafeBytes { handshake.addField(name: name, value: $0) }
-      }
+      handshake.addField(name: Bytes(name).bytes, value: Bytes(value).bytes)
     }
     return handshake
   }

@@ -50,10 +50,11 @@ func receive(_ pieces: [[UInt8]], _ setting: ReceiverSettings = ReceiverSettings
     pending += piece
     var offset = 0
     pending.withUnsafeMutableBytes { bytes in
+      var span = bytes.mutableBytes
       func copy(_ range: Range<Int>) -> [UInt8] { [UInt8](bytes[range]) }
       while true {
         let before = offset
-        let event = receiver.next(bytes, &offset, inflater: inflater)
+        let event = receiver.next(&span, &offset, inflater: inflater)
         precondition(offset >= before && offset <= bytes.count, "the receiver consumed more bytes than it was given")
         switch event {
         case .needMore:
@@ -61,7 +62,8 @@ func receive(_ pieces: [[UInt8]], _ setting: ReceiverSettings = ReceiverSettings
           return
         case .finished: return
         case .message(let message):
-          outcomes.append(message.kind == .text ? .text([UInt8](message.bytes)) : .binary([UInt8](message.bytes)))
+          let content = receiver.read(message, in: span.bytes) { $0.array }
+          outcomes.append(message.kind == .text ? .text(content) : .binary(content))
         case .ping(let range): outcomes.append(.ping(copy(range)))
         case .pong(let range): outcomes.append(.pong(copy(range)))
         case .close(let close): outcomes.append(.close(close.code?.rawValue, copy(close.reason)))
@@ -101,9 +103,8 @@ func frame(
   mask: WebSocketMask = testMask
 ) -> [UInt8] {
   written { buffer in
-    payload.withUnsafeBytes {
-      WebSocketEncoder.append(masked: opcode, $0, mask: mask, isFinal: final, isCompressed: compressed, into: &buffer)
-    }
+    WebSocketEncoder.append(
+      masked: opcode, payload.span.bytes, mask: mask, isFinal: final, isCompressed: compressed, into: &buffer)
   }
 }
 
@@ -116,9 +117,7 @@ func serverFrame(
   _ opcode: WebSocketOpcode, _ payload: [UInt8], final: Bool = true, compressed: Bool = false
 ) -> [UInt8] {
   written { buffer in
-    payload.withUnsafeBytes {
-      WebSocketEncoder.append(opcode, $0, isFinal: final, isCompressed: compressed, into: &buffer)
-    }
+    WebSocketEncoder.append(opcode, payload.span.bytes, isFinal: final, isCompressed: compressed, into: &buffer)
   }
 }
 

@@ -208,7 +208,7 @@ import Testing
       let glob = Glob(Bytes(pattern))!
       for name in matching + other {
         var steps = 0
-        let matches = Bytes(name).withUnsafeBytes { glob.matches($0, steps: &steps) }
+        let matches = glob.matches(Bytes(name).bytes, steps: &steps)
         if matches != matching.contains(name) || steps > glob.cost { wrong.append("\(pattern) \(name)") }
       }
     }

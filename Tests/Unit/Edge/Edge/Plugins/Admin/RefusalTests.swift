@@ -83,7 +83,7 @@ struct RefusalTests {
     ]
     for (name, password, isGuess, expected) in cases {
       var encoded = ByteBuffer()
-      Bytes("\(name):\(password)").withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+      Base64.append(encoded: Bytes("\(name):\(password)").bytes, into: &encoded)
       let client = try harness.connect(sending: request("/v1/cluster", "Authorization: Basic \(encoded.freeze().text)"))
       harness.pages.checkPasswords()
       harness.advance(by: .seconds(2))

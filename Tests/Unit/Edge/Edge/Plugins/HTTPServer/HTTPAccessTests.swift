@@ -98,7 +98,7 @@ struct HTTPAccessTests {
     let harness = fixture.harness
     func signIn(_ pair: String) throws -> TestClient {
       var encoded = ByteBuffer()
-      Array(pair.utf8).withUnsafeBytes { Base64.append(encoded: $0, into: &encoded) }
+      Base64.append(encoded: Bytes(pair).bytes, into: &encoded)
       return try harness.connect(
         sending: post("/v1/topics/orders/1", "a", "Authorization: Basic \(encoded.freeze().text)"))
     }
