@@ -318,6 +318,18 @@ def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
         assert stored(node) == expected
 
 
+def test_an_idle_node_causes_no_writes_and_no_lag(tmp_path):
+    """In a young cluster, leaders still move, and each new leader writes an entry."""
+    with Node("--shards", "2") as node, Backup(tmp_path, node) as backup:
+        backup.catch_up()
+        publish_round(node, "last")
+        backup.catch_up()
+        writes = backup.metric("writes_total")
+        for _ in range(3):
+            backup.catch_up()
+        assert backup.metric("writes_total") == writes
+
+
 def test_the_log_goes_on_during_a_base(store):
     with Node() as node:
         publish_round(node, "first")
@@ -334,18 +346,13 @@ def test_the_log_goes_on_during_a_base(store):
         assert stored(node) == expected
 
 
-def test_a_cluster_is_followed_through_an_election_and_idles_without_writes(tmp_path):
+def test_a_cluster_is_followed_through_an_election(tmp_path):
     place = tmp_path / "backup"
     with Cluster(edges=1, broker_options=("--shards", "3")) as cluster, Backup(place, cluster.edges[0]) as backup:
         edge = cluster.edges[0]
         backup.catch_up()
         publish_round(edge, "before")
         backup.catch_up()
-        writes = backup.metric("writes_total")
-        for _ in range(3):
-            backup.catch_up()
-        assert backup.metric("writes_total") == writes
-
         cluster.leader_of(1).kill()
         for topic in TOPICS:
             until(
