@@ -80,15 +80,15 @@ struct PostQueue {
   // MARK: Adding
 
   /// Queues a post, unless it is finished or must be left out. If its lane has failed, `retryAt` is when the lane may
-  /// run again. If `givesWay`, the publisher is limited to its share of the queue.
-  mutating func append(_ post: WebhookPost, at now: Instant, retryAt: Instant? = nil, givesWay: Bool = false) {
+  /// run again. If `isDeprioritized`, the publisher is limited to its share of the queue.
+  mutating func append(_ post: WebhookPost, at now: Instant, retryAt: Instant? = nil, isDeprioritized: Bool = false) {
     let entry = QueuedPost(post: post, number: nextNumber, before: exchange(&end, with: post.cursor), readAt: now)
     guard !finished.contains(post) else { return }
     nextNumber += 1
     if !held.posts.isEmpty || !mayBegin(post) {
       held.posts.append(entry)
       held.bytes += post.size
-    } else if post.isGap || (hasRoom(for: post, givesWay: givesWay) && !followsLeftOut(post)) {
+    } else if post.isGap || (hasRoom(for: post, isDeprioritized: isDeprioritized) && !followsLeftOut(post)) {
       lanes.append(entry, retryAt: retryAt)
     } else {
       leftOut.add(entry)
@@ -100,8 +100,8 @@ struct PostQueue {
     post.isGap ? lanes.isEmpty && leftOut.first == nil : !contains(WebhookPost.Lane())
   }
 
-  private func hasRoom(for post: WebhookPost, givesWay: Bool) -> Bool {
-    let isLimited = givesWay || post.publisher == finished.largestPublisher || isCrowdedOut(post)
+  private func hasRoom(for post: WebhookPost, isDeprioritized: Bool) -> Bool {
+    let isLimited = isDeprioritized || post.publisher == finished.largestPublisher || isCrowdedOut(post)
     return !isLimited || Self.isWithinShare(own: lanes.bytes(of: post.publisher), total: bytes, of: capacity)
   }
 

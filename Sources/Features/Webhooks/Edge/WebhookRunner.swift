@@ -179,7 +179,7 @@ final class WebhookRunner: ClientProtocol {
   private func add(_ post: WebhookPost, _ client: Client) {
     queue.append(
       post, at: client.context.now, retryAt: retries.retryTime(of: post.lane),
-      givesWay: retries.isDeprioritized(post.publisher))
+      isDeprioritized: retries.isDeprioritized(post.publisher))
     if webhook.batch > 1 { client.setTimer(after: .zero) } else { sendReady(client) }
   }
 

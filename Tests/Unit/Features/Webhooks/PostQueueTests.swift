@@ -145,10 +145,10 @@ struct PostQueueTests {
     let megabytes = PostQueue.leftOutBytesPerPass >> 20
     let log = (1...2 * megabytes).map { WebhookPost($0, "t\($0)", by: "eve", body: body) }
     var queue = makeQueue([])
-    for post in log { queue.append(post, at: .zero, givesWay: true) }
+    for post in log { queue.append(post, at: .zero, isDeprioritized: true) }
     queue.discard { _ in true }
     let read = log.firstIndex { post in
-      queue.append(post, at: .zero, givesWay: true)
+      queue.append(post, at: .zero, isDeprioritized: true)
       return queue.skipToFrontier()
     }
     #expect(read == megabytes && queue.end[.blank] == Offset(UInt64(log.count)))
@@ -159,7 +159,7 @@ struct PostQueueTests {
     var queue = makeQueue([])
     let body = Bytes([UInt8](repeating: 0, count: 1 << 19))
     for number in 1...20 {
-      queue.append(WebhookPost(number, "t\(number)", by: "eve", body: body), at: .zero, givesWay: true)
+      queue.append(WebhookPost(number, "t\(number)", by: "eve", body: body), at: .zero, isDeprioritized: true)
     }
     queue.append(WebhookPost(21, "good", by: "ann"), at: .zero)
     queue.append(WebhookPost(22, nil), at: .zero)
