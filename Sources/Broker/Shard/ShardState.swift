@@ -246,11 +246,6 @@ public struct ShardState {
     for index in tables.all.indices { tables[index].limit(to: memory) }
   }
 
-  /// Whether there may have been messages after `from` and up to `to`, of any topic.
-  public func mayHaveHadMessages(after from: Offset, upTo to: Offset) -> Bool {
-    nonMessages.count(after: from, upTo: to) != to.value - from.value
-  }
-
   /// The number of messages after `from` and up to `to` that match `filters`, whether or not they have expired. Nil if
   /// it is unknown: offsets identify the messages only if the filters match every topic of the shard.
   public func messages(matching filters: [Filter], after from: Offset, upTo to: Offset) -> UInt64? {

@@ -17,12 +17,6 @@ public enum ClientClock {
     }
   }
 
-  /// Returns the timeout for a call to `poll` that ends at `deadline`, or nil if the deadline has passed.
-  static func pollTimeout(until deadline: Instant) -> Int32? {
-    let left = deadline - now
-    return left > .zero ? milliseconds(left) : nil
-  }
-
   private static func milliseconds(_ span: TimeSpan) -> Int32 {
     Int32(clamping: (span.nanoseconds + 999_999) / 1_000_000)
   }

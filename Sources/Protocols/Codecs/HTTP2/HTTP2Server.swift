@@ -33,9 +33,6 @@ public final class HTTP2Server {
     public init() {}
   }
 
-  /// How a client begins.
-  public static let prefacePrefix: StaticString = "PRI * HTTP/2.0\r\n"
-
   unowned let handler: any HTTP2StreamHandler
   private let limits: Limits
   private let session: NGHTTP2Session
