@@ -130,6 +130,54 @@ struct TokenTests {
     #expect(!text.dropLast().withUnsafeBytes { key.verifies(signature, of: $0) })
   }
 
+  @Test("Tokens that another library has signed with RS256 or ES256 are valid, and no longer with another user")
+  func publicKeys() throws {
+    // Created with Python's package `cryptography`.
+    let keySet = """
+      {"keys":[{"kty":"RSA","e":"AQAB","n":"zGL-oJwtPu_uLkstnOcliQGjY12mbzd0TFBoBwB8G7vyypEX5EYkqk41bsWok023vdWsGQ\
+      mUACiWPQ8bknnpU3AVJ_dbm8XA71r8FEq53DJT-OEJ6LRRNWBWqb40Trjzik4zIwqpQQap2iUKXyrb5DeOpzMXVxkn87aXgkRKEDAbgE1S-S\
+      34iTQaZ-XqEbf8wD2Sj5A5iV8TFuSkQjdT91k-EsVYu9Ye4sKwXBO5vbShZycJfGH-SSorUS5uuZAR4DU5fwVt8r3BX_NY4I11P_F0mfdjYf\
+      guQBEG8ILQrQkjSvxw8Ev_Gig92J_fsQxNbty_Ob1FgqR1mkQjSkjsgw"},{"kty":"EC","crv":"P-256","x":"zV74ZJznaxDU4a3SUb\
+      miZboKbDe1eQOLiQzgW_2d8lw","y":"bxDxCHgBhchFYldn2ABUiKOuT1qWEm271lK63FyOUmY"}]}
+      """
+    let tokens = [
+      """
+      eyJhbGciOiJSUzI1NiJ9.eyJzdWIiOiJhbm4iLCJleHAiOjE4MDAwMDAwMDF9.QeE4wBAm2ctsrJRHUtjjXND-8etJ8gsF3ZdjrTQbh1ExHA\
+      89B1LMOxe6tZqTVW8H1DXMKSBvSjeD_pPSIqKGN_bvoIWyDt-GEtHflILmkMtOsCOzZZWyz-TnQD5R4lfRtgHUggSAx8VLraIOBUtNBODEOl\
+      ima4nGx-k7YPh3Zw8pfuAKtrNKqbZZ7qFJQf7ESo5c3-2mmBfvfxscpU_GQnOePWKsyakOVqWMdUMHaifasaWb2352ySUC9_33w_I_hMOhQI\
+      jKzs8AbqVdP7sQeJugoOGa_7JL_wiwvr3Mt2hBC2Z9Jpo3JeuupLDxEktusKMdcDRi7Rek47Y97Dec1w
+      """,
+      """
+      eyJhbGciOiJFUzI1NiJ9.eyJzdWIiOiJhbm4iLCJleHAiOjE4MDAwMDAwMDF9.aD2TCa6AdZ29eQl6t_IdwmU9Bi_f6Xse49c9rm3mEZUHzL\
+      0qCdkSMIlIWfn1-0bGnUp2l1rQz0n0tVLwyS6uUQ
+      """,
+    ]
+    let verifier = TokenVerifier(try TokenKeys(parsing: Bytes(keySet)))
+    let claimsOfEve = "eyJzdWIiOiJldmUiLCJleHAiOjE4MDAwMDAwMDF9"
+    for token in tokens {
+      #expect(try verifier.identity(from: Bytes(token), at: now).user == "ann")
+      let parts = token.split(separator: ".")
+      #expect(reason(Bytes("\(parts[0]).\(claimsOfEve).\(parts[2])"), verifier).contains("signature"))
+    }
+  }
+
+  @Test("A token can set the limits of its user, and a limit that makes no sense is refused with the reason")
+  func limits() throws {
+    let verifier = TokenVerifier(try TokenKeys(secret: secret))
+    func limited(_ members: String) throws -> Bytes {
+      try token(#"{"sub":"ann","exp":1800000001,"tidings":{\#(members)}}"#)
+    }
+    let valid = try limited(#""connections":1,"messages":20,"writes":"unlimited""#)
+    let expected: [Permission] = [.limit(.connections(1)), .limit(.messages(20)), .limit(.writes(nil))]
+    #expect(try verifier.identity(from: valid, at: now).permissions == expected)
+    for (members, expected) in [
+      (#""connections":0"#, "'connections' must be at least 1"), (#""messages":"20""#, "'messages' must be a number"),
+      (#""writes":100"#, "'writes' must be a text"), (#""admin":1"#, "'admin' cannot be a number"),
+    ] {
+      #expect(reason(try limited(members), verifier).contains(expected))
+    }
+  }
+
   @Test("Secrets that are too short, and files without a usable key, are refused")
   func unusableKeys() {
     #expect(throws: TokenError.self) { _ = try TokenKeys(secret: Bytes("short")) }
@@ -143,5 +191,23 @@ struct TokenTests {
     for text in ["", "text", "{}", #"{"keys":[]}"#, #"{"keys":[{"kty":"oct","k":"AAAA"}]}"#] {
       #expect(throws: TokenError.self) { _ = try TokenKeys(parsing: Bytes(text)) }
     }
+  }
+}
+
+@Suite("Certificates")
+struct CertificateTests {
+  @Test("A certificate identifies its user until the moment at which it expires")
+  func expiry() {
+    let control = AccessControl(AccessPolicy(AccessFile()))
+    let (start, end) = (WallTime(milliseconds: 1000), WallTime(milliseconds: 2000))
+    let certificate = Credentials.certificate(user: "ann", issuedAt: start, expiresAt: end)
+    guard case .identity(let identity) = control.examine(certificate, at: WallTime(milliseconds: 1999)),
+      case .refused(let refusal) = control.examine(certificate, at: end)
+    else {
+      Issue.record("the certificate must be accepted at 1999, and refused at 2000")
+      return
+    }
+    #expect(identity.user == "ann" && identity.issuedAt == start && identity.expiresAt == end)
+    #expect(refusal.answer == "Your certificate has expired." && refusal.user == "ann")
   }
 }
