@@ -290,6 +290,12 @@ def subscribe_on_all_transports(node, cursor_file):
 
 
 def come_back(subscriber):
+    if isinstance(subscriber, subscribers.CommandSubscriber):
+        # The command was killed, perhaps between printing a message and saving its cursor. That duplicate is not the restore's.
+        cursor = subscriber.cursor_file.read_text().strip()
+        for _, position, _ in subscriber.events:
+            cursor = subscribers.advance_cursor(cursor, position)
+        subscriber.cursor_file.write_text(cursor + "\n")
     subscriber.stopped.clear()
     subscriber.thread = threading.Thread(target=subscriber._run, daemon=True)
     subscriber.start()
@@ -325,6 +331,7 @@ class Drill:
         self.figures = []
 
     def note(self, what, value, bound=None):
+        log(f"{what}: {round(value, 2):g}")
         self.figures.append((what, value, bound))
 
     def check_a_full_backup(self):
