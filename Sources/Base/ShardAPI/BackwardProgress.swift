@@ -15,10 +15,10 @@ public struct BackwardProgress: Sendable, Equatable {
     }
   }
 
-  /// The number of pages so far. It identifies duplicates: a request can be sent twice, and only one of its replies may
-  /// count.
+  /// The number of pages so far. A request can be sent twice, so the router accepts only a reply whose `pages` is one
+  /// more than in its current request.
   public var pages: UInt32 = 0
-  /// The number of records that those pages have returned.
+  /// The number and the total size of the records that these pages have returned.
   public var records = 0
   public var bytes = 0
   /// Only messages before this offset are wanted.
@@ -30,7 +30,7 @@ public struct BackwardProgress: Sendable, Equatable {
 }
 
 extension ShardRequest.Operation {
-  /// Nil unless it reads backwards. Other operations ignore a new value.
+  /// Nil unless the operation reads backwards. Setting it has no effect on other operations.
   public var progress: BackwardProgress? {
     get {
       switch self {

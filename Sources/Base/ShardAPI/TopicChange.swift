@@ -20,7 +20,7 @@ public struct TopicChange: Sendable {
     case other
     /// The message counts only together with the last record of its request.
     case part
-    /// Unless the topic has messages, it begins with this request, and readers need not look for earlier ones.
+    /// If the topic has no messages, it begins with this request, and readers need not look for earlier messages.
     case begin
     /// Deletes all messages of the topic.
     case delete
@@ -28,7 +28,7 @@ public struct TopicChange: Sendable {
     case remove
   }
 
-  /// The most records of one request.
+  /// The maximum number of records in one request.
   public static let maximumRecords = 10_000
   @inlinable public static var layout: UInt8 { 2 }
   private static let headerSize = 4
@@ -70,7 +70,7 @@ public struct TopicChange: Sendable {
     return properties.slice(min(headerSize, properties.count)..<properties.count)
   }
 
-  /// The details can be appended afterwards.
+  /// Appends the 4-byte header. The caller appends the details, if there are any.
   public func encode(into buffer: inout ByteBuffer) {
     buffer.append(Self.layout)
     buffer.append(effect.rawValue)

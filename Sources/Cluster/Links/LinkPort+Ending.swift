@@ -25,12 +25,12 @@ extension LinkPort {
     flush()
   }
 
-  // MARK: Timeouts
-
   /// Ends one link. The node that has opened it connects again, and so gets a new hello.
   public func close(link id: ConnectionID, because reason: String) {
     if let connection = connections[id.key], connection.phase == .linked { close(connection, reason) }
   }
+
+  // MARK: Timeouts
 
   func handleTimeout(_ connection: LinkConnection) {
     connection.timer = .none
@@ -153,8 +153,8 @@ extension LinkPort {
     updateBudget(of: connection)
   }
 
-  /// Releases the purpose of a connection, for which a new connection may now be opened. The host is notified last,
-  /// because it may call any method.
+  /// Stops using a connection as a link or for a gossip request, and schedules the next attempt of its dial. Only the
+  /// first call has an effect. The host is notified last, because it may call any method.
   private func detach(_ connection: LinkConnection, _ problem: String, waitsLongest: Bool) {
     guard !connection.isDetached else { return }
     connection.isDetached = true

@@ -15,6 +15,12 @@ public import Wire
 /// those that it accepted. So two nodes that need each other have two connections, one in each direction.
 ///
 /// The node's reactor calls `accepted`, `ready` and `expired`, and `flush` at the end of a turn.
+///
+/// This file queues messages within the limits of their lanes. `+Opening` dials and accepts, `+Reading` handles frames
+/// and the hello, `+Writing` sends frames, `+Ending` handles timeouts and closing, and `+Status` reports the links.
+///
+/// The host may call any method from its callbacks, and so close any connection. Code that continues after a callback
+/// must check `isClosed` again.
 public final class LinkPort {
   /// The kinds of this port's poll tokens and timers.
   public static let kinds: ClosedRange<UInt8> = 11...13
@@ -30,25 +36,29 @@ public final class LinkPort {
   weak var gossip: (any GossipRequestHandler)?
 
   var admission: LinkAdmission
+  /// The connections that are not closed. Each has a `channel` in the phases `greeting` and `linked`.
   var connections = SlotTable<LinkConnection>()
   /// Accepted connections that have not identified themselves, oldest first.
   var unidentified: [SlotKey] = []
   /// The current incoming link of each node.
   var incoming: [NodeID: SlotKey] = [:]
+  /// One `Dial` for each node that this node wants a link to, also listed in `dialByNode`. A dial has either a
+  /// connection or a timer for its next attempt.
   var dials = SlotTable<Dial>()
   var dialByNode: [NodeID: SlotKey] = [:]
   /// Connections to write to at the end of this turn.
   var scheduledWrites: [LinkConnection] = []
-  /// The bytes in the lanes of all connections.
+  /// The bytes in the lanes of all connections: the sum of their `budgetedBytes`. Only `updateBudget` changes either.
   private var usedBudget = 0
   var gossipAnswersInProgress = 0
   var isClosing = false
   var counts = LinkCounters()
   var throttle: IssueThrottle
   var generator: SeededGenerator
-  /// The received bytes. Valid only within one call.
+  /// The buffer that all connections read into. It is valid only within `read`, which saves an incomplete frame in the
+  /// connection.
   var input = ByteBuffer(capacity: LinkBounds.readBytes)
-  /// How many messages the current `read` has handled, and its first look at the clock.
+  /// How many messages the current `read` has handled, and when it first read the clock.
   var reading: (messages: Int, began: Instant?) = (0, nil)
 
   /// Creates the port. `seed` decides the delays of retries.
@@ -150,8 +160,8 @@ public final class LinkPort {
   /// asks again. If any other answer does not fit, the peer is not reading, and the connection is closed. The peer
   /// resumes when it reconnects.
   ///
-  /// That also applies to a link that this node opened. If new settings were dropped there, entries of their format
-  /// level could arrive without them. The next hello carries the settings.
+  /// An overflow closes the connection even if this node opened it. Dropping only a message with new settings would let
+  /// entries of their format level arrive without them. After reconnecting, the hello carries the settings.
   @discardableResult
   public func answer(_ message: NodeMessage, on id: ConnectionID) -> Bool {
     guard let connection = connections[id.key], connection.phase == .linked else { return false }

@@ -3,14 +3,17 @@ internal import Core
 /// The leader's replication state for all other members, during one term. It sends each member the log as fast as that
 /// member can receive it.
 ///
-/// It never changes the log: `RaftGroup` decides what is committed and who leads. On a replica that is not the leader,
-/// the set is empty.
+/// `FollowerSet` never changes the log: `RaftGroup` decides what is committed and who leads. On a replica that is not
+/// the leader, the set is empty.
 struct FollowerSet: ~Copyable {
   let settings: RaftSettings
   let term: Term
-  /// In ascending order of the nodes.
+  /// One entry for each other member of the current membership, in ascending order of the nodes. `quorum` relies on
+  /// that, so a leader calls `update` after every change of the membership. An index is valid only until the next
+  /// `update`.
   var progress: [FollowerProgress] = []
-  /// The nodes that were removed from the group during this term.
+  /// The nodes that were removed from the group during this term. If such a node is added again, late replies of its
+  /// deleted replica must not count; see `FollowerProgress.returnedAt`.
   var removed: Set<NodeID> = []
 
   var isEmpty: Bool { progress.isEmpty }
@@ -20,7 +23,7 @@ struct FollowerSet: ~Copyable {
     return nil
   }
 
-  /// Follows the current membership.
+  /// Adds and removes followers to match the current membership. Members that stay keep their progress.
   mutating func update(from log: borrowing RaftLog, at now: Instant) {
     let membership = log.memberships.current
     let first = firstProbeOffset(in: log)
@@ -45,8 +48,9 @@ struct FollowerSet: ~Copyable {
   /// The first entry to send to a new follower: the newest one, so that the follower can compare it with its own.
   private func firstProbeOffset(in log: borrowing RaftLog) -> Offset { max(log.last, log.base.offset.next) }
 
-  /// Whether `node` can become a voter. If another voter is down, each commit then waits for it. The number of entries
-  /// that it lacks does not say for how long, so it must also have shown that it stores them in time (§4.2.1).
+  /// Whether the learner `node` can become a voter. While another voter is down, every commit would wait for the new
+  /// voter. A small lag in entries does not prove a short wait, so the learner must also have all committed entries, or
+  /// have shown that it stores them in time (§4.2.1).
   func isCaughtUp(_ node: NodeID, with log: borrowing RaftLog) -> Bool {
     guard let index = index(of: node) else { return false }
     let match = progress[index].match
@@ -54,7 +58,7 @@ struct FollowerSet: ~Copyable {
       && match >= settings.inherited && (match >= log.committed || progress[index].keepsUp)
   }
 
-  /// The voter with the longest log. Of two, the one that answered last.
+  /// The index of the voter with the longest log. In a tie, the voter that answered last wins.
   var mostUpToDateVoter: Int? {
     progress.indices.filter { progress[$0].isVoter }
       .max { (progress[$0].match, progress[$0].heardAt) < (progress[$1].match, progress[$1].heardAt) }
@@ -180,7 +184,7 @@ struct FollowerSet: ~Copyable {
     }
   }
 
-  /// Learns from a valid reply that the follower is there, and whether messages to it were lost.
+  /// Renews the lease with a valid heartbeat reply, and detects whether messages to the follower were lost.
   mutating func note(_ reply: HeartbeatReply, of index: Int, base: Offset, _ counters: inout RaftCounters) {
     progress[index].leasedAt = max(progress[index].leasedAt ?? reply.sentAt, reply.sentAt)
     switch progress[index].mode {
@@ -195,8 +199,9 @@ struct FollowerSet: ~Copyable {
         }
       }
     case .snapshot(let sending):
-      // A follower that has reached the snapshot's base has installed it. But with a base of 0, or a log that it keeps,
-      // it was there before. Then only its `AppendReply` after the last chunk ends the transfer.
+      // A follower whose log has reached the snapshot's base has installed the snapshot. This proves nothing if the
+      // base is 0 or the follower keeps its log, because the log reached the base before. Then only the `AppendReply`
+      // after the last chunk ends the transfer.
       if !sending.mark.keepsLog, sending.mark.base.offset > .zero, reply.received >= sending.mark.base.offset {
         progress[index].replicate(after: reply.received)
       }

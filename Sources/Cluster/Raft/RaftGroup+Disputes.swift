@@ -1,6 +1,6 @@
 public import Core
 
-/// A leader that has another entry where this replica has a committed one.
+/// A conflict with a leader whose log has a different entry at an offset that is committed on this replica.
 struct Dispute {
   let leader: NodeID
   let term: Term
@@ -38,8 +38,8 @@ extension RaftGroup {
     return true
   }
 
-  /// Returns whether `node` asks for votes with the log that contradicts this one. A newer log came from another
-  /// leader.
+  /// Returns whether `node` is the disputed leader and still campaigns with the disputed log. If its last entry has a
+  /// later term, its log has since come from another leader.
   func isDisputed(candidate node: NodeID, _ request: VoteRequest) -> Bool {
     dispute.map { $0.leader == node && request.last.term <= $0.term } ?? false
   }

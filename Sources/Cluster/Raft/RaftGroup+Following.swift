@@ -57,12 +57,12 @@ extension RaftGroup {
     output.send(.appendRejection(rejection), to: node)
   }
 
-  /// Returns the newest entry of the message that this replica also has, with the same offset and term, and has not
-  /// compared.
+  /// Returns the newest entry of the message that this replica also has, with the same offset and term, unless the
+  /// entry was already compared in this term.
   ///
-  /// Both entries must be equal (§3.5). If they differ, a majority forgot its votes and elected two leaders in one
-  /// term, which consensus alone cannot notice. Before the owner passes the message on, it compares the entries,
-  /// because it has both.
+  /// Raft guarantees that both entries are equal (§3.5). They can differ only if a majority forgot its votes and
+  /// elected two leaders in one term. `RaftGroup` cannot see that, so the owner compares the bytes before it passes the
+  /// message on.
   public func sharedEntry(in append: AppendEntries) -> LogPosition? {
     guard append.term >= term, !append.entries.isEmpty else { return nil }
     let compared = append.term > term ? Offset.zero : received
@@ -87,8 +87,8 @@ extension RaftGroup {
 
   /// The offset up to which the log matches that of the leader and is durable.
   ///
-  /// A replica that may have forgotten a term acknowledges nothing. Otherwise a leader that it helped to replace could
-  /// count it.
+  /// A replica that may have forgotten a term acknowledges nothing. Otherwise a leader that this replica has helped to
+  /// replace could still commit with its acknowledgement.
   private var acknowledgeableOffset: Offset {
     if abstains { return .zero }
     return min(durable, received)

@@ -14,8 +14,8 @@ extension RaftGroup {
   /// Transfers the leadership to `target`, or to the voter with the longest log. `RaftFact.transferEnded` reports the
   /// end.
   ///
-  /// The target has `limit` to store the rest of the log, or else the minimum election timeout. A change of members
-  /// normally ends first. `evenIfJoint` is for a leader that cannot end it.
+  /// The target must store the rest of the log within `limit`, by default the minimum election timeout. During a joint
+  /// membership the result is `busy`, unless `evenIfJoint` is set for a leader that cannot complete the change.
   public mutating func transferLeadership(
     to target: NodeID? = nil, within limit: TimeSpan? = nil, evenIfJoint: Bool = false, at now: Instant,
     into output: inout RaftOutput

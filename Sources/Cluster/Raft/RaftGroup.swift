@@ -32,6 +32,13 @@ public import Core
 /// "Consensus: Bridging Theory and Practice". README.md lists the differences.
 ///
 /// Invariants: `base ≤ committed ≤ last` and `durable ≤ last`. Entries at or below `committed` are never truncated.
+///
+/// `+Receive` dispatches every message, and holds all changes of the term. Start there. The other extensions:
+///
+/// - `+Elections`, `+Following` and `+Leading`: the three roles. `FollowerSet` decides what a leader sends.
+/// - `+Durability`: changes of the log, and reports from the disk.
+/// - `+Quorum`: check-quorum and leases.
+/// - `+Membership`, `+Snapshots`, `+Transfer` and `+Disputes`: one procedure each.
 public struct RaftGroup: ~Copyable {
   public let settings: RaftSettings
   public internal(set) var term: Term
@@ -52,6 +59,7 @@ public struct RaftGroup: ~Copyable {
   /// entry if it is later.
   public var wallTime = WallTime(milliseconds: 0)
 
+  /// The candidate that has this replica's vote in `term`. Once set, it changes only with the term.
   var vote: NodeID?
   /// Since when the disk is saving `term` and `vote`; nil if they are durable.
   var savingSince: Instant?
@@ -88,13 +96,16 @@ public struct RaftGroup: ~Copyable {
   var followers: FollowerSet
   /// The first entry of this leader. Once it is committed, all committed entries of earlier leaders are known.
   var leadershipStart = Offset.zero
-  /// The entries of this leader that are not committed yet.
+  /// The batches of this leader that are not committed yet, oldest first. `uncommittedBytes` is their total size.
   var uncommitted = Queue<(last: Offset, bytes: Int)>()
   var uncommittedBytes = 0
+  /// The time of the last heartbeats, divided by `heartbeatInterval`. All groups of a node thus send their heartbeats
+  /// in the same tick, and can share one message.
   var lastHeartbeatInterval: Int64 = -1
   var transfer: LeadershipTransfer?
   var membershipChange: MembershipChange?
-  /// Whether another replica was asked to campaign, so that the lease is no longer valid.
+  /// Whether another replica was asked to campaign, so that the lease is no longer valid. Only winning a new term
+  /// clears it.
   var hasForfeitedLease = false
 
   /// Starts a replica with an opened log and with the saved term and vote. `now` is the time of the start.

@@ -88,7 +88,8 @@ public struct AppendRejection: Hashable, Sendable {
   public var rejected: Offset
   /// The newest entry of the follower at or before `rejected` whose term is not later. The logs share nothing above it.
   public var hint: LogPosition
-  /// The follower does have the log up to `rejected`. But later entries were erased, so it needs their result.
+  /// True if the follower does have the log up to `rejected`, but needs a snapshot because the leader has erased later
+  /// entries.
   public var needsState: Bool
 
   public init(term: Term, rejected: Offset, hint: LogPosition, needsState: Bool = false) {

@@ -60,7 +60,7 @@ public struct AccessControl: Sendable {
   let tokens: TokenVerifier?
   /// Whether some keys for tokens are not there yet.
   public let isWaitingForKeys: Bool
-  /// Whether the operator's application knows who some clients are.
+  /// Whether the operator's application is asked about passwords and tokens that the node does not know.
   public let asksApplication: Bool
 
   /// While `isWaitingForKeys`, some token keys have not been loaded yet, so a token with an unknown key may still be
@@ -201,7 +201,7 @@ public struct PasswordCheck: Sendable {
   /// Never call this on an event loop.
   public func run() -> Bool { hash.matches(password) && isInFile }
 
-  /// For a check that has failed.
+  /// The refusal to report if `run` has returned false.
   public var refusal: SignInRefusal {
     let detail = isInFile ? "The password is wrong." : user == nil ? "No user has this name." : DeviceSecret.wrongForm
     return SignInRefusal(Self.wrong, because: detail, user: user)
@@ -214,7 +214,7 @@ public struct CredentialDigest: Hashable, Sendable {
 
   private struct InlineWords: Hashable { var a, b, c, d: UInt64 }
 
-  /// A part of the digest.
+  /// The first 64 bits of the digest.
   public var number: UInt64 { words.a }
 
   /// `key` is secret and random.

@@ -16,6 +16,17 @@ public import ShardAPI
 ///
 /// The node calls `socketReady`, `timerFired` and `receive`, and `flushRequests` and `flushOutput` at the end of a
 /// turn. Everything here runs on that one thread.
+///
+/// The services, such as `publishing`, `reading` and `access`, hold the state that clients share. The extensions move
+/// bytes and manage connections:
+///
+/// - `+Connections` accepts, writes and closes. `+WriteTimeout` closes clients that receive nothing.
+/// - `+Input` reads sockets, and limits the time that input takes in one turn.
+/// - `+Requests` matches the replies of shards to the connections that asked.
+/// - `+Maintenance` runs once a second, `+Draining` disconnects all clients, and `+Report` collects metrics.
+///
+/// Work that exceeds the time of a turn is queued. `flushOutput` requests another turn for queued input, output,
+/// requests and jobs, so such work never waits for an unrelated event.
 public final class EdgeReactor: EdgeState {
   /// The kinds of poll tokens and timers that belong to the edge.
   public static let connectionKind: UInt8 = 1
@@ -45,27 +56,36 @@ public final class EdgeReactor: EdgeState {
   private(set) var storedCursors: StoredCursorService!
   private(set) var registry: Registry!
 
+  /// The open connections. Slots are reused, so work that waits for a later turn keeps a `SlotKey` and looks the
+  /// connection up again. A `Ticket` has only the slot; see `connection(of:)`.
   var connections = SlotTable<Connection>()
   /// One for each transport.
   private(set) var transports: [Transport] = []
+  /// By the index of the transport: the protocol that a connection speaks after `detach`.
   private(set) var closingProtocols: [ClosingProtocol] = []
-  /// Connections to write to at the end of this turn.
+  /// Connections to write to at the end of this turn. `Connection.isWriteScheduled` prevents duplicates. An entry can
+  /// have been closed since it was added.
   var connectionsToWrite: [Connection] = []
+  /// The time that input may still take in this turn, and the connections that wait for a later turn.
   var turns: InputTurns
   /// Connections whose sockets are full, or were full a second ago.
   var blockedConnections: [SlotKey] = []
   /// While draining: when to disconnect each client.
   var scheduledDisconnects: [DisconnectSchedule] = []
 
-  /// Whether a shard was asked after `flushRequests`. The node passes such a request on only in the next turn.
+  /// Whether a request was sent to a shard after `flushRequests`. The node forwards such a request only in the next
+  /// turn, so `flushOutput` must request that turn.
   var hasLateRequests = false
+  /// Counts towards `costlyEventsPerTurn`.
   private var costlyEvents = 0
   /// The last time that was passed to `requestTurn`.
   private var requestedTurn = Instant.zero
+  /// The slots that the maintenance must check, and when. A connection without a requested visit costs no time.
   var visits = VisitSchedule()
   var visitedAt = Instant.zero
-  /// What the last visits have found.
+  /// The gauges from the last round of visits, or from the last report.
   var lastGauges = ClientGauges()
+  /// Shared by all connections. Input that a protocol does not consume is copied to `ConnectionExtras.input`.
   let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
   let carriedReadBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
   static let readBufferSize = 128 << 10
@@ -121,7 +141,7 @@ public final class EdgeReactor: EdgeState {
     carriedReadBuffer.deallocate()
   }
 
-  /// While the node's time may be ahead, only the times of the messages decide what has expired.
+  /// Pass false while the node's clock may be ahead. Only the timestamps of messages then decide what has expired.
   public func setTimeUsable(_ isUsable: Bool) { fanout.isNodeTimeUsable = isUsable }
 
   public func use(_ new: ClusterSettings) {
@@ -149,7 +169,8 @@ public final class EdgeReactor: EdgeState {
 
   // MARK: Splits
 
-  /// Sends the requests that were sorted by the current map. The router divides the publishes.
+  /// Sends the batches that were built with the current shard map, before that map changes. The router divides their
+  /// messages between the two halves.
   public func prepareForSplit(of parent: ShardID, at offset: Offset) {
     reading.prepareForSplit(of: parent, at: offset)
     publishing.unstored.flush { shards.send(.publish($1, from: id), to: $0) }
@@ -289,7 +310,7 @@ public final class EdgeReactor: EdgeState {
     }
   }
 
-  /// The shard in the position of an outcome. A message from before a split keeps the number of the parent.
+  /// The shard to name in the position of a published message. A message from before a split keeps the parent's number.
   private func author(of outcome: PublishResult.Outcome, in shard: ShardID) -> ShardID {
     switch outcome {
     case .accepted(let offset, _), .duplicate(let offset, _), .refused(.headMoved(let offset)),
@@ -365,7 +386,7 @@ public final class EdgeReactor: EdgeState {
     if publishing.hasMessages { requestTurnForPublishes() }
   }
 
-  /// Evicts anonymous clients that exceed a limit, because any event loop has admitted others.
+  /// Evicts anonymous clients while a limit of the node is exceeded. Any event loop may have admitted the excess.
   func trimAnonymous() {
     addressShares.announce()
     connectionBudget.trim()
@@ -378,7 +399,7 @@ public final class EdgeReactor: EdgeState {
     flushWrites()
     // Jobs call clients too, but have their own time slice.
     turns.slice.renew()
-    // Also after their last step, because they leave requests and heartbeats to send.
+    // Request a turn even after the last job has ended, because jobs leave requests and heartbeats to send.
     host.requestImmediateTurn()
   }
 

@@ -11,7 +11,8 @@ public protocol ReaderClient: AnyObject {
   var feeds: FeedClients { get }
   /// Whether the client's output is full, or the client has gone.
   var isFull: Bool { get }
-  /// False for a response that has messages. It could not show that a gap comes after them, so it must end before.
+  /// Whether a gap can be reported now. False for a poll response that already has messages: the response cannot show
+  /// that a gap follows them, so it must end before the gap.
   var acceptsGap: Bool { get }
   /// The current time by the clock of the record's shard.
   func time(of record: RecordView, _ shard: ShardID) -> WallTime
@@ -29,8 +30,9 @@ public protocol ReaderClient: AnyObject {
   /// now.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool
   func report(_ gap: SubscriptionGap)
-  /// Tells the client where its new subscriptions start, if that is known and the client must be told. Returns whether
-  /// one of several was.
+  /// Tells the client where its new subscriptions start, once that is known. Returns true if a subscription of a
+  /// `Subscriber` was announced. For a client with a single fixed subscription, such as an event stream, the result is
+  /// always false.
   func announceStart() -> Bool
   /// Calls `LogReader.advance` again at the end of this turn.
   func continueReading()
@@ -42,7 +44,8 @@ public struct ReadingLimits: Sendable {
   public var window = 128 << 10
   /// The filters that a feed sends to its shard at once.
   public var filtersPerChange = FeedClient.filtersPerChange
-  /// The pages that an event loop keeps for other readers with the same cursor, their bytes, and for how long.
+  /// Limits the cache of pages that readers with the same cursor share on one event loop: the number of pages, their
+  /// total size, and their lifetime.
   public var sharedPages = 1024
   public var sharedPageBytes = 4 << 20
   public var sharedPageLifetime = TimeSpan.seconds(2)
@@ -56,8 +59,8 @@ public struct ReadingLimits: Sendable {
   public var smallestPageBytes = 4 << 10
   /// A feed with more filters catches up by reading all topics, and skips what no subscriber wants.
   public var catchUpFilters = 256
-  /// The largest read of a feed that catches up, in pages, and the pushes that it holds meanwhile. The feeds of an event
-  /// loop that are catching up share both.
+  /// Limits for feeds that catch up: the largest read in pages, and the size of the pushes that are held meanwhile. All
+  /// feeds of an event loop that are catching up share both limits.
   public var catchUpPages = 16
   public var heldPushBytes = 16 << 20
   /// A feed that catches up doubles its reads while they are quicker than this, and halves them when they take twice as

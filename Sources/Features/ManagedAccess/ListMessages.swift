@@ -28,7 +28,7 @@ public enum ListLimits {
   public static let shard = ShardID(0)
   /// The maximum rows of each list. Every node keeps all rows in memory.
   public static let rows = 250_000
-  /// The list of revocations accepts no more topics when it has this many rows.
+  /// At this number of rows, the list of revocations refuses new topics, so that other kinds of revocation still fit.
   public static let rowsWithTopics = 200_000
   /// The maximum rows in one answer or one change.
   public static let rowsPerMessage = 1000
@@ -61,7 +61,7 @@ public enum ListOperation<Row: ListedRow>: FeatureValue {
   case change(Row.Change)
   /// The rows after a name whose names contain `search`.
   case page(after: Bytes, search: Bytes, limit: Int)
-  /// The changes after a version. The answer waits for the next one.
+  /// The changes after a version. If there are none, the leader waits up to `ListLimits.longestWait` for one.
   case follow(ListVersion)
 
   public static var feature: FeatureTag { Row.feature }

@@ -36,8 +36,8 @@ public enum GroupLimits {
   /// Messages of one group and shard for which the log remembers the session that has received them. When there are
   /// more, 25 % is removed, the oldest messages first.
   public static let claims = 4096
-  /// Unanswered requests to join, from one edge to one shard. Thousands at once would make a long turn, so the others
-  /// wait, and their owners take turns.
+  /// The maximum number of unanswered join requests from one edge to one shard. Thousands at once would make a long
+  /// turn, so further joins wait, and their owners take turns.
   static let joins = 32
   /// Offsets in one request.
   public static let offsets = 1024

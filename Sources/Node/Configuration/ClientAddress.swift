@@ -11,7 +11,7 @@ package struct ClientAddress {
 
   package var option: String { isEncrypted ? speaks.tlsOption : speaks.option }
   package var flag: String { "--" + option }
-  /// The end of a hint, for an address that is open unless the operator closes it.
+  /// The end of an error hint that says how to turn off a listener that is on by default. Empty for other listeners.
   package var hintToTurnOff: String { isEncrypted || speaks.defaultPort == nil ? "" : ", or use \(flag) off" }
 }
 
@@ -20,7 +20,8 @@ extension ListenerProtocol {
 }
 
 extension NodeConfiguration {
-  /// In the order in which the node binds them. The optional ones are last, so that they take no port from another one.
+  /// All client addresses, in the order in which the node binds them. Optional addresses come last, so that they cannot
+  /// take a port that the operator has requested.
   package var clientAddresses: [ClientAddress] {
     var chosen = pluginAddresses
     chosen[ListenerProtocol.http.option] = http

@@ -20,14 +20,14 @@ public enum Caching {
   public func append(into buffer: inout ByteBuffer) {
     HTTPFieldEncoder.field("Cache-Control", directives, into: &buffer)
     guard case .messages(let messages) = self, messages.isPublic else { return }
-    // Also without `Origin` in this request, or a page would get a copy that lacks the headers of CORS. This line names
-    // everything, because nginx before 1.23 reads only the last one.
+    // `Vary` names `Origin` even if this request has none. Otherwise a web page could get a cached copy without CORS
+    // headers. All names are in one header line, because nginx before 1.23 reads only the last `Vary`.
     HTTPFieldEncoder.field("Vary", "Accept, Accept-Encoding, Last-Event-ID, Origin", into: &buffer)
   }
 
-  /// The lifetimes bound how long a cache serves a message that was removed, or that has become private. The short one
-  /// is enough for the requests that have waited for one response. With a longer one, a client that has fallen behind
-  /// would go through many small old responses instead of catching up with one.
+  /// A cache can serve a message that was deleted or has become private for up to 60 s if the response is complete, and
+  /// for up to 2 s otherwise. Those 2 s are enough to share one response among the long-polls that waited for it. With
+  /// a longer lifetime, a client that is behind would get many small old responses instead of one large one.
   private var directives: StaticString {
     switch self {
     case .never: return "no-store"
@@ -41,12 +41,13 @@ public enum Caching {
 }
 
 extension Request {
-  /// For a response with the messages of these filters, which is the same for all who may read them. `isComplete` is
-  /// whether new messages cannot change it.
+  /// Decides how to cache a response with the messages of `filters`. The response must be the same for all clients that
+  /// may read these filters. `isComplete` means that new messages cannot change the response.
   ///
   /// Call this when you respond: a topic can become private while a long-poll waits.
   public func caching(of filters: [Filter], isComplete: Bool = false) -> Caching {
-    // A node without access control has no use for credentials, so a login in front of it has asked for them.
+    // A node without access control never asks for credentials. If the request has some, a proxy in front of the node
+    // requires a login, so the response is private.
     let isBehindLogin =
       !edge.isAccessEnforced && (head.fields.contains(.authorization) || head.fields.contains(.cookie))
     let isPublic = !isBehindLogin && edge.allowsAnyone(toRead: filters)

@@ -74,8 +74,8 @@ extension HTTPSession {
       origin: headSpan.text(origin), host: head.authority.map { headSpan.text($0) })
   }
 
-  /// Links and images send no origin. They cannot read the response, but a request can change something, such as the
-  /// cursor of a consumer.
+  /// Detects links and images on other sites, whose requests have no `Origin`. Such a site cannot read the response,
+  /// but the request can have an effect, such as moving the cursor of a consumer.
   private var isFromOtherSite: Bool { head.first(.secFetchSite).map { headSpan.text($0) == "cross-site" } ?? false }
 
   /// The credentials of the current request: the header `Authorization`, or else the cookie of `/v1/session`.

@@ -24,7 +24,7 @@ extension HTTPSession: ClientProtocol {
     case .timer: timerFired(client)
     case .signedIn(let result): signedIn(result, client)
     case .signInExpired: signInExpired(client)
-    // Each request is checked. One that is being answered was allowed when it was made.
+    // Every new request is checked again. A request that is being answered was allowed when it arrived.
     case .accessEnded: break
     // A client in the middle of a request receives its response first; the connection then closes.
     case .drain: if isIdle(client) { client.closeWhenSent() }
@@ -139,7 +139,7 @@ extension HTTPSession: ClientProtocol {
     let problem = Problem(.unavailable, "The node could not check the credentials in time. Try again in a moment.")
     signInProblem = problem
     var options = ResponseOptions(connection: .close)
-    // Otherwise the head can be incomplete.
+    // Only a request that is signing in is sure to have a complete head, from which to take the CORS origin.
     if isSigningIn {
       options = responseOptions(client)
       try? examineRequest(client, &options)

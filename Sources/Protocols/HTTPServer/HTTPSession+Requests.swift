@@ -21,7 +21,8 @@ extension HTTPSession {
       switch decoder.next(rest, head: &head, allowance: { http.router.route(of: &$0, $1).bodyAllowance }) {
       case .needMore:
         isAtEmptyLine = rest.byteCount > 0 && rest.byte(at: 0) == UInt8(ascii: "\r")
-        // The first piece can take long, and its producer already needs the lease or the refusal.
+        // Start before the first piece of the body, which can take long. The producer needs its lease or its refusal
+        // now.
         if bodyStarted != nil, head.isBodyDivided, bodyPublisher == nil { beginPublishingBody(client) }
         return offset
       case .head(let consumed):
@@ -75,7 +76,8 @@ extension HTTPSession {
     return offset
   }
 
-  /// What the edge lets an unauthenticated client keep, less room for the lines between two chunks.
+  /// The body size that is buffered without checking permissions: the edge's limit before sign-in, minus two chunk
+  /// headers.
   private static var uncheckedBodyBytes: Int { RequestLimits.bytesBeforeSignIn - 2 * HTTPLimits.standard.chunkLine }
 
   private func keepBody(_ piece: RawSpan, _ client: Client) {
@@ -149,8 +151,8 @@ extension HTTPSession {
     respondWithProblem(client, reserveResponse(options), problem, as: failure.status)
   }
 
-  /// Says how large a body may be, so that the client can divide it. A web page of another origin must be able to read
-  /// that too: it would otherwise see a failed network, and send the same body again.
+  /// Rejects a body that is too large, and names the limit so that the client can split the body. The response has CORS
+  /// headers. Without them, a web page would see a network error, and send the same body again.
   private func rejectLargeBody(head span: RawSpan, _ client: Client) {
     let allowance = bodyStarted == nil ? http.router.route(of: &head, span).bodyAllowance : route.bodyAllowance
     let limit = UInt32(clamping: max(edge.clusterSettings.maximumMessage, allowance))
@@ -188,7 +190,8 @@ extension HTTPSession {
     if edge.isDraining, traits.contains(.isLongLived) {
       throw Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")
     }
-    // Without rules, everybody would count as an administrator, so only the routes for everybody remain.
+    // During a lockout the access rules can be missing, and every client would count as an administrator. So only
+    // public routes remain.
     let isLockedOut = edge.lockout != nil && !traits.isSuperset(of: [.isPublic, .needsNoCluster])
     if isLockedOut || (edge.settings.isForming && !traits.contains(.needsNoCluster)) {
       let reason = edge.lockout ?? edge.node.notReadyReason ?? "This node is not part of a cluster yet."
@@ -253,7 +256,7 @@ extension HTTPSession {
     let start = client.output.own.count
     render(options, &client.output.own)
     if index > 0 {
-      // The end of the output only served as memory.
+      // Earlier responses are still pending. Move this response out of the output, which only served as scratch space.
       if let body { client.output.own.append(body.bytes) }
       pendingResponses[index].state = .rendered
       renderedResponses[sequence] = client.output.own.withBytes { Bytes(copying: $0.extracting(start...)) }
@@ -342,7 +345,8 @@ extension HTTPSession {
     if inputHasEnded, pendingResponses.isEmpty, client.undecodedBytes == 0 { client.closesWhenSent = true }
   }
 
-  /// Every problem that a client gets is a refusal, except that something does not exist or that the node is not ready.
+  /// Records the problem as a refusal, unless it says that something does not exist or comes from a public route, such
+  /// as a health check.
   @discardableResult func record(_ problem: Problem, topic: @autoclosure () -> Bytes = Bytes(), _ client: Client)
     -> Problem
   {

@@ -4,6 +4,14 @@ public import HTTP
 
 /// An HTTP/1.1 connection: the request that is being received, and the queue of pipelined requests whose responses must
 /// be sent in order.
+///
+/// - `+Connection` handles the events of the socket, and all timeouts.
+/// - `+Requests` decodes and dispatches requests, and sends the responses in order.
+/// - `+Access` checks the credentials of each request.
+/// - `+Publishing` is the fast path for publishes, which needs no `Request` object.
+///
+/// The session holds only one head, and the next head overwrites it. So a route without the trait `isPipelined` starts
+/// only when all earlier requests are answered, and pauses decoding until its own response.
 final class HTTPSession {
   var decoder: HTTPRequestDecoder
   var head = HTTPRequestHead()
@@ -24,12 +32,13 @@ final class HTTPSession {
   var proxy: RemoteAddress?
   /// Whether the first bytes of the connection have been examined.
   var hasReceivedInput = false
-  /// Whether the credentials in `head` were checked.
+  /// Whether access control was on when `head` arrived. If that has changed, `lastPublish` must not be reused.
   var wasAccessEnforced = false
   /// Why the sender's credentials are refused.
   var signInProblem: Problem?
   /// Whether the request waits until its sender's password has been checked.
   var isSigningIn = false
+  /// When the head of the current request arrived. Non-nil only until the body of that request is complete.
   var bodyStarted: RunningInstant?
   /// The client waits for `100 Continue`, which must follow the earlier responses.
   var mustSendContinue = false
@@ -37,29 +46,38 @@ final class HTTPSession {
   var unfinishedSince: RunningInstant?
   var lastInput: RunningInstant
 
-  /// Requests without a response yet, in order.
+  /// The requests whose responses are not in the output yet, in the order of their numbers. Only the first response may
+  /// be written. Between two events the first entry is `waiting`, because `sendReadyResponses` sends all that are
+  /// ready.
   var pendingResponses = Queue<PendingResponse>()
-  /// The parts of pending responses that have memory of their own, by number. Most responses to publishes have none.
+  /// The CORS origins and the rendered bytes of pending responses, by number. They are kept outside of
+  /// `PendingResponse`, because most responses to publishes have neither.
   var pendingOrigins: [UInt32: Bytes] = [:]
   var renderedResponses: [UInt32: Bytes] = [:]
+  /// The total size of `renderedResponses`.
   var renderedBytes = 0
-  /// For the head and the rendered responses.
+  /// Charges the head, the rendered responses and a deferred body to the client's memory budget.
   var memory: Reservation?
-  /// Set if the request in `head` has published a message.
+  /// Set if the request in `head` was a publish whose parsed headers can be reused. It refers to `headBytes`, so a new
+  /// head clears it.
   var lastPublish: RepeatablePublish?
   /// The messages of routes that wait for their results.
   var awaitedPublishes: [AwaitedPublishes] = []
-  /// The topics of pending publishes, which their responses contain.
+  /// The topics of pending publishes, which their responses contain. `PendingResponse.topic` is a range of this buffer.
+  /// The ranges are in the order of the requests, so `discardAnsweredTopics` can remove a prefix.
   var topics = ByteBuffer()
 
   /// Whether decoding is paused, because too many requests are pending or one must be answered before the next.
   var isPaused = false
-  /// A request that starts when all earlier ones have their responses.
+  /// A request that starts when all earlier ones have their responses. `isPaused` is true meanwhile, which keeps its
+  /// `head` valid.
   var deferredRequest: (options: ResponseOptions, body: Bytes)?
+  /// Whether the client has closed its sending side. The connection then closes after the last response.
   var inputHasEnded = false
   /// Whether a request was received that closes the connection. Everything after it is ignored.
   var hasFinalRequest = false
-  /// Whether the input that is left begins like an empty line.
+  /// Whether the undecoded input begins with a carriage return. An empty line after the last request is not a truncated
+  /// request.
   var isAtEmptyLine = false
   unowned(unsafe) let http: HTTPService
   unowned(unsafe) let edge: EdgeContext

@@ -4,8 +4,8 @@ internal import HTTP
 public import WebSocket
 
 extension Request {
-  /// Turns the connection into a WebSocket. `accept` gets the index of the first of the client's subprotocols that is
-  /// among `protocols`, and learns how the client compresses.
+  /// Turns the connection into a WebSocket. `accept` creates the new protocol. It gets the index of the chosen
+  /// subprotocol, which is the client's first that is among `protocols`, and the agreed compression.
   public func upgrade(
     protocols: [StaticString], allowsCompression: Bool,
     _ accept: (_ chosen: Int?, DeflateAgreement?) throws(Problem) -> any ClientProtocol
@@ -46,8 +46,8 @@ extension Request {
     }
   }
 
-  /// The parameters of `/v1/events` are unknown here too: a client that used them would wait for messages that never
-  /// arrive.
+  /// Refuses unknown query parameters, including those of `/v1/events`. If they were ignored, a client that subscribed
+  /// with them would wait for messages forever.
   public func refuseParametersOfWebSocket(except known: String? = nil) throws(Problem) {
     try parameters { name, _ throws(Problem) in
       if name == known || name == "access_token" || name == "_" { return }

@@ -9,13 +9,13 @@ internal import SharedSubscriptions
 
 /// User names, passwords and tokens: in CONNECT, and while the client is connected.
 extension MQTTSession {
-  /// Clients without the packet AUTH publish a new token to this topic. It is not stored.
+  /// Clients that cannot send AUTH publish a new token to this topic. The message is not stored.
   static var tokenTopic: StaticString { "$tidings/auth" }
-  /// Clients publish the grants for single topics to this one. It is not stored either.
+  /// Clients publish grants for single topics to this topic. The message is not stored.
   static var grantTopic: StaticString { "$tidings/grant" }
 
-  /// Continues with the connection if the client may connect. A client that sends neither a password nor a certificate
-  /// signs in as nobody.
+  /// Checks the credentials in CONNECT, and opens the session if they are accepted. A client without a token, a
+  /// password or a certificate is anonymous.
   func signIn(_ connect: MQTTConnect, _ client: Client) {
     guard edge.isAccessEnforced else { return mqtt.sessions.openSession(self, connect, client) }
     guard let credentials = credentials(connect, client) else {
@@ -35,12 +35,12 @@ extension MQTTSession {
   private func credentials(_ connect: MQTTConnect, _ client: Client) -> Credentials? {
     if let token = connect.properties.authenticationData { return .token(token) }
     if let password = connect.password { return .password(user: connect.userName?.text ?? "", password: password) }
-    // The request that opened a WebSocket has used the certificate already, if its page may do that.
+    // Over WebSocket, the HTTP upgrade request has already used the certificate, if its origin was allowed to.
     return framing == nil ? edge.socketFacts.credentials(of: client) : nil
   }
 
-  /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. One that is refused costs only the
-  /// subscription to its topic.
+  /// Presents the grants in the user properties of CONNECT or SUBSCRIBE. A refused grant fails only the subscription to
+  /// its own topic.
   func presentGrants(in properties: MQTTProperties, _ client: Client) throws(Problem) {
     let lists = properties.userProperties(named: "tidings-grant")
     guard !lists.isEmpty else { return }
@@ -121,15 +121,16 @@ extension MQTTSession {
     channel.isConnected && sendNotice(notice.object, to: Bytes("$tidings/\(notice.name)"), client)
   }
 
-  /// How much input is processed at once. After each part, the next ones may have to wait: for their turn, because a
-  /// few bytes of SUBSCRIBE are much work, or for the limit `messages`, for which no message is refused.
+  /// How many bytes the channel gets at once. After each part, the remaining input may have to wait for a later turn,
+  /// because a short SUBSCRIBE can be expensive. It may also wait for the rate limit `messages`, which delays MQTT
+  /// messages instead of refusing them.
   func inputPart(of client: Client) -> Int { client.access.hasRateLimit ? 1024 : 4096 }
 
-  /// How many seconds the last messages of a client that has gone can wait.
+  /// For how many seconds the throttled input of a disconnected client is still processed. The rest is then dropped.
   private static let longestLingering = 10
 
   func throttleChecked(_ client: Client) {
-    // The end of the connection is behind the input that waits.
+    // The protocol sees the end of the connection only after the throttled input, so the wait needs its own limit.
     if client.peerHasShutDown { pending.lingering += 1 }
     guard pending.lingering <= Self.longestLingering else { return client.close() }
     if !client.isThrottled { resumeChannel(client) }

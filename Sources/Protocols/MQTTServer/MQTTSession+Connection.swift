@@ -34,9 +34,9 @@ extension MQTTSession: ClientProtocol {
   /// What happens to the will if the connection is lost now. The client may have lost the permission since it has
   /// connected.
   ///
-  /// Discarding a retained will would leave a status such as `online` for good. So losing the permission for it ends
-  /// the connection, and publishes the will at once. The client gets the last word on a topic where it could publish a
-  /// moment earlier, but cannot choose a later time.
+  /// Discarding a retained will would leave a status such as `online` forever. So a client that loses the permission
+  /// for such a will is disconnected, and the will is published at once. The client could publish to that topic a
+  /// moment earlier, so the will gives it no new right, as long as the client cannot delay it.
   private func action(for will: MQTTWill, _ client: Client) -> SessionClosing.WillAction {
     if will.topic.withUnsafeBytes({ client.access.permissions.allows(.publish, $0) }) { return .publish }
     return will.setsCurrentValue ? .publishNow : .discard
@@ -47,7 +47,8 @@ extension MQTTSession: ClientProtocol {
     case .started: connectionStarted(client)
     case .outputSent:
       mqtt.groups.resumeSharedDelivery(self)
-      // The edge continues only with input that it has kept itself. A SUBACK can have ended the pause of the channel.
+      // The edge resumes only the input in its own buffer, not that in `framing`. A SUBACK may have just ended the
+      // channel's pause.
       if framing?.input.isEmpty == false { client.runInTurn { if client.isMQTT { self.resumeChannel(client) } } }
     case .timer: timerFired(client)
     case .signedIn(let result): signedIn(result, client)
@@ -198,7 +199,7 @@ extension MQTTSession {
     return result
   }
 
-  /// Does the same if the output needs WebSocket frames, or must wait until the session has been saved.
+  /// `withChannel` for output that needs WebSocket frames, or may have to wait until the session has been saved.
   func withBufferedChannel<Outcome>(
     _ client: Client, _ body: (inout MQTTChannel, inout MQTTChannelOutput) -> Outcome
   ) -> Outcome {

@@ -10,7 +10,8 @@ internal import SharedSubscriptions
 /// Messages that are sent to MQTT clients individually: to clients without a shared stream, and while a client catches
 /// up.
 extension MQTTService {
-  /// Renders the message, unless it is the one that was rendered last. It is often sent to several clients in a row.
+  /// Renders the message into `rendered[slot]`, unless the slot already holds it. A message is often sent to several
+  /// clients in a row. Slot 0 is for versions before 5.0, and slot 1 for 5.0. `renderWithPosition` uses slot 2.
   func render(_ record: RecordView, _ shard: ShardID, _ slot: Int) {
     let wall = edge.time(of: record, shard)
     if let known = rendered[slot].source, known == (shard, record.offset, wall.milliseconds) { return }
@@ -154,8 +155,8 @@ extension MQTTSession {
     mqtt.output.counters.deliveriesTooLarge += 1
   }
 
-  /// Sends a message of the node to this client alone, with QoS 0. Returns false if it is too large for the client
-  /// ([MQTT-3.1.2-24]).
+  /// Sends a notice from the node to this client alone, with QoS 0. Returns false if the notice exceeds the client's
+  /// maximum packet size ([MQTT-3.1.2-24]).
   func sendNotice(_ payload: Bytes, to topic: Bytes, _ client: Client) -> Bool {
     // The fixed header, the length of the topic, and the length of the properties.
     guard 5 + 2 + 1 + topic.count + payload.count <= channel.maximumDeliverySize else { return false }

@@ -23,7 +23,7 @@ extension MQTTService {
   func countRefusedMessage(_ reason: MQTTReasonCode, _ text: String, topic: Bytes, _ client: Client) {
     edge.counters.publishErrors += 1
     switch reason {
-    // The edge has recorded it.
+    // `accessProblem` has already recorded this refusal.
     case .notAuthorized: break
     case .topicNameInvalid: client.recordRefusal(.forbidden, text, topic: topic)
     case .quotaExceeded: client.recordRefusal(.tooLarge, text, topic: topic)
@@ -137,7 +137,7 @@ extension MQTTSession {
     if request.isPlain, persistence?.mayHold(request.qos) != true, publishPlain(request, client, edge) { return }
     if request.topic.isEqual(to: Self.tokenTopic) { return renew(request.payload, .publish(request.ticket), client) }
     if request.topic.isEqual(to: Self.grantTopic) { return presentGrants(published: request, client) }
-    // A packet can have 200,000 of them, so they are counted before they are read.
+    // A packet can have 200,000 user properties, so they are counted before they are decoded.
     let isTooMany = request.userPropertyCount > MessageProperties.maximumCount
     let facts = MQTTRecordFields(isTooMany ? [] : request.userProperties)
     if let (reason, text) = isTooMany
@@ -146,7 +146,8 @@ extension MQTTSession {
       mqtt.countRefusedMessage(reason, text, topic: request.topic, client)
       return completePublish(request.ticket, .refused(reason, text), client)
     }
-    // Closing and clearing can use the reserve of the limit, which `Client.publish` decides.
+    // Closing a topic or clearing a retained message may use the reserve of the write limit. `Client.publish` checks
+    // that.
     let mayRelease = request.payload.isEmpty && (request.isRetained || facts.closesTopic)
     if client.access.hasWriteLimit, facts.isStored, !mayRelease,
       !request.topic.withUnsafeBytes(edge.clusterSettings.isUnstored)
@@ -162,8 +163,8 @@ extension MQTTSession {
     }
   }
 
-  /// Waiting, as for the limit `messages`, could take hours. So a message beyond the limit `writes` is refused, as if
-  /// the disk were full.
+  /// Refuses a message that exceeds the limit `writes`, as if the disk were full. Delaying the message, as the rate
+  /// limit `messages` does, could take hours.
   private func refuse(_ request: MQTTPublishRequest, overLimit problem: Problem, _ client: Client) {
     edge.counters.publishErrors += 1
     client.recorded(problem, topic: request.topic)
@@ -175,8 +176,8 @@ extension MQTTSession {
     completePublish(request.ticket, MQTTPublishOutcome(problem), client)
   }
 
-  /// Publishes a message that needs none of the work for properties and current values. Returns false if it is not one
-  /// of them after all.
+  /// The fast path for a message that has no properties and is not retained. Returns false, and does nothing, for a
+  /// system topic or for QoS 2 on an unstored topic.
   @inline(__always) private func publishPlain(_ request: MQTTPublishRequest, _ client: Client, _ edge: EdgeContext)
     -> Bool
   {
@@ -206,8 +207,8 @@ extension MQTTSession {
     publishes?.pending.append(PendingPublish(sequence: sequence, ticket: ticket, packetIdentifier: packetIdentifier))
   }
 
-  /// Sends a publish that was held until its number had been saved. `writes` can still refuse it: held messages are not
-  /// charged yet, so any number of them pass the check when they arrive.
+  /// Sends a publish that was held until its QoS 2 number had been saved. The limit `writes` can still refuse the
+  /// publish: held messages are not charged yet, so any number of them can pass the check on arrival.
   func send(_ held: MQTTSessionPersistence.HeldPublish, _ client: Client) {
     send(held.request, MQTTRecordFields(held.request.userProperties), number: held.number, client)
   }
@@ -253,7 +254,8 @@ extension MQTTSession {
     withChannel(client) { $0.end(MQTTReasonCode(problem), problem.detail, at: edge.runningTime, into: &$1) }
   }
 
-  /// Returns whether the client may be told the refusal, after which it uses the identifier for another message.
+  /// Forgets the number of a refused QoS 2 message, if that is safe. Returns whether the client may be told of the
+  /// refusal, after which the client reuses the packet identifier for another message.
   private func releaseNumber(_ packetIdentifier: UInt16, refused refusal: ShardError, _ client: Client) -> Bool {
     guard packetIdentifier != 0, let persistence = self.persistence else { return true }
     // Before MQTT 5, the client is not told of a limit, and keeps its message. So the number stays too.
@@ -263,8 +265,8 @@ extension MQTTSession {
     return true
   }
 
-  /// Encodes a will as the record that will be published, followed by its sender if that has signed in; nil for a
-  /// system topic.
+  /// Encodes a will as the record that will be published. The sender follows the record if the client has signed in.
+  /// Returns nil for a system topic.
   func encodeWill(_ will: MQTTWill, of client: Client) -> SessionWill? {
     if will.topic.withUnsafeBytes(Topic.isSystem) {
       edge.counters.publishErrors += 1

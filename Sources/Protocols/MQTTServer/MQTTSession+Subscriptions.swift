@@ -23,7 +23,7 @@ extension MQTTService {
 }
 
 extension MQTTSession: Subscriber {
-  /// These two kinds are not read from the log for the client, so no memory budget counts them.
+  /// `$SYS` filters and shared subscriptions do not use the client's reader, so no memory budget limits them.
   static let maximumSysFilters = 1024
   static let maximumSharedSubscriptions = 10_000
 
@@ -104,7 +104,7 @@ extension MQTTSession: Subscriber {
     {
       return refusal
     }
-    // It replaces the one with the same filter ([MQTT-3.8.4-3]).
+    // A subscription replaces an earlier one with the same filter ([MQTT-3.8.4-3]).
     if known != nil { subscriptions[filter] = nil } else { mqtt.subscriptionCount += 1 }
     var accepted = MQTTSession.Subscription(
       filter: filter, options: subscription, identifier: request.identifier, wantsPositions: start.wantsPositions,
@@ -185,9 +185,10 @@ extension MQTTSession: Subscriber {
     var starting: Set<String> = []
     var lastToken: UInt64?
     while let first = pending.subscribes.first {
-      // This comes before the look at all cursors, because the answer of each group leads here.
+      // Check the groups before scanning all cursors, because this function runs for the answer of every group.
       guard first.groups.isEmpty else { return }
-      // A SUBACK lets the channel pass on further packets. Each SUBSCRIBE among them takes a token.
+      // Sending a SUBACK can make the channel process another SUBSCRIBE, which changes `lastToken`. Only then must
+      // `starting` be computed again.
       if exchange(&lastToken, with: mqtt.lastToken) != mqtt.lastToken {
         starting = Set(client.subscriptions.cursors.lazy.filter { !$0.isAnnounced }.map(\.subscriptionID))
       }
@@ -201,7 +202,8 @@ extension MQTTSession: Subscriber {
       releaseIdleMemory()
     }
     guard pending.closesAt != nil else { return }
-    // The reader first delivers the current values that it holds, in this turn.
+    // The client has sent DISCONNECT. Close after this turn, so that the reader can first deliver the retained messages
+    // that it holds.
     pending.closesAt = edge.runningTime + .milliseconds(1)
     scheduleMQTTTimer(client)
   }

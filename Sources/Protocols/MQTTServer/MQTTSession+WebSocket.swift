@@ -33,12 +33,13 @@ extension MQTTSession {
     return offset
   }
 
-  /// A message can end within a packet.
+  /// Releases the input of complete MQTT packets. A WebSocket message can end in the middle of a packet, whose bytes
+  /// stay in `framing.input`.
   private func releasePackets(before offset: Int, _ client: Client) {
     if framing!.receiver.isBetweenMessages { client.releaseInput(upTo: offset - framing!.input.count) }
   }
 
-  /// The channel accepts input again, beginning with what it left.
+  /// Resumes input after a pause, starting with the bytes that the channel has not consumed.
   func resumeChannel(_ client: Client) {
     guard framing == nil || processUnframedInput(client) else { return }
     client.resumeInput()

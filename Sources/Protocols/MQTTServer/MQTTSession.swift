@@ -7,7 +7,21 @@ internal import ShardAPI
 internal import SharedSubscriptions
 internal import WebSocket
 
-/// One MQTT client: its channel, its subscriptions, and its publishes that wait for a result.
+/// The server side of one MQTT connection. `MQTTChannel` implements the protocol. This class carries out the channel's
+/// actions with the services of the edge, and reports the results back to the channel.
+///
+/// - `+Connection` passes input and timers to the channel, and dispatches its actions. Start there.
+/// - `+WebSocket` unwraps the input of MQTT over WebSocket.
+/// - `+Access` handles credentials, grants and revocations.
+/// - `+Publishing` handles PUBLISH and wills, `+Subscriptions` SUBSCRIBE and UNSUBSCRIBE.
+/// - `+Delivery` and `+Positions` send messages to a client that is not served by a shared stream.
+///
+/// All sessions of an event loop share one `MQTTChannelOutput`, which must be empty between two calls of a channel.
+/// `withChannel` ensures that by sending the bytes and performing the actions. Any action can end the connection, so
+/// code that continues after `withChannel` checks `client.isMQTT`.
+///
+/// A durable session must be saved before the client sees output that depends on the saved state, such as the packet
+/// identifier of a QoS 2 message. `withBufferedChannel` holds such output back.
 final class MQTTSession {
   struct Subscription {
     var filter: Filter
@@ -39,7 +53,7 @@ final class MQTTSession {
       self.isConfirmed = isConfirmed
     }
 
-    /// Whether its messages are the same for all clients.
+    /// Whether the subscription has no option that changes its packets, so that a shared stream can serve it.
     var isPlain: Bool {
       qos == .atMostOnce && !noLocal && !retainAsPublished && identifier == nil && !wantsPositions && seen == nil
     }
@@ -54,6 +68,7 @@ final class MQTTSession {
   }
 
   struct PendingPublish {
+    /// The request number, by which the shard's result finds this publish.
     var sequence: UInt32
     var ticket: MQTTTicket
     /// For QoS 2 in a stored session; otherwise 0.
@@ -61,6 +76,7 @@ final class MQTTSession {
   }
 
   final class Publishes {
+    /// In the order of `sequence`, because `index(ofRequest:)` uses a binary search.
     var pending = Queue<PendingPublish>()
   }
 
@@ -96,6 +112,7 @@ final class MQTTSession {
   /// State that only a busy client has. It is allocated on demand, to keep idle clients small.
   struct Pending: UsuallyUnused {
     var signIn: PendingSignIn?
+    /// In the order of arrival. Only the first SUBSCRIBE can be answered, so SUBACKs keep that order.
     var subscribes: [PendingSubscribe] = []
     /// When to repeat a failed read.
     var readRetryAt: RunningInstant?
@@ -119,8 +136,8 @@ final class MQTTSession {
 
   /// Decodes the WebSocket frames around the MQTT packets; nil over TCP.
   let framing: MQTTFraming?
-  /// Identifies the session in the cluster. It begins with the user, so that nobody can take over the session of
-  /// another user.
+  /// Identifies the session in the cluster; nil until the client has signed in. The name begins with the owner, so that
+  /// nobody can take over the session of another user.
   var sessionName: CompactBytes?
   /// The stored state of the session; nil for a client without identifier, will and session.
   var persistence: MQTTSessionPersistence?
@@ -128,8 +145,9 @@ final class MQTTSession {
   /// Shared subscriptions. They are not in `subscriptions`.
   @OnDemand var sharedSubscriptions: MQTTSharedSubscriptions
   var subscriptionMemory = CompactCursors()
+  /// The publishes that wait for their shard. Allocated by the first publish, and freed by `releaseIdleMemory`.
   var publishes: Publishes?
-  /// Counts the aliases, and the copies of the filters.
+  /// Charges the topic aliases and the copies of the filters to the client's memory budget.
   var memory: Reservation?
   @OnDemand var pending: Pending
   unowned(unsafe) let mqtt: MQTTService
@@ -146,7 +164,7 @@ final class MQTTSession {
     self.framing = framing
   }
 
-  /// The session's name without the owner. Empty until CONNECT has been accepted.
+  /// The session's name without the owner. Empty while `sessionName` is nil.
   var clientIdentifier: Bytes { Owner.unqualify(sessionName?.bytes ?? Bytes()) }
 
   /// The owner of the session, and of its keys and groups. It remains if the client replaces its token.
@@ -164,7 +182,7 @@ final class MQTTSession {
     sharedSubscriptions.confirm(filters)
   }
 
-  /// What is stored with the session: all subscriptions that the client knows to have.
+  /// The subscriptions to store with the session: those that a SUBACK has confirmed.
   var savedSubscriptions: [MQTTSessionState.Subscription] {
     subscriptions.all.filter(\.isConfirmed).map {
       MQTTSessionState.Subscription($0.options, identifier: $0.identifier ?? 0)

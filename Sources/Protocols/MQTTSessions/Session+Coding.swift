@@ -37,7 +37,8 @@ extension SessionOperation: FeatureValue {
     case .change(.close(let closing)): .name(closing.save.claim.client)
     case .unused(let claim): .name(claim.client)
     case .find(let client): .name(client)
-    // If the will has moved, its new leader sends it again, and its key keeps it from being stored twice.
+    // If a split has moved the will, the new shard's leader sends the will again, and its idempotency key prevents a
+    // duplicate.
     case .change: .sameShard
     case .claim, .search, .holders: nil
     }

@@ -4,7 +4,7 @@ internal import Core
 public import EdgeKit
 internal import Synchronization
 
-/// The commands of Redis for publishing and subscribing, on addresses of their own.
+/// Serves the Redis pub/sub commands on separate listeners.
 public struct RedisPlugin: Plugin {
   public static let listeners = [ListenerProtocol.redis]
   public static let options = [prefixOption, messageOption]
@@ -94,7 +94,7 @@ final class RedisClientIDs: Sendable {
 
 /// What the Redis clients of an event loop share.
 final class RedisService {
-  /// The release of Redis whose replies these are. Clients choose their commands by it.
+  /// The Redis version that Tidings reports and imitates. Client libraries choose their commands by this version.
   static let version = "7.0.15"
 
   unowned(unsafe) let edge: EdgeContext

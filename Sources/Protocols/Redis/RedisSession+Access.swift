@@ -5,7 +5,7 @@ internal import Security
 
 /// How far a client is with signing in.
 struct RedisSignIn {
-  /// What has sent the credentials.
+  /// Where the credentials came from, which decides the reply.
   enum Request {
     case certificate
     case auth
@@ -14,7 +14,7 @@ struct RedisSignIn {
 
   /// Whether `start` has run.
   var hasStarted = false
-  /// Its credentials are being checked.
+  /// Set while credentials are being checked.
   var request: Request?
   /// Whether the client has sent GRANT. It then knows that it can lose a single channel.
   var usesGrants = false
@@ -50,7 +50,7 @@ extension RedisSession {
     check(credentials(request, user: request.count == 3 ? 1 : nil, password: request.count - 1), for: .auth, client)
   }
 
-  /// GRANT is no command of Redis. It presents the grant for the topic of one channel.
+  /// GRANT is an extension of Tidings. It presents the grant for the topic of one channel.
   func grant(_ request: RedisRequest, _ client: Client) throws(RedisError) {
     do { try redis.edge.grants.present(Bytes(copying: request[1]), for: client) } catch let problem {
       throw RedisError(code: problem.kind == .forbidden ? "NOPERM" : "ERR", problem.detail)

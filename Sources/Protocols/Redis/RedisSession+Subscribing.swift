@@ -16,8 +16,8 @@ extension RedisSession: Subscriber {
 
   var namesSubscriptions: Bool { false }
 
-  /// A shared stream could neither repeat a message for each pattern, nor begin or end a channel exactly at its
-  /// confirmation.
+  /// A client with patterns or with a change in progress is served individually. A shared stream could neither repeat a
+  /// message for each pattern, nor begin or end a channel exactly at its confirmation.
   var format: EventFormat {
     subscriptions.patterns.isEmpty && subscriptions.change?.subscriptions.isEmpty != false
       ? redis.stream(version).format : .individual

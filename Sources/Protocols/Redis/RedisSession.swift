@@ -7,17 +7,23 @@ internal import ShardAPI
 ///
 /// Publishes run together, and so do consecutive commands that subscribe or unsubscribe. Any other command waits for
 /// those before it. A command that waits, or that needs several steps, stays in the input and is passed again.
+///
+/// This file decodes commands and decides when they may run. `+Publishing` and `+Subscribing` handle the two kinds that
+/// run together, `+Access` signs the client in, and `+Commands` has the rest.
+///
+/// Replies stay in order because at most one of these is in progress: the queue `publishes`, one
+/// `subscriptions.change`, or one other command. `finishEarlierCommands` guards the step from one to the next.
 final class RedisSession: ClientProtocol {
-  /// The reason why further input waits.
+  /// What further input is waiting for.
   enum Pause {
     case nothing
-    /// All publishes have their replies.
+    /// Waits until all publishes have their replies.
     case replies
-    /// No publish can be overtaken any more.
+    /// Waits until the next publish can no longer overtake the pending ones; see `RedisPublishes.canBeOvertaken`.
     case order
-    /// The publishes without a reply have used only half of their limits.
+    /// Waits until the pending publishes are below 50 % of their limits.
     case room
-    /// The answer of the shards or of the check of a password.
+    /// Waits for an answer from the shards, or for the check of a password.
     case answer
   }
 
@@ -32,7 +38,8 @@ final class RedisSession: ClientProtocol {
   var pause = Pause.nothing
 
   private var decoder = RedisDecoder()
-  /// Whether the first command of the input has begun, and how many of its channels or patterns are done.
+  /// Whether the first command of the input has begun, and how many of its channels or patterns are done. Both survive
+  /// while the command is passed again, and are reset when it is consumed.
   private var hasBegun = false
   var namesDone = 0
   /// Whether the last command that began gets no reply.
@@ -45,14 +52,16 @@ final class RedisSession: ClientProtocol {
   /// What PUBSUB NUMSUB has counted so far.
   var subscriberCounts = Result<[Int], RedisError>.success([])
 
-  /// For the patterns, and for the arguments of an incomplete command.
+  /// Charges the patterns and the arguments of an incomplete command to the client's memory budget.
   private var memory: Reservation?
-  /// Whether the last command was a publish. Its cost follows from its size, so it needs no look at the clock.
+  /// Whether the last command was a publish. The edge's limit on input bytes already bounds the time for publishes, so
+  /// `receive` does not read the clock after them.
   private var wasPublish = false
   /// Whether `continueLater` has set the timer.
   var isTimerSet = false
   /// The connection closes when all publishes have their replies.
   private(set) var isEnding = false
+  /// Whether the edge has detached this session. Answers can still arrive, and must then write nothing.
   private(set) var hasEnded = false
 
   init(_ redis: RedisService) {
@@ -83,7 +92,8 @@ final class RedisSession: ClientProtocol {
         hasBegun = false
         namesDone = 0
       } else {
-        // A step that changes nothing needs no answer of the shards, and the next one follows at once.
+        // The command is incomplete, must wait, or has more names. If it has collected a change, commit that. A change
+        // without effect is confirmed at once, and the loop continues with the next step.
         guard !hasEnded, subscriptions.change?.isCommitted == false else { break }
         commitChange(client)
       }
@@ -163,7 +173,7 @@ final class RedisSession: ClientProtocol {
 
   func reply(_ client: Client, _ content: (inout ByteBuffer) -> Void) { if !isSilent { client.write(content) } }
 
-  /// Continues with the input after a pause. Not while `receive` runs.
+  /// Continues with the input after a pause. Do not call this from within `receive`.
   func resume(_ client: Client) {
     pause = .nothing
     client.resumeInput()

@@ -15,7 +15,7 @@ enum WebSocketLimits {
   /// is accepted.
   static let deferredOperations = 256
   static let deferredBytes = 1 << 20
-  /// The groups that it is a worker of.
+  /// The consumer groups that one connection can join.
   static let workers = 64
   /// Bytes of an `id` or a `ref`.
   static let nameLength = 256
@@ -67,7 +67,8 @@ extension WebSocketSession: ClientProtocol {
     defer { endInput(input) }
     var offset = 0
     while true {
-      // Browsers also compress the message with which they sign in, so an unauthenticated client gets a little decompression.
+      // Browsers compress even the message that signs in, so decompression is allowed before sign-in, with a lower
+      // limit.
       if !isEcho { input.receiver.limitNextMessage(to: client.largestMessage) }
       switch input.receiver.next(&bytes, &offset, inflater: service.http.inflater) {
       case .needMore:

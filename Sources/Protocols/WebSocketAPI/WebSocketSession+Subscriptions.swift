@@ -44,7 +44,8 @@ extension WebSocketSession: Subscriber {
     return .success(parameters)
   }
 
-  /// Lets the edge prepare a `subscribe` that must wait. What is wrong with it is reported in its turn.
+  /// Tells the edge the filters of a deferred `subscribe` in advance. An invalid operation is ignored here, and
+  /// reported when it runs.
   func expectSubscription(_ text: RawSpan, _ client: Client) throws(JSONError) {
     guard case .success(let parameters) = try readParameters(in: text) else { return }
     do throws(Problem) { guard try parameters.workerOptions() == nil else { return } } catch { return }

@@ -6,6 +6,13 @@ internal import SharedSubscriptions
 internal import WebSocket
 
 /// One `tidings.v1` connection: its subscriptions, and the publishes that wait for their results.
+///
+/// `+Connection` decodes frames and sends responses. `+Operations` dispatches each operation, and handles `publish` and
+/// `ack`. `+Subscriptions`, `+Workers`, `+Presence` and `+Access` handle the other operations.
+///
+/// Subscriptions change one at a time: while the client catches up or a consumer is being opened, `subscribe` and
+/// `unsubscribe` wait in `deferredOperations`. Other operations overtake them, so clients match responses by `id` and
+/// `ref`.
 final class WebSocketSession {
   struct PendingPublish {
     var sequence: UInt32
@@ -16,13 +23,15 @@ final class WebSocketSession {
 
   /// Operations that are not complete.
   struct Pending: UsuallyUnused {
+    /// In the order of `sequence`, because `index(ofRequest:)` uses a binary search.
     var publishes = Queue<PendingPublish>()
     /// The size of their payloads. A compressed message can be a thousand times as large as its input.
     var payloadBytes = 0
-    /// The client receives a response only if they fail.
+    /// The number of acknowledgements that wait for their shard. The client gets a response only if one fails.
     var acknowledgements = 0
     /// Operations that arrived while a subscription was being set up, in order.
     var deferredOperations: [(text: Bytes, receivedAt: WallTime)] = []
+    /// The total size of `deferredOperations`.
     var deferredBytes = 0
     var deferredMemory: Reservation?
     /// The client's ID of an `auth` that waits for its result.
@@ -61,7 +70,9 @@ final class WebSocketSession {
   var input: Input?
   var lastInput: RunningInstant
   private let allowsCompression: Bool
+  /// Whether this node compresses its messages. `allowsCompression` says whether the client may compress its own.
   let isCompressed: Bool
+  /// Whether the connection is for `/v1/echo`, which returns each message instead of speaking `tidings.v1`.
   let isEcho: Bool
   private let wantsBinary: Bool
   private let wantsPages: Bool
@@ -69,7 +80,8 @@ final class WebSocketSession {
   var isSigningIn = false
   /// Whether further input waits until publishes have their results.
   var isWaitingForResults = false
-  /// Whether a consumer is being found or created for a subscription. Meanwhile nothing is delivered.
+  /// Whether a consumer is being found or created for a subscription. Meanwhile further `subscribe` and `unsubscribe`
+  /// operations wait, and the existing subscriptions continue.
   var isOpeningConsumer = false
   var subscriptionMemory = CompactCursors()
   @OnDemand var pending: Pending
@@ -118,7 +130,8 @@ struct OperationError {
   var detail: String
   /// Only for publishes.
   var outcome: PublishOutcome?
-  /// What it is recorded as; nil if the edge has done that, or if nothing was refused.
+  /// The reason under which the error is recorded as a refusal; nil if the edge has recorded it, or nothing was
+  /// refused.
   var refusal: RefusalReason? = .invalid
   /// Only for subscriptions.
   var refusedFilters: [Filter] = []

@@ -8,7 +8,7 @@ internal import Node
 final class PostgresConnection: DatabaseConnection {
   /// How long the server may be silent during a statement.
   private static let timeoutSeconds: Int32 = 30
-  /// The server gives up before the node does. Otherwise the session would go on waiting after the node has left it.
+  /// Shorter than `timeoutSeconds`. Otherwise the database would keep running a statement that the node has abandoned.
   private static let serverTimeoutSeconds = 20
   /// Settings that precede each statement, because the database or the role can have any defaults. At a stricter
   /// isolation level, a node would conflict with the application's transactions. `tcp_user_timeout` ends the session of
@@ -17,14 +17,14 @@ final class PostgresConnection: DatabaseConnection {
     SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = '\(serverTimeoutSeconds)s'; \
     SET LOCAL tcp_user_timeout = '\(serverTimeoutSeconds)s';
     """
-  /// The URL can replace them.
+  /// Connection options that the URL can override.
   private static let defaults = [
     ("application_name", "tidings"), ("connect_timeout", "10"), ("tcp_user_timeout", "20000"),
     ("target_session_attrs", "read-write"),
   ]
   /// The codes for a schema, a function and a table that do not exist.
   private static let missing = ["3F000", "42883", "42P01"]
-  /// By the code of the error.
+  /// Hints to append to an error message, by SQLSTATE.
   private static let advice = [
     "42501": ". Grant the role USAGE on the schema tidings, and EXECUTE on the function tidings.relay",
     "25006": ". Name the primary in the URL",
@@ -51,8 +51,8 @@ final class PostgresConnection: DatabaseConnection {
 
   deinit { PQfinish(handle) }
 
-  /// libpq quotes what it cannot parse. With a special character in the password, it also takes a part of that for the host
-  /// or the port, and names it in its errors.
+  /// Rejects a malformed URL before connecting, so that no password reaches the log. libpq's errors quote text that it
+  /// cannot parse, and a special character can make libpq take a part of the password for the host or port.
   private static func check(_ url: String) throws(Problem) {
     let parsed = PQconninfoParse(url, nil)
     defer { PQconninfoFree(parsed) }

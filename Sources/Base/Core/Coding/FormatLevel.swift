@@ -5,7 +5,8 @@
 /// docs/internals/formats.md.
 public struct FormatLevel: Sendable {
   public let number: UInt32
-  /// The first release that has this level. It travels with the number, because an older program could not name it.
+  /// The first release that has this level. The name is encoded with the number, so that an older program can tell the
+  /// operator which release is needed.
   public let release: String
 
   @inlinable public init(_ number: UInt32, since release: String) {
@@ -31,7 +32,7 @@ public struct FormatLevel: Sendable {
     "format level \(number): run release \(release) or newer on all nodes, and then 'tidings upgrade finish'"
   }
 
-  /// Development versions have counted their formats in the same place, so their numbers mean something else.
+  /// False for the development versions 0.1 and 0.2. They stored unrelated format numbers in the same field.
   fileprivate var isReleased: Bool { !release.hasPrefix("0.1.") && !release.hasPrefix("0.2.") }
 }
 
@@ -43,7 +44,7 @@ extension FormatLevel: Comparable, Hashable {
 
 extension FormatLevel: Coded {
   public static let blanks = [first]
-  /// It is the same in all formats, so that any release can say which one is needed.
+  /// The encoding never changes, so that every release can read the level of newer data.
   public static let canGrow = false
   public static let maximumReleaseLength = 32
 

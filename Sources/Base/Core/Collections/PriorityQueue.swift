@@ -1,6 +1,7 @@
 /// Returns its smallest element first. Adding and removing take logarithmic time, because the elements form a binary
 /// heap.
 public struct PriorityQueue<Element: Comparable> {
+  /// No element is smaller than its parent. The children of `heap[n]` are `heap[2 * n + 1]` and `heap[2 * n + 2]`.
   @usableFromInline var heap: [Element] = []
 
   @inlinable public init() {}
@@ -19,6 +20,7 @@ public struct PriorityQueue<Element: Comparable> {
     heap[child] = element
   }
 
+  /// Removes and returns the smallest element. The queue must not be empty.
   @inlinable @discardableResult public mutating func removeFirst() -> Element {
     let first = heap[0]
     let last = heap.removeLast()

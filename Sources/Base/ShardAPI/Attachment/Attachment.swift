@@ -50,7 +50,7 @@ public enum Attachment {
       self.number = number
     }
 
-    /// Returns this stamp, and becomes the next one.
+    /// Returns the current stamp, and increments `number`.
     public mutating func advance() -> Stamp {
       defer { number &+= 1 }
       return self
@@ -61,7 +61,8 @@ public enum Attachment {
     }
   }
 
-  /// The leader confirms the first two by pushing them back. A refusal ends the attachment.
+  /// The control messages of an attachment. The leader confirms `attach` and `heartbeat` by pushing them back. A
+  /// refusal ends the attachment.
   public enum Signal: FeatureValue, Equatable {
     case attach
     /// The leader sends the number of bytes that it has pushed, and the edge echoes that number at once. So the leader

@@ -29,7 +29,8 @@ extension Segment {
       .withUnsafeBytes { StableHash.of($0) }
   }
 
-  /// Whether the file is intact and belongs to this segment shows when it is read.
+  /// Switches to the index file without checking it. A read detects a file that is damaged or belongs to another
+  /// segment.
   mutating func useTopicsFile() {
     let whole = TopicIndexPart(identity: identity, last: last, positions: 0..<end, bytes: nil)
     topics = SegmentTopics(parts: [whole], mayHaveFile: true)
@@ -48,8 +49,8 @@ extension JournalLog {
 
   /// Returns the next step, which reads about `maximumBytes`, or nil if there is nothing to do.
   ///
-  /// Segments that were begun come first, so that their parts leave the memory. Then the newest one follows, because most
-  /// subscribers were not away for long. `accepts` is asked with the file and whether the segment is closed.
+  /// Partly indexed segments come first, so that their parts leave the memory. The others follow newest first, because
+  /// most subscribers were not away for long. `accepts` can skip a segment.
   public func nextIndexingStep(
     committed: Offset, hasher: TopicHasher, maximumBytes: Int, accepts: (JournalFileName, _ isClosed: Bool) -> Bool
   ) -> IndexingStep? {

@@ -45,7 +45,7 @@ extension JournalLog {
     committed = max(committed, offset)
   }
 
-  /// Makes one of the next ticks save the progress. All that it claims must be durable.
+  /// Makes one of the next ticks save the progress. The work that `new` reports as done must already be durable.
   public mutating func note(_ new: UpkeepProgress) {
     guard new != progress, failure == nil, damage == nil else { return }
     progress = new

@@ -6,9 +6,9 @@ public import Core
 /// all snapshots; write the term and vote, the snapshot and the first segment; write a mark with the new start of the
 /// log. After a crash before the last step, `open` reports `unfinishedReset`, and the log must be reset again.
 ///
-/// That would cost an intact replica its vote. So if the old log ends before `base` and there is space, the snapshot is
-/// written before anything is deleted, and the first mark describes the new log. `open` completes the reset if it finds
-/// the snapshot, and otherwise uses the old log.
+/// An unfinished reset would cost an intact replica its vote. So if the old log ends before `base` and there is space,
+/// the snapshot is written before anything is deleted, and the first mark describes the new log. `open` completes the
+/// reset if it finds the snapshot, and otherwise uses the old log.
 extension JournalLog {
   /// Permanently deletes the whole log and starts a new one after `base`, with this term and vote and an optional
   /// snapshot.

@@ -11,6 +11,12 @@ public import Core
 /// ```
 ///
 /// Invariant: `first - 1 ≤ durable ≤ next - 1`.
+///
+/// - `+Space` submits held writes and reserves files and space. `+Completion` handles the disk's results.
+/// - `+Marks` saves the durable mark, and the Raft term and vote. `+Snapshots` saves snapshots.
+/// - `+Reading` plans reads, and `+Indexing` builds the index by topic.
+/// - `+Retention` removes the oldest entries, `+Truncation` the newest, and `+Reset` all of them. Each orders its disk
+///   operations so that recovery can tell a crash in between from damage.
 public struct JournalLog: ~Copyable, Sendable {
   public let settings: JournalSettings
 
@@ -23,21 +29,26 @@ public struct JournalLog: ~Copyable, Sendable {
   /// Counters for the node status.
   public internal(set) var counters = JournalCounters()
 
-  /// The segments, oldest first. The last one is active. The array is never empty.
+  /// The segments, oldest first, with consecutive offsets. The last one is active. The array is never empty.
   var segments: [Segment]
   /// The number of segments that were removed since the journal was opened: `segments[n]` has the number
   /// `removedSegments + n`.
   var removedSegments = 0
-  /// Writes that are not submitted yet, because their file or space does not exist.
+  /// Writes that are not submitted yet, in the order of the log. The first lacks its file or space, and later writes
+  /// never overtake it.
   var heldWrites = Queue<HeldWrite>()
+  /// The submitted batches without a result, in order. A truncation or reset marks batches as obsolete instead of
+  /// removing them, because the disk still reports their results.
   var pendingBatches = Queue<PendingBatch>()
   var lastTicket: UInt64 = 0
   /// The pending request for a file or for space. There is at most one.
   var spaceRequest: SpaceRequest?
-  /// The request that failed because the disk is full.
+  /// The request that failed because the disk is full. It stays set while `tick` retries it.
   var deniedSpace: SpaceRequest?
   var spaceRetryAt = Instant.zero
 
+  /// The newest mark, which may still be in flight; a reset sets it only on completion. Marks alternate between two
+  /// slots, so a torn write leaves one intact.
   var mark = DurableMark()
   /// See `DurableMark.promise`.
   var promise: UInt64 = 0
@@ -76,7 +87,9 @@ public struct JournalLog: ~Copyable, Sendable {
   /// The divergence, if the leader of the shard lacks entries that are committed here.
   public internal(set) var divergence: Divergence?
 
+  /// The disk error that has stopped the journal. It is never cleared, and later results of the disk are ignored.
   var failure: DiskError?
+  /// Why the log cannot be used. It is also set during a reset, and a completed reset clears it.
   var damage: JournalDamage?
 
   init(settings: JournalSettings, segments: [Segment], snapshots: [StoredSnapshot]) {

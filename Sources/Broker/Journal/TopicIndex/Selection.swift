@@ -12,10 +12,11 @@ struct Selection: Hashable, Sendable {
   }
 
   let wanted: Wanted
-  /// They follow each other. The first one covers the first offset of the plan, unless it goes backwards.
+  /// Consecutive parts of the index. The first part covers the first offset of the plan, unless the read goes
+  /// backwards.
   let parts: [TopicIndexPart]
   let topicsFile: JournalFileName
-  /// The first row is read even if it is larger.
+  /// Limits the size of the result. The first row is read even if it is larger.
   let maximumBytes: Int
   let maximumRows: Int
 }
@@ -23,7 +24,8 @@ struct Selection: Hashable, Sendable {
 extension JournalLog {
   /// Lets a plan skip the records that none of these filters matches, as far as an index covers the log.
   ///
-  /// After a start, a file can cover entries that are not known to be committed yet. A reader could not pass these.
+  /// After a restart, an index file can cover entries that are not known to be committed yet. Such a file is not used,
+  /// because a reader must not skip past `committed`.
   public func narrow(_ plan: ReadPlan, to filters: [Filter], committed: Offset, maximumBytes: Int, maximumRecords: Int)
     -> ReadPlan
   {
@@ -134,7 +136,7 @@ extension ReadPlan {
   /// bytes.
   private static var largestHole: Int { 1 << 10 }
 
-  /// Returns nil if a scan costs less.
+  /// Reads the selected entries through the index. Returns nil if a scan costs less.
   private func select(_ selection: Selection, with read: ReadBytes, _ cost: inout ReadCost) throws(TopicIndexError)
     -> ReadEntries?
   {

@@ -36,14 +36,15 @@ struct PendingDiskReads {
     let since: Instant
   }
 
-  // For lookups only.
+  // `diskReads` is by ticket. Dictionaries have no stable order, so sort the keys wherever the order has an effect.
   private var diskReads: [UInt64: DiskRead] = [:]
   private var byPlan: [ReadPlan: UInt64] = [:]
+  /// The number of operations in all `diskReads` together.
   private(set) var waitingCount = 0
   /// Where recent full pages ended. A subscriber that continues there has many messages, and will probably ask for
   /// the next page too.
   private var fullPageEnds: (newer: Set<Offset>, older: Set<Offset>) = ([], [])
-  /// At this number of newer ones, the older ones are forgotten.
+  /// When `newer` has this many offsets, it replaces `older`.
   private static let maximumFullPageEnds = 256
 
   func waitingCount(of account: AccountID) -> Int {

@@ -32,12 +32,13 @@ final class ReplicaReader {
   var withdrawn = WithdrawnReads()
   private var pendingReads = PendingDiskReads()
   private var exporter = StateExporter()
-  /// Without limit, until the owner of the replica shares one among its shards.
+  /// The time that reads may take in one turn. It is unlimited until the owner assigns a slice that all its shards
+  /// share.
   var slice = TimeSlice.unlimited
   /// The reads that wait for their turn, and the account of each search among them that has begun.
   var queue = FairQueue<AccountID, Work>()
   var searches: [AccountID] = []
-  /// The reads from the disk whose entries wait in `queue`.
+  /// The number of finished disk reads whose entries are held in memory by work in `queue`.
   private var heldReads = 0
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
@@ -62,7 +63,8 @@ final class ReplicaReader {
     switch request.start {
     case .after(let offset), .entries(let offset):
       guard offset <= store.committed else {
-        // A follower can have applied, and served, what still waits for its turn here.
+        // A follower may already have served entries that this replica has yet to apply. Such a cursor is valid, so
+        // refuse the read instead of reporting a gap.
         guard context.doubt == nil, !store.hasCommitBacklog else {
           return answer(requester, .failure(context.refusal), into: &output)
         }
@@ -104,8 +106,8 @@ final class ReplicaReader {
       continueRead(.time(scan), context, into: &output)
     case .last(let count): findLastMessages(request, count, for: requester, context, into: &output)
     case .current:
-      // A current value does not say how its topic has ended. So a reader that comes too late starts just before the
-      // end, and reads it from the log.
+      // A retained message does not show that its topic was closed. So a reader of a closed topic starts just before
+      // the closing record, and reads that record from the log.
       let kept = max(store.beforeFirst, store.state.endOfNothing(after: .zero, for: FilterSet(request.filters)))
       let ending = store.state.topics.firstEnding(of: request.filters, after: kept)
       let upTo = ending.map { min(store.committed, Offset($0.value - 1)) } ?? store.committed
@@ -127,7 +129,8 @@ final class ReplicaReader {
     let limit = request.start == .current ? settings.firstValuesPageBytes : settings.valuesPageBytes
     let search = TopicSearch(
       for: .values(at: context.wall, maximumBytes: limit), matching: request.filters, after: after, upTo: upTo)
-    // `upTo` is from this moment, so it stays outdated if the replica is elected during the search.
+    // `upTo` was chosen now. If the replica is behind now, the page is too, even if the replica is elected during the
+    // search.
     let wasBehind = context.isBehind
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       var page = ReadReply.Page(
@@ -218,7 +221,8 @@ final class ReplicaReader {
     }
   }
 
-  /// The reply frees the place of the read in its router.
+  /// Cancels a read whose client has left. The read is still answered, because the reply frees its place in the
+  /// router's window.
   func withdraw(_ requester: Requester, into output: inout ReplicaOutput) {
     withdrawn.insert(requester)
     answer(requester, .failure(.tooManyReads), into: &output)

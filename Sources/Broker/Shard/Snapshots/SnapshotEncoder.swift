@@ -330,8 +330,8 @@ public struct SnapshotEncoder {
 }
 
 extension ShardState {
-  /// A copy that can only be encoded. New topics are spread over all pages of the lookups, so if the copy shared those,
-  /// the next batch of them would copy megabytes in one turn.
+  /// A copy without the lookup tables, which is only good for encoding. New topics are spread over all pages of those
+  /// tables. If the copy shared the pages, the next batch of new topics would copy megabytes in one turn.
   public var copyForSnapshot: ShardState {
     var copy = self
     copy.topics.dropLookups()

@@ -4,9 +4,9 @@ internal import EdgeKit
 /// The time that an unauthenticated client has to sign in.
 struct SignInDeadline {
   let at: RunningInstant
-  /// Its credentials came in time, and the node has not answered yet.
+  /// The client's credentials arrived in time, and are still being checked.
   var isChecking = false
-  /// It has had a turn after its time ended.
+  /// The client's waiting input has had one turn after the deadline, so the node is no longer to blame for the delay.
   var hadLastTurn = false
 }
 
@@ -42,7 +42,8 @@ extension Connection {
     requestVisit(at: end)
   }
 
-  /// Visits follow the monotonic clock, by which credentials expire. After a pause, this one is early and is repeated.
+  /// Visits follow the monotonic clock, but the deadline excludes pauses of the node. After a pause, the visit comes
+  /// too early, and `checkSignInTime` requests another.
   private func requestVisit(at time: RunningInstant) {
     edge.visits.request(Int(key.index), at: edge.now + (time - edge.runningTime))
   }
@@ -73,7 +74,7 @@ extension Connection {
     if status.needsNoPermission { return startSignInTime() }
     notify(.signInExpired)
     guard mustSignIn, acceptsProtocol else { return }
-    // Its clients have deadlines of their own.
+    // The clients of a carrier, such as HTTP/2 streams, have their own deadlines.
     if status.carriesClients { return startSignInTime() }
     recordRefusal(.credentials, "The client has not signed in in time.")
     closeWhenSent()

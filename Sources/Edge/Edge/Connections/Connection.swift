@@ -5,17 +5,28 @@ internal import EdgeKit
 internal import Reading
 internal import ShardAPI
 
-/// One client's socket and its state. It is confined to its reactor.
+/// One client of an event loop: its socket, and how it receives messages. This is the `Client` that protocols see. Only
+/// the thread of its `EdgeReactor` uses it.
 ///
-/// An idle subscriber consists of this object and its entry in an `Audience`. It has no buffers. Small
-/// properties stand together, so that the object needs no padding.
-/// One client of an event loop: its socket, and its place among the subscribers. This is the `Client` that protocols see.
+/// The extensions implement the commands of a protocol:
 ///
-/// Every idle client has one, so it stores only what most clients need. The rest is in `extras`.
+/// - `+Access` and `+SigningIn`: permissions, and the limits for a client that has not signed in.
+/// - `+Publishing`: checks and charges a message, and adds it to the batch of its shard.
+/// - `+Reading` and `+Waiting`: subscriptions, and delivery while the client has its own `reader`.
+/// - `+Pages` and EdgeReactor+Requests.swift: single requests to a shard.
+/// - `+Management`: tells plug-ins that the client has connected, subscribed or left.
+///
+/// A connection ends in two steps. `EdgeReactor.detach` ends its protocol and subscriptions, after which
+/// `acceptsProtocol` is false and only queued output is sent. `EdgeReactor.close` detaches if necessary, sets
+/// `isClosed` and frees the slot. Any call of the protocol can take either step.
+///
+/// Every idle client has a `Connection`, so it stores only what most clients need, and no buffers. The rest is in
+/// `extras`. Small properties stand together to avoid padding.
 final class Connection: ClientState {
   /// Whether the client was told when its credentials expire.
   var isExpiryAnnounced = false
-  /// Whether the connection's own progress has put it into `readersToAdvance`.
+  /// Whether the reader is already due to advance, through `readersToAdvance` or in the connection's next turn. Waking
+  /// a whole audience does not set this flag.
   var isReaderScheduled = false
   /// The socket may contain more input than was read in this turn.
   var mayReadMore = false
@@ -25,12 +36,15 @@ final class Connection: ClientState {
   var dropsUnstored = false
   /// A copy of the session's `profile.traits`, so that reading and writing need not call the session.
   private(set) var traits: ClientTraits
+  /// The index in `EdgeReactor.transports`. An open connection counts in `connections` of that transport.
   private var transportNumber: UInt8
 
   let socket: ClientSocket
   private var memberNumber: Int32 = 0
-  /// The audience that the connection is a member of.
+  /// The audience whose shared stream the client receives. Joining an audience ends the `reader`, and a member that
+  /// falls behind gets a new reader.
   var audience: Audience?
+  /// The index in `audience.members`, valid while `audience` is set. It changes when another member leaves.
   var memberIndex: Int {
     get { Int(memberNumber) }
     set { memberNumber = Int32(newValue) }
@@ -38,6 +52,7 @@ final class Connection: ClientState {
   /// Reads for the client until the client can join its audience.
   var reader: Reader?
 
+  /// Use `changeExtras`, which allocates the extras on demand and frees them when they are unused.
   var extras: ConnectionExtras?
   /// The number of requests that the event loop had sent before this connection opened. See `RequestNumbers`.
   let earlierRequests: UInt64

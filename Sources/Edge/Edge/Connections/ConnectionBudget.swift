@@ -3,7 +3,7 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// Divides the connections of a node, over all its event loops.
+/// Enforces the connection limit of a node across all its event loops, and divides the limit among kinds of clients.
 ///
 /// ```
 ///   user        its quota, by the rule of `Quota`
@@ -60,7 +60,7 @@ final class ConnectionBudget: EdgeService {
 
   unowned let edge: EdgeReactor
   var limit: Int
-  /// By slot.
+  /// The place of each connection, by slot. Only `move` changes a place, and it updates all counts with it.
   private var places: [Place] = []
 
   init(_ edge: EdgeReactor) {
@@ -77,7 +77,7 @@ final class ConnectionBudget: EdgeService {
 
   // MARK: New sockets
 
-  /// Returns nil if there are `most` connections already.
+  /// Counts one more connection in `pool`. Returns nil, and counts nothing, if the pool already has `most`.
   func acquire(_ pool: Pool, upTo most: Int) -> Pool? {
     if host.changeClientCount(pool.count, by: 1) <= most { return pool }
     release(pool)
@@ -115,7 +115,7 @@ final class ConnectionBudget: EdgeService {
     move(connection, to: fixedPlace(of: connection) ?? (place(of: connection) == .anonymous ? .anonymous : .pending))
   }
 
-  /// Nil for a pending or an anonymous connection.
+  /// The place that follows from the connection's own state; nil if the connection is pending or anonymous.
   private func fixedPlace(of connection: Connection) -> Place? {
     if connection.isClosed || connection.isFromReserve || connection.traits.contains(.isOfNode) { return Place.none }
     if connection.access.countsAsUser { return connection.isServer ? .server : .user }

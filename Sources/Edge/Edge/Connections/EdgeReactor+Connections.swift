@@ -52,7 +52,7 @@ extension EdgeReactor {
     return connection
   }
 
-  /// Replaces the limit of the settings. Users beyond the new one stay.
+  /// Overrides the configured connection limit. Signed-in users stay connected even if they exceed the new limit.
   public func limitConnections(to limit: Int) { connectionBudget.limit = limit }
 
   /// The node has reached its connection limit. The caller closes the socket.
@@ -81,8 +81,8 @@ extension EdgeReactor {
     connectionsToWrite.append(connection)
   }
 
-  /// Call this between two clients of a loop that has a time limit. Sending can take ten times as long as producing the
-  /// output. If all of it were left for the end of the turn, the limit would cover only the smaller part.
+  /// Call this between two clients in a loop with a time limit. Sending can take ten times as long as producing the
+  /// output, so the time limit must include the sending.
   func flushWritesIfMany() { if connectionsToWrite.count >= Jobs.rowsPerStep { measured(flushWrites) } }
 
   func flushWrites() {
@@ -254,7 +254,7 @@ extension EdgeReactor {
     if !connection.output.isEmpty { connection.output.sharedSegments.removeAll() }
     clearTimer(connection)
     if connection.access.digest != nil { connection.setAccess(access.everybody) }
-    // It needs the socket to find the carrier.
+    // `updatePlace` finds the carrier through the socket, so it must run before the socket is closed.
     connection.updatePlace()
     socketMemory.measure(connection)
     connections.remove(connection.key)
@@ -263,8 +263,8 @@ extension EdgeReactor {
     connectionBudget.release(connection.budgetPool)
   }
 
-  /// Passes the socket and its place in the connection limit to a new connection, which can be evicted like any other
-  /// pending one.
+  /// Keeps a closed connection's socket open while the kernel still holds output for it. A new connection takes over
+  /// the socket and its place in the connection limit, and can be evicted like any pending connection.
   private func linger(after old: Connection) {
     sockets.finishSending(old.socket)
     let key = connections.insert {

@@ -43,7 +43,7 @@ extension EdgeReactor {
     if connection.mayReadMore, !connection.isClosed, !connection.isInputPaused { turns.add(connection) }
   }
 
-  /// Passes the input that has arrived before, even if there is none.
+  /// Calls the protocol with the input that it has not consumed yet, even if that input is empty.
   func receiveRest(on connection: Connection) {
     measured { receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection) }
   }
@@ -94,7 +94,7 @@ extension EdgeReactor {
     handleEnd(of: connection, events)
   }
 
-  /// Tells the protocol that the client has gone. What it has sent before comes first.
+  /// Tells the protocol that the client has gone. If input still waits for its turn, the event follows that input.
   func handleEnd(of connection: Connection, _ events: SocketEvents) {
     guard !events.isDisjoint(with: [.hangup, .error]), !connection.isClosed else { return }
     guard !connection.isWaitingForTurn else { return connection.changeExtras { $0.eventsAfterInput.formUnion(events) } }
@@ -164,7 +164,7 @@ extension EdgeReactor {
     guard connection.acceptsInput else { return }
     connection.extras?.unseenBytes = unseen
     if connection.session === session { connection.notify(.inputHandled) }
-    // The rest is for another protocol.
+    // The unseen input remains, for example after a switch of protocols, and needs a later turn.
     if unseen > 0, connection.acceptsInput, !connection.isInputPaused { turns.add(connection) }
     memory.countInput(of: connection)
   }
@@ -173,7 +173,7 @@ extension EdgeReactor {
   private func pass(_ input: UnsafeMutableRawBufferPointer, to session: any ClientProtocol, of connection: Connection)
     -> Int
   {
-    // The clients of a carrier receive while it does.
+    // Calls can nest: an HTTP/2 stream receives inside the `receive` of its carrier. So restore the carrier's offset.
     let outer = exchange(&releasedOffset, with: -connection.keptBytes)
     defer { releasedOffset = outer }
     var span = input.mutableBytes

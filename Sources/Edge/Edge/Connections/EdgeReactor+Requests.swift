@@ -30,7 +30,7 @@ extension Connection {
     }
   }
 
-  /// Charges the user, but checks nothing.
+  /// Sends a request and charges the user for it. The caller checks permissions and limits.
   func send(_ operation: ShardRequest.Operation, to shard: ShardID, then: @escaping (ShardReply) -> Void) {
     let isRead =
       switch operation {
@@ -57,8 +57,7 @@ extension Connection {
 
   /// Returns false if the connection has no question with this number.
   ///
-  /// What a protocol does with an answer can take much longer than asking for it, so it counts as the client's input
-  /// does.
+  /// Handling an answer can take much longer than asking for it, so answers share the time limit of the client's input.
   @discardableResult func answer(_ number: UInt32, with reply: ShardReply) -> Bool {
     guard let index = extras?.questions.index(ofRequest: number, { $0.number }) else { return false }
     var question: Question?
@@ -88,7 +87,8 @@ extension Connection {
   private func postpone(holding bytes: Int, _ work: @escaping () -> Void) {
     changeExtras { $0.waitingWork.append((bytes, work)) }
     edge.turns.add(self)
-    // Counting visits all subscriptions of a client that is behind, and each of them can get an answer in one turn.
+    // Counting the memory visits every subscription of a client that is behind. Each subscription can get an answer in
+    // the same turn, so count only after answers that hold records.
     if bytes > 0 { edge.memory.count(self) }
   }
 
@@ -113,7 +113,7 @@ extension EdgeReactor {
     send(request, to: shard)
   }
 
-  /// Checks nothing. The reply comes to the owner of the ticket.
+  /// Sends a request without checking permissions or limits. The reply goes to the owner of the ticket.
   func send(_ request: ShardRequest, to shard: ShardID) {
     hasLateRequests = true
     shards.send(request, to: shard)

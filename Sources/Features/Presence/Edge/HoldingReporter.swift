@@ -11,9 +11,11 @@ final class HoldingReporter: AttachedService {
   private final class ShardState {
     let id: ShardID
     var queue = ReportQueue()
+    /// The ticket of the report in flight. Each shard has at most one, so the leader gets the changes in order.
     var ticket: Ticket?
     /// Whether a report is scheduled: for the end of the turn, as a job, or on the retry timer.
     var isScheduled = false
+    /// Callers of `awaitConfirmation`, in ascending order of the `changeCount` that each waits for.
     var waiting = Queue<(changeCount: Int, reply: Reply)>()
 
     init(_ id: ShardID) { self.id = id }
@@ -25,6 +27,7 @@ final class HoldingReporter: AttachedService {
   var reported: (Holding, Rejection.Reason?) -> Void = { _, _ in }
   private unowned let edge: EdgeContext
   private var shards: [ShardState]
+  /// The shards to report to at the end of this turn. `refused` holds those that wait for the retry timer.
   private var due: [ShardState] = []
   private var refused: [ShardState] = []
   private var timer: TimerKey!
@@ -55,7 +58,7 @@ final class HoldingReporter: AttachedService {
     }
   }
 
-  /// A pattern can match the channels of every shard.
+  /// The shards whose leaders need the row. A pattern can match channels in every shard.
   private func homes(of holding: Holding) -> ArraySlice<ShardState> {
     guard holding.kind != .pattern else { return shards[...] }
     let index = edge.shard(of: holding.topic.bytes).index
@@ -127,7 +130,7 @@ final class HoldingReporter: AttachedService {
     edge.ask(shard.id, ticket, .presence(.report(report), .attached), paidBy: .node)
   }
 
-  /// Returns false if it is not the answer to a report.
+  /// Handles a leader's answer. Returns false if the answer does not belong to the report in flight.
   func receive(_ answer: FeatureAnswer<PresenceAnswer>) -> Bool {
     let shard = shards[answer.shard.index]
     guard shard.ticket == answer.ticket else { return false }
@@ -177,6 +180,8 @@ final class HoldingReporter: AttachedService {
     return !undivided.isEmpty || !awaitingDivision.isEmpty
   }
 
+  /// Moves one row from `undivided` to its new shard. `update` calls this first, so the old row never overwrites a
+  /// change.
   private func divide(_ holding: Holding) {
     for index in undivided.indices {
       guard let held = undivided[index][holding]?.holding else { continue }

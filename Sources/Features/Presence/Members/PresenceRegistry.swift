@@ -4,17 +4,22 @@ internal import EdgeKit
 /// The connections of one event loop that share a presence row: either they are the same member of a topic, or they
 /// watch the same topic.
 final class PresenceGroup {
+  /// The row as it was last reported by `PresenceRegistry.report`.
   fileprivate(set) var holding: Holding
   /// The copy of the topic's members. Only a group of watchers has one.
   let mirror: PresenceMirror?
+  /// In no particular order. `seats[seat.index] === seat` holds for each seat.
   fileprivate(set) var seats: [Seat] = []
   /// Set when the leader has rejected the row for lack of room.
   fileprivate(set) var rejection: Rejection.Reason?
   /// Until this time, one connection that has ended still counts, so that its client can reconnect unnoticed.
   fileprivate var lingersUntil: RunningInstant?
+  /// Whether the group has an entry in `PresenceRegistry.deadlines`. That entry can be earlier than `lingersUntil`.
   fileprivate var hasDeadline = false
-  /// The seats that the current round of visits has not reached. Nil between rounds.
+  /// How many seats the current round of visits has not reached. Non-nil exactly while the group is in
+  /// `PresenceRegistry.rounds`.
   fileprivate var unvisited: Int?
+  /// Whether an update arrived during the current round. The seats that were already visited then need another round.
   fileprivate var needsRound = false
 
   fileprivate init(_ holding: Holding) {
@@ -29,6 +34,7 @@ final class Seat {
   let client: SlotKey
   /// The seat's index in `group.seats`. Searching for it would take quadratic time when many clients leave.
   fileprivate var index: Int
+  /// Tells the client whether the leader has accepted or rejected the row.
   var answer: PresenceService.Answer?
   /// Whether a member has been told that it has entered.
   var isConfirmed = false
@@ -56,6 +62,10 @@ final class PresenceRegistry {
   }
 
   let reporter: HoldingReporter
+  /// The groups that have a connection, open or lingering, and were not rejected.
+  ///
+  /// A removed group can still be in `deadlines` or `rounds` while a new group has its key. The old group cannot
+  /// overwrite the new row, because `report` ignores a group that is rejected or unchanged.
   private(set) var groups = ByteKeyTable<PresenceGroup>()
   /// When lingering connections expire. Each group has at most one entry, however often its clients come and go.
   private var deadlines = PriorityQueue<Deadline>()

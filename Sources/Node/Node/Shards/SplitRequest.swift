@@ -4,7 +4,8 @@ internal import EdgeKit
 internal import HTTPServer
 internal import JSON
 
-/// `POST /v1/cluster/shards`. It only stores a plan in the settings; the leaders of the shards carry it out.
+/// Handles `POST /v1/cluster/shards`. The request only stores a plan in the settings; the leaders of the shards carry
+/// out the plan. `begin`, `check`, `store` and `respond` run in this order, and only `store` changes anything.
 struct SplitRequest {
   private let transaction: SettingsTransaction
   private var count: Int?
@@ -21,7 +22,7 @@ struct SplitRequest {
     }
     let fields = document.object?.members ?? []
     for field in fields { try read(field.name, field.value) }
-    // A request names its result, so that a client can repeat it if it gets no answer.
+    // A request gives the final number of shards, not an increment, so that a client can safely repeat the request.
     let isComplete = topics == nil ? count != nil : fields.count == 1
     guard isComplete else { throw Self.invalid("give either 'to' (the new number of shards) or 'topics' alone") }
   }
@@ -52,7 +53,7 @@ struct SplitRequest {
 
   func begin() { transaction.read(then: check) }
 
-  /// The map that the cluster gets without this request.
+  /// The shard map after the splits that were planned before this request.
   private var before: ShardMap { transaction.old.finalMap(after: transaction.map) }
 
   private func extend(_ planner: inout SplitPlanner) throws(TopicError) {

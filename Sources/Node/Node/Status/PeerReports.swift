@@ -7,10 +7,10 @@ struct PeerReports {
   /// Older reports are ignored.
   static let maximumAge = TimeSpan.seconds(5)
   static let maximumCount = GossipLimits.members
-  /// An edge gets the reports of about this many other edges in a second. If all got all, the traffic would grow with
-  /// the square of their number.
+  /// An edge fetches the reports of about this many other edges per second. If every edge fetched every report, the
+  /// traffic would grow with the square of the number of edges.
   static let edgesPerRequest = 16
-  /// The next report begins a new page if a page would get larger than this.
+  /// The maximum size of a page of reports, unless a single report is larger.
   static let pageBytes = 1 << 20
   /// Nodes report every second, and edges receive the reports up to a second later.
   static let recentAge = TimeSpan.milliseconds(2500)

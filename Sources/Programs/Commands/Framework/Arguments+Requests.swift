@@ -3,12 +3,12 @@ import Configuration
 import JSON
 
 extension Arguments {
-  /// These options as parameters with the same names.
+  /// Returns the values of these options as query parameters with the same names.
   func query(_ names: String...) -> QueryParameters { names.map { ($0, text($0)) } }
 }
 
 extension JSONBuilder {
-  /// Adds those of these options that were given, as fields with the same names.
+  /// Adds a field for each of these options that the command line has, with the option's name.
   mutating func members(_ names: StaticString..., from arguments: Arguments) {
     for name in names { if let text = arguments.text("\(name)") { member(name, text) } }
   }

@@ -30,18 +30,18 @@ public struct HTTPLimits: Equatable, Sendable {
   /// to.
   public static let response = HTTPLimits(body: .max)
 
-  /// The maximum size of the request line and headers, including the empty line, in bytes. Otherwise 431.
+  /// The maximum size of the request line and headers in bytes, including the empty line. A larger head gets 431.
   public var head: Int { Int(headBytes) }
-  /// The maximum number of header lines. Otherwise 431.
+  /// The maximum number of header lines. A request with more gets 431.
   public var fields: Int { Int(fieldCount) }
-  /// The maximum size of a request target in bytes. Otherwise 414.
+  /// The maximum size of a request target in bytes. A longer target gets 414.
   public var target: Int { Int(targetBytes) }
   /// The maximum size of the line before a chunk in bytes, including extensions and the line break.
   public var chunkLine: Int { Int(chunkLineBytes) }
   /// The maximum size of all chunk extensions in a message, in bytes. Without it, tiny chunks with long extensions
   /// would waste CPU time.
   public var chunkExtensions: Int { Int(chunkExtensionBytes) }
-  /// The maximum size of the trailer section in bytes, including its empty line. Otherwise 431.
+  /// The maximum size of the trailer section in bytes, including its empty line. A larger section gets 431.
   public var trailers: Int { Int(trailerBytes) }
 
   /// The maximum length of a method name. Longer names are rejected with 501, because no registered method is that

@@ -22,15 +22,15 @@ public struct MQTTLimits: Equatable, Sendable {
   /// The limits for clients of a server.
   public static let standard = MQTTLimits()
 
-  /// The maximum size of a packet in bytes, including its fixed header, like Maximum Packet Size in 5.0. Otherwise
-  /// 0x95.
+  /// The maximum size of a packet in bytes, including its fixed header, like Maximum Packet Size in 5.0. A larger
+  /// packet is refused with 0x95 (packet too large).
   public var maximumPacketSize: Int { Int(packetBytes) }
-  /// The maximum size of CONNECT in bytes, because the client is not authenticated yet. Sufficient for a will, a user
-  /// name and a password of 64 KiB each. Otherwise 0x95.
+  /// The maximum size of CONNECT in bytes. This limit is lower, because the client is not authenticated yet. The
+  /// default fits a will, a user name and a password of 64 KiB each. A larger CONNECT is refused with 0x95.
   public var connectSize: Int { min(Int(connectBytes), Int(packetBytes)) }
   /// The maximum number of filters in a SUBSCRIBE or UNSUBSCRIBE, of reason codes in their responses, and of
-  /// subscription identifiers in a PUBLISH. Otherwise 0x97.
+  /// subscription identifiers in a PUBLISH. More are refused with 0x97 (quota exceeded).
   public var filters: Int { Int(filterCount) }
-  /// The maximum number of user properties in a will, or in a packet other than PUBLISH. Otherwise 0x97.
+  /// The maximum number of user properties in a will, or in a packet other than PUBLISH. More are refused with 0x97.
   public var userProperties: Int { Int(userPropertyCount) }
 }

@@ -6,7 +6,7 @@ internal import Security
 internal import ShardAPI
 
 extension Connection {
-  /// A client that has not signed in can do so and try again.
+  /// Records a missing permission. The problem is `unauthorized` if signing in could help, and otherwise `forbidden`.
   func accessProblem(_ detail: String, topic: Bytes) -> Problem {
     edge.access.requestRefused(detail, topic: topic, self)
     guard edge.isAccessEnforced, !access.identity.isSignedIn, access.identity.application == nil else {
@@ -15,7 +15,8 @@ extension Connection {
     return Problem(.unauthorized, "\(detail) Sign in first, with a token or with a name and a password.").asRecorded
   }
 
-  /// `AccessService.apply` counts the connection for its new user.
+  /// Replaces the client's identity and permissions, and stops counting the connection for its old user.
+  /// `AccessService.apply` counts it for the new user.
   func setAccess(_ new: ClientAccess) {
     let old = exchange(&access, with: new)
     if grants != nil, !new.identity.isSameUser(as: old.identity) { edge.access.grants.dropAll(of: self) }
@@ -30,7 +31,8 @@ extension Connection {
     watchSignIn()
   }
 
-  /// Whether the client may still do what its protocol does for it outside of subscriptions.
+  /// Whether the client still has the permissions that its protocol needs besides subscriptions, for example for a
+  /// will.
   var hasNeededAccess: Bool {
     let status = status
     if let filter = status.filter, !allows(.subscribe, filter.bytes) { return false }

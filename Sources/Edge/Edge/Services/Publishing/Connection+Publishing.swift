@@ -22,8 +22,9 @@ extension Connection {
     try body()
   }
 
-  /// Only the newest request of an account can overdraw `writes` in a later turn. Otherwise each of the account's
-  /// connections could begin such a request while the bucket still has tokens.
+  /// Whether a request that was admitted in an earlier turn may continue. Once the limit `writes` is used up, only the
+  /// account's newest request may. Otherwise each connection of the account could overdraw the limit by a whole
+  /// request.
   func keepsAdmission(_ number: Int) -> Bool {
     (try? checkWriteLimit()) != nil || admissionMeter.update { $0.admissions == number }
   }
@@ -34,7 +35,7 @@ extension Connection {
     if let error = Topic.validationError(topic) {
       throw refused(message, Problem(.badRequest, "Invalid topic: \(error.description)."))
     }
-    // Most messages need no more than the rules.
+    // The fast path checks only the rules. Grants and system topics need `requireAccess`.
     if topic.withUnsafeBytes({ Topic.isSystem($0) || !access.permissions.allows(permission, $0) }) {
       do { try requireAccess(toTopic: topic, for: permission) } catch { throw refused(message, error) }
     }
@@ -89,7 +90,7 @@ extension Connection {
     edge.publishing.enqueue(&message, owner: owner, chargedTo: charged, isServer: isServer, ticket)
   }
 
-  /// Returns whether the rule `--unstored` applies.
+  /// Shows the message to the observer, and returns whether `--unstored` covers its topic.
   @inline(never) private func examine(_ message: inout NewMessage) -> Bool {
     edge.observer?.published(self, message)
     return message.topic.withUnsafeBytes { edge.clusterSettings.isUnstored($0) }

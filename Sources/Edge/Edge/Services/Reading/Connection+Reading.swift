@@ -125,7 +125,8 @@ extension Connection {
 
   var knownLosses: [Position] { reader?.known ?? [] }
 
-  /// Lets the protocol decide about the next message. The client joins again when it has caught up.
+  /// Leaves the shared stream, so that the protocol sees the next message individually. The client joins the stream
+  /// again when it has caught up.
   func leaveStream() {
     guard audience != nil else { return }
     edge.reading.keepUnstored(self)
@@ -159,7 +160,7 @@ extension Connection: ReaderClient {
 
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader else { return false }
-    // For the others, `append` asks the selection.
+    // Polls and `wantsNewest` collect messages first, so they apply the selection here. Otherwise `append` applies it.
     if reader.poll != nil || wantsNewest, (reader.poll?.format ?? reader.format)?.includes(record) == false {
       return true
     }
@@ -219,7 +220,8 @@ extension Connection: ReaderClient {
     _ = consume shardCursors
     reader.move(cursors, to: last)
     rendered.transport.deliveries += count
-    // The output limits the time for rendering, but not that of a selection.
+    // A full output stops the rendering. A selection can skip any number of messages without output, so it needs a time
+    // limit.
     if format.selection != nil, edge.turns.isUsedUp {
       reader.hasYielded = true
       edge.reading.scheduleReader(of: self)
@@ -276,7 +278,7 @@ extension Connection: ReaderClient {
     guard reader.hasSubscriptions else {
       reportOnlyStart(of: reader)
       guard !reader.hasAnnouncedStart, reader.isResolved else { return false }
-      // A client that starts at the newest message only learns where that is. It need not, if no message can follow.
+      // If all topics are closed and nothing was sent, no message can follow, so the client needs no start position.
       guard reader.hasOutput || !edge.fanout.areClosed(reader.filters) else { return false }
       reader.hasAnnouncedStart = true
       beginOutput(of: reader)
@@ -338,7 +340,8 @@ extension Connection: ReaderClient {
       edge.reading.joinAudience(reader, self)
       report(.caughtUp)
     } else if reader.storedCursor?.acknowledgesAutomatically != true || output.isEmpty {
-      // Messages count as acknowledged when they have been sent. Then the reader continues.
+      // Automatic acknowledgement covers only sent messages. While output remains, this branch is skipped, and the
+      // reader runs again after the write.
       edge.storedCursors.acknowledge(&reader.storedCursor, at: reader.positions, for: self)
       stopReading()
       report(.closed(""))

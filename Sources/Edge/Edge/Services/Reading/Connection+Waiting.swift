@@ -6,8 +6,8 @@ internal import ShardAPI
 /// What a reader has collected for a client that wants only the newest messages.
 final class NewestMessages {
   var queue = MessageQueue()
-  /// The cursor before the first message. The reader's own is ahead of it, so the client must not learn that one before
-  /// it has these messages.
+  /// The cursor before the first queued message. The reader's cursor is already past the queue, so the client must not
+  /// get the reader's cursor before these messages.
   var positions: [Position]
 
   init(after positions: [Position]) { self.positions = positions }
@@ -48,7 +48,7 @@ extension Connection {
   /// The reader has caught up. Returns false if the client accepts no more, or no longer has this reader.
   func deliverWaiting(_ reader: Reader) -> Bool {
     guard release(reader, \.first) else { return false }
-    // A cursor that stayed would find the messages again that the client now gets at once.
+    // Drop the backlog with its cursor. Otherwise the cursor would repeat the messages that the client now gets live.
     if unstoredBacklog != nil { unstoredBacklog = nil }
     sendNewest(reader)
     return true
@@ -94,8 +94,8 @@ extension Connection {
     unstoredBacklog?.append(message(isReplaceable))
   }
 
-  /// A client that cannot read moves its own messages into its backlog. Otherwise it would lose them to the traffic of
-  /// others.
+  /// Copies a blocked client's unstored messages from the shared buffer into its own backlog. Otherwise the messages
+  /// for other clients would evict them.
   func leaveRecentUnstoredIfStuck() {
     // Output that is not blocked leaves in this turn, and then the reader continues.
     guard let reader, let backlog = unstoredBacklog, let cursor = backlog.cursor, cursor.recent.isFilling,
@@ -137,7 +137,8 @@ extension Connection {
     observeDelivery(of: record)
   }
 
-  /// The client is too far behind.
+  /// Drops the queued unstored messages of a client that is too far behind, and further ones until it has caught up.
+  /// Messages of `wantsNewest` subscriptions are kept.
   func dropUnstored() {
     dropsUnstored = true
     guard let backlog = unstoredBacklog else { return }

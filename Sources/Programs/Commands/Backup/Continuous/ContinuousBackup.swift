@@ -14,9 +14,10 @@ import Terminal
 ///      └──────▶ BaseKeeper ───▶ base-000000000041-…, manifest-000000000041-…   and removes what is too old
 /// ```
 enum ContinuousBackup {
-  /// Tells a plain backup and a restore what the place is used for.
+  /// The name of the file that marks a location as a continuous backup, for plain backups and restores to check.
   static let markerName = "continuous"
-  /// After a signal, the last log file gets this long. The cluster keeps what is not written by then.
+  /// How long the last log file may take after a stop signal. Entries that are not written by then remain in the
+  /// cluster.
   private static let patience = TimeSpan.seconds(8)
 
   static func run(_ arguments: Arguments) throws -> Int32 {
@@ -29,7 +30,7 @@ enum ContinuousBackup {
     let progress = BackupProgress()
     if let address = arguments.text("metrics") { try BackupMetrics.serve(progress, at: address) }
 
-    // A connection belongs to one thread.
+    // Connections are not thread-safe, so each thread opens its own client and store.
     func start(_ name: String, _ body: @escaping @Sendable (HTTPClient, any BackupStore) throws -> Void) throws {
       try POSIXThread.start(named: name) {
         let result = Result {
@@ -69,9 +70,9 @@ final class BackupProgress: Sendable {
   }
 
   struct State {
-    /// What the store has.
+    /// The chain of log files in the store.
     var chain: LogChain?
-    /// The last answer of the cluster, if it is the one that belongs in this place.
+    /// When the cluster last answered. Answers from a cluster that this backup does not belong to are not counted.
     var lastAnswer: Moment?
     /// The store has all entries of the chain from before this moment.
     var completeUpTo: Moment?

@@ -124,7 +124,8 @@ extension MQTTChannel {
     output.actions.append(.dropped(reason, text))
   }
 
-  /// The client needs time to subscribe and to receive its commands, and must notice soon that its limit was raised.
+  /// Bounds the time for which `waitsForLimit` keeps a connection open. The client needs at least 5 s to subscribe and
+  /// receive messages. After at most 60 s it reconnects, and so notices if its limit was raised.
   private static let waitForLimit = (shortest: TimeSpan.seconds(5), longest: TimeSpan.seconds(60))
 
   /// Reports the result of a message. Acknowledgements are sent in the order of the messages.
@@ -203,6 +204,6 @@ extension MQTTChannel {
 }
 
 extension MQTTPublish {
-  /// For a refusal.
+  /// Copies the topic for the report of a refusal.
   @inline(never) fileprivate func topic(in input: RawSpan) -> Bytes { Bytes(copying: input.extracting(topic)) }
 }

@@ -15,6 +15,13 @@ public import Core
 ///
 /// Statement numbers in comments refer to MQTT 5.0 unless they mention 3.1.1. Results that arrive after the connection
 /// has closed still update the session, but send nothing.
+///
+/// `+Connecting` and `+Ending` make all changes of `phase`, which only moves forward. `+Publishing` handles messages
+/// from the client, `+Delivering` messages to the client, and `+Subscribing` SUBSCRIBE and UNSUBSCRIBE. `+Sending`
+/// encodes responses within the client's maximum packet size.
+///
+/// The caller answers each `MQTTTicket` once, in any order. The channel acknowledges messages in the order of their
+/// arrival, and pauses while too many tickets are unanswered.
 public struct MQTTChannel: ~Copyable {
   enum Phase {
     case awaitingConnect
@@ -32,11 +39,13 @@ public struct MQTTChannel: ~Copyable {
 
   private let shared: MQTTSharedSettings
   var settings: MQTTChannelSettings { _read { yield shared.value } }
+  /// Nil while nothing is in progress. `active` creates it, and `releaseIdleMemory` frees it.
   var activity: MQTTChannelActivity?
   var phase = Phase.awaitingConnect
   /// When the client last sent a complete packet, or when the channel last resumed reading.
   var lastReceived: RunningInstant
 
+  /// Set only while the client is connected. Closing clears it, so the action `will` occurs at most once.
   var will = Will.none
   // The order of the following properties avoids padding.
   var decoder: MQTTDecoder
@@ -56,7 +65,9 @@ public struct MQTTChannel: ~Copyable {
   /// How many QoS 1 and 2 messages to the client can be unacknowledged.
   var sendQuota: UInt16 = 0
   var outgoingAliasLimit: UInt8 = 0
+  /// Whether CONNECT had a session expiry interval above 0. Only then may DISCONNECT set one.
   var hasRequestedExpiry = false
+  /// False if the client has set Request Problem Information to 0.
   var sendsReasons = true
   var hasAuthenticationMethod = false
 
