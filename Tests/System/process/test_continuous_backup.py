@@ -318,6 +318,83 @@ def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
         assert stored(node) == expected
 
 
+def names(store, prefix):
+    return sorted(path for path in list(store.objects) if path.startswith(f"/bucket/{prefix}"))
+
+
+def test_a_second_command_gives_up_although_each_of_its_passes_has_new_entries(store):
+    with Node() as node, Backup("s3://bucket", node, **store.variables) as first:
+        first.catch_up()
+        # Every write is followed by a message, so both commands always want the next number.
+        store.after = lambda method, path: method == "PUT" and not node.publish("busy", "x")
+        with Backup("s3://bucket", node, **store.variables) as second:
+            assert second.process.wait(20) == 1 and "is writing to" in second.output()
+        first.catch_up()
+        store.after = lambda method, path: False
+
+
+def test_a_copy_with_the_same_name_leaves_the_backup_of_an_idle_original_whole(store):
+    with Node() as node, Backup("s3://bucket", node, **store.variables) as backup:
+        backup.catch_up()
+        with restored("s3://bucket", **store.variables) as copy:
+            error = refusal("backup", "--continuous", "s3://bucket", "--url", copy.url, **store.variables)
+            assert "is writing to" in error
+        backup.catch_up()
+    assert len(names(store, "manifest-")) == 1 and len(periods("s3://bucket", **store.variables)) == 1
+
+
+def test_a_base_that_leaves_no_room_for_the_log_is_given_up(store):
+    def fill_with_the_last_part(method, path):
+        store.is_full |= method == "PUT" and "-expiry-" in path
+
+    store.after = fill_with_the_last_part
+    with Node("--shards", "1") as node, Backup("s3://bucket", node, "--timeout", "2s", **store.variables) as backup:
+        until(lambda: store.is_full and not names(store, "base-"), 30, "the base to be removed")
+        store.after, store.is_full = lambda method, path: False, False
+        backup.catch_up()
+
+
+def test_old_bases_leave_a_full_store_after_a_hole(store):
+    def fill_with_the_first_file(method, path):
+        store.is_full |= method == "PUT"
+
+    with Node("--shards", "1") as node:
+        with Backup("s3://bucket", node, "--keep", "5s", **store.variables):
+            until(lambda: len(names(store, "manifest-")) >= 3, 60, "three bases")
+        newest_two = names(store, "manifest-")[-2:]
+        store.objects[names(store, "log-")[-1]] = b"damaged"
+        store.after = fill_with_the_first_file
+        with Backup("s3://bucket", node, "--keep", "5s", **store.variables) as backup:
+            until(lambda: names(store, "manifest-") == newest_two, 60, "the older bases to go")
+            assert backup.metric("holes_total") == 1
+
+
+def test_the_lag_grows_while_the_store_of_an_idle_node_cannot_be_read(tmp_path):
+    place = tmp_path / "backup"
+    with Node() as node, Backup(place, node) as backup:
+        backup.catch_up()
+        place.rename(tmp_path / "away")
+        place.touch()
+        until(lambda: backup.metric("lag_seconds") > 5, 30, "the lag to grow")
+        assert "works again" not in backup.output()
+
+
+def test_a_log_file_that_a_listing_has_missed_is_read(history, store):
+    """That happens when the file and the next one are written during the listing."""
+    store.objects.update({f"/bucket/{path.name}": path.read_bytes() for path in history.place.iterdir()})
+    missed = names(store, "log-")[-2]
+    content = store.objects[missed]
+
+    def hide_from_listings(method, path):
+        if "?" in path:
+            store.objects.pop(missed, None)
+        else:
+            store.objects[missed] = content
+
+    store.before = hide_from_listings
+    succeed("backup", "--verify", "s3://bucket", **store.variables)
+
+
 def test_an_idle_node_causes_no_writes_and_no_lag(tmp_path):
     """In a young cluster, leaders still move, and each new leader writes an entry."""
     with Node("--shards", "2") as node, Backup(tmp_path, node) as backup:

@@ -148,13 +148,13 @@ struct BackupHistory {
       replay: try BackupReplay(shards, of: base.cluster, in: manifest.shardMap, upTo: moment, spool: spool))
     // The log up to the end of the next base can be needed, and no more.
     let end = bases.filter { $0.first > base.first }.dropFirst().first?.first
-    var files = try store.logFiles(from: base.first, before: end)[...]
-    var expected = base.first
+    let listed = try store.logFiles(from: base.first, before: end)
+    let sizes = Dictionary(listed.map { ($0.number, $0.size) }) { first, _ in first }
+    // A listing can lack a file that was written meanwhile, and have the next one. So only a read says what is missing.
+    var files = base.first..<(listed.last.map { $0.number + 1 } ?? base.first)
     do {
       while !files.isEmpty {
-        for (number, outcome) in try readBatch(of: &files) {
-          guard number == expected else { throw RestoreError("the file '\(LogFile.name(expected))' is missing") }
-          expected += 1
+        for outcome in try readBatch(of: &files, sizes: sizes) {
           let file = try outcome.get()
           guard !file.startsChain else {
             result.hole = file
@@ -176,14 +176,13 @@ struct BackupHistory {
     }
   }
 
-  /// Reads the first of the files, several at a time, and removes them from the list.
-  private func readBatch(of files: inout ArraySlice<(number: UInt64, size: Int)>) throws
-    -> [(UInt64, Result<LogFile, any Error>)]
-  {
+  /// Reads the first of the files, several at a time, and removes them from the range. The results are in order, and
+  /// none is left out before the first failure.
+  private func readBatch(of files: inout Range<UInt64>, sizes: [UInt64: Int]) throws -> [Result<LogFile, any Error>] {
     var (batch, bytes) = ([UInt64](), 0)
-    while batch.count < Self.batch.files, bytes < Self.batch.bytes, let file = files.popFirst() {
-      batch.append(file.number)
-      bytes += file.size
+    while batch.count < Self.batch.files, bytes < Self.batch.bytes, let number = files.popFirst() {
+      batch.append(number)
+      bytes += sizes[number] ?? 0
     }
     let results = ReadFiles()
     let threads = try (0..<min(Self.parallelReads, batch.count)).map { [batch, arguments] lane in
@@ -198,7 +197,7 @@ struct BackupHistory {
       }
     }
     for thread in threads { thread.join() }
-    return results.byNumber.withLock { $0.sorted { $0.key < $1.key }.map { ($0.key, $0.value) } }
+    return results.byNumber.withLock { $0.sorted { $0.key < $1.key }.map(\.value) }
   }
 }
 

@@ -8,6 +8,14 @@ import Terminal
 ///
 /// Each check starts from a listing of the store, so it also notices files that somebody else has removed.
 struct BaseKeeper {
+  /// A base whose parts and log files are all in the store. Only `--verify` reads their content.
+  private struct CompleteBase {
+    let name: BaseName
+    let bytes: Int
+    let logSizes: [Int]
+    let hadAccessControl: Bool
+  }
+
   private let client: HTTPClient
   private let store: any BackupStore
   private let schedule: BaseSchedule
@@ -31,16 +39,11 @@ struct BaseKeeper {
     while true {
       progress.wait(until: due) { $0.chain?.start != checked }
       // Nothing is removed while the cluster is away: that is when the backup is needed.
-      let since = ClientClock.now
-      progress.wait(until: since + .seconds(3600)) {
-        $0.chain != nil && $0.lastAnswer?.instant ?? .zero > since + .seconds(-1)
-      }
-      let state = progress.current
-      guard let chain = state.chain, let now = state.lastAnswer, now.instant > since + .seconds(-1) else { continue }
+      let (chain, now) = awaitCluster()
       checked = chain.start
       do {
         let mayRemove = ClientClock.now >= firstRemoval
-        let hasWritten = try check(chain, at: now.time, mayRemove: mayRemove)
+        let hasWritten = try check(chain, at: now, mayRemove: mayRemove)
         due = min(
           ClientClock.now + (hasWritten ? .zero : schedule.checkInterval),
           mayRemove ? Instant(nanoseconds: .max) : firstRemoval)
@@ -53,19 +56,33 @@ struct BaseKeeper {
     }
   }
 
+  /// Returns the chain and the cluster's time, as soon as the `LogArchiver` has had a fresh answer.
+  private func awaitCluster() -> (LogChain, WallTime) {
+    let recently = ClientClock.now + .seconds(-1)
+    while true {
+      let state = progress.current
+      if let chain = state.chain, let answer = state.lastAnswer, answer.instant > recently {
+        return (chain, answer.time)
+      }
+      ClientClock.wait(BackupProgress.pollInterval)
+    }
+  }
+
   /// Returns whether it has written a base.
   private func check(_ chain: LogChain, at now: WallTime, mayRemove: Bool) throws -> Bool {
     let bases = try store.bases()
     let parts = try store.list(BaseName.partPrefix, after: "", before: nil)
-    let usable = try bases.last.flatMap { $0.first > chain.start ? try inspect($0, in: chain, parts) : nil }
-    progress.update { $0.chainWithBase = usable == nil ? nil : chain.start }
-    // Removing comes first, because the store may be full.
-    let expired = usable == nil ? [] : schedule.expired(of: bases, at: now)
+    let newest = try bases.last.flatMap { try inspect($0, upTo: chain, parts) }
+    let current = newest.flatMap { $0.name.first > chain.start ? $0 : nil }
+    progress.update { $0.chainWithBase = current == nil ? nil : chain.start }
+    // Removing comes first, because the store may be full, also after a hole. But the cause of a hole can be a damaged
+    // file that the newest base needs, so then the base before it stays too.
+    let expired = newest == nil ? [] : schedule.expired(of: current == nil ? bases.dropLast() : bases, at: now)
     if mayRemove { try remove(expired, keeping: bases.dropFirst(expired.count), parts, in: chain) }
-    if let newest = bases.last, let usable,
-      !schedule.needsBase(after: newest, baseBytes: usable.baseBytes, logSizes: usable.logSizes, at: now),
+    if let current,
+      !schedule.needsBase(after: current.name, baseBytes: current.bytes, logSizes: current.logSizes, at: now),
       // The log does not say that a cluster has got access control, and a restored node must know.
-      try usable.hadAccessControl == client.hasAccessControl()
+      try current.hadAccessControl == client.hasAccessControl()
     {
       return false
     }
@@ -74,9 +91,7 @@ struct BaseKeeper {
   }
 
   /// Nil if a file is missing that a restore from this base needs.
-  private func inspect(_ base: BaseName, in chain: LogChain, _ parts: [StoredFile]) throws
-    -> (baseBytes: Int, logSizes: [Int], hadAccessControl: Bool)?
-  {
+  private func inspect(_ base: BaseName, upTo chain: LogChain, _ parts: [StoredFile]) throws -> CompleteBase? {
     let logs = try store.logFiles(from: base.first, before: chain.next)
     let manifest = try store.read(base.manifest).flatMap { try? BackupManifest(decoding: $0) }
     guard let baseBytes = manifest?.size(among: parts), base.first + UInt64(logs.count) >= chain.next else {
@@ -84,7 +99,8 @@ struct BaseKeeper {
         warning: "files that '\(base.manifest)' needs are missing or damaged", hint: "a new base replaces it")
       return nil
     }
-    return (baseBytes, logs.map(\.size), manifest?.hadAccessControl == true)
+    return CompleteBase(
+      name: base, bytes: baseBytes, logSizes: logs.map(\.size), hadAccessControl: manifest?.hadAccessControl == true)
   }
 
   /// A manifest goes before its files, so a kill never leaves a base that looks complete and is not.
@@ -132,15 +148,19 @@ struct BaseKeeper {
     Console.printNotice("tidings: a base of \(ByteSize.rounded(writer.bytes)) is complete as of \(manifest.time)")
   }
 
-  /// Returns when the store has the log up to now.
+  /// Returns when the store has the log up to now. Throws if the log stands still, because this base may be what has
+  /// filled the store.
   private func awaitCheckpoint(in start: UInt64) throws(BackupError) -> LogChain {
     let since = ClientClock.now
     progress.update { $0.checkpointWantedSince = since }
-    progress.wait(until: Instant(nanoseconds: .max)) { $0.checkpointWantedSince == nil || $0.chain?.start != start }
-    guard let chain = progress.current.chain, chain.start == start else {
-      throw BackupError("the log has got a hole meanwhile")
+    while true {
+      let before = progress.current.chain
+      progress.wait(until: ClientClock.now + timeout) { $0.checkpointWantedSince == nil || $0.chain != before }
+      let state = progress.current
+      guard let chain = state.chain, chain.start == start else { throw BackupError("the log has got a hole meanwhile") }
+      if state.checkpointWantedSince == nil { return chain }
+      guard chain != before else { throw BackupError("no log file has been written for \(timeout.text)") }
     }
-    return chain
   }
 }
 

@@ -10,7 +10,12 @@ import Terminal
 /// Copies the new log entries of all shards to the store, once a second. `LogFollower` decides what to read and write.
 ///
 /// A log file is created only if its name is free. So two commands cannot both continue the log, and whichever was
-/// started later gives up.
+/// started later gives up:
+///
+/// ```
+///   first command    log-41              finds log-42, writes log-43 at once
+///   second command           log-42                                            finds log-43, and exits
+/// ```
 final class LogArchiver {
   /// A problem that no retry can solve.
   private struct Refusal: Error, CustomStringConvertible {
@@ -34,7 +39,10 @@ final class LogArchiver {
   private var hasSignedIn = false
   /// The first file shows a second command to the first one at once, also while the cluster is idle.
   private var mustWrite = true
+  private var hasWritten = false
   private var lookedForRivalAt = ClientClock.now
+  /// Whether a file that had appeared in the store has cut the last pass short.
+  private var wasOvertaken = false
 
   init(from client: HTTPClient, to store: any BackupStore, named place: String, _ progress: BackupProgress) {
     (self.client, self.store, self.place, self.progress) = (client, store, place, progress)
@@ -46,6 +54,7 @@ final class LogArchiver {
     while true {
       let began = ClientClock.now
       let isLast = progress.current.isStopping
+      wasOvertaken = false
       do {
         try copyNewEntries(since: began, isLast: isLast)
         outage.noteSuccess()
@@ -56,6 +65,8 @@ final class LogArchiver {
       } catch {
         outage.note(error)
       }
+      // After a pause, a second command would have taken the next number again, and would never meet a file of this one.
+      if wasOvertaken { continue }
       if isLast { return }
       progress.wait(until: began + Self.interval) { $0.isStopping || $0.checkpointWantedSince ?? began > began }
     }
@@ -227,9 +238,16 @@ final class LogArchiver {
           "\(place) has the backup of the cluster named '\(chain.clusterName)', but \(client.server) is a copy "
           + "named '\(cluster.name)'; choose another place")
     }
+    if !hasWritten { try yieldToRunningCommand() }
     Console.printNotice("tidings: the cluster \(cluster.cluster) takes the place of \(chain.cluster); older files stay")
-    // If the original is still being backed up, its command takes the next file meanwhile, and this one gives up.
-    ClientClock.wait(.milliseconds(3 * Self.interval.milliseconds))
+  }
+
+  /// Throws if another command still backs up the original cluster. An empty file in the original's chain makes that
+  /// command write, even if its cluster is idle.
+  private func yieldToRunningCommand() throws {
+    _ = try writeFile(isForced: true)
+    ClientClock.wait(.milliseconds(Self.rivalInterval.milliseconds + 2 * Self.interval.milliseconds))
+    _ = try adoptFiles()
   }
 
   private func follow(_ new: LogFollower?) {
@@ -248,8 +266,9 @@ final class LogArchiver {
   private func writeFile(isForced: Bool) throws -> Bool {
     guard var file = follower?.nextFile(writer: started, isForced: isForced) else {
       guard ClientClock.now - lookedForRivalAt >= Self.rivalInterval else { return true }
+      let hasAdopted = try adoptFiles()
       lookedForRivalAt = ClientClock.now
-      return try !adoptFiles()
+      return !hasAdopted
     }
     guard try create(&file) else { return false }
     follower?.noteStored(file)
@@ -266,7 +285,7 @@ final class LogArchiver {
       _ = try adoptFiles()
       return false
     }
-    (mustWrite, lookedForRivalAt) = (false, ClientClock.now)
+    (mustWrite, hasWritten, lookedForRivalAt) = (false, true, ClientClock.now)
     return true
   }
 
@@ -282,7 +301,7 @@ final class LogArchiver {
   /// The file can be from a later command, or from an attempt of this one that has timed out.
   private func adopt(_ other: LogFile?, _ number: UInt64) throws {
     if let other, other.writer < started { throw secondWriter }
-    mustWrite = true
+    (mustWrite, wasOvertaken) = (true, true)
     nextNumber = number + 1
     guard let other, let chain = LogChain(after: other) ?? follower?.chain.appending(other) else {
       return reportHole("the file '\(LogFile.name(number))' is damaged, or from another backup")
