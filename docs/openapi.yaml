@@ -2797,7 +2797,7 @@ components:
           required: [entries, bytes]
           additionalProperties: false
           properties:
-            entries: {type: integer, minimum: 0, description: Log entries of its shards that the client has not reached.}
+            entries: {type: integer, minimum: 0, description: Log entries of its shards that the client has not reached. A shard counts as 4294967295 until the client has passed the last restore.}
             bytes: {type: integer, minimum: 0, description: What waits for the client in the node.}
     Disconnected:
       type: object
@@ -3340,7 +3340,7 @@ components:
               node: {$ref: "#/components/schemas/Identity"}
               role: {enum: [voter, learner]}
               match: {type: integer}
-              lag: {type: integer}
+              lag: {type: integer, description: "`committed` minus `match`. That includes the offsets that a restore has skipped."}
         first: {type: integer}
         committed: {type: integer}
         bytes: {type: integer}

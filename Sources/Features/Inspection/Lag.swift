@@ -26,12 +26,12 @@ public struct Lag: Coded, Equatable {
   }
 }
 
-/// Measures a lag in one shard with at most two page reads. A lag larger than that is extrapolated.
+/// Measures a lag in one shard from at most two pages. A lag larger than that is extrapolated.
 struct LagMeasurement {
   /// With more topics that have waiting messages, only the log is used.
   private static let mostTopics = 1024
   /// A restore skips more offsets than this. An estimate across them would count billions of messages.
-  private static let shortestLeap = 1 << 32
+  private static let shortestLeap: UInt64 = 1 << 32
 
   private let filters: [Filter]
   private let group: GroupProgress?
@@ -63,16 +63,44 @@ struct LagMeasurement {
         var found = lag(in: page)
         guard page.upTo < end else { return then(.success(earlier.adding(found))) }
         found.isExact = false
-        if page.newestLoss > page.upTo.advanced(by: Self.shortestLeap) {
-          guard earlier.isExact, page.newestLoss < end else { return then(.success(earlier.adding(found))) }
-          return count(after: page.newestLoss, upTo: end, adding: found)
-        }
         if earlier.isExact, let next = betterStart(after: page.upTo, found), next < end {
           return count(after: next, upTo: end, adding: found)
         }
-        let share = Double(page.upTo.value - start.value) / Double(end.value - start.value)
-        if share > 0 { found.messages = UInt64(min(Double(found.messages) / share, Double(end.value - start.value))) }
-        then(.success(earlier.adding(found)))
+        let examined = max(1, usedOffsets(in: page, after: start))
+        estimateUsedOffsets(after: page.upTo, upTo: end, adding: examined) { [found] used in
+          var lag = found
+          lag.messages = UInt64(Double(used) * Double(found.messages) / Double(examined))
+          then(.success(earlier.adding(lag)))
+        }
+      }
+    }
+  }
+
+  /// How many offsets the page covers, without those that a restore has skipped.
+  private func usedOffsets(in page: LogPage, after start: Offset) -> UInt64 {
+    let offsets = page.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
+    let steps = zip([start] + offsets, offsets + [page.upTo]).map { $1.value - $0.value }
+    return steps.reduce(0) { $0 + ($1 < Self.shortestLeap ? $1 : 1) }
+  }
+
+  /// Estimates how many offsets are in use. Without a restore in the range, that needs no read.
+  ///
+  /// The shard does not note where a restore began to skip offsets. So this reads single messages, each half as far
+  /// again, until a read leaps. That takes about 20 reads for 1 GB, and is wrong by at most a quarter.
+  private func estimateUsedOffsets(
+    after start: Offset, upTo end: Offset, adding used: UInt64, found: @escaping (UInt64) -> Void
+  ) {
+    let rest = end.value - min(start, end).value
+    let step = used / 2 + 1
+    guard rest >= Self.shortestLeap, rest > step else { return found(used + rest) }
+    let probe = Offset(start.value + step)
+    shard.read(filters, after: probe, maximumBytes: 1) { result in
+      switch result {
+      case .failure(let error): then(.failure(error))
+      case .success(let page):
+        let next = max(probe, page.pieces.offsetBeforeFirstRecord ?? page.upTo)
+        let passed = next.value - probe.value < Self.shortestLeap ? next.value - start.value : step / 2
+        estimateUsedOffsets(after: next, upTo: end, adding: used + passed, found: found)
       }
     }
   }

@@ -162,6 +162,29 @@ def test_an_old_stream_offset_or_if_match_never_means_a_new_message(back_up, res
             lost += offsets
 
 
+def test_a_fork_that_is_created_again_refuses_an_offset_that_only_the_lost_fork_had_inherited(back_up, restored):
+    def append(node, name, number):
+        return node.request("POST", f"/v1/streams/{name}", str(number), JSON)[1]["Stream-Next-Offset"]
+
+    def fork(node, name):
+        headers = JSON | {"Stream-Forked-From": "/v1/streams/log"}
+        assert node.request("PUT", f"/v1/streams/{name}", None, headers)[0] == 201
+
+    with Node() as node:
+        node.request("PUT", "/v1/streams/log", None, JSON)
+        first, last = append(node, "log", 1), append(node, "log", 2)
+        back_up(node)
+        lost = append(node, "log", 3)
+    with restored() as node:
+        fork(node, "early")
+        append(node, "early", 4)
+        append(node, "log", 4)
+        fork(node, "late")
+        for name in ("early", "late"):
+            assert [node.json(f"/v1/streams/{name}?offset={each}") for each in (first, last)] == [[2, 4], [4]]
+            assert node.get(f"/v1/streams/{name}?offset={lost}")[0] == 410
+
+
 def test_a_mercure_subscriber_continues_after_its_last_id(back_up, restored, tmp_path):
     def update(node, text):
         headers = mercure.bearer(mercure.publisher_token("*")) | {"Content-Type": "application/x-www-form-urlencoded"}
@@ -202,12 +225,24 @@ def test_a_consumer_acknowledges_what_it_got_before_the_restore(back_up, restore
         assert (page["gap"]["reason"], page["events"]) == ("deleted", [])
 
 
-def test_the_lag_of_a_consumer_does_not_count_the_skipped_offsets(back_up, restored):
+@pytest.mark.parametrize("before, after", [(60, 1), (1, 60), (60, 60)])
+def test_the_lag_of_a_consumer_counts_the_messages_on_both_sides_of_a_restore(back_up, restored, before, after):
+    # A measurement reads about 5 of these messages, and estimates the rest.
+    large = [f"{number:050000}" for number in range(60)]
     with Node() as node:
         node.json("/v1/events?topic=a&consumer=slow")
-        # More than a measurement reads.
-        publish(node, *(f"{number:050000}" for number in range(20)))
+        publish(node, *large[:before])
         back_up(node)
     with restored() as node:
-        node.publish("a", "new")
-        assert 1 < until(lambda: node.json("/v1/consumers")["items"][0].get("lag"), 30, "the lag")["messages"] <= 21
+        publish(node, *large[:after])
+        lag = until(lambda: node.json("/v1/consumers")["items"][0].get("lag"), 30, "the lag")
+        assert lag["messages"] == pytest.approx(before + after, rel=0.4)
+
+
+def test_a_client_is_not_billions_of_messages_behind(back_up, restored):
+    with Node() as node:
+        # More than the sockets hold.
+        publish(node, *(f"{number:0500000}" for number in range(40)))
+        back_up(node)
+    with restored() as node, SSEStream(node.port, "/v1/events?topic=a&since=earliest"):
+        until(lambda: "catching up" in run("clients", "--url", node.url).stdout, 30, "the client to fall behind")

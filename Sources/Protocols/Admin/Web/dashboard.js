@@ -10,6 +10,7 @@ import {
   count,
   each,
   element,
+  isCountable,
   many,
   mark,
   now,
@@ -401,6 +402,8 @@ function makeShard() {
 /** Names the states in which a node may still work, because it can be down in several ways. */
 const isDown = (node) => node && !["alive", "draining", "suspect"].includes(node.state);
 
+const describeLag = (lag, format) => (isCountable(lag) ? `lag ${format(lag)}` : "catching up");
+
 /** The state of a replica. Without a leader its lag is unknown. */
 function conditionOf(replica, nodes) {
   if (isDown(nodes.get(replica.node))) return "dead";
@@ -442,7 +445,7 @@ function showShards(reported, nodes, hues) {
       say(cell.querySelector(".leader"), leader);
       say(cell.querySelector(".id"), String(shard.id));
       const words =
-        cell.dataset.state === "ok" ? (lag > 0 ? `lag ${count(lag)}` : `term ${shard.term}`) : cell.dataset.state;
+        cell.dataset.state === "ok" ? (lag > 0 ? describeLag(lag, count) : `term ${shard.term}`) : cell.dataset.state;
       say(cell.querySelector(".status"), words);
       each(
         cell.querySelector(".pips"),
@@ -457,7 +460,7 @@ function showShards(reported, nodes, hues) {
       );
       const list = replicas.map(
         (replica) =>
-          `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, lag ${whole.format(replica.lag)}`}`,
+          `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, ${describeLag(replica.lag, whole.format)}`}`,
       );
       const text = `term ${shard.term}, ${shard.state}, committed ${whole.format(shard.committed)}, replicas: ${list.join("; ")}`;
       say(cell.querySelector(".unseen"), text);

@@ -50,6 +50,17 @@ struct StatusTests {
         """)
   }
 
+  @Test("The offsets that a restore has skipped are not shown as the entries that a replica lacks")
+  func lagAcrossRestore() throws {
+    let text = try ClusterStatus.text(
+      of: response(
+        """
+        {"cluster":{"id":"0123456789ab","state":"healthy","shards":1,"replicas":3},"nodes":[],"totals":{},
+         "shards":[{"id":0,"state":"ok","replicas":[{"node":"bb","match":0,"lag":90543184010}]}]}
+        """))
+    #expect(text.hasSuffix("bb (catching up)\n"))
+  }
+
   @Test("A response that is not a cluster status is an error")
   func notACluster() {
     #expect(throws: ClientError.self) { try ClusterStatus.text(of: response("[]")) }
