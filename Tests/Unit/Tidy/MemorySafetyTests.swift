@@ -17,10 +17,12 @@ struct MemorySafetyTests {
   static let parsers = [
     "Base/Core/Bytes/Base64", "Base/Core/Bytes/RawSpan+Searching", "Base/Core/Bytes/UTF8Validator",
     "Base/Core/Coding/Coded+Core", "Base/Core/Coding/FieldReader", "Base/Core/Messages/EntryCheck",
-    "Base/Core/Messages/FilterCover", "Base/Core/Messages/Topic", "Cluster/Links/LinkChannel",
+    "Base/Core/Messages/FilterCover", "Base/Core/Messages/Topic", "Broker/Replica/Files/ReplicaSnapshot",
+    "Cluster/Links/LinkChannel",
     "Cluster/Links/LinkPort+Reading", "Cluster/Raft/LogMetadata", "Cluster/Raft/Membership+Coding",
     "Cluster/Raft/RaftMessage+Coding", "Cluster/Wire/RecordValidator", "Cluster/Wire/ShardRequest+Coding",
     "Cluster/Wire/WireFields", "Features/Presence/Counts/ChannelName", "Features/Presence/Counts/Glob",
+    "Node/Node/Status/NodeReport+Coding",
     "Protocols/HTTPServer/HTTP2/HTTP2Session", "Protocols/HTTPServer/HTTP2/HTTP2Stream",
     "Protocols/HTTPServer/ListQuery", "Protocols/HTTPServer/PropertyHeaders", "Protocols/HTTPServer/PublishHeaders",
     "Protocols/HTTPServer/Request+Upgrade", "Protocols/HTTPServer/Route", "Protocols/MQTTServer/MQTTSession+WebSocket",
@@ -33,8 +35,9 @@ struct MemorySafetyTests {
   /// Bytes from the network pass through these folders. Code there may hand a pointer to a table or to C, but may not
   /// make one, cut one or load from one.
   static let exposedFolders = [
-    "Base/Core/Cluster", "Base/Core/Coding", "Base/Core/Messages", "Base/ShardAPI", "Cluster", "Edge/Access",
-    "Edge/EdgeKit", "Edge/Security", "Features", "Protocols",
+    "Base/Core/Cluster", "Base/Core/Coding", "Base/Core/Messages", "Base/ShardAPI", "Broker/Replica", "Broker/Shard",
+    "Cluster", "Edge/Access",
+    "Edge/EdgeKit", "Edge/Security", "Features", "Node", "Protocols",
   ].map { "Sources/\($0)/" }
 
   /// The files in these folders that do so anyway, and why no input decides how far they read.
@@ -45,7 +48,7 @@ struct MemorySafetyTests {
     "HTTPSession.swift": "lends a whole buffer of its own",
     "LaneQueue.swift": "sends what this node has encoded",
     "LinkPort+Writing.swift": "sends what this node has encoded",
-    "Owner.swift": "makes an empty pointer",
+    "OwnedBytes.swift": "makes an empty name",
     "PublicKeys.swift": "copies a key by the length that OpenSSL gives",
     "Record.swift": "stamps a record whose length is checked",
     "RecordSpan.swift": "lends the parts of a record whose lengths are checked",
@@ -96,6 +99,7 @@ struct MemorySafetyTests {
     }
     #expect(Self.hasPointer("a.withUnsafeBytes { table[$0] }"))
     #expect(!Self.computesWithPointer("a.withUnsafeBytes { table[$0] }"))
+    #expect(!Self.computesWithPointer("UnsafeRawBufferPointer(start: nil, count: 0)"))
     #expect(!Self.hasPointer("a.bytes.extracting(b).byte(at: 1)"))
   }
 
@@ -103,7 +107,10 @@ struct MemorySafetyTests {
     contains(code, ["Unsafe", "unsafe", "Pointer", "utf8Start", "withUTF8", "RecordView(", "unchecked:"])
   }
 
-  private static func computesWithPointer(_ code: String) -> Bool {
+  private static func computesWithPointer(_ line: String) -> Bool {
+    // A pointer to nothing has no bounds to get wrong.
+    let empty = "UnsafeRawBufferPointer(start: nil, count: 0)"
+    let code = contains(line, [empty]) ? line.replacingOccurrences(of: empty, with: "") : line
     let words = [
       "rebasing:", "oadUnaligned", "unsafeLoad", "load(fromByteOffset", "utf8Start", "unchecked:", "_unsafeStart",
       "_unsafeBytes", "BufferPointer(start:",

@@ -27,21 +27,19 @@ struct ReplicaSnapshot {
     body.append(contentsOf: header)
     var encoder = SnapshotEncoder(state)
     _ = encoder.encode(into: &body, limit: .max)
-    let checksum = body.withUnsafeBytes { CRC32C.of($0) }
+    let checksum = CRC32C.of(body.bytes)
     body.append(littleEndian: checksum)
     return body.freeze()
   }
 
   /// Fails if the bytes are not exactly one snapshot. Without tables, the data of features is skipped.
   static func decode(_ body: Bytes, tables: FeatureTables?) -> Result<ReplicaSnapshot, ShardStateError> {
-    let found = body.withUnsafeBytes { all -> (LogMetadata, Int)? in
-      guard all.count >= 8 else { return nil }
-      let sealed = UnsafeRawBufferPointer(rebasing: all[..<(all.count - 4)])
-      guard UInt32(littleEndian: all.loadUnaligned(fromByteOffset: sealed.count, as: UInt32.self)) == CRC32C.of(sealed)
-      else { return nil }
-      let count = Int(UInt32(littleEndian: all.loadUnaligned(as: UInt32.self)))
-      guard count <= sealed.count - 4,
-        let outline = LogMetadata(decoding: all.bytes.extracting(4..<4 + count))
+    let found = body.withBytes { all -> (LogMetadata, Int)? in
+      guard all.byteCount >= 8 else { return nil }
+      let sealed = all.extracting(droppingLast: 4)
+      guard all.littleEndian(UInt32.self, at: sealed.byteCount) == CRC32C.of(sealed) else { return nil }
+      let count = Int(all.littleEndian(UInt32.self, at: 0))
+      guard count <= sealed.byteCount - 4, let outline = LogMetadata(decoding: all.extracting(4..<4 + count))
       else { return nil }
       return (outline, 4 + count)
     }

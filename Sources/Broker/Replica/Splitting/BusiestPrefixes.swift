@@ -20,8 +20,8 @@ struct BusiestPrefixes {
     let slash = UInt8(ascii: "/")
     let first = topic.firstIndex(of: slash) ?? topic.count
     let second = topic.dropFirst(first + 1).firstIndex(of: slash) ?? topic.count
-    oneLevel.add(1, by: UnsafeRawBufferPointer(rebasing: topic[..<first]))
-    twoLevels.add(1, by: UnsafeRawBufferPointer(rebasing: topic[..<(second > first ? second : 0)]))
+    oneLevel.add(1, by: topic.slice(0..<first))
+    twoLevels.add(1, by: topic.slice(0..<(second > first ? second : 0)))
     oneLevel.fade(beyond: Self.rememberedSamples)
     twoLevels.fade(beyond: Self.rememberedSamples)
   }

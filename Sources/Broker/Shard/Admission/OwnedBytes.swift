@@ -118,7 +118,7 @@ extension OwnedBytes {
       let start = sliceSize * Int(offset.value % UInt64(slices))
       // Backwards, because removing an account changes the index of a later one.
       for index in (start..<min(start + sliceSize, byAccount.count)).reversed() {
-        let rule = byAccount.withKey(at: index) { UInt32(littleEndian: $0.loadUnaligned(as: UInt32.self)) }
+        let rule = byAccount.withKey(at: index) { $0.bytes.littleEndian(UInt32.self, at: 0) }
         remove(at: index, upTo: expired[rule] ?? Offset(.max))
       }
     }

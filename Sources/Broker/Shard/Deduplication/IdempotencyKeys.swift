@@ -55,11 +55,10 @@ public struct IdempotencyKeys {
 
   /// The reverse of `encodeName`. It accepts any bytes, because names also come from snapshots.
   static func parts(of name: UnsafeRawBufferPointer) -> (topic: UnsafeRawBufferPointer, key: UnsafeRawBufferPointer) {
-    let rest = name.dropFirst(2)
-    let length = name.count < 2 ? 0 : Int(name[0]) | Int(name[1]) << 8
-    return (
-      UnsafeRawBufferPointer(rebasing: rest.prefix(length)), UnsafeRawBufferPointer(rebasing: rest.dropFirst(length))
-    )
+    let start = min(2, name.count)
+    let length = name.count < 2 ? 0 : Int(name.bytes.littleEndian(UInt16.self, at: 0))
+    let end = min(start + length, name.count)
+    return (name.slice(start..<end), name.slice(end..<name.count))
   }
 
   /// The use of a publisher's key if it is still valid at `now`. For names, see `encodeName(topic:key:into:)`.
@@ -101,7 +100,7 @@ public struct IdempotencyKeys {
 
   private static func topicHash(in name: UnsafeRawBufferPointer) -> UInt64? {
     let hash = parts(of: name).topic
-    return hash.count == MemoryLayout<UInt64>.size ? UInt64(littleEndian: hash.loadUnaligned(as: UInt64.self)) : nil
+    return hash.count == MemoryLayout<UInt64>.size ? hash.bytes.word(at: 0) : nil
   }
 }
 

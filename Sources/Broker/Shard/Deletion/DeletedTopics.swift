@@ -166,7 +166,7 @@ public struct DeletedTopics {
 
   private static func split(_ name: UnsafeRawBufferPointer) -> [UnsafeRawBufferPointer] {
     let all = name.split(separator: UInt8(ascii: "/"), maxSplits: levels, omittingEmptySubsequences: false)
-    return all.prefix(levels).map { UnsafeRawBufferPointer(rebasing: $0) }
+    return all.prefix(levels).map { $0.base.slice($0.indices) }
   }
 
   /// The first eight bytes of SHA-256. Snapshots contain it, so it must never change.

@@ -50,11 +50,11 @@ struct ForgottenTopics {
       guard let wildcard = text.firstIndex(where: { $0 == UInt8(ascii: "+") || $0 == UInt8(ascii: "#") }) else {
         return last(for: Self.hash(ofTopic: text))
       }
-      let literal = UnsafeRawBufferPointer(rebasing: text[..<wildcard])
+      let literal = text.slice(0..<wildcard)
       let below = last(for: Self.hash(ofPrefix: Self.prefixes(of: literal).last ?? literal))
-      guard wildcard > 0, text[wildcard] == UInt8(ascii: "#") else { return below }
+      guard wildcard > 0, text.bytes.byte(at: wildcard) == UInt8(ascii: "#") else { return below }
       // `a/#` also matches `a`.
-      return max(below, last(for: Self.hash(ofTopic: UnsafeRawBufferPointer(rebasing: literal.dropLast()))))
+      return max(below, last(for: Self.hash(ofTopic: text.slice(0..<wildcard - 1))))
     }
   }
 
@@ -67,7 +67,7 @@ struct ForgottenTopics {
   /// For `a/b/c`, these are the empty prefix, `a/` and `a/b/`.
   private static func prefixes(of name: UnsafeRawBufferPointer) -> [UnsafeRawBufferPointer] {
     let ends = name.indices.lazy.filter { name[$0] == UInt8(ascii: "/") }.prefix(longestPrefix)
-    return [UnsafeRawBufferPointer(rebasing: name[..<0])] + ends.map { UnsafeRawBufferPointer(rebasing: name[...$0]) }
+    return [name.slice(0..<0)] + ends.map { name.slice(0..<$0 + 1) }
   }
 
   // Snapshots contain these hashes, so they must never change.

@@ -22,14 +22,16 @@ public struct SnapshotDecoder: ~Copyable {
 
   public mutating func feed(_ bytes: UnsafeRawBufferPointer) throws(ShardStateError) {
     if pending.isEmpty {
-      let used = try readItems(bytes)
-      if used < bytes.count { pending.append(UnsafeRawBufferPointer(rebasing: bytes[used...])) }
+      let used = try readItems(bytes.bytes)
+      if used < bytes.count { pending.append(bytes.slice(used..<bytes.count)) }
       return
     }
-    pending.append(bytes)
-    let whole = UnsafeRawBufferPointer(start: pending.readPointer, count: pending.count)
-    let used = try readItems(whole)
-    pending.removeFirst(used)
+    // Moved out, because `readItems` changes the decoder while it reads the buffer.
+    var whole = exchange(&pending, with: ByteBuffer())
+    whole.append(bytes)
+    let used = try readItems(whole.bytes)
+    whole.removeFirst(used)
+    pending = whole
   }
 
   public consuming func finish() throws(ShardStateError) -> ShardState {
@@ -38,15 +40,15 @@ public struct SnapshotDecoder: ~Copyable {
   }
 
   /// Decodes complete items. Returns the number of bytes that they use.
-  private mutating func readItems(_ bytes: UnsafeRawBufferPointer) throws(ShardStateError) -> Int {
+  private mutating func readItems(_ bytes: RawSpan) throws(ShardStateError) -> Int {
     var at = 0
-    while bytes.count - at >= SnapshotFormat.itemHeaderSize {
-      let number = bytes[at]
-      let length = Int(UInt32(littleEndian: bytes.loadUnaligned(fromByteOffset: at + 1, as: UInt32.self)))
+    while bytes.byteCount - at >= SnapshotFormat.itemHeaderSize {
+      let number = bytes.byte(at: at)
+      let length = Int(bytes.littleEndian(UInt32.self, at: at + 1))
       guard length <= SnapshotFormat.maximumItemLength else {
         throw .malformedSnapshot("item too long: \(length) bytes")
       }
-      guard bytes.count - at - SnapshotFormat.itemHeaderSize >= length else { return at }
+      guard bytes.byteCount - at - SnapshotFormat.itemHeaderSize >= length else { return at }
       guard !hasEnded else { throw .malformedSnapshot("data after the end") }
       guard let tag = SnapshotFormat.Tag(rawValue: number) else {
         guard hasHeader, number >= SnapshotFormat.firstOptionalTag else {
@@ -57,8 +59,7 @@ public struct SnapshotDecoder: ~Copyable {
       }
       guard hasHeader || tag == .header else { throw .malformedSnapshot("missing header") }
       let start = at + SnapshotFormat.itemHeaderSize
-      let item = UnsafeRawBufferPointer(rebasing: bytes[start..<start + length])
-      var reader = FieldReader<FormatError>(item.bytes)
+      var reader = FieldReader<FormatError>(bytes.extracting(start..<start + length))
       do {
         try readItem(tag, &reader)
       } catch let error as ShardStateError {
@@ -259,9 +260,11 @@ public struct SnapshotDecoder: ~Copyable {
     var retained: Bytes?
     if !reader.isAtEnd {
       let record = Bytes(copying: reader.bytes.extracting(try reader.skip(reader.remaining)))
-      let isMessage = record.withUnsafeBytes { memory in
-        RecordView.check(memory) == .valid(length: memory.count)
-          && RecordView(trusting: memory.baseAddress.unsafelyUnwrapped).kind == .record
+      let isMessage = record.withBytes { memory in
+        guard EntryCheck(memory) == .valid(length: memory.byteCount), let header = EntryHeader(memory) else {
+          return false
+        }
+        return header.kind == .record
       }
       guard isMessage else { throw ShardStateError.malformedSnapshot("invalid current value") }
       retained = record

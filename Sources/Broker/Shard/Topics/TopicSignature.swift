@@ -21,8 +21,8 @@ struct TopicSignature {
     init(_ filter: UnsafeRawBufferPointer) {
       var start = 0
       for number in 0..<TopicSignature.levelCount where start <= filter.count {
-        let end = filter[start...].firstIndex(of: UInt8(ascii: "/")) ?? filter.count
-        let level = UnsafeRawBufferPointer(rebasing: filter[start..<end])
+        let end = filter.bytes.firstIndex(of: UInt8(ascii: "/"), from: start) ?? filter.count
+        let level = filter.slice(start..<end)
         start = end + 1
         if level.first == UInt8(ascii: "+") || level.first == UInt8(ascii: "#") { continue }
         let field: UInt64 = (1 << TopicSignature.bitsPerLevel - 1) << (number * TopicSignature.bitsPerLevel)

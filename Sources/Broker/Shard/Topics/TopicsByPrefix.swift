@@ -64,11 +64,11 @@ struct TopicsByPrefix {
     var freeBits = Row.bitWidth
     var start = 0
     while freeBits > UInt32.bitWidth, start <= name.count {
-      var end = start
-      while end < name.count, name[end] != UInt8(ascii: "/") { end += 1 }
-      if end > start, name[start] == UInt8(ascii: "+") || name[start] == UInt8(ascii: "#") { break }
+      let end = name.bytes.firstIndex(of: UInt8(ascii: "/"), from: start) ?? name.count
+      let level = name.slice(start..<end)
+      if level.first == UInt8(ascii: "+") || level.first == UInt8(ascii: "#") { break }
       freeBits -= bitsPerLevel
-      let hash = KeyedHash.of(UnsafeRawBufferPointer(rebasing: name[start..<end]))
+      let hash = KeyedHash.of(level)
       first |= Row(UInt16(truncatingIfNeeded: hash)) &<< Row(freeBits)
       start = end + 1
     }

@@ -133,9 +133,7 @@ struct NodeReportDecoder {
 
   mutating func next() -> (NodeReport, age: TimeSpan)? {
     guard rest.count >= NodeReport.headerSize else { return nil }
-    func number(at position: Int) -> Int {
-      rest.withUnsafeBytes { Int(UInt32(littleEndian: $0.loadUnaligned(fromByteOffset: position, as: UInt32.self))) }
-    }
+    func number(at position: Int) -> Int { rest.withBytes { Int($0.littleEndian(UInt32.self, at: position)) } }
     let length = number(at: 0)
     let age = number(at: 4)
     guard (NodeReport.headerSize...rest.count).contains(length),
