@@ -314,7 +314,7 @@ final class LogArchiver {
 
   private var secondWriter: Refusal {
     Refusal(
-      description: "another 'tidings backup --continuous' is writing to \(place); stop it, or choose another place")
+      description: "another continuous backup is writing to \(place); stop it, or choose another place")
   }
 }
 
