@@ -189,7 +189,7 @@ final class LogArchiver {
     let since = follower.map { " from \($0.chain.time.timestamp)" } ?? ""
     Console.show(
       warning: "the backup has a hole\(since) until a new base is complete: \(reason)",
-      hint: "no moment within the hole can be restored; 'tidings backup --verify' lists those that can")
+      hint: "no moment within the hole can be restored; 'tidings backup --verify \(place)' lists those that can")
     follower = nil
     progress.update {
       $0.holes += 1
