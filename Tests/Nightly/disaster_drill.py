@@ -386,9 +386,12 @@ class Drill:
         self.note("seconds for tidings restore", restored - began)
         for node in (*self.cluster.brokers, self.lost_edge):
             node.start(wait=False)
+        self.lost_edge.wait_ready(PATIENCE)
+        until(lambda: self.lost_edge.request("POST", "/v1/topics/probe", "x")[0] < 300, PATIENCE, "the restarted edge")
+        self.note("seconds from the disaster until a restarted edge publishes", time.monotonic() - disaster, 60)
         until(lambda: self.publisher.times()[-1] > restored, PATIENCE, "a publish to work")
         first = next(moment for moment in self.publisher.times() if moment > restored)
-        self.note("seconds from the disaster until publishing works", first - disaster, 60)
+        self.note("seconds from the disaster until a surviving edge publishes", first - disaster, 60)
         run(BINARY, "status", "--wait", f"{PATIENCE}s", "--url", self.surviving_edge.url)
         self.note("seconds from the disaster until all replicas are complete", time.monotonic() - disaster)
 

@@ -217,7 +217,7 @@ def test_damage_costs_only_what_it_has_hit(tmp_path):
         text for text in sent + unread if text != "first orders/3"
     ]
     with Node(data=str(tmp_path / "a")) as node:
-        assert consume(node, "billing") == unread
+        assert consume(node, "billing", has_gap=True) == unread
     assert restore(tmp_path / "b", data, intact)[1] == sent + unread
 
     # No file but the log is needed.

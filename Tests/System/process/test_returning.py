@@ -117,7 +117,8 @@ def test_all_ways_are_measured():
         r"^  case (\w+)", re.search(r"enum ReadStart.*?^}", source, re.DOTALL | re.MULTILINE)[0], re.MULTILINE
     )
     answered_from_memory = {"latest", "topics", "values", "state", "expiry"}
-    assert {way.start for way in WAYS.values()} == set(starts) - answered_from_memory
+    returns_all_it_reads = {"entries"}  # The log of a continuous backup has no filter.
+    assert {way.start for way in WAYS.values()} == set(starts) - answered_from_memory - returns_all_it_reads
 
     modules = {
         path.name
