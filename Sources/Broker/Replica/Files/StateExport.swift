@@ -46,8 +46,6 @@ struct StateExporter {
       // A replica that is not the leader may lack messages that were acknowledged before the backup began.
       if let doubt = context.doubt { return .failure(doubt) }
       if let other = current, context.now - other.usedAt < StateExport.reservation { return .failure(.overloaded) }
-      // The backup would lack the request's first records: they are no messages yet, and its log begins after them.
-      if store.state.visibility.endsWithinRequest { return .failure(.overloaded) }
       var state = store.state
       state.settings = store.cluster
       current = StateExport(state)

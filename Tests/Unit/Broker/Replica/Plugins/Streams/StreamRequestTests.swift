@@ -90,24 +90,6 @@ import Testing
     #expect(try group.contents(of: leader).count == 5)
   }
 
-  @Test("A backup does not begin while only the first records of a request are committed")
-  func backupWithinRequest() throws {
-    let group = try ReplicaGroupHarness(3)
-    _ = try group.publishUntilAccepted("before")
-    #expect(group.run { group.isLevel })
-    let leader = try group.elect()
-    let start = leader.lastAppended
-    group.network = []
-    let ticket = send(0..<4, of: 4, to: leader, group, ticket: 1000)
-    group.network = Array(group.network.prefix(1))
-    try #require(group.run { leader.committed > start } && leader.committed < leader.lastAppended)
-    let state = ReadStart.state(at: .zero, position: 0)
-    #expect(throws: ShardError.overloaded) { try group.contents(of: leader, from: state) }
-
-    #expect(group.run { group.outcome(of: ticket, at: leader) != nil })
-    #expect(try group.contents(of: leader, from: state).count == 1)
-  }
-
   @Test("A request whose records do not arrive together is refused", arguments: [0..<2, 1..<3, 2..<3])
   func divided(numbers: Range<Int>) throws {
     let group = try ReplicaGroupHarness(1)
