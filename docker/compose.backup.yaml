@@ -15,6 +15,7 @@ x-store: &store
 
 x-command: &command
   image: ${TIDINGS_IMAGE:-tidings}
+  init: true # As process 1, a restore or a verification would ignore Ctrl-C.
   read_only: true
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]

@@ -152,6 +152,7 @@ services:
   cli:
     <<: *tidings
     profiles: [tools]
+    init: true # As process 1, a command would ignore Ctrl-C.
     entrypoint: [sh, -c, 'TIDINGS_PASSWORD="$$(cat admin-password)" exec tidings "$$@"', tidings]
     command: [status]
     environment: { TIDINGS_URL: "http://edge:8080", TIDINGS_USER: admin }

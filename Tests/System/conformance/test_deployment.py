@@ -120,6 +120,12 @@ class DeploymentTests(unittest.TestCase):
             )
             self.assertEqual(done.returncode, code, done.stdout + done.stderr)
 
+    def test_commands_can_be_interrupted(self):
+        """The commands that users run with Compose are not process 1, which the kernel shields from Ctrl-C"""
+        services = load_compose("compose.yaml")["services"] | load_compose("compose.backup.yaml")["services"]
+        for name in ("cli", "backup", "restore"):
+            self.assertTrue(services[name].get("init"), name)
+
     def test_trusted_proxies(self):
         """The edges trust one address, which is the load balancer's, and which Docker gives to no other container"""
         cluster = load_compose("compose.yaml")
