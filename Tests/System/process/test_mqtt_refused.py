@@ -80,11 +80,13 @@ class RefusedTests(NodeTestCase):
                 with self.assertRaises((ConnectionError, wire.Malformed)):
                     wire.Client(self.mqtt, f"will-{version}{number}", version, will=will)
                 if version != wire.V5:
+                    # An event loop logs a reason only every 10 s, so the second line can come that much later.
                     until(
                         lambda: any(
                             self.node.events(event, naming=f"will-{version}{number}")
                             for event in ("refused", "sign-in-refused")
                         ),
+                        seconds=30,
                         what="an event that names the client",
                     )
 
