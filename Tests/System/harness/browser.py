@@ -98,6 +98,10 @@ class BrowserTestCase(unittest.TestCase):
         self.browser.close_pages()
 
 
+class PageLeft(AssertionError):
+    """The page has gone on to another document before it answered."""
+
+
 class Page:
     def __init__(self, port, target):
         self.target = target
@@ -115,7 +119,8 @@ class Page:
             message = self.socket.message()
             if message.get("id") == self.number:
                 if "error" in message:
-                    raise AssertionError(f"{method}: {message['error']}")
+                    has_left = "navigated" in message["error"]["message"]
+                    raise (PageLeft if has_left else AssertionError)(f"{method}: {message['error']}")
                 return message["result"]
             self.record(message)
 
@@ -158,8 +163,14 @@ class Page:
         return self.evaluate(f"(async () => {{ {body} }})()")
 
     def until(self, script, seconds=15.0):
+        def value():
+            try:
+                return self.evaluate(script)
+            except PageLeft:
+                return None  # The test waits for the next document, for example after it has sent a form.
+
         try:
-            return until(lambda: self.evaluate(script), seconds, script)
+            return until(value, seconds, script)
         except AssertionError as error:
             raise AssertionError(f"{error}; the browser's console: {self.console[-5:]}") from None
 
