@@ -3,6 +3,7 @@
 docs/internals/contributing.md describes the format.
 """
 
+import os
 import pathlib
 import re
 import subprocess
@@ -239,9 +240,12 @@ class DocumentationTests(unittest.TestCase):
 
 def all_documents():
     """Returns all Markdown files of the repository."""
-    return [
-        path for path in sorted(ROOT.rglob("*.md")) if not any(is_hidden(part) for part in path.relative_to(ROOT).parts)
-    ]
+    found = []
+    for folder, children, files in os.walk(ROOT):
+        # Hidden folders are not even entered: other tests create and delete files in .build meanwhile.
+        children[:] = [name for name in children if not is_hidden(name)]
+        found += [pathlib.Path(folder, name) for name in files if name.endswith(".md") and not is_hidden(name)]
+    return sorted(found)
 
 
 def is_hidden(name):
