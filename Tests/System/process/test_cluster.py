@@ -265,6 +265,9 @@ class ForeignNodeTests(unittest.TestCase):
             status, _, body = a.request("POST", "/v1/topics/x", body=b"1")
             self.assertEqual(status, 503)
             self.assertIn(b"is not in a cluster yet", body)
+            status, _, body = a.request("GET", "/readyz/cluster")
+            self.assertEqual(status, 503)
+            self.assertRegex(json.loads(body)["detail"], r"is not in a cluster yet: .*\w\.$")
 
     def test_misuse(self):
         """Invalid cluster options are reported before the node starts"""

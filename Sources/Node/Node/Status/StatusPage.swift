@@ -79,7 +79,11 @@ struct StatusPage {
   var healthOfStorage: ClusterHealth { assess(adding: []) }
 
   private func assess(adding notes: [String]) -> ClusterHealth {
-    guard plan.hasCluster else { return ClusterHealth(forming: plan.sharedState.formationStatus) }
+    guard plan.hasCluster else {
+      // Reasons are joined into one sentence, so they have no period of their own.
+      let sentence = plan.sharedState.formationStatus
+      return ClusterHealth(forming: sentence.hasSuffix(".") ? String(sentence.dropLast()) : sentence)
+    }
     return ClusterHealth(
       shards: map.count, replicas: plan.replicas, nodes: nodes, reports: reports.flatMap(\.replicas),
       notes: notes + reports.flatMap(\.problems), observer: own.node, unproven: own.unproven)
