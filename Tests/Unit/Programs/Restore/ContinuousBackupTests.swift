@@ -89,6 +89,24 @@ private struct Archive {
     #expect(2 * archive.sizes.reduce(0, +) <= 3 * Bytes(joining: entries).count)
   }
 
+  @Test("A cluster with more shards than fit into a request is read in several, and is complete only after the last")
+  func manyShards() throws {
+    let shards = BackupLogs.maximumShards + 6
+    var follower = try Archive(shards: shards).follower
+    var asked: [[Int]] = []
+    follower.beginPass()
+    while !follower.request.isEmpty {
+      asked.append(follower.request.map(\.shard.index))
+      var all = answer(at: 5)
+      all.logs = follower.request.map { log($0.shard.index, message(1), end: 1) }
+      try follower.add(all)
+    }
+    #expect(asked == [Array(0..<BackupLogs.maximumShards), Array(BackupLogs.maximumShards..<shards)])
+    let file = follower.nextFile(writer: at(0))
+    #expect(file?.runs.count == shards)
+    #expect(file?.time == at(5))
+  }
+
   @Test("Entries that were trimmed or erased before they were read are a hole")
   func holes() throws {
     var erased = ByteBuffer()
