@@ -35,8 +35,8 @@ FILES = """
 NEXT = """
     Tests/Nightly/rehearsal/build
     rm -rf "$out/next"
-    .build/rehearsal/cluster/maintainers/release image --binary .build/rehearsal/.build/release/tidings --out "$out/next"
-    cp .build/rehearsal/.build/release/tidings "$out/next"
+    .build/rehearsal/cluster/maintainers/release image --binary .build/rehearsal/.build/quick/release/tidings --out "$out/next"
+    cp .build/rehearsal/.build/quick/release/tidings "$out/next"
 """
 # A tag never changes, so its build is kept. Release 0.4.0 was not published, and has only its commit.
 PREVIOUS = """
