@@ -1,10 +1,11 @@
 #!/usr/bin/python3 -B
 """Plays new stories for the oracle of Tests/System/harness/oracle, with all clients.
 
-Every fourth story has the libraries of 0.3.0. They must miss no stored message, but they can miss gaps.
+Every fourth story is played with the libraries of each earlier release instead. They must miss no stored message either.
 """
 
 import argparse
+import contextlib
 import pathlib
 import random
 import subprocess
@@ -16,26 +17,37 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness.node import ROOT
 from harness.oracle.story import COMPILED, INTERPRETED, Report, play
 
-FIRST_RELEASE = "f3ae85a1"
+# The commit or tag of each earlier release.
+RELEASES = {"0.3.0": "f3ae85a1", "0.4.0": "5fdb86d7"}
+# The libraries of 0.3.0 can miss gaps, and tidings.js of 0.4.0 can repeat messages after a restore.
+KNOWN_LIMITS = {"0.3.0": {"checks_gaps": False, "restores": False}, "0.4.0": {"restores": False}}
 ACTS = 3
 
 
-def unpack_first_release(folder):
-    paths = ("Sources/Clients", "Tests/System/harness/drivers")
-    archive = subprocess.run(["git", "archive", FIRST_RELEASE, *paths], cwd=ROOT, check=True, stdout=subprocess.PIPE)
-    subprocess.run(["tar", "-xC", folder], input=archive.stdout, check=True)
-    return pathlib.Path(folder)
+@contextlib.contextmanager
+def libraries_of(release):
+    """Yields a tree with the libraries of a release, and their drivers."""
+    command = ["git", "archive", RELEASES[release], "Sources/Clients", "Tests/System/harness/drivers"]
+    with tempfile.TemporaryDirectory() as folder:
+        subprocess.run(["tar", "-xC", folder], input=subprocess.check_output(command, cwd=ROOT), check=True)
+        yield pathlib.Path(folder)
 
 
 def check(seeds):
     total = Report([], 0, 0, 0)
-    with tempfile.TemporaryDirectory() as folder:
-        old = unpack_first_release(folder)
-        for seed in seeds:
-            is_old = seed % 4 == 0
-            report = play(seed, INTERPRETED + COMPILED, ACTS, root=old if is_old else ROOT, checks_gaps=not is_old)
-            print(report, flush=True)
-            total.add(report, f"seed {seed}{', with the libraries of 0.3.0' * is_old}: ")
+
+    def play_with(libraries, seed, **options):
+        report = play(seed, INTERPRETED + COMPILED, ACTS, **options)
+        print(f"with {libraries}: {report}", flush=True)
+        total.add(report, f"seed {seed}, with {libraries}: ")
+
+    for seed in seeds:
+        if seed % 4:
+            play_with("the present libraries", seed)
+            continue
+        for release in RELEASES:
+            with libraries_of(release) as root:
+                play_with(f"the libraries of {release}", seed, root=root, **KNOWN_LIMITS.get(release, {}))
     print(f"\n{total}")
     return not total.faults
 

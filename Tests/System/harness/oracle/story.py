@@ -73,7 +73,7 @@ class Backup:
     shards: int
 
 
-def play(seed, clients, acts=1, root=ROOT, checks_gaps=True):
+def play(seed, clients, acts=1, root=ROOT, checks_gaps=True, restores=True):
     """Plays a story for these clients, whose libraries are in the tree `root`. In each act, every kind of event happens."""
     print(f"the oracle's seed is {seed}", flush=True)
     with contextlib.ExitStack() as stack:
@@ -83,7 +83,7 @@ def play(seed, clients, acts=1, root=ROOT, checks_gaps=True):
         for act in range(acts):
             # A pause takes long, so a story of one act has none.
             story.play_act(story.pause_edge if act > 0 else story.publish)
-            if checks_gaps and act > 0:
+            if restores and act > 0:
                 story.play_restores()
         return story.finish()
 
