@@ -85,10 +85,10 @@ CHECKS = {
         after=("files", "next"),
     ),
     "used": Step(
-        "upgrades an old log and everything that the previous release can store, goes back, and finishes",
+        "upgrades an old log, a full one, and everything that the previous release can store, goes back, and finishes",
         'Tests/Nightly/check_upgrade.py "$out/previous"',
         nightly="10000000",
-        gate="300000",
+        gate="300000 --seed 1",
         after=("files", "previous"),
     ),
     "system": Step(
@@ -124,7 +124,7 @@ CHECKS = {
         packages=f"{Step.packages} iproute2 nftables",
     ),
     "oracle": Step(
-        "judges what real clients get, also the libraries of 0.3.0, while they sleep and messages are lost",
+        "judges what real clients get, also the libraries of earlier releases, while they sleep and messages are lost",
         "Tests/Nightly/check_oracle.py",
         nightly="40",
         gate="2 --seed 4",

@@ -147,10 +147,8 @@ class Postgres:
 
     def wait_for_nodes(self, seconds=60):
         """Waits until a node has stored a cursor, and no row and no gap waits."""
-        done = "SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) FROM tidings.position"
-        if self.program == BINARY:  # Release 0.3.0 knows no gaps.
-            done = f"""SELECT ({done}) AND NOT EXISTS (SELECT FROM tidings.gaps)
-              AND EXISTS (SELECT FROM tidings.checked WHERE run = tidings.run())"""
+        done = """SELECT cursor LIKE 'v1~%' AND NOT EXISTS (SELECT FROM tidings.outbox) AND NOT EXISTS (SELECT FROM tidings.gaps)
+          AND EXISTS (SELECT FROM tidings.checked WHERE run = tidings.run()) FROM tidings.position"""
         until(lambda: self.query(done)[0][0], seconds, "the nodes to publish all rows")
 
 

@@ -653,14 +653,12 @@ class Revocations(Use):
 
 
 USES = {use.__name__: use for use in Use.__subclasses__()}
-# What also works in a cluster of the previous release.
-BEFORE_FINISHING = {name: use for name, use in USES.items() if use is not Erasures}
 
 
-def store(node, root, at_once=None, uses=USES):
+def store(node, root, at_once=None):
     """Uses everything, with topics below `root`. Returns the notes."""
     with concurrent.futures.ThreadPoolExecutor(at_once or len(USES)) as pool:
-        return dict(zip(uses, pool.map(lambda use: use(node, root).store(), uses.values())))
+        return dict(zip(USES, pool.map(lambda use: use(node, root).store(), USES.values())))
 
 
 def verify(node, root, notes):
