@@ -189,6 +189,17 @@ def test_a_bad_file_is_named_with_the_last_moment_that_can_be_restored(history, 
     assert part.name in refusal("restore", "--data", tmp_path / "other", "--at", period["to"], copy)
 
 
+def test_a_backup_of_a_newer_release_is_refused_with_that_release(history, tmp_path):
+    place = shutil.copytree(history.place, tmp_path / "backup")
+    (manifest,) = place.glob("manifest-*")
+    manifest.write_text("tidings backup 99\nrelease 7.1.0\nanything\n")
+    before = {path: path.read_bytes() for path in place.iterdir()}
+    assert "needs release 7.1.0 or newer" in refusal("restore", "--data", tmp_path / "data", place)
+    assert "needs release 7.1.0 or newer" in refusal("backup", "--verify", place)
+    assert list(tmp_path.iterdir()) == [place]
+    assert {path: path.read_bytes() for path in place.iterdir()} == before
+
+
 def test_only_a_cluster_that_was_restored_from_the_place_continues_it(history, tmp_path):
     place = shutil.copytree(history.place, tmp_path / "backup")
     before = sorted(place.iterdir())

@@ -269,10 +269,13 @@ def test_the_status_says_what_to_do_and_never_the_password():
         postgres.query("ALTER TABLE tidings.position DROP CONSTRAINT unwritable")
         says("PostgreSQL is read")
         postgres.query("UPDATE tidings.source SET version = 3")
-        says("the schema has version 3")
+        says("the schema has version 3, and this node needs 2")
+        postgres.publish("a", "waits for a newer node")
         assert node.metric("tidings_postgres_up") == 0 and PASSWORD not in node.whole_log()
         with pytest.raises(psycopg.Error, match="newer release"):
             postgres.install()
+        assert postgres.query("SELECT version FROM tidings.source") == [(3,)]
+        assert postgres.query("SELECT count(*) FROM tidings.outbox WHERE data::text LIKE '%waits%'") == [(1,)]
 
 
 def test_the_schema_can_be_installed_again_and_gives_other_roles_nothing(postgres):
