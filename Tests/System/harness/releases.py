@@ -3,6 +3,7 @@
     alone/          the data directory of a standalone node, after a crash
     broker-1/ …     those of a cluster
     backup/         a backup of that cluster
+    continuous/     a continuous backup of that cluster, from 0.5.0 on
     access/         the files for access control; their secrets protect nothing else
     notes.json      what the clients knew at the end, such as cursors and tokens
 
@@ -33,8 +34,10 @@ STARTS = {
     "alone": (["alone"], []),
     "cluster": (BROKERS, []),
     "backup": (["restored"], ["backup"]),
+    "continuous": (["restored"], ["continuous"]),
     "survivors": (["restored"], BROKERS[:2]),
 }
+WITHOUT_CONTINUOUS_BACKUP = ("0.3.0", "0.4.0")
 
 
 def version():
@@ -184,7 +187,28 @@ def take_snapshots(node, brokers):
     wait_healthy([*(broker.start(wait=False) for broker in brokers), node])
 
 
-def fill(node, brokers):
+@contextlib.contextmanager
+def continuous_backup(node):
+    """What is stored before the block is in the base, and what is stored within it is only in the log files."""
+    sample = node.sample
+    program = (*sample.clock.prefix, sample.program.absolute())
+    command = [*program, "backup", "--continuous", "continuous", "--url", node.url, "--token", node.token]
+
+    def has_base():
+        assert backup.poll() is None, "the continuous backup has ended"
+        verify = [*program, "backup", "--verify", "continuous"]
+        return subprocess.run(verify, cwd=sample.folder, capture_output=True).returncode == 0
+
+    with subprocess.Popen(command, cwd=sample.folder) as backup:
+        try:
+            until(has_base, PATIENCE, "the base of the continuous backup")
+            yield
+        finally:
+            backup.terminate()  # It then saves what it still lacks.
+        assert backup.wait(PATIENCE) == 0
+
+
+def fill(node, brokers, around_last_round=contextlib.nullcontext):
     """Uses everything three times, because the same state has other bytes after a split, in a snapshot and in the log. Returns the notes."""
     uses = {}
     change_settings(node, {"retention": "30d,1GiB", "topic-retention": release_uses.RULES, "unstored": "+/typing"})
@@ -198,17 +222,11 @@ def fill(node, brokers):
     wait_healthy([node, *brokers])
     uses["snapshot"] = release_uses.store(node, "snapshot")
     take_snapshots(node, brokers)
-    settings = change_settings(
-        node,
-        {
-            "topic-retention": release_uses.RULES + ",+/messages/#=forever:100MiB",
-            "max-message": "2MiB",
-            "replace-after": "1h",
-        },
-    )
-    uses["log"] = release_uses.store(
-        node, "log", at_once=1
-    )  # Commands that share an entry would be hidden from `release_formats`.
+    with around_last_round(node):
+        rules = release_uses.RULES + ",+/messages/#=forever:100MiB"
+        settings = change_settings(node, {"topic-retention": rules, "max-message": "2MiB", "replace-after": "1h"})
+        # Commands that share an entry would be hidden from `release_formats`.
+        uses["log"] = release_uses.store(node, "log", at_once=1)
     return {"uses": uses, "settings": settings, "shards": node.json(SHARDS)["count"]}
 
 
@@ -230,7 +248,8 @@ def write(file, moment):
         with running_with_database(sample, ["alone"]) as (node, brokers):
             notes["alone"] = fill(node, brokers) | {"time": sample.now()}
         with running_with_database(sample, BROKERS, "--shards", "1", "--replicas", "2") as (node, brokers):
-            first, filled = node.json("/v1/settings")["settings"], fill(node, brokers)
+            first, filled = node.json("/v1/settings")["settings"], fill(node, brokers, continuous_backup)
+            notes["continuous"] = filled | {"time": sample.now()}
 
             # Only the backup has this durability, which would allow the crash to lose messages.
             settings = change_settings(node, {"replicas": "3", "durability": "memory"})
@@ -253,7 +272,7 @@ def write(file, moment):
         assert not missing, (
             f"The sample lacks {missing}. Add a use to release_uses.py, or a reason to release_formats.py."
         )
-        archive = pack(sample.folder, ["alone", *BROKERS, "backup", "access", "notes.json"])
+        archive = pack(sample.folder, ["alone", *BROKERS, "backup", "continuous", "access", "notes.json"])
         assert name.encode() not in archive, "the sample has a path of this machine"
         file.write_bytes(lzma.compress(archive))
 

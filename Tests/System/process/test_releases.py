@@ -16,10 +16,17 @@ def fresh_sample(tmp_path_factory):
     return file
 
 
-@pytest.mark.parametrize("start", releases.STARTS)
-@pytest.mark.parametrize("version", [*sorted({*releases.released_versions(), *releases.kept_versions()}), "fresh"])
+@pytest.mark.parametrize(
+    ("version", "start"),
+    [
+        (version, start)
+        for version in [*sorted({*releases.released_versions(), *releases.kept_versions()}), "fresh"]
+        for start in releases.STARTS
+        if start != "continuous" or version not in releases.WITHOUT_CONTINUOUS_BACKUP
+    ],
+)
 def test_data_directories(request, version, start):
-    """With the directories or the backup of any release, all its clients continue with their cursors and tokens"""
+    """With the directories or a backup of any release, all its clients continue with their cursors and tokens"""
     file = (
         request.getfixturevalue("fresh_sample")
         if version == "fresh"
