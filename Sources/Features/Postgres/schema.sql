@@ -20,7 +20,8 @@ BEGIN
     CREATE TABLE tidings.source (id bigint PRIMARY KEY, version integer NOT NULL, max_message integer NOT NULL);
   END IF;
   IF (SELECT version FROM tidings.source) > 2 THEN
-    RAISE 'The installed schema is from a newer release of Tidings. Nothing was changed.';
+    RAISE 'The installed schema has version %, and this release of Tidings has version 2. Nothing was changed. Use the newer release.',
+      (SELECT version FROM tidings.source);
   END IF;
   INSERT INTO tidings.source SELECT 1 + floor(random() * 1e12), 2, 1048576 WHERE NOT EXISTS (SELECT FROM tidings.source);
 
@@ -453,7 +454,7 @@ BEGIN
   IF NOT FOUND THEN RAISE undefined_table USING MESSAGE = 'the table tidings.source is empty'; END IF;
   IF source.version > 2 OR needed <> 2 THEN
     RAISE USING MESSAGE = 'the schema has version ' || source.version || ', and this node needs ' || needed
-      || '. Use one release for all nodes, and run ''tidings postgres schema | psql'' with it';
+      || '. Use one release for all nodes, and run ''tidings postgres schema | psql --single-transaction'' with it';
   END IF;
   PERFORM tidings.check_owner(cluster);
   IF source.max_message <> (request->'maxMessage')::integer THEN

@@ -272,7 +272,7 @@ def test_the_status_says_what_to_do_and_never_the_password():
         says("the schema has version 3, and this node needs 2")
         postgres.publish("a", "waits for a newer node")
         assert node.metric("tidings_postgres_up") == 0 and PASSWORD not in node.whole_log()
-        with pytest.raises(psycopg.Error, match="newer release"):
+        with pytest.raises(psycopg.Error, match="has version 3, and this release of Tidings has version 2"):
             postgres.install()
         assert postgres.query("SELECT version FROM tidings.source") == [(3,)]
         assert postgres.query("SELECT count(*) FROM tidings.outbox WHERE data::text LIKE '%waits%'") == [(1,)]
