@@ -96,8 +96,9 @@ CHECKS = {
         "cd Tests/System && REPEATED_SEEDS=5 /usr/bin/python3 -B -m pytest -q --numprocesses 4 --dist loadscope",
         # These need the modules of Tests/run all, or compile a program of their own.
         nightly="--ignore=process/test_{long_tests,up}.py",
-        # Each protocol, each library that the tarball carries, the allocations, the data of all releases, and repeated seeds.
-        gate="process/test_{allocations,backup,http2,link_tls,mqtt,postgres,pusher,releases,simulation}.py "
+        # Each protocol, each library that the tarball carries, the allocations, the data of all releases, repeated seeds,
+        # and the limits on every operation.
+        gate="process/test_{allocations,backup,http2,link_tls,mqtt,postgres,pusher,releases,simulation,stored_bytes}.py "
         "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
     ),
     "checked": Step(
