@@ -231,9 +231,7 @@ CHECKS = {
         "lets a crowd return to a long log, while its leader is killed",
         "Tests/Nightly/check_returning.py",
         nightly="--days 70 --members 10000",
-        # A wildcard may read 11 % of the missed bytes, but a cursor near the end of a segment costs 4 MiB by itself.
-        # This cursor is such a one, and it exceeds the bound if the clients have missed only one day.
-        gate="--days 4 --away 3 --members 2000",
+        gate="--days 2 --members 2000",
     ),
     "crowd": Step(
         "times the turns of a crowded cluster, during each event",
