@@ -799,7 +799,7 @@ def change_option(containers):
 
     before = containers.processes()
     assert not is_on()
-    containers.edit("compose.yaml", "TIDINGS_AUTH: none", 'TIDINGS_AUTH: none\n    TIDINGS_DIAGNOSTICS: "on"')
+    containers.edit("compose.yaml", "&environment", '&environment\n    TIDINGS_DIAGNOSTICS: "on"')
     apply(containers)
     after = containers.processes()
     assert is_on() and len(after) == len(before) and len(before & after) == 1, "only the load balancer may remain"
