@@ -73,10 +73,17 @@ final class SimulatedTicker {
         continue
       }
       for watcher in watchers { watcher.stalledUntil = cluster.now + .seconds(7) }
+      let endsBefore = watchers.map(\.endedConnections)
+      // An edge disconnects a client with `newest` when it has to drop unstored messages of a burst. Those are lost, and
+      // the client knows it. A burst of this size may cause that only if the edge has no room for bursts at all.
+      let mayDisconnect = cluster.plan.sizes.least.contains("fanout.recentUnstoredBytes")
+      var judged: [SimulatedWatcher] {
+        zip(watchers, endsBefore).filter { $0.wantsNewest && (!mayDisconnect || $0.endedConnections == $1) }.map(\.0)
+      }
       for rounds in [12, 12, 1] { try publish(rounds: rounds) }
-      for _ in 0..<300 where missing(at: watchers.filter(\.wantsNewest)) != nil { try cluster.wait(.milliseconds(100)) }
+      for _ in 0..<300 where missing(at: judged) != nil { try cluster.wait(.milliseconds(100)) }
       guard terms == before else { continue }
-      if let problem = missing(at: watchers.filter(\.wantsNewest)) { throw CheckError(problem) }
+      if let problem = missing(at: judged) { throw CheckError(problem) }
       return try cluster.wait(until: "the watchers without 'newest' have all stored messages") {
         watchers.allSatisfy { $0.wantsNewest || $0.storedCount == cluster.ledger.committedTicks }
       }
@@ -93,9 +100,10 @@ final class SimulatedWatcher: SimulatedClient {
   /// The number of the last message that has arrived in each topic.
   private(set) var last = [Int](repeating: 0, count: SimulatedTicker.topics.count)
   private(set) var storedCount = 0
+  private(set) var endedConnections = 0
 
   private let usesWebSocket: Bool
-  private var socket: SimulatedSocket?
+  private var socket: SimulatedSocket? { didSet { if oldValue != nil { endedConnections += 1 } } }
   private var exchange = HTTPExchange()
   private var status = 0
   private var events = EventStreamInput()
