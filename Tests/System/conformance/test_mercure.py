@@ -15,6 +15,7 @@ import paho.mqtt.publish
 
 from harness.access import create_token
 from harness.cluster import Cluster
+from harness.guarded import GuardedNode
 from harness.mercure import (
     HUB,
     PATH,
@@ -404,6 +405,20 @@ class MercureTest(NodeTest):
         response = self.post(page, topic=["whisper", "channel"])
         self.assert_problem(response, 403)
         self.assertIn("insufficient_scope", response["WWW-Authenticate"])
+
+    def test_who_is_a_server(self):
+        """Only a publisher for all topics and without a user is the application's server, which has no user's limit."""
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        node = self.enterContext(GuardedNode(folder, rules="anyone writes 64KiB/day\n", applications={"hub": HUB}))
+        form = urllib.parse.urlencode({"topic": "books", "data": "x" * 30_000})
+
+        def statuses(user, selector):
+            headers = FORM | bearer(create_token(PUBLISHER_KEY.encode(), user, 600, mercure={"publish": [selector]}))
+            return {node.request("POST", PATH, form, headers)[0] for _ in range(5)}
+
+        self.assertEqual(statuses(None, "*"), {200})
+        self.assertEqual(statuses(None, "books"), {200, 429})
+        self.assertEqual(statuses("ann", "*"), {200, 429})
 
     def test_presence(self):
         """The subscription API and its events answer the requests of Laravel Echo's presence channels."""

@@ -22,7 +22,6 @@ import time
 from . import release_formats, release_uses
 from .clock import Clock
 from .node import BINARY, ROOT, Node, free_port, until
-from .postgres import Postgres
 from .release_uses import PATIENCE, assert_kept
 from .splitting import SHARDS, plan, split
 
@@ -232,6 +231,8 @@ def fill(node, brokers, around_last_round=contextlib.nullcontext):
 
 @contextlib.contextmanager
 def running_with_database(sample, names, *broker_options):
+    from .postgres import Postgres  # The short run has no psycopg.
+
     with Postgres() as database:
         database.program = sample.program
         database.install()

@@ -111,6 +111,19 @@ class UsageTests(unittest.TestCase):
                 self.assertEqual((code, out), (2, ""), err)
                 self.assertIn(expected, err)
 
+    def test_names_of_certificates(self):
+        """A name for a certificate cannot lead out of its folder, replace another file, or smuggle in a second name"""
+        folder = pathlib.Path(self.enterContext(tempfile.TemporaryDirectory()))
+        clients = ("../ann", "a/../../ann", "a/b", "a,b", "a b", ".ann", "a" * 65, "ca", "node", "ann-key")
+        for arguments in [*(("--client", name) for name in clients), ("a.example,DNS:b.example",), ("https://a",)]:
+            with self.subTest(" ".join(arguments)):
+                code, out, err = run("certificate", "--out", str(folder / "out"), *arguments)
+                self.assertEqual((code, out), (2, ""), err)
+                self.assertIn(arguments[-1], err)
+                self.assertEqual(list(folder.iterdir()), [])
+        self.assertEqual(run("certificate", "--out", str(folder), "--client", "ann@example.org")[0], 0)
+        self.assertTrue((folder / "ann@example.org-key.pem").exists())
+
     def test_json_everywhere(self):
         """Every command that prints a result has --json"""
         for command in set(re.findall(r"^  tidings ([a-z-]+)", run("--help")[1], re.MULTILINE)) - {
