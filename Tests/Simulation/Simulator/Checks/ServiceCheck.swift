@@ -7,7 +7,7 @@ final class ServiceCheck {
   private static let renewalInterval = TimeSpan.milliseconds(1250)
   private static let retryInterval = TimeSpan.milliseconds(250)
   /// operations.md promises that the status is not `ok` when a publish has waited this long.
-  private static let stalledAfter = TimeSpan.seconds(5)
+  static let stalledAfter = TimeSpan.seconds(5)
 
   private let cluster: SimulatedCluster
   /// One topic in each shard that no filter has split off.

@@ -160,12 +160,16 @@ struct StatusCheck {
 
 /// Notices the replicas whose disks lack what was committed seconds ago. With syncs of 300 ms, a few snapshots and new
 /// segments in a row do that to a broker that has no fault, and the status is right to name it.
+///
+/// The same can keep a whole shard from committing. The publishes of a check miss the start of such a stall.
 final class LagWatch {
   private static let interval = TimeSpan.milliseconds(250)
   private static let lag = TimeSpan.seconds(3)
 
   private unowned let cluster: SimulatedCluster
   private var seenAt: [String: Instant] = [:]
+  /// By shard: the offset that is committed, and since when its leader has had a later entry.
+  private var waiting: [Int: (committed: Offset, since: Instant)] = [:]
 
   init(_ cluster: SimulatedCluster) {
     self.cluster = cluster
@@ -178,6 +182,17 @@ final class LagWatch {
     let committed = cluster.ledger.shards.map(\.entries.count)
     cluster.after(Self.lag) { [weak self] in self?.compare(with: committed) }
     cluster.after(Self.interval) { [weak self] in self?.sample() }
+    for shard in cluster.shards { noteStall(of: shard) }
+  }
+
+  private func noteStall(of shard: Int) {
+    guard let raft = cluster.leader(of: shard)?.status.raft, raft.last > raft.committed else {
+      return waiting[shard] = nil
+    }
+    guard let (committed, since) = waiting[shard], committed == raft.committed else {
+      return waiting[shard] = (raft.committed, cluster.now)
+    }
+    if cluster.now - since >= ServiceCheck.stalledAfter { cluster.lastUnconfirmedPublish = cluster.now }
   }
 
   private func compare(with committed: [Int]) {
