@@ -12,8 +12,10 @@ struct FormatTests {
     let process = Process()
     process.executableURL = URL(filePath: "/usr/bin/env")
     process.currentDirectoryURL = SourceTree.here.root
+    // With --parallel, `swift format` opens all files at once, and most users may open only 1,024.
     process.arguments = [
-      "swift", "format", "lint", "--strict", "--parallel", "--recursive", "Package.swift", "Sources", "Tests",
+      "sh", "-c",
+      "find Package.swift Sources Tests -name '*.swift' -print0 | xargs -0 -n 500 swift format lint --strict --parallel",
     ]
     let output = Pipe()
     process.standardOutput = output
@@ -21,9 +23,7 @@ struct FormatTests {
     try process.run()
     let text = String(decoding: output.fileHandleForReading.readDataToEndOfFile(), as: UTF8.self)
     process.waitUntilExit()
-    #expect(
-      process.terminationStatus == 0,
-      "run 'swift format --in-place --recursive Package.swift Sources Tests':\n\(text.prefix(2000))")
+    #expect(process.terminationStatus == 0, "run cluster/maintainers/format:\n\(text.prefix(2000))")
   }
 
   @Test("A test that starts a process says so in its name, so that Tests/run keeps it apart from the others")
