@@ -6,6 +6,7 @@ import pathlib
 import subprocess
 import tempfile
 import unittest
+import uuid
 
 from harness.access import create_token
 from harness.advice import follow
@@ -157,10 +158,24 @@ class WriteLimitTests(unittest.TestCase):
         self.start("anyone publish #, writes unlimited\n", "--memory", "32MiB")
         server = bearer(None, server=True) | {"Idempotency-Key": "order-1"}
         self.assertFalse(json.loads(self.post(b"x", server)[2])["duplicate"])
-        for guest in range(1000):
-            batch = [{"topic": "a", "data": 1, "key": f"{number}" + "k" * 250} for number in range(7)]
-            headers = {"Authorization": f"Bearer {create_token(SECRET, None, 600, jti=str(guest))}"}
-            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(batch), headers)[0], 200)
+
+        def guest_token(guest):
+            return {"Authorization": f"Bearer {create_token(SECRET, None, 600, jti=str(guest))}"}
+
+        def is_duplicate(guest, key):
+            return json.loads(self.post(b"x", guest_token(guest) | {"Idempotency-Key": key})[2])["duplicate"]
+
+        self.assertFalse(is_duplicate(0, "first"))
+        # A few large requests fill most of the table at once, and many small ones take the rest.
+        for guest, keys in enumerate([500] * 10 + [7] * 500):
+            batch = [{"topic": "a", "data": 1, "key": f"{number}" + "k" * 250} for number in range(keys)]
+            self.assertEqual(self.node.request("POST", "/v1/publish", json.dumps(batch), guest_token(guest))[0], 200)
+        # Only a new key makes the table forget an old one.
+        until(
+            lambda: not is_duplicate(0, uuid.uuid4().hex) and not is_duplicate(0, "first"),
+            30,
+            "the oldest key of the guests to be forgotten",
+        )
         self.assertTrue(json.loads(self.post(b"x", server)[2])["duplicate"])
 
     def test_silent_devices(self):

@@ -16,8 +16,6 @@ final class LeaderUpkeep {
   private static var repetition: TimeSpan { .seconds(5) }
   /// Limits how often all topics are swept: the pause between two passes is 1 s for this many topics.
   private static var topicsPerSecond: Int { 2000 }
-  /// Below this number, idempotency keys fit into any memory, so the log needs no entry that sets a memory limit.
-  private static var fewKeys: Int { 1000 }
 
   private let store: ReplicaStore
   private let role: ReplicaRole
@@ -64,7 +62,6 @@ final class LeaderUpkeep {
       writer.addCleanup(command)
       writer.appendCommands(into: &output)
     }
-    if store.state.keys.publisherCount >= Self.fewKeys, role.appendRefusal == nil { writer.proposeMemoryLimit() }
     if !writer.hasCommands, role.appendRefusal == nil, let command = sweepCommand(at: role.now, wall: role.time) {
       propose(sweep: command, into: &output)
     }

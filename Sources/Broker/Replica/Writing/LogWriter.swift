@@ -11,13 +11,18 @@ internal import ShardAPI
 /// append. So every method that appends first checks `ReplicaRole.appendRefusal`, which includes the reasons why
 /// consensus would refuse the entry.
 final class LogWriter {
+  /// Below this number of idempotency keys, the log needs no entry that limits their memory, unless that is very small.
+  private static var fewKeys: Int { 1000 }
+  /// More than the memory that the longest key takes, with its owner.
+  private static var bytesOfLongestKey: Int { 1024 }
+
   private let store: ReplicaStore
   private let role: ReplicaRole
   private let maintenance: ReplicaMaintenance
   let answers: PendingAnswers
   private(set) var admission: PublishAdmission
   private var commandBatch = CommandBatch()
-  /// The limit in a command that is not applied yet.
+  /// The newest limit in a command that is not applied yet.
   private var proposedMemory: ShardMemory?
 
   init(_ role: ReplicaRole, _ maintenance: ReplicaMaintenance) {
@@ -52,6 +57,11 @@ final class LogWriter {
   func publish(
     _ batch: PublishBatch, from edge: EdgeReactorID, followsUnanswered: Bool? = nil, into output: inout ReplicaOutput
   ) {
+    if hasManyKeys(with: batch), role.appendRefusal == nil {
+      proposeMemoryLimit(protectingKeys: true)
+      // The limit must be in the log before the keys. Later, it would evict the oldest keys of all accounts.
+      if proposedMemory != nil { appendCommands(into: &output) }
+    }
     var refusal = publishRefusal(batch.records.count)
     if let followsUnanswered {
       refusal = admission.order.refusal(refusal, from: edge, followsUnanswered: followsUnanswered)
@@ -95,6 +105,12 @@ final class LogWriter {
         first: accepted > 0 ? next : store.lastAppended, last: store.lastAppended, bytes: bytes, cost: cost,
         pendingReplies: .results(edge, results)))
     if accepted > 0 { propose(bytes) }
+  }
+
+  private func hasManyKeys(with batch: PublishBatch) -> Bool {
+    let many = min(Self.fewKeys, memory.limit(.keys).bytes / Self.bytesOfLongestKey + 1)
+    let missing = many - store.state.keys.publisherCount - admission.gate.pendingKeyCount
+    return missing <= 0 || (missing <= batch.entries.count && missing <= batch.publisherKeyCount)
   }
 
   private func publishRefusal(_ count: Int) -> ShardError? {
@@ -147,14 +163,17 @@ final class LogWriter {
 
   /// All replicas must refuse the same commands and evict the same keys, so the memory limit is replicated through the
   /// log.
-  func proposeMemoryLimit() {
+  private func proposeMemoryLimit(protectingKeys: Bool = false) {
     var memory = memory
-    // A command takes an offset, so `protectsKeys` is turned on only when the table of keys is half full.
-    let isSupported = min(store.cluster.level, role.settings.savedLevel()) >= .third
-    memory.protectsKeys = store.state.memory.protectsKeys || (store.state.keys.isHalfFull && isSupported)
-    guard proposedMemory != memory, store.state.memory != memory else { return }
+    let newest = proposedMemory ?? store.state.memory
+    // A command takes an offset, so `protectsKeys` is turned on only when there are many keys.
+    memory.protectsKeys =
+      newest.protectsKeys || (protectingKeys && store.cluster.level >= .third && role.settings.savedLevel() >= .third)
+    guard memory != newest else { return }
     proposedMemory = memory
-    commandBatch.add(.limitMemory(memory)) { [unowned self] _ in proposedMemory = nil }
+    commandBatch.add(.limitMemory(memory)) { [unowned self, memory] _ in
+      if proposedMemory == memory { proposedMemory = nil }
+    }
   }
 
   /// Calls `barrier` when all commands and messages so far are applied.
@@ -232,6 +251,24 @@ final class LogWriter {
     let verdict = role.group.propose(entries, isWritten: true, at: role.now, into: &role.consensus)
     guard case .accepted(let last) = verdict, last == store.lastAppended else {
       preconditionFailure("consensus refused entries that were already appended: \(verdict)")
+    }
+  }
+}
+
+extension PublishBatch {
+  /// How many records have an idempotency key that is not an `EdgeKey`.
+  fileprivate var publisherKeyCount: Int {
+    records.withUnsafeBytes { memory in
+      guard let base = memory.baseAddress else { return 0 }
+      var from = 0
+      return entries.count { entry in
+        precondition(
+          entry.length >= RecordLayout.headerSize && entry.length <= memory.count - from,
+          "the lengths in the batch are wrong")
+        let key = RecordView(trusting: base + from).messageKey
+        from += entry.length
+        return !key.isEmpty && !EdgeKey.isEdgeKey(key)
+      }
     }
   }
 }

@@ -70,6 +70,9 @@ public struct PublishGate {
     self.rules = rules
   }
 
+  /// The keys of publishers that are appended, and may not be in the state yet.
+  public var pendingKeyCount: Int { newer.keys.count + older.keys.count }
+
   /// Decides on `record`. An accepted record counts as appended at `offset`.
   ///
   /// The key is checked before everything else. A publisher that repeats a successful conditional publish, or the one
@@ -188,7 +191,7 @@ public struct PublishGate {
     _ key: UnsafeRawBufferPointer, at time: WallTime, over state: inout ShardState
   ) -> Bool {
     guard !key.isEmpty, EdgeKey.parts(of: key) == nil else { return false }
-    let pending = Quota.Amount(count: newer.keys.count + older.keys.count, bytes: newer.keyBytes + older.keyBytes)
+    let pending = Quota.Amount(count: pendingKeyCount, bytes: newer.keyBytes + older.keyBytes)
     return keyName.withUnsafeBytes { state.keys.publishers.evictsAnotherKey($0, after: pending, at: time) }
   }
 

@@ -42,7 +42,6 @@ public struct IdempotencyKeys {
 
   public var count: Int { publishers.count + edges.count }
   public var publisherCount: Int { publishers.count }
-  public var isHalfFull: Bool { publishers.isHalfFull }
 
   /// Encodes the name under which a key is stored: the length of the topic's hash, this hash and the key. The topic
   /// itself would stay in snapshots after its deletion.

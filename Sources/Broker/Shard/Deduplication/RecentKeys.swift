@@ -38,7 +38,6 @@ struct RecentKeys: StateTable {
 
   var count: Int { table.count }
   var memory: Int { quota.usedMemory }
-  var isHalfFull: Bool { !quota.hasRoom(for: quota.total) }
 
   /// The use of `name` if it is still valid at `now`.
   func use(_ name: [UInt8], at now: WallTime) -> Use? {

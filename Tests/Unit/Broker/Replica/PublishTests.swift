@@ -1,5 +1,6 @@
 import Core
 import Journal
+import Shard
 import ShardAPI
 import Testing
 
@@ -60,6 +61,36 @@ import Testing
     harness.publish([Draft("a", key: "k")])
     #expect(harness.takeResults().map(\.outcome) == [.duplicate(Offset(1), harness.wall)])
     #expect(harness.replica.counters.duplicates == 2)
+  }
+
+  @Test(
+    "The log limits and protects idempotency keys before it has many, however they arrive", arguments: [1, 40, 2000])
+  func manyKeys(perBatch: Int) throws {
+    let harness = try Harness { $0.cluster.level = .third }
+    harness.publish((0..<2000).map { _ in Draft("a") })
+    harness.settle()
+    #expect(harness.replica.committed == Offset(2000), "messages without keys need no limit")
+    _ = harness.takeResults()
+    for first in stride(from: 0, to: 2000, by: perBatch) {
+      harness.publish((first..<first + perBatch).map { Draft("a", key: "\($0)") })
+    }
+    harness.settle()
+    let offsets = harness.takeResults().compactMap { result -> UInt64? in
+      if case .accepted(let offset, _) = result.outcome { offset.value } else { nil }
+    }
+    // The limit is the only entry that is not a message.
+    let others = Set(2001...harness.replica.committed.value).subtracting(offsets)
+    #expect(offsets.count == 2000 && others.count == 1 && others.allSatisfy { $0 <= 3000 })
+    #expect(harness.replica.state.memory.protectsKeys)
+  }
+
+  @Test("A shard with little memory protects its idempotency keys before the longest ones can fill their table")
+  func longKeys() throws {
+    let harness = try Harness { $0.cluster.level = .third }
+    harness.replica.service.writer.memory = ShardMemory(bytes: ShardMemory.smallestShare)
+    harness.publish((0..<400).map { Draft("a", key: "\($0)") })
+    harness.settle()
+    #expect(harness.replica.state.memory.protectsKeys)
   }
 
   @Test("Time stamps never decrease, regardless of the clock")
