@@ -61,7 +61,8 @@ struct LoopTests {
     loop.run(application)
     #expect(expired == [3, 6, 9, 12])
     #expect(early == 0)
-    #expect(loop.counters.idleTime > .milliseconds(8))
+    // The loop sleeps between the timers. How long it sleeps depends on how busy the machine is.
+    #expect(loop.counters.turns < 30 && loop.counters.idleTime > .zero)
   }
 
   @Test("A pause does not use up the time of a timer")
