@@ -218,6 +218,42 @@ def test_only_stored_messages():
                 until(lambda: [event["event"] for event in data(accepted)] == ["connected"], 10, "the event")
 
 
+def test_each_field_is_checked():
+    """A webhook takes the largest value of each field. A wrong value is refused with what is wrong, and creates nothing"""
+    largest = {
+        "topics": [f"t/{number}" for number in range(32)],
+        "headers": {f"X-a_{number}": "v" for number in range(15)} | {"n" * 128: "v ~" * 682},
+        "batch": 10_000,
+        "attempts": 1000,
+    }
+    wrong = {
+        "'url' must": [{"url": url} for url in (1, "ftp://a/", "http://a/ b", "http://a/é", "http://a/" + "x" * 2040)],
+        "'topics' must": [{"topics": topics} for topics in ("a", [], ["a", 1], [*largest["topics"], "more"])],
+        "'headers' must": [{"headers": []}, {"headers": largest["headers"] | {"More": "v"}}],
+        "name of a header": [{"headers": {name: "v"}} for name in ("", "a b", "a:", "é", "n" * 129)],
+        "Tidings sets": [{"headers": {name: "v"}} for name in ("Host", "content-length", "Webhook-Id")],
+        "printable ASCII": [{"headers": {"A": value}} for value in (1, "", "a\r\nB: c", "\x7f", "v" * 2049)],
+        "'batch' must": [{"batch": batch} for batch in (0, 10_001, "1")],
+        "'attempts' must": [{"attempts": attempts} for attempts in (-1, 1001)],
+        "'format' must": [{"format": 1}],
+        "either 'since' or 'cursor'": [{"since": ""}, {"since": 1}, {"since": "earliest", "cursor": "x"}],
+        "true or false": [{"newSecret": "yes"}, {"release": 1}],
+        "Unknown field": [{"topic": "a"}],
+    }
+    with receiver() as (url, _), Node() as node:
+
+        def create(change):
+            status, _, body = node.request("POST", "/v1/webhooks/w", json.dumps({"url": url, "topics": ["a"]} | change))
+            return status, json.loads(body).get("detail")
+
+        for text, changes in wrong.items():
+            for change in changes:
+                status, detail = create(change)
+                assert status == 400 and text in detail, change
+        assert node.json("/v1/webhooks")["items"] == []
+        assert create(largest) == (201, None)
+
+
 class BadReceiverTests(TestWithUsers):
     def test_only_their_own_webhooks_wait(self):
         """Receivers that hang or redirect delay neither other webhooks nor signing in, and an administrator sees why and repairs them"""

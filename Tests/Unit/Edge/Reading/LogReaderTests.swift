@@ -60,6 +60,19 @@ struct LogReaderTests {
     #expect(world.delivered == published)
   }
 
+  @Test("A shard without a matching message does not hold up the others, and its cursor advances", arguments: 0..<3)
+  func quietShard(quiet: Int) throws {
+    let world = ReadingWorld(shards: 3)
+    let reader = try reader(world, ["+/a"], from: .cursor(Cursor(cluster: world.cluster, positions: [])), shards: 3)
+    #expect(world.run(reader))
+    let other = world.publish("t/b", in: quiet, isPushed: false)
+    world.feeds.feeds[quiet].append(FeedPush(shard: other.shard, pieces: [], upTo: other.offset))
+    let published = (0..<9).filter { $0 % 3 != quiet }.map { world.publish("t/a", in: $0 % 3) }
+    #expect(world.run(reader))
+    #expect(world.delivered == published)
+    #expect(reader.offsets(of: [other.shard]) == [other.offset])
+  }
+
   @Test(
     "Subscriptions that are each behind another one in some shard all start",
     arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
