@@ -199,24 +199,17 @@ extension EdgeReactor {
   /// connection, and the peer might lose the response.
   func finishSending(_ connection: Connection) {
     sockets.finishSending(connection.socket)
-    drainInput(connection)
-    if !connection.isClosed {
-      connection.closesWhenSent = false
-      detach(connection)
-      setTimer(connection, after: TimeSpan.seconds(2))
+    switch sockets.receive(from: connection.socket, into: readBuffer) {
+    case .bytes:
+      // The rest of a refused upload can be megabytes, so it is discarded in turns, like all other input.
+      connection.mayReadMore = true
+      turns.add(connection)
+    case .wouldBlock: break
+    case .closed, .failed: return close(connection)
     }
-  }
-
-  func drainInput(_ connection: Connection) {
-    for _ in 0..<Self.readsPerTurn {
-      switch sockets.receive(from: connection.socket, into: readBuffer) {
-      case .bytes: continue
-      case .wouldBlock: return
-      case .closed, .failed:
-        close(connection)
-        return
-      }
-    }
+    connection.closesWhenSent = false
+    detach(connection)
+    setTimer(connection, after: TimeSpan.seconds(2))
   }
 
   /// Ends everything that the connection has besides its socket and its output.

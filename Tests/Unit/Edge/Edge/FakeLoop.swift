@@ -56,12 +56,16 @@ final class FakeLoop: EdgeHost, SocketHost {
     return (try? poller.watch(FileDescriptor(socket.rawValue), connection, .connection)) != nil
   }
 
+  private(set) var receivedBytes = 0
+
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput {
     switch FileDescriptor(socket.rawValue).receive(into: target.baseAddress!, count: target.count) {
-    case .bytes(let count): .bytes(count, mayHaveMore: count == target.count)
-    case .wouldBlock: .wouldBlock
-    case .closed: .closed
-    case .failed: .failed
+    case .bytes(let count):
+      receivedBytes += count
+      return .bytes(count, mayHaveMore: count == target.count)
+    case .wouldBlock: return .wouldBlock
+    case .closed: return .closed
+    case .failed: return .failed
     }
   }
 

@@ -78,6 +78,23 @@ struct InputCostTests {
     #expect(client.hasEnded && harness.edge.connectionCount == 0)
   }
 
+  @Test("The rest of a refused upload is discarded in turns, and the client gets the response")
+  func refusedUpload() throws {
+    let harness = try EdgeHarness(shards: 1)
+    let client = try harness.connect()
+    let upload = "POST /v1/topics/a HTTP/1.1\r\nHost: localhost\r\nContent-Length: 900000000\r\n\r\n"
+    let sent = upload + String(repeating: "x", count: 400_000)
+    try client.enlargeSendBuffer()
+    client.send(sent)
+    client.finishSending()
+    harness.loop.timeOfWork = .seconds(1)
+    harness.turn()
+    #expect(client.responses().map(\.status) == [413])
+    #expect(harness.loop.receivedBytes < sent.utf8.count)
+    harness.settle()
+    #expect(harness.loop.receivedBytes == sent.utf8.count && harness.edge.connectionCount == 0)
+  }
+
   @Test("Input that waits for its turn is handled before the end of its connection")
   func endOfInput() throws {
     let harness = try EdgeHarness(shards: 1) { $0.inputTime = .zero }

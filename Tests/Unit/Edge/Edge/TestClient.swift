@@ -38,6 +38,9 @@ final class TestClient {
     #expect(sent == .bytes(bytes.count), "the kernel did not accept all bytes")
   }
 
+  /// Lets `send` take about 400 KiB at once, which Linux allows every user by default.
+  func enlargeSendBuffer() throws { try SystemCalls.setOption(descriptor, SOL_SOCKET, SO_SNDBUF, 208 << 10) }
+
   /// Returns whether anything was received.
   @discardableResult func receive() -> Bool {
     guard isOpen, !hasEnded else { return false }
