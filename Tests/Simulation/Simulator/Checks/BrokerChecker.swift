@@ -231,6 +231,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       }
       cluster.report.damageFound += 1
     case .outdated(let reason) where reason.contains("first members"): excused.insert(shard)
+    // The leader has asked for a new copy to free the disk. The replica loses its vote before it deletes its log.
+    case .outdated(let reason) where reason.contains("the disk is full") && machine.disk.hasRunOutOfSpace:
+      excused.insert(shard)
     case .outdated(let reason):
       // The replica's own log may contain older members.
       guard let node = machine.disk.nodeID,

@@ -7,8 +7,10 @@ struct FreshnessCheck {
   private let shard: ShardID
   private let acknowledged: Offset
 
-  /// Nil for a request that reads no messages.
+  /// Nil for a request that reads no messages, and for a further page of a backward read. Such a page has only messages
+  /// that are older than those of the first page, which decides how current the result is.
   init?(_ operation: ShardRequest.Operation, of shard: ShardID, _ ledger: Ledger) {
+    if let progress = operation.progress, progress.pages > 0 { return nil }
     switch operation {
     case .history: break
     case .read(let read):

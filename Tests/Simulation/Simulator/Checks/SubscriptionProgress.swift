@@ -171,9 +171,7 @@ struct SubscriptionProgress {
         continue
       }
       let topic = progress[index].topic
-      progress[index].seen = progress[index].cursor(at: offset)
-      progress[index].start = offset
-      for value in progress[index].currentValues { try cluster.ledger.checkCurrentValue(value, at: offset, to: name) }
+      try begin(index, at: offset, cluster.ledger, by: name)
       // Over a WebSocket, the current values follow the start.
       if start == .currentValues, !isFollowedByValues, progress[index].currentValues.isEmpty {
         try cluster.ledger.checkNoCurrentValue(
@@ -207,8 +205,24 @@ struct SubscriptionProgress {
   mutating func receiveGap(_ members: [String: String], _ cluster: SimulatedCluster, by name: String) throws(CheckError)
   {
     let gap = try ReceivedGap(members, for: topics.filters(in: cluster.plan), cluster, by: name)
+    try learnStart(from: gap, cluster.ledger, by: name)
     note(gap, cluster.ledger)
     try skip(gap, cluster.ledger, by: name)
+  }
+
+  /// If a gap follows the current values, it begins where the subscription starts. The next cursor can be behind a newer
+  /// value that has expired.
+  private mutating func learnStart(from gap: ReceivedGap, _ ledger: Ledger, by name: String) throws(CheckError) {
+    for (index, offset) in offsets(of: gap.from.positions, ledger)
+    where progress[index].seen == nil && !progress[index].currentValues.isEmpty {
+      try begin(index, at: offset, ledger, by: name)
+    }
+  }
+
+  private mutating func begin(_ index: Int, at offset: Offset, _ ledger: Ledger, by name: String) throws(CheckError) {
+    progress[index].seen = progress[index].cursor(at: offset)
+    progress[index].start = offset
+    for value in progress[index].currentValues { try ledger.checkCurrentValue(value, at: offset, to: name) }
   }
 
   private mutating func note(_ gap: ReceivedGap, _ ledger: Ledger) {
@@ -236,7 +250,7 @@ struct SubscriptionProgress {
 
 /// A notice that messages have expired.
 struct ReceivedGap {
-  private let from: Cursor
+  let from: Cursor
   private let named: [String]
   /// The positions that it moves.
   let ends: [Position]

@@ -24,6 +24,8 @@ final class SimulatedDisk: @unchecked Sendable {
   var currentThread = ""
   /// Whether a fault has made an operation of the current process fail.
   private(set) var hasReturnedError = false
+  /// Whether a write has ever failed for lack of space.
+  fileprivate(set) var hasRunOutOfSpace = false
   /// Small files of the data directory as they were at the last start.
   var earlierFiles: [String: DiskContent] = [:]
   /// What the state in the data directory says, once it has a cluster.
@@ -244,6 +246,7 @@ private final class OpenFile: File {
 
   private func requireSpace(upTo end: Int) throws(DiskError) {
     guard end > content.size, end - content.size > disk.freeBytes else { return }
+    disk.hasRunOutOfSpace = true
     throw DiskError(.noSpace, operation: "write", file: JournalFileName(replacedBy: name), code: 28)
   }
 
