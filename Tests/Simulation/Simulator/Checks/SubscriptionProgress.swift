@@ -210,8 +210,8 @@ struct SubscriptionProgress {
     try skip(gap, cluster.ledger, by: name)
   }
 
-  /// If a gap follows the current values, it begins where the subscription starts. The next cursor can be behind a newer
-  /// value that has expired.
+  /// A gap that directly follows the current values begins at the start of the subscription. The next cursor is no
+  /// evidence of the start, because it may already have passed a newer value that has expired.
   private mutating func learnStart(from gap: ReceivedGap, _ ledger: Ledger, by name: String) throws(CheckError) {
     for (index, offset) in offsets(of: gap.from.positions, ledger)
     where progress[index].seen == nil && !progress[index].currentValues.isEmpty {
