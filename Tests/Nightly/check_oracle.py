@@ -18,7 +18,7 @@ from harness.node import ROOT
 from harness.oracle.story import COMPILED, INTERPRETED, Report, play
 
 # The commit or tag of each earlier release.
-RELEASES = {"0.3.0": "f3ae85a1", "0.4.0": "5fdb86d7"}
+RELEASES = {"0.3.0": "f3ae85a1", "0.4.0": "5fdb86d7", "0.5.0": "18c7a1d8"}
 # The libraries of 0.3.0 can miss gaps, and tidings.js of 0.4.0 can repeat messages after a restore.
 KNOWN_LIMITS = {"0.3.0": {"checks_gaps": False, "restores": False}, "0.4.0": {"restores": False}}
 ACTS = 3

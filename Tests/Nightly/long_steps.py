@@ -38,11 +38,11 @@ NEXT = """
     .build/rehearsal/cluster/maintainers/release image --binary .build/rehearsal/.build/quick/release/tidings --out "$out/next"
     cp .build/rehearsal/.build/quick/release/tidings "$out/next"
 """
-# A tag never changes, so its build is kept. Release 0.4.0 was not published, and has only its commit.
+# A tag never changes, so its build is kept. Release 0.5.0 was not published, and has only its commit.
 PREVIOUS = """
     rm -f "$out"/previous{,-dist}
     tag=$(git tag --list 'v*' --merged HEAD --no-contains HEAD --sort=-version:refname | sed -n 1p)
-    tag=${tag:-5fdb86d7}
+    tag=${tag:-18c7a1d8}
     mkdir -p ".build/$tag" && git archive "$tag" | tar -xC ".build/$tag" && cd ".build/$tag"
     [ -d .build/dist ] || "$(find cluster -name release -type f)" tarball image compose chart
     tar -xzf .build/dist/tidings-*-linux-*.tar.gz --strip-components=1

@@ -17,10 +17,11 @@ public struct FormatLevel: Sendable {
   @inlinable public static var first: FormatLevel { FormatLevel(1, since: "0.3.0") }
   @inlinable public static var second: FormatLevel { FormatLevel(2, since: "0.4.0") }
   @inlinable public static var third: FormatLevel { FormatLevel(3, since: "0.5.0") }
-  public static var newest: FormatLevel { third }
+  @inlinable public static var fourth: FormatLevel { FormatLevel(4, since: "0.6.0") }
+  public static var newest: FormatLevel { fourth }
   /// The levels that a link of this program can have: those of this release and the previous one. The cluster itself
   /// can be at any level up to the `newest`.
-  public static var supported: ClosedRange<FormatLevel> { second...newest }
+  public static var supported: ClosedRange<FormatLevel> { third...newest }
 
   /// Checks that a program whose newest level is `own` can read something of this level.
   public func requireSupport(upTo own: FormatLevel = .newest) throws(FormatLevelError) {
