@@ -31,7 +31,7 @@ jobs:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-      - name: Install micromamba, with which cluster/maintainers/format fetches its tools
+      - name: Install micromamba, with which cluster/maintainers/tool fetches formatters and compilers
         run: |
           apt-get update && apt-get install -y --no-install-recommends ca-certificates curl
           platform=linux-$(uname -m | sed s/x86_//)

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from harness import long_turns
+from harness import long_turns, tools
 
 # A shell starts background jobs with SIGINT ignored. Restore it, because processes that the tests start inherit it.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -52,9 +52,10 @@ def pytest_runtest_makereport(item):
     """A skipped test counts as failed, because its check did not run. So does a test in which a node had a long turn.
 
     pytest also reports an expected failure as skipped. Its check did run, and it counts as failed as soon as it passes.
+    Only the lack of a compiler may skip a test. Tests/run then says so, and .ci/run does not start without the compilers.
     """
     report = (yield).get_result()
-    if report.skipped and not hasattr(report, "wasxfail"):
+    if report.skipped and not hasattr(report, "wasxfail") and tools.NO_TOOLCHAIN not in str(report.longrepr):
         report.outcome = "failed"
     turn = long_turns.take_too_long(item.nodeid)
     if turn and report.passed and not item.get_closest_marker("known_long_turn"):

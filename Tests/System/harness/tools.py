@@ -1,12 +1,26 @@
-"""Installs programs from PyPI, each into its own environment."""
+"""Installs programs from PyPI, each into its own environment, and compilers from conda-forge."""
 
 import fcntl
+import functools
+import os
 import shutil
 import subprocess
+import unittest
 
 from .node import ROOT
 
 INSTALL_WITHIN = 300  # seconds
+NO_TOOLCHAIN = "A compiler is missing: "
+
+
+@functools.cache
+def toolchain(program):
+    """Returns the variables with which `go`, `dart` or `kotlinc` runs. A machine that cannot get it skips the test."""
+    found = subprocess.run([ROOT / "cluster/maintainers/tool", program], capture_output=True, text=True)
+    if found.returncode == 3:
+        raise unittest.SkipTest(NO_TOOLCHAIN + found.stderr.strip())
+    assert found.returncode == 0, found.stderr
+    return {"PATH": found.stdout.strip() + os.pathsep + os.environ["PATH"]}
 
 
 def installed(name, *requirements):

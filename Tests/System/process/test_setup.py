@@ -205,6 +205,7 @@ def test_costs(clone):
 def test_ci_counts_everything(clone, short_run, full_run, last_line):
     """The last line of CI counts the format check and both runs, and fails if one of them dies"""
     clone.imitate("cluster/maintainers/format", "exit 0")
+    clone.imitate("cluster/maintainers/tool", "exit 0")
     clone.imitate("Tests/run", f'if [ "$1" = rest ]; then {full_run}; else {short_run}; fi')
     process = clone.start(".ci/run")
     assert process.communicate(timeout=30)[0].splitlines()[-1] == last_line
