@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from harness import long_turns, tools
+from harness import adapters, long_turns, tools
 
 # A shell starts background jobs with SIGINT ignored. Restore it, because processes that the tests start inherit it.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -53,9 +53,11 @@ def pytest_runtest_makereport(item):
 
     pytest also reports an expected failure as skipped. Its check did run, and it counts as failed as soon as it passes.
     Only the lack of a compiler may skip a test. Tests/run then says so, and .ci/run does not start without the compilers.
+    Someone who selects client libraries also skips the cases for the features that these lack.
     """
     report = (yield).get_result()
-    if report.skipped and not hasattr(report, "wasxfail") and tools.NO_TOOLCHAIN not in str(report.longrepr):
+    may_skip = any(reason in str(report.longrepr) for reason in (tools.NO_TOOLCHAIN, adapters.NOT_SELECTED))
+    if report.skipped and not hasattr(report, "wasxfail") and not may_skip:
         report.outcome = "failed"
     turn = long_turns.take_too_long(item.nodeid)
     if turn and report.passed and not item.get_closest_marker("known_long_turn"):

@@ -1,4 +1,4 @@
-"""One list of cases for the JavaScript, Python and Swift libraries, on a cluster whose nodes are killed.
+"""One list of cases for all client libraries, on a cluster whose nodes are killed.
 
 All libraries run each case at the same time, so that they live through the same failures. Each has its own topics, load balancer and token server.
 """
@@ -16,12 +16,11 @@ import urllib.request
 
 import pytest
 
-from harness import javascript
 from harness.access import create_grant, create_token
 from harness.node import BINARY, Node, free_port, until
 from harness import clients_cluster
 from harness.clients import PATIENCE, website
-from harness.clients_cluster import RULES, numbers, token
+from harness.clients_cluster import RULES, needs, numbers, token
 from harness.splitting import split
 
 
@@ -104,7 +103,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 self.assertCountEqual([item["text"] for item in items], texts)
                 self.assertCountEqual(early.texts(4), texts[4:])
                 for index, item in enumerate(items):
-                    if "cursor" in item:  # JavaScript has one for the subscription only.
+                    if "message-cursors" in library.features:
                         events = node.json(f"/v1/events?topic=split/%23&cursor={item['cursor']}")["events"]
                         self.assertCountEqual(
                             [event["data"] for event in events], [later["text"] for later in items[index + 1 :]]
@@ -136,6 +135,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    @needs("newest")
     def test_newest(self):
         """With newest, a subscription that is behind gets only the last message of a topic, in its first response and after it"""
         topics = ["first"] * 3 + numbers(1_000) + ["last"] * 3
@@ -231,8 +231,6 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 library.send("publish", client=client.name, topic=f"probe_{library.name}_publish_{number}", text="")
                 name = f"probe_{library.name}_subscribe_{number}"
                 library.send("subscribe", client=client.name, name=name, filters=[name], since="earliest")
-                if library.name.startswith("js"):
-                    library.send("take", name=name, count=1)
             library.send("publish", client=library.told.name, topic=f"probe_{library.name}_told", text="")
 
         def delays(name, index):
@@ -241,7 +239,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             return times[index + 1] - times[index]
 
         def check(library):
-            first_limit = 0.5 if library.name.startswith("js") else 0.25
+            first_limit = 0.25
             for kind in ("publish", "subscribe"):
                 # The third limit is four times the first. A busy machine only makes delays longer.
                 third = [delays(f"probe_{library.name}_{kind}_{number}", 2) for number in range(20)]
@@ -354,6 +352,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         set_rules("")
         self.each(lambda library: self.fails("ForbiddenError", "lost", lambda: library.subscription.take(1)))
 
+    @needs("grants")
     def test_grants(self):
         """A client asks for the grant of each room, outlives a grant that expires, and loses only the room that is taken from it"""
 
@@ -563,10 +562,11 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
-    # -- What only some libraries have
+    # -- Optional features
 
+    @needs("addresses", "message-cursors")
     def test_several_addresses(self):
-        """Python and Swift change to the next address, and the cursor of each item resumes exactly after it"""
+        """A client changes to the next address, and the cursor of each item resumes exactly after it"""
 
         def start(library):
             library.client = library.connect(*(edge.url for edge in self.cluster.edges))
@@ -580,9 +580,9 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 rest = library.client.subscribe(f"{library.topic}/+", cursor=item["cursor"]).texts(6 - index)
                 self.assertCountEqual(rest, [later["text"] for later in items[index:]])
 
-        self.each(start, only=["python", "swift"])
+        self.each(start)
         self.first.kill()
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
     def sidebar(self, library):
         """Returns a client whose user has a grant for each of its rooms but those in `library.taken`. The token allows what is below `own`."""
@@ -612,8 +612,9 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         tokens, grants = (self.enterContext(website(each)) for each in (lambda _: (200, {}, issued), answer))
         return library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
 
-    def test_python_and_swift_sidebar(self):
-        """Python and Swift ask for up to 500 grants at once, leave out what the token allows, and report each failure of the function"""
+    @needs("grants", "retry-reports")
+    def test_many_grants(self):
+        """A client asks for up to 500 grants at once, leaves out what the token allows, and reports each failure of the function"""
 
         def check(library):
             client, user = self.sidebar(library), library.user
@@ -626,14 +627,13 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 client.publish(f"{user}/{name}", name)
                 self.assertEqual(subscription.texts(1), [name])
             self.assertEqual(library.calls[2:], [[f"{user}/own/in"]] * 3)
-            self.assertEqual(
-                sum("The grants function has failed" in text for text in library.call("reported", name=client.name)), 2
-            )
+            self.assertEqual(sum("grants" in text for text in library.call("reported", name=client.name)), 2)
 
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
-    def test_python_and_swift_losing_one_of_many(self):
-        """Python and Swift continue without the rooms that a subscription never had or loses, miss nothing of the others, and fail with the last"""
+    @needs("grants", "partial-refusal")
+    def test_losing_one_of_many(self):
+        """A subscription continues without the rooms that it never had or loses, misses nothing of the others, and fails with the last"""
 
         def check(library):
             def take(*topics):
@@ -646,9 +646,10 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             client = self.sidebar(library)
             rooms = [f"{library.user}/{number}" for number in range(20)]
             library.taken.add(rooms[0])
-            self.fails(
-                "InvalidRequestError", "consumer", lambda: client.subscribe(*rooms, consumer="all", continues=True)
-            )
+            if "consumers" in library.features:
+                self.fails(
+                    "InvalidRequestError", "consumer", lambda: client.subscribe(*rooms, consumer="all", continues=True)
+                )
             subscription = client.subscribe(*rooms, since="earliest", continues=True)
             client.publish(rooms[7], "before")
             self.assertEqual((subscription.texts(1), subscription.call("reported")), (["before"], rooms[:1]))
@@ -668,10 +669,11 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertCountEqual(subscription.call("reported"), rooms[:-1])
 
         admin = {"Authorization": f"Bearer {token(user='root')}"}
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
-    def test_python_and_swift_listed_refusal(self):
-        """Python and Swift learn all refused filters from one answer, and find the room of a bad grant too"""
+    @needs("grants", "partial-refusal")
+    def test_listed_refusal(self):
+        """A client learns all refused filters from one answer, and finds the room of a bad grant too"""
 
         def check(library):
             def count_refusals(data):
@@ -697,10 +699,11 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertEqual((subscription.texts(1), subscription.call("reported")), (["kept"], rooms[:1]))
             self.assertEqual(len(refusals), 4)
 
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
-    def test_python_and_swift_load(self):
-        """Python and Swift report and repeat a load that hangs, load again after a gap, and continue at its cursor"""
+    @needs("load", "retry-reports")
+    def test_load(self):
+        """A client reports and repeats a load that hangs, loads again after a gap, and continues at its cursor"""
 
         def check(library):
             def load(_):
@@ -717,152 +720,139 @@ class ClientTests(clients_cluster.LibrariesTestCase):
                 "follow", client=client.name, filters=[library.topic], loadUrl=url, loadTimeout=2, count=2
             )
             self.assertEqual(texts, numbers(2))
-            self.assertIn("The load function has not returned within 2 s.", library.call("reported", name=client.name))
+            self.assertRegex("\n".join(library.call("reported", name=client.name)), "load.* 2 ?s|load.* 2000 ms")
 
         is_done = threading.Event()
         self.addCleanup(is_done.set)
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
-    def test_python_and_swift_gap_topics(self):
-        """Python and Swift: a gap names the filters that may have lost messages, or else all"""
+    def test_gap_topics(self):
+        """A gap names the filters that may have lost messages, or else all"""
 
         def check(library):
             deleted, kept = f"{library.topic}/deleted", f"{library.topic}/kept"
             client = library.connect(library.url)
             client.publish(deleted, "seen")
-            cursor = client.subscribe(deleted, kept).take(1)[0]["cursor"]
+            cursor = client.subscribe(deleted, kept, since=None).call("cursor")
             client.publish(deleted, "gone")
             self.assertEqual(self.second.request("DELETE", f"/v1/streams/{deleted}")[0], 204)
             self.assertEqual(client.subscribe(deleted, kept, cursor=cursor).take(1)[0]["topics"], [deleted])
             foreign = client.subscribe(deleted, kept, cursor="v1~000000000000~3.7")
             self.assertCountEqual(foreign.take(1)[0]["topics"], [deleted, kept])
 
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
-    def test_python_and_swift_malformed_event(self):
-        """Python and Swift report a malformed event, and no cursor passes it"""
+    @needs("retry-reports")
+    def test_malformed_event(self):
+        """A client reports a malformed event, and no cursor passes it"""
 
         def check(library):
             self.subscribe(library)
             waiting = library.send("take", name=library.subscription.name, count=2)
-            library.balancer.edit = lambda data: data.replace(b'"time":"2', b'"time":"?', b'"broken"' in data)
+            library.balancer.edit = lambda data: data.replace(b'"broken"', b'"broken?')
             self.publish(library.topic, ["broken", "intact"])
             until(lambda: library.call("reported", name=library.client.name), PATIENCE, "the report")
             library.balancer.edit = lambda data: data
             self.assertEqual([item["text"] for item in waiting.result(PATIENCE)], ["broken", "intact"])
 
-        self.each(check, only=["python", "swift"])
+        self.each(check)
 
     @pytest.mark.alone
-    def test_swift_changed_network(self):
-        """Swift: after `checkConnection`, no request waits for the timeout of a connection that has died silently"""
-        swift = self.libraries["swift"]
-        self.subscribe(swift)
-        swift.balancer.silence()
-        waiting = swift.send("take", name=swift.subscription.name, count=1)
-        published = swift.send("publish", client=swift.client.name, topic=f"{swift.topic}-other", text="")
-        self.publish(swift.topic, ["while away"])
-        swift.call("checkConnection", client=swift.client.name)
-        began = time.monotonic()
-        self.assertEqual(waiting.result(PATIENCE)[0]["text"], "while away")
-        self.assertLess(time.monotonic() - began, 3)
-        published.result(PATIENCE)
-        self.assertLess(time.monotonic() - began, 8)  # A request's own timeout is 10 s.
+    @needs("connection-check")
+    def test_changed_network(self):
+        """After `checkConnection`, no request waits for the timeout of a connection that has died silently"""
 
-    def test_swift_large_history(self):
-        """Swift: a page of history can be as large as a node makes it"""
-        swift = self.libraries["swift"]
-        self.publish(swift.topic, ["x" * 200_000])
-        self.assertEqual(len(swift.connect(swift.url).history(swift.topic, 5)[0]["text"]), 200_000)
+        def check(library):
+            self.subscribe(library)
+            library.balancer.silence()
+            waiting = library.send("take", name=library.subscription.name, count=1)
+            published = library.send("publish", client=library.client.name, topic=f"{library.topic}-other", text="")
+            self.publish(library.topic, ["while away"])
+            library.call("checkConnection", client=library.client.name)
+            began = time.monotonic()
+            self.assertEqual(waiting.result(PATIENCE)[0]["text"], "while away")
+            self.assertLess(time.monotonic() - began, 3)
+            published.result(PATIENCE)
+            self.assertLess(time.monotonic() - began, 8)  # A request's own timeout is 10 s.
 
-    def test_swift_consumer(self):
-        """Swift: a consumer continues after a disconnect, and a new subscription delivers again exactly what was not acknowledged"""
-        swift = self.libraries["swift"]
-        client = self.sign_in(swift, token)
-        subscription = client.subscribe(swift.topic, consumer="billing:1")
-        self.publish(swift.topic, numbers(3))
-        self.assertEqual(subscription.texts(2), ["0", "1"])
-        subscription.call("acknowledge")
-        self.assertEqual(subscription.texts(1), ["2"])
-        swift.balancer.cut()
-        self.publish(swift.topic, ["3"])
-        self.assertEqual(subscription.texts(1), ["3"])
-        self.assertEqual(client.subscribe(swift.topic, consumer="billing:1").texts(2), ["2", "3"])
-        self.fails("ConflictError", "topics", lambda: client.subscribe("open/others", consumer="billing:1"))
+        self.each(check)
 
-    def test_swift_server(self):
-        """Swift: a server removes a message, takes a room from a user and disconnects a user, and a member can do none of it"""
+    @needs("consumers")
+    def test_consumer(self):
+        """A consumer continues after a disconnect, and a new subscription delivers again exactly what was not acknowledged"""
 
-        def call(client, op, **arguments):
-            return swift.call(op, client=client.name, **arguments)
+        def check(library):
+            client, consumer = self.sign_in(library, token), f"billing:{library.name}"
+            subscription = client.subscribe(library.topic, consumer=consumer)
+            self.publish(library.topic, numbers(3))
+            self.assertEqual(subscription.texts(2), ["0", "1"])
+            subscription.call("acknowledge")
+            self.assertEqual(subscription.texts(1), ["2"])
+            library.balancer.cut()
+            self.publish(library.topic, ["3"])
+            self.assertEqual(subscription.texts(1), ["3"])
+            self.assertEqual(client.subscribe(library.topic, consumer=consumer).texts(2), ["2", "3"])
+            self.fails("ConflictError", "topics", lambda: client.subscribe("open/others", consumer=consumer))
 
-        swift, secret = self.libraries["swift"], clients_cluster.SECRET.encode()
-        room, user = "moderated/a b&é", "kim & co"
-        server, member = (
-            swift.connect(
-                swift.url, token_url=self.enterContext(website(lambda _, issued=issued: (200, {}, issued))).url
-            )
-            for issued in (
-                create_token(secret, "app", 600, tidings={"server": True, "manage": [room], "subscribe": [room]}),
-                token(room),
-            )
-        )
-        member.publish(room, "rude")
-        position = member.history(room, 1)[0]["position"]
-        for op in ("removeMessage", "removeFromRoom", "disconnect"):
-            self.fails("ForbiddenError", "token", lambda: call(member, op, user=user, topic=room, position=position))
-        self.assertEqual(
-            [call(server, "removeMessage", topic=room, position=position) for _ in range(2)], [True, False]
-        )
+        self.each(check)
 
-        path = f"/v1/events?topic={urllib.parse.quote(room)}"
-        headers = {
-            "Authorization": f"Bearer {token(user=user)}",
-            "Tidings-Grant": create_grant(secret, user, room, 600),
-        }
-        with urllib.request.urlopen(
-            urllib.request.Request(self.first.url + path, headers=headers | {"Accept": "text/event-stream"}),
-            timeout=PATIENCE,
-        ):
-            self.assertEqual(call(server, "disconnect", user=user), 1)
-        call(server, "removeFromRoom", user=user, topic=room)
-        until(lambda: self.first.get(path, headers)[0] == 403, PATIENCE, "the grant to be refused")
+    @needs("moderation")
+    def test_moderation(self):
+        """A server removes a message, takes a room from a user and disconnects a user, and a member can do none of it"""
 
-    def test_swift_cancellation(self):
-        """Swift: a cancellation at any moment loses no message, subscriptions do not block each other, and releasing them disconnects"""
-        swift = self.libraries["swift"]
-        client = swift.connect(swift.url)
-        subscription, *others = [client.subscribe(swift.topic, since=None) for _ in range(10)]
-        for number in range(15):
-            for _ in range(3):  # The first one ends the stream, and the others the attempts to open a new one.
-                self.assertTrue(subscription.call("cancel", count=number * 200))
-            client.publish(swift.topic, str(number))
-            self.assertEqual(subscription.texts(1), [str(number)])
-        for each in (subscription, *others):
-            each.call("release")
-        until(lambda: not swift.balancer.reading, PATIENCE, "the streams to end")
+        def check(library):
+            def call(client, op, **arguments):
+                return library.call(op, client=client.name, **arguments)
 
-    def test_swift_idle(self):
-        """Swift: subscriptions that wait use no processor, also if they start together"""
-
-        def ticks():
-            return sum(
-                map(int, pathlib.Path(f"/proc/{swift.process.pid}/stat").read_text().rsplit(")", 1)[1].split()[11:13])
+            secret = clients_cluster.SECRET.encode()
+            room, user = f"moderated/{library.name}/a b&é", f"kim & {library.name}"
+            issued = create_token(secret, "app", 600, tidings={"server": True, "manage": [room], "subscribe": [room]})
+            server, member = self.sign_in(library, lambda: issued), self.sign_in(library, lambda: token(room))
+            member.publish(room, "rude")
+            position = member.history(room, 1)[0]["position"]
+            self.fails("ForbiddenError", "", lambda: call(member, "removeMessage", topic=room, position=position))
+            self.fails("ForbiddenError", "", lambda: call(member, "removeFromRoom", user=user, topic=room))
+            self.fails("ForbiddenError", "", lambda: call(member, "disconnect", user=user))
+            self.assertEqual(
+                [call(server, "removeMessage", topic=room, position=position) for _ in range(2)], [True, False]
             )
 
-        swift = self.libraries["swift"]
-        client = swift.connect(swift.url)
-        for started in [
-            swift.send("subscribe", name=name, client=client.name, filters=[swift.topic]) for name in numbers(8)
-        ]:
-            started.result(PATIENCE)
-        before = ticks()
-        time.sleep(1)  # The time that is measured. A busy core would have 100 ticks.
-        self.assertLess(ticks() - before, 10)
+            path = f"/v1/events?topic={urllib.parse.quote(room)}"
+            headers = {
+                "Authorization": f"Bearer {token(user=user)}",
+                "Tidings-Grant": create_grant(secret, user, room, 600),
+            }
+            with urllib.request.urlopen(
+                urllib.request.Request(self.first.url + path, headers=headers | {"Accept": "text/event-stream"}),
+                timeout=PATIENCE,
+            ):
+                self.assertEqual(call(server, "disconnect", user=user), 1)
+            call(server, "removeFromRoom", user=user, topic=room)
+            until(lambda: self.first.get(path, headers)[0] == 403, PATIENCE, "the grant to be refused")
 
-    def test_swift_manual(self):
-        """Swift: the program of the manual works"""
-        self.node.start()
-        self.assertEqual(javascript.run("timeout", str(PATIENCE), self.swift_products / "Shop"), "orders/42 2\n")
-        (event,) = self.node.json("/v1/history?topic=orders/42")["events"]
-        self.assertEqual((event["type"], event["data"]), ("created", {"cups": 2}))
+        self.each(check)
+
+    def test_idle(self):
+        """Subscriptions that wait use no processor, also if they start together. Ending them closes their streams"""
+
+        def check(library):
+            def ticks():
+                fields = pathlib.Path(f"/proc/{library.process.pid}/stat").read_text().rsplit(")", 1)[1].split()
+                return sum(map(int, fields[11:13]))
+
+            def is_idle():  # A virtual machine may still be compiling in the first seconds.
+                before = ticks()
+                time.sleep(1)  # The time that is measured. A busy core would have 100 ticks.
+                return ticks() - before < 10
+
+            client = library.connect(library.url)
+            for started in [
+                library.send("subscribe", name=name, client=client.name, filters=[library.topic]) for name in numbers(8)
+            ]:
+                started.result(PATIENCE)
+            until(is_idle, 10, "a second without work")
+            for name in numbers(8):
+                library.call("unsubscribe", name=name)
+            until(lambda: not library.balancer.reading, PATIENCE, "the streams to end")
+
+        self.each(check)

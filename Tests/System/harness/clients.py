@@ -1,7 +1,4 @@
-"""Gives the JavaScript, Python and Swift libraries one interface, so that a case is written once.
-
-Each library runs in a driver: a small program in harness/drivers that reads commands and writes replies, one JSON object per line. Commands run concurrently.
-"""
+"""Gives all client libraries one interface, so that a case is written once. adapters/README.md has the protocol."""
 
 import concurrent.futures
 import contextlib
@@ -10,53 +7,14 @@ import itertools
 import json
 import os
 import pathlib
-import re
 import select
-import shutil
 import socket
 import socketserver
 import subprocess
-import sys
 import threading
-
-from . import javascript
-from .documents import PYTHON_CLIENT, blocks
-from .node import ROOT
 
 DRIVERS = pathlib.Path(__file__).with_name("drivers")
 PATIENCE = 60  # seconds after which a test stops waiting for something that must happen
-
-
-def build_swift(port):
-    """Builds the driver, and the program of the manual for a node at this port, in the manual's package. Returns the folder with both."""
-    project = ROOT / ".build" / "swift-client"
-    (manual,) = (ROOT / "docs").rglob("swift.md")
-    shown = {block.words[0]: "\n".join(block.lines) for block in blocks(manual) if block.words}
-    files = {
-        "Package.swift": shown["Package.swift"].replace("tidings-swift", f"{ROOT}/Sources/Clients/Swift")
-        + '\npackage.targets.append(.executableTarget(name: "Driver", dependencies: ["Tidings"]))',
-        "Sources/Shop/main.swift": shown["main.swift"].replace(":8080", f":{port}"),
-        "Sources/Driver/Driver.swift": (DRIVERS / "Driver.swift").read_text(),
-    }
-    for name, text in files.items():
-        path = project / name
-        path.parent.mkdir(parents=True, exist_ok=True)
-        if not path.exists() or path.read_text() != text:
-            path.write_text(text)
-    own_folders = [word for name in ("cache", "config", "security") for word in (f"--{name}-path", project / name)]
-    output = javascript.run("swift", "build", "--package-path", project, *own_folders, "-debug-info-format", "none")
-    assert not re.search(r"\.swift:\d+:\d+: \S*warning:", output), output
-    return project / ".build" / "debug"
-
-
-def driver_commands(test_class, swift_products):
-    """Returns the command of each driver, by name. JavaScript counts once for each of its transports."""
-    project = javascript.install(test_class)
-    shutil.copy(DRIVERS / "driver.js", project)
-    commands = {
-        f"js-{transport}": ["node", project / "driver.js", transport] for transport in ("websocket", "sse", "longpoll")
-    }
-    return commands | {"python": [sys.executable, "-B", DRIVERS / "driver.py"], "swift": [swift_products / "Driver"]}
 
 
 class Failure(Exception):
@@ -68,14 +26,14 @@ class Failure(Exception):
 
 
 class Library:
-    """A driver's process. Any error other than a typed one ends the process, and fails the commands that wait."""
+    """An adapter's process. Any error other than a typed one ends the process, and fails the commands that wait."""
 
-    def __init__(self, name, command):
+    def __init__(self, name, command, ca_file=None):
         self.name = name
         self.numbers = itertools.count()
         self.waiting = {}
         self.lock = threading.Lock()
-        environment = os.environ | {"PYTHONPATH": str(PYTHON_CLIENT)}
+        environment = os.environ | ({"SSL_CERT_FILE": ca_file, "NODE_EXTRA_CA_CERTS": ca_file} if ca_file else {})
         self.process = subprocess.Popen(
             command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True, env=environment
         )
@@ -97,7 +55,7 @@ class Library:
                 reply.get("value")
             )
         for future in list(self.waiting.values()):
-            future.set_exception(AssertionError(f"the driver has ended with code {self.process.wait()}"))
+            future.set_exception(AssertionError(f"the adapter has ended with code {self.process.wait()}"))
 
     def send(self, op, **arguments):
         """Returns a future for the reply."""
@@ -110,9 +68,9 @@ class Library:
     def call(self, op, **arguments):
         return self.send(op, **arguments).result(PATIENCE)
 
-    def connect(self, *urls, token_url=None, grant_url=None, retry_for=PATIENCE):
+    def connect(self, *urls, token_url=None, grant_url=None, retry_for=PATIENCE, **more):
         name = f"client-{next(self.numbers)}"
-        self.call("connect", name=name, urls=urls, retryFor=retry_for, tokenUrl=token_url, grantUrl=grant_url)
+        self.call("connect", name=name, urls=urls, retryFor=retry_for, tokenUrl=token_url, grantUrl=grant_url, **more)
         return Client(self, name)
 
 
@@ -124,11 +82,11 @@ class Client:
         """Publishes `text`, `json` or `hex`. Returns whether it was a duplicate."""
         return self.library.call("publish", client=self.name, topic=topic, text=text, **options)["duplicate"]
 
-    def history(self, topic, count, **before):
-        return self.library.call("history", client=self.name, topic=topic, count=count, **before)
+    def history(self, topic, count, **start):
+        return self.library.call("history", client=self.name, topic=topic, count=count, **start)
 
     def subscribe(self, *filters, **start):
-        """Starts with the earliest message by default, because a loop in JavaScript subscribes only when it takes its first event."""
+        """Starts with the earliest message by default. `since=None` starts with new messages."""
         name = f"subscription-{next(self.library.numbers)}"
         self.library.call("subscribe", name=name, client=self.name, filters=filters, **(start or {"since": "earliest"}))
         return Subscription(self.library, name)

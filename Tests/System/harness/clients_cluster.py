@@ -1,16 +1,19 @@
 """A cluster with access control, all client libraries, and the steps that their cases share."""
 
 import concurrent.futures
+import contextlib
 import json
 import pathlib
 import secrets
 import tempfile
 import unittest
 
+from . import adapters
 from .access import create_token
+from .certificates import write_self_signed
 from .cluster import Cluster
-from .node import Node, until
-from .clients import PATIENCE, Balancer, Failure, Library, build_swift, driver_commands, running, website
+from .node import until
+from .clients import PATIENCE, Balancer, Failure, Library, running, website
 
 SECRET = secrets.token_hex(32)
 RULES = "anyone status, manage open/#, subscribe open/#, publish @newest/#, subscribe @newest/#, writes unlimited\nusers stamp open/test_sender/#\nuser root admin, publish #\n"
@@ -24,39 +27,57 @@ def numbers(*bounds):
     return [str(number) for number in range(*bounds)]
 
 
-class LibrariesTestCase(unittest.TestCase):
+def needs(*features):
+    """Marks a case that runs only for the libraries with these features."""
+
+    def mark(case):
+        case.features = set(features)
+        return case
+
+    return mark
+
+
+class AdaptersTestCase(unittest.TestCase):
+    """Starts the selected adapters. In a case, `libraries` has those with the features that the case needs."""
+
+    candidates = adapters.NAMES
+
     @classmethod
     def setUpClass(cls):
-        cls.folder = folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
-        (folder / "secret").write_text(SECRET)
-        (folder / "rules").write_text(RULES)
-        options = ("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules", "--drain-window", "1s")
-        cls.cluster = Cluster(options=options, broker_options=("--shards", "4"))
-        cls.node = Node()  # for the program of the Swift manual
-        cls.addClassCleanup(cls.node.stop)
-        cls.swift_products = build_swift(cls.node.port)
-        cls.libraries = {
-            name: cls.enterClassContext(Library(name, command))
-            for name, command in driver_commands(cls, cls.swift_products).items()
-        }
-        cls.enterClassContext(cls.cluster)
-        # Clients use the first edge while it runs. The tests publish and look through the second one.
-        cls.first, cls.second = cls.cluster.edges
+        cls.folder = pathlib.Path(cls.enterClassContext(tempfile.TemporaryDirectory()))
+        cls.ca_file, cls.ca_key = str(cls.folder / "trusted.pem"), str(cls.folder / "trusted-key.pem")
+        write_self_signed(cls.ca_file, cls.ca_key)
+        cls.started = []
+        if adapters.FOREIGN_COMMAND:
+            cls.start_adapter("yours", adapters.FOREIGN_COMMAND)
+            return
+        for name in adapters.selected():
+            if name in cls.candidates:
+                with contextlib.suppress(unittest.SkipTest):  # test_adapters.py reports a missing compiler.
+                    for variant, command in adapters.build(name).items():
+                        cls.start_adapter(variant, command, adapters.features_in_manual()[name])
+        if not cls.started:
+            raise adapters.nothing_to_run("no library can run here. test_adapters.py says what is missing.")
+
+    @classmethod
+    def start_adapter(cls, name, command, features=None):
+        library = cls.enterClassContext(Library(name, command, cls.ca_file))
+        library.features = set(library.call("features")) if features is None else features
+        assert library.features <= adapters.features(), f"unknown features: {library.features - adapters.features()}"
+        cls.started.append(library)
 
     def setUp(self):
+        needed = getattr(getattr(self, self._testMethodName), "features", set())
+        self.libraries = {library.name: library for library in self.started if needed <= library.features}
+        if not self.libraries:
+            raise adapters.nothing_to_run(f"no library has {' and '.join(sorted(needed))}.")
         for library in self.libraries.values():
-            library.balancer = self.enterContext(running(Balancer([edge.port for edge in self.cluster.edges])))
-            library.url = library.balancer.url
             library.topic = f"open/{self._testMethodName}/{library.name}"
 
     def tearDown(self):
         self.each(lambda library: library.call("reset"))
-        for node in self.cluster.nodes:
-            if not node.is_running:
-                node.start(wait=False)
-        self.cluster.wait_healthy(PATIENCE)
 
-    def each(self, step, only=None):
+    def each(self, step):
         """Runs a step for all libraries at once. A failure names its library."""
 
         def run(library):
@@ -67,7 +88,7 @@ class LibrariesTestCase(unittest.TestCase):
                 raise
 
         with concurrent.futures.ThreadPoolExecutor(len(self.libraries)) as pool:
-            list(pool.map(run, [self.libraries[name] for name in only or self.libraries]))
+            list(pool.map(run, self.libraries.values()))
 
     def fails(self, kind, words, action):
         """Expects a typed error. Clients retry for `PATIENCE`, so one that retries this fails the test."""
@@ -76,6 +97,34 @@ class LibrariesTestCase(unittest.TestCase):
         self.assertEqual(caught.exception.kind, kind, caught.exception.message)
         self.assertRegex(caught.exception.message, words)
         return caught.exception
+
+
+class LibrariesTestCase(AdaptersTestCase):
+    """Adds a cluster. Each library reaches it through its own load balancer."""
+
+    @classmethod
+    def setUpClass(cls):
+        super().setUpClass()
+        folder = cls.folder
+        (folder / "secret").write_text(SECRET)
+        (folder / "rules").write_text(RULES)
+        options = ("--jwt-secret-file", f"{folder}/secret", "--access", f"{folder}/rules", "--drain-window", "1s")
+        cls.cluster = cls.enterClassContext(Cluster(options=options, broker_options=("--shards", "4")))
+        # Clients use the first edge while it runs. The tests publish and look through the second one.
+        cls.first, cls.second = cls.cluster.edges
+
+    def setUp(self):
+        super().setUp()
+        for library in self.libraries.values():
+            library.balancer = self.enterContext(running(Balancer([edge.port for edge in self.cluster.edges])))
+            library.url = library.balancer.url
+
+    def tearDown(self):
+        super().tearDown()
+        for node in self.cluster.nodes:
+            if not node.is_running:
+                node.start(wait=False)
+        self.cluster.wait_healthy(PATIENCE)
 
     def publish(self, topic, texts):
         self.store([{"topic": topic, "data": text} for text in texts])

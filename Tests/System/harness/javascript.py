@@ -44,7 +44,10 @@ def transports():
 
 def install(test_class):
     """Returns the folder of a new project that has the package, React and ws. It exists until the tests of the class have ended."""
-    folder = pathlib.Path(test_class.enterClassContext(tempfile.TemporaryDirectory()))
+    return install_into(pathlib.Path(test_class.enterClassContext(tempfile.TemporaryDirectory())))
+
+
+def install_into(folder):
     modules = folder / "node_modules"
     (modules / "tidings").mkdir(parents=True)
     (modules / "@types").mkdir()

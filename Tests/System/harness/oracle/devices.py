@@ -139,7 +139,7 @@ class MercurePage(InTab):
 
 
 def python_driver(root):
-    driver = root / "Tests/System/harness/drivers/driver.py"
+    driver = root / "Tests/System/harness/adapters/python/adapter.py"
     return Library("Python", ["env", f"PYTHONPATH={root}/Sources/Clients/Python", sys.executable, "-B", driver])
 
 
@@ -147,7 +147,7 @@ def swift_driver(root, folder):
     """Compiles the library and its driver as one module, which takes half the time of a package."""
     sources = [
         *(root / "Sources/Clients/Swift/Sources").rglob("*.swift"),
-        root / "Tests/System/harness/drivers/Driver.swift",
+        *(root / "Tests/System/harness/adapters/swift").glob("*.swift"),
     ]
     options = ("-module-name", "Tidings", "-swift-version", "6", "-parse-as-library", "-whole-module-optimization")
     javascript.run("swiftc", *options, *sources, "-o", folder / "driver")

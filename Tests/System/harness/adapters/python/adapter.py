@@ -1,4 +1,4 @@
-"""Runs the commands of harness/clients.py with the Python library."""
+"""Runs the commands of ../README.md with the Python library."""
 
 import asyncio
 import json
@@ -9,11 +9,18 @@ import urllib.request
 
 import tidings
 
-clients, subscriptions, notes = {}, {}, {}
+clients, subscriptions, notes, newest_items = {}, {}, {}, {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
-async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None):
+async def features():
+    return (
+        "catch-up addresses own-ca retry-reports message-cursors newest grants partial-refusal changing-filters signing "
+        "consumers load moderation"
+    ).split()
+
+
+async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None, caFile=None):
     def token():
         with urllib.request.urlopen(tokenUrl) as response:
             return response.read().decode()
@@ -28,7 +35,7 @@ async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None):
         token=tokenUrl and token,
         grants=grantUrl and grants,
         retry_for=retryFor,
-        tls=TLS,
+        tls=ssl.create_default_context(cafile=caFile) if caFile else TLS,
         on_retry=lambda error, _: notes[name].append(str(error)),
     )
 
@@ -80,7 +87,47 @@ async def take(name, count):
     items = []
     while len(items) < count and (item := await anext(subscriptions[name], None)):
         items.append(describe(item))
+        newest_items[name] = item
     return items
+
+
+async def cursor(name):
+    return subscriptions[name].cursor
+
+
+async def unsubscribe(name):
+    del subscriptions[name]
+
+
+async def acknowledge(name):
+    await subscriptions[name].ack(newest_items[name])
+
+
+async def removeMessage(client, topic, position):
+    return await clients[client].remove_message(topic, position)
+
+
+async def removeFromRoom(client, user, topic):
+    await clients[client].remove_from_room(user, topic)
+
+
+async def disconnect(client, user):
+    return (await clients[client].disconnect(user)).connections
+
+
+async def signToken(secret, user, expiresIn, **permissions):
+    return signed(tidings.create_token, secret, user, expires_in=expiresIn, **permissions)
+
+
+async def signGrant(secret, user, topic, expiresIn, publish=False):
+    return signed(tidings.create_grant, secret, user, topic, expires_in=expiresIn, publish=publish)
+
+
+def signed(sign, *arguments, **options):
+    try:
+        return sign(*arguments, **options)
+    except ValueError as error:
+        raise tidings.InvalidRequestError(str(error)) from error
 
 
 async def follow(client, filters, loadUrl, loadTimeout, count):

@@ -5,9 +5,9 @@ import Tidings
 import FoundationNetworking
 #endif
 
-/// Runs the commands of harness/clients.py with the Swift library.
+/// Runs the commands of ../README.md with the Swift library.
 @main @MainActor
-enum Driver {
+enum Adapter {
   struct Command: Decodable {
     let id: Int
     let op: String
@@ -67,6 +67,11 @@ enum Driver {
   static func run(_ command: Command) async throws -> Any? {
     let name = command.name ?? ""
     switch command.op {
+    case "features":
+      return [
+        "addresses", "retry-reports", "message-cursors", "newest", "grants", "partial-refusal", "connection-check",
+        "consumers", "load", "moderation",
+      ]
     case "reset":
       for task in tasks { task.cancel() }
       (tasks, clients, subscriptions) = ([], [:], [:])
@@ -129,7 +134,8 @@ enum Driver {
       try await clients[command.client!]!.removeFromRoom(user: command.user!, topic: command.topic!)
     case "disconnect": return try await clients[command.client!]!.disconnect(user: command.user!).connections
     case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
-    case "release": subscriptions[name] = nil
+    case "cursor": return await subscriptions[name]!.cursor
+    case "unsubscribe": subscriptions[name] = nil
     case "cancel":
       // Waits for an item, and gives up after `count` microseconds.
       let reader = Task { [subscription = subscriptions[name]!] in try await subscription.next() }

@@ -1,0 +1,258 @@
+// Runs the commands of ../README.md with the JavaScript library, over the transport in the first argument.
+
+import { setMaxListeners } from "node:events";
+import { createInterface } from "node:readline";
+import { InvalidRequestError, RefusedError, TidingsError } from "tidings";
+import { connect, createGrants, createToken } from "tidings/server";
+import WebSocket from "ws";
+
+const clients = {};
+const subscriptions = {};
+const notes = {}; // the retries of a client, or the filters that a subscription has lost
+let control = new AbortController();
+
+// The proxy of the tests looks into the frames.
+class Uncompressed extends WebSocket {
+  constructor(url, protocol) {
+    super(url, protocol, { perMessageDeflate: false });
+  }
+}
+
+function describe({ topic, type = null, sender = null, data, properties, responseTopic, correlationData }) {
+  const fields = {
+    topic,
+    type,
+    sender,
+    responseTopic,
+    correlation: correlationData && Buffer.from(correlationData).toString("hex"),
+  };
+  if (properties)
+    fields.properties = Object.fromEntries(Object.entries(properties).map(([name, value]) => [name, [value].flat()]));
+  if (data instanceof Uint8Array) return { ...fields, hex: Buffer.from(data).toString("hex") };
+  return { ...fields, [typeof data === "string" ? "text" : "json"]: data };
+}
+
+async function fetched(url, init) {
+  const response = await fetch(url, init);
+  if (!response.ok) throw new Error(`status ${response.status}`);
+  return response;
+}
+
+function asInvalidRequest(error) {
+  throw error instanceof TypeError ? new InvalidRequestError({ detail: error.message }) : error;
+}
+
+/** Collects the items of one subscription of the runner. */
+class Inbox {
+  items = [];
+  lifetime = new AbortController();
+  /** The library's latest subscription. */
+  subscription = null;
+
+  constructor(client) {
+    this.client = client;
+    control.signal.addEventListener("abort", () => this.lifetime.abort());
+  }
+
+  options(start, onStart) {
+    return {
+      ...start,
+      signal: this.lifetime.signal,
+      onGap: ({ reason, topics }) => this.add({ gap: reason, topics }),
+      onStart: (subscription) => {
+        this.subscription = subscription;
+        onStart(subscription.cursor);
+      },
+    };
+  }
+
+  add(item) {
+    this.items.push(item);
+    this.wake?.();
+  }
+
+  fail(error) {
+    this.failure = error;
+    this.wake?.();
+  }
+
+  async take(count) {
+    while (this.items.length < count && !this.hasEnded) {
+      if (this.failure) throw this.failure;
+      await new Promise((resolve) => {
+        this.wake = resolve;
+        this.pull?.();
+      });
+    }
+    return this.items.splice(0, count);
+  }
+}
+
+/** Reads with `events`, which stops downloading while nobody takes its items. */
+class Loop extends Inbox {
+  #events;
+  #next = null;
+
+  start(filters, start) {
+    return new Promise((resolve, reject) => {
+      this.#events = this.client.events(filters, this.options(start, resolve));
+      this.pull().then(() => (this.failure ? reject(this.failure) : resolve()));
+    });
+  }
+
+  pull() {
+    this.#next ??= this.#events.next().then(
+      ({ done, value }) => {
+        this.#next = null;
+        this.hasEnded = done;
+        if (done) this.wake?.();
+        else this.add(describe(value));
+      },
+      (error) => this.fail(error),
+    );
+    return this.#next;
+  }
+}
+
+/** Reads with `subscribe`, which continues without refused filters. A page joins a room with a further subscription. */
+class Handlers extends Inbox {
+  lost = [];
+  #byFilter = new Map();
+
+  start(filters, start) {
+    return new Promise((resolve, reject) => {
+      const onError = (error, { ended }) => {
+        if (!(error instanceof RefusedError)) return;
+        this.lost.push(...(ended ? error.topics.slice(0, -1) : error.topics));
+        if (!ended) return;
+        this.fail(error);
+        reject(error);
+      };
+      const options = { ...this.options(start, resolve), onError };
+      const subscription = this.client.subscribe(filters, (event) => this.add(describe(event)), options);
+      for (const filter of filters) this.#byFilter.set(filter, subscription);
+    });
+  }
+
+  async setFilters(filters, start = {}) {
+    for (const [filter, subscription] of this.#byFilter) {
+      if (filters.includes(filter)) continue;
+      subscription.unsubscribe();
+      this.#byFilter.delete(filter);
+    }
+    const added = filters.filter((filter) => !this.#byFilter.has(filter));
+    const [cursor] = await Promise.all(added.map((filter) => this.start([filter], start)));
+    return cursor ?? this.subscription.cursor;
+  }
+}
+
+const commands = {
+  features: () => [
+    ...["catch-up", "own-ca", "retry-reports", "newest", "grants", "partial-refusal", "changing-filters", "presence"],
+    ...["connection-check", "signing", "load", "moderation"],
+  ],
+
+  reset() {
+    control.abort();
+    control = new AbortController();
+  },
+
+  connect({ name, urls: [url], retryFor, tokenUrl, grantUrl }) {
+    const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
+    const grants =
+      grantUrl &&
+      (async (topics) => (await fetched(grantUrl, { method: "POST", body: JSON.stringify(topics) })).json());
+    notes[name] = [];
+    clients[name] = connect(url, {
+      transports: [process.argv[2]],
+      WebSocket: Uncompressed,
+      retryFor: retryFor * 1000,
+      token,
+      grants,
+      onError: (error) => notes[name].push(error.message),
+      onStatus: ({ state, error }) => state === "waiting" && error && notes[name].push(error.message),
+    });
+  },
+
+  reported: ({ name }) => notes[name],
+  checkConnection: ({ client }) => clients[client].checkConnection(),
+
+  async publish({ client, topic, text, json, hex, type, key, retain, close, properties, responseTopic, correlation }) {
+    const options = {
+      type,
+      key,
+      retain,
+      close,
+      properties,
+      responseTopic,
+      correlationData: correlation && Buffer.from(correlation, "hex"),
+      signal: control.signal,
+    };
+    const { duplicate } = await clients[client].publish(topic, hex ? Buffer.from(hex, "hex") : (text ?? json), options);
+    return { duplicate };
+  },
+
+  async subscribe({ name, client, filters, newest, continues, changes, ...start }) {
+    const source = newest ? connect(clients[client].base, { ...clients[client].options, newest }) : clients[client];
+    const inbox = new (continues || changes ? Handlers : Loop)(source);
+    subscriptions[name] = inbox;
+    notes[name] = inbox.lost;
+    await (changes ? inbox.setFilters(filters, start) : inbox.start(filters, start));
+  },
+
+  take: ({ name, count }) => subscriptions[name].take(count),
+  cursor: ({ name }) => subscriptions[name].subscription.cursor,
+  setFilters: ({ name, filters }) => subscriptions[name].setFilters(filters),
+  unsubscribe: ({ name }) => subscriptions[name].lifetime.abort(),
+
+  async history({ client, topic, count, before, upTo }) {
+    const events = await clients[client].history(topic, { before, upTo, limit: count, signal: control.signal });
+    return events.map((event) => ({ ...describe(event), position: event.position }));
+  },
+
+  async follow({ client, filters, loadUrl, loadTimeout, count }) {
+    const load = async ({ signal }) => (await fetched(loadUrl, { signal })).text();
+    const texts = [];
+    const options = { load, loadTimeout: loadTimeout * 1000, signal: control.signal };
+    for await (const { data } of clients[client].events(filters, options)) if (texts.push(data) === count) return texts;
+  },
+
+  presence({ name, client, topic, enter, member, data }) {
+    const inbox = new Inbox(clients[client]);
+    subscriptions[name] = inbox;
+    if (enter) inbox.client.options.member = { id: member ?? undefined, data: data ?? undefined };
+    inbox.room = inbox.client.presence(topic, undefined, { enter, signal: inbox.lifetime.signal });
+  },
+
+  members: ({ name }) => [...subscriptions[name].room.members.values()].map(({ id, data = null }) => ({ id, data })),
+
+  signToken: ({ secret, user, expiresIn, ...permissions }) =>
+    createToken(secret, user, { ...permissions, expiresInSeconds: expiresIn }).catch(asInvalidRequest),
+
+  async signGrant({ secret, user, topic, expiresIn, publish }) {
+    const options = { [publish ? "publish" : "subscribe"]: topic, expiresInSeconds: expiresIn };
+    return (await createGrants(secret, user, options).catch(asInvalidRequest))[topic];
+  },
+
+  removeMessage: ({ client, topic, position }) => clients[client].removeMessage(topic, position),
+  removeFromRoom: ({ client, user, topic }) => clients[client].removeFromRoom(user, topic),
+  disconnect: async ({ client, user }) => (await clients[client].disconnect(user)).connections,
+};
+
+async function run({ id, op, ...options }) {
+  try {
+    console.log(JSON.stringify({ id, value: await commands[op](options) }));
+  } catch (error) {
+    if (error.name === "AbortError") return;
+    if (!(error instanceof TidingsError)) throw error;
+    console.log(
+      JSON.stringify({
+        id,
+        error: { kind: error.name, message: error.message, outcome: error.outcome, key: error.key },
+      }),
+    );
+  }
+}
+
+setMaxListeners(0);
+for await (const line of createInterface({ input: process.stdin })) run(JSON.parse(line));
