@@ -67,7 +67,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   func isInputPaused(_ client: Client) -> Bool {
-    isPaused || isSigningIn || (hasFinalRequest && bodyPublisher == nil) || bodyPublisher?.isFull == true
+    isPaused || isSigningIn || (bodyPublisher.map { $0.isFull || $0.hasEnded } ?? hasFinalRequest)
       || client.output.pendingBytes + renderedBytes > RequestLimits.queuedResponseBytes
   }
 

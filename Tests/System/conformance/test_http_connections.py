@@ -85,6 +85,19 @@ class Connections(NodeTest):
                 self.assertTrue(wire.is_closed())
         self.assertEqual(self.fetch("GET", "/v1/history?topic=after/close").json()["events"], [])
 
+    def test_nothing_behind_a_split_body(self):
+        """The body of a request that follows one with `Tidings-Split` is stored on neither topic"""
+        for closes in "true", "false":
+            first, second = f"split/{closes}/first", f"split/{closes}/second"
+            fields = {"Tidings-Split": "lines", "Tidings-Close": closes}
+            with self.subTest(closes), Wire(self.port) as wire:
+                wire.send(b"".join(request("POST", f"/v1/topics/{to}", fields, f"{to}\n") for to in (first, second)))
+                self.assertEqual(wire.response().status, 200)
+                self.assertTrue(wire.is_closed())
+                events = self.fetch("GET", f"/v1/events?topic=split/{closes}/%2B&since=earliest").json()["events"]
+                stored = [(event["topic"], event["data"]) for event in events if event.get("data")]
+                self.assertEqual(stored, [(first, first)])
+
     def test_streams_close_too(self):
         """A request after one for a stream is not processed"""
         with Wire(self.port) as wire:
