@@ -234,7 +234,9 @@ public final class EdgeReactor: EdgeState {
     if events.contains(.peerFinished) || events.contains(.hangup) { connection.peerHasShutDown = true }
     if events.contains(.readable) || connection.peerHasShutDown, !connection.isClosed { read(connection) }
     handleEnd(of: connection, events)
-    if connection.peerHasShutDown, !connection.isClosed { reading.halfClosed.add(connection.key) }
+    if connection.peerHasShutDown, !connection.isClosed, reading.halfClosed.add(connection.key) {
+      connection.announceShutdown()
+    }
   }
 
   public func timerFired(_ timer: TimerKey) {

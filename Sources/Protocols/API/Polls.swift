@@ -176,7 +176,7 @@ private final class PendingPoll: RequestProtocol {
 
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
-    case .drain, .accessEnded, .silent: client.context.polling.finishWaiting(client)
+    case .drain, .accessEnded, .silent, .peerShutDown: client.context.polling.finishWaiting(client)
     default: handleWhileWaiting(event, client)
     }
   }

@@ -160,7 +160,7 @@ private final class WorkerRequest: RequestProtocol {
     case .refused(let problem): request.respond(problem)
     case .started:
       hasStarted = true
-      guard let stream else { return client.setTimer(after: wait) }
+      guard let stream else { return client.setTimer(after: client.peerHasShutDown ? .zero : wait) }
       stream.begin(request)
       WorkerStream(worker, stream, stream.isLines ? workers.lines : workers.events).begin(client)
     // The response follows in the next turn, with all that has arrived until then.
@@ -178,6 +178,7 @@ private final class WorkerRequest: RequestProtocol {
   func handle(_ event: ClientEvent, _ client: Client) {
     switch event {
     case .timer, .drain, .accessEnded: respond()
+    case .peerShutDown: client.setTimer(after: hasStarted ? .zero : .seconds(1))
     case .ended:
       worker.leave()
       handleWhileWaiting(event, client)

@@ -57,6 +57,7 @@ final class StreamWatcher: RequestProtocol {
     case .outputSent: outputSent(client)
     case .timer: timerFired(client)
     case .drain, .accessEnded: drain(client)
+    case .peerShutDown where isLongPoll: drain(client)
     case .inputEnded where !isLongPoll: client.close()
     case .closing: finishOutput(client)
     default: handleWhileWaiting(event, client)

@@ -14,6 +14,8 @@ extension HTTPSession: ClientProtocol {
     // A load balancer keeps its connections open, for the requests of any user or for health checks.
     let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && bodyStarted == nil
     status.needsNoPermission = proxy != nil || isChecking || !pendingResponses.isEmpty
+    let awaitsRoute = isPaused && deferredRequest == nil && !route.traits.contains(.isPipelined)
+    status.awaitsRead = awaitsRoute && [.get, .head, .query].contains(head.method)
     return status
   }
 

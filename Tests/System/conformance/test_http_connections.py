@@ -7,6 +7,7 @@ import pytest
 
 from harness.node import until
 from harness.node_test import NodeTest
+from harness.users import TestWithUsers
 from harness.wire import ConnectionEnded, Wire, fetch, request, stays_silent
 
 
@@ -219,15 +220,22 @@ class Connections(NodeTest):
                 self.assertTrue(wire.is_closed(1), "the connection is still open")
 
     def test_half_close_of_a_waiting_poll(self):
-        """A long-poll returns the event it waits for even if the client has half-closed the connection"""
-        with Wire(self.port) as wire:
-            wire.send(request("GET", "/v1/events?topic=half/wait&wait=30"))
-            time.sleep(0.05)
-            wire.finish_sending()
-            time.sleep(0.05)
-            self.publish("half/wait", "here")
-            self.assertEqual(wire.response().json()["events"][0]["data"], "here")
-            self.assertTrue(wire.is_closed(1))
+        """Each kind of long-poll is answered when its client closes the sending side, before or during the wait"""
+        self.assertEqual(self.fetch("PUT", "/v1/streams/half/stream", {"Content-Type": "text/plain"}).status, 201)
+        for path in (
+            "/v1/events?topic=half/wait&wait=60",
+            "/v1/events?topic=half/wait&wait=60&consumer=half-wait",
+            "/v1/events?topic=half/wait&wait=60&group=half-wait",
+            "/v1/streams/half/stream?offset=now&live=long-poll",
+        ):
+            for waits_first in False, True:
+                with self.subTest(path, waits_first=waits_first), Wire(self.port) as wire:
+                    wire.send(request("GET", path) * 2)
+                    if waits_first:
+                        self.assertTrue(stays_silent(wire, 0.3))
+                    wire.finish_sending().socket.settimeout(10)
+                    self.assertEqual([wire.response().status, wire.response().status], [204, 204])
+                    self.assertTrue(wire.is_closed())
 
     @pytest.mark.alone
     def test_slow_reader_of_answers(self):
@@ -243,6 +251,19 @@ class Connections(NodeTest):
             self.assertLess(time.monotonic() - began, 0.3)
             for _ in range(60):
                 self.assertEqual(len(wire.response().body), 500_000)
+
+
+class AbandonedPolls(TestWithUsers):
+    def test_closed_polls_stop_counting(self):
+        """A user with `connections 20` can abandon a hundred long-polls, one after another"""
+        self.start("user ann subscribe #, connections 20\n")
+        ann = self.bearer("ann")
+        for number in range(100):
+            with Wire(self.node.port) as wire:
+                # The node reads both requests at once, so the second one has started when the first is answered.
+                poll = f"/v1/events?topic=room/{number}"
+                wire.send(request("GET", poll, ann) + request("GET", poll + "&wait=60", ann))
+                self.assertEqual(wire.response().status, 200, number)
 
 
 class SlowClients(NodeTest):

@@ -131,6 +131,7 @@ extension Connection: ClientCommands {
     traits = profile.traits.subtracting(.isOfNode).union(traits.intersection(.isOfNode))
     transportNumber = UInt8(profile.transport.index)
     if !acceptsInput, undecodedBytes > 0 { changeExtras { $0.input.removeAll(keepingCapacity: false) } }
+    if peerHasShutDown { announceShutdown() }
   }
 
   func refuse(as listener: ListenerProtocol) {

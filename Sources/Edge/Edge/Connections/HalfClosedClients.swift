@@ -5,14 +5,20 @@ internal import EdgeKit
 ///
 /// TCP does not tell a client that has gone from one that has sent its request and still waits for the response. A write
 /// would show it, but a poll or a history writes nothing until it has read everything, which can be gigabytes. So such a
-/// client gets one to two seconds, and is then closed if the edge still reads for it.
+/// client gets one to two seconds, and is then closed if the edge still reads for it. A long-poll needs no such time: its
+/// protocol answers at `ClientEvent.peerShutDown`.
 struct HalfClosedClients {
   private var recent: [SlotKey] = []
   private var overdue: [SlotKey] = []
   /// For lookups only.
   private var known: Set<SlotKey> = []
 
-  mutating func add(_ key: SlotKey) { if known.insert(key).inserted { recent.append(key) } }
+  /// Returns false if the client is known already.
+  mutating func add(_ key: SlotKey) -> Bool {
+    guard known.insert(key).inserted else { return false }
+    recent.append(key)
+    return true
+  }
 
   /// Call this once a second. Returns the connections to close.
   mutating func removeReading(_ find: (SlotKey) -> Connection?) -> [Connection] {
@@ -34,7 +40,17 @@ struct HalfClosedClients {
 extension Connection {
   fileprivate var awaitsRead: Bool {
     if reader?.poll != nil { return true }
-    guard let questions = extras?.questions else { return false }
+    // A read can end with a write, such as the acknowledgement of a consumer. The client must learn its result.
+    guard let questions = extras?.questions, !questions.isEmpty else { return status.awaitsRead }
     return (0..<questions.count).contains { questions[$0].isRead }
+  }
+
+  /// Tells the protocol that the client has closed its sending side, after the protocol's current work.
+  func announceShutdown() {
+    guard acceptsProtocol else { return }
+    edge.jobs.start { [unowned edge, key] in
+      edge.connections[key]?.notify(.peerShutDown)
+      return false
+    }
   }
 }

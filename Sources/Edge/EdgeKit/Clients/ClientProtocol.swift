@@ -70,6 +70,9 @@ public struct ClientStatus {
   public var carriesClients = false
   /// Whether an unauthenticated client may stay beyond its time to sign in, as the health check of a balancer must.
   public var needsNoPermission = false
+  /// Whether the client waits for the response to a request that changes nothing. If the client has closed its sending
+  /// side, the edge ends such a wait within two seconds.
+  public var awaitsRead = false
   /// For a client without subscriptions that gets messages in another way. Administrators see it as its subscription.
   /// The client needs the permission for it.
   public var filter: Filter?
@@ -153,7 +156,10 @@ public enum ClientEvent {
 
   /// The client should connect to another node.
   case drain
-  /// The client sends nothing more.
+  /// The client has closed its sending side, which usually means that it has gone. Unlike `inputEnded`, this arrives
+  /// while the input is paused, and again after `speak`. A request that waits for news should be answered now.
+  case peerShutDown
+  /// The client sends nothing more, and all its input has been passed to `receive`.
   case inputEnded
   /// The client has closed the connection completely.
   case disconnected

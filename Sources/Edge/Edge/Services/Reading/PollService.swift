@@ -138,7 +138,8 @@ final class PollService: EdgeService, PollCommands {
       poll.waits ? fanout.areClosed(reader.filters) : reader.cursors[0].shardCursors.allSatisfy(\.isLast)
     // The rules may have changed since the request was checked.
     guard result.count == 0, result.gap == nil, !result.hasEnded, let audience = reader.audience,
-      let deadline = poll.deadline, deadline > now, !edge.isDraining, connection.usesOnlyAllowedTopics
+      let deadline = poll.deadline, deadline > now, !edge.isDraining, !connection.peerHasShutDown,
+      connection.usesOnlyAllowedTopics
     else { return finish(poll, reader, connection) }
     poll.dropEmptyResult()
     audience.remove(reader: connection.key)
