@@ -211,7 +211,7 @@ let modules: [Module] = [
     ]),
   Module(
     path: "Tests/Tools/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
-  Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration"]),
+  Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration", "Client"]),
   Module(
     path: "Sources/Programs/Commands", kind: .shell, heat: .cold,
     imports: [
@@ -226,7 +226,7 @@ let modules: [Module] = [
     ]),
   Module(
     path: "Tests/Tools/tidings-lab", kind: .program, heat: .cold,
-    imports: ["Core", "Linux", "Configuration", "Terminal", "Bench", "Simulator"]),
+    imports: ["Core", "Linux", "Configuration", "Client", "Terminal", "Bench", "Simulator"]),
 ]
 
 let strict: [SwiftSetting] = [

@@ -75,7 +75,7 @@ package struct CommandTable {
       Console.show(problem: refusal.problem, hint: refusal.hint)
       return ExitCode.failed
     } catch let error as ClientError {
-      Console.show(problem: "\(error)".printable(keeping: ["\n"]), hint: error.hint ?? "")
+      Console.show(problem: "\(error)", hint: error.hint ?? "")
       return ExitCode.failed
     } catch {
       Console.show(problem: "\(error)", hint: (error as? NotFoundError)?.hint ?? "")
@@ -89,7 +89,7 @@ package struct CommandTable {
     switch first {
     case "--help", "-h", "help":
       let command = first == "help" && words.count > 1 ? all.first { $0.names.contains(words[1]) } : nil
-      Console.print(command?.description.helpText ?? helpText)
+      Console.print(command.map { TerminalText(lines: $0.description.helpText) } ?? helpText)
     case "--version", "version": Console.print("tidings \(version)\n")
     default:
       guard let command = all.first(where: { $0.names.contains(first) }) else {
@@ -106,7 +106,7 @@ package struct CommandTable {
     return ExitCode.ok
   }
 
-  private var helpText: String {
+  private var helpText: TerminalText {
     func usage(_ command: Command) -> String { "\(command.description.name) \(command.synopsis)" }
     let width = all.map { usage($0).count }.max() ?? 0
     let paragraphs = groups.map { heading, commands in
@@ -115,16 +115,16 @@ package struct CommandTable {
         return
           "  \(usage(command))\(String(repeating: " ", count: width - usage(command).count))  \(command.summary)\(alias)\n"
       }
-      return "\(Console.styled(heading + ":", .bold))\n\(lines.joined())"
+      return TerminalText(heading + ":", .bold) + TerminalText(lines: "\n\(lines.joined())\n")
     }
-    return """
+    let introduction = """
       Tidings is a publish/subscribe server. Subscribers that were disconnected resume without gaps or duplicates.
 
       Usage: tidings COMMAND [OPTION…]
 
-      \(paragraphs.joined(separator: "\n"))
-      'tidings COMMAND --help' shows the options of a command. 'tidings --version' prints the version.
 
       """
+    let end = "'tidings COMMAND --help' shows the options of a command. 'tidings --version' prints the version."
+    return TerminalText(lines: introduction) + TerminalText(joining: paragraphs) + TerminalText(end) + .lineBreak
   }
 }

@@ -54,7 +54,7 @@ enum ContextCommand {
     if table.rows.isEmpty {
       Console.printNotice("no contexts found")
     } else {
-      Console.print(table.text(Output.palette))
+      Console.print(table.text)
     }
     return ExitCode.ok
   }

@@ -1,14 +1,12 @@
+public import Client
 public import Configuration
 import Core
 import Glibc
 
 /// Writes results to standard output and everything else to standard error, with colour only on a terminal.
+///
+/// All text becomes `TerminalText` here, so a command need not escape what it has got from a node or a file.
 public enum Console {
-  public enum Style: String {
-    case bold = "1"
-    case dim = "2"
-  }
-
   /// Whether standard output is a terminal.
   public static let isTerminal = isatty(1) == 1
 
@@ -20,32 +18,45 @@ public enum Console {
   /// Whether standard output shows colour.
   public static let colourOnOutput = wantsColour(1)
 
-  /// Returns `text` in `style` if standard output shows colour, otherwise unchanged.
-  public static func styled(_ text: String, _ style: Style) -> String {
-    colourOnOutput ? "\u{1b}[\(style.rawValue)m\(text)\u{1b}[0m" : text
-  }
-
   /// Writes to standard output. Returns false if that fails, for example because the reader has closed the pipe
   /// (`tidings sub | head`).
-  @discardableResult public static func print(_ text: String) -> Bool { write(text, to: 1) }
+  @discardableResult public static func print(_ text: TerminalText) -> Bool {
+    write(unescaped: text.rendered(withColour: colourOnOutput), to: 1)
+  }
+
+  /// Prints text with its own line breaks.
+  @discardableResult public static func print(_ lines: String) -> Bool { print(TerminalText(lines: lines)) }
+
+  /// Prints exactly one line, whatever the names in it contain.
+  @discardableResult public static func print(line: String) -> Bool { print(TerminalText(line) + .lineBreak) }
+
+  /// Prints messages that the user has asked for. A file or a pipe gets exactly these bytes.
+  public static func print(payload bytes: UnsafeRawBufferPointer) -> Bool {
+    isTerminal ? print(String(decoding: bytes, as: UTF8.self)) : write(bytes, to: 1)
+  }
+
+  /// Does nothing unless standard output is a terminal.
+  public static func clearScreen() { if isTerminal { write(unescaped: "\u{1b}[H\u{1b}[2J", to: 1) } }
 
   /// Prints an error and, in `hint`, what to do about it.
-  public static func show(problem: String, hint: String) {
-    let name = wantsColour(2) ? "\u{1b}[31mtidings:\u{1b}[0m" : "tidings:"
-    write("\(name) \(problem)\n", to: 2)
-    if !hint.isEmpty { write("  hint: \(hint)\n", to: 2) }
-  }
+  public static func show(problem: String, hint: String) { show(TerminalText("tidings:", .red), problem, hint: hint) }
 
   /// Prints a warning about something that is valid, but risky.
   public static func show(warning: String, hint: String) {
-    write("\(wantsColour(2) ? "\u{1b}[33mwarning:\u{1b}[0m" : "warning:") \(warning)\n", to: 2)
-    if !hint.isEmpty { write("  hint: \(hint)\n", to: 2) }
+    show(TerminalText("warning:", .yellow), warning, hint: hint)
   }
 
-  /// Prints progress, or other text that is not part of the result, to standard error.
-  public static func printNotice(_ text: String) { write(text + "\n", to: 2) }
+  private static func show(_ label: TerminalText, _ text: String, hint: String) {
+    show(label + TerminalText(" " + text) + .lineBreak)
+    if !hint.isEmpty { printNotice("  hint: \(hint)") }
+  }
 
-  @discardableResult private static func write(_ text: String, to descriptor: Int32) -> Bool {
+  /// Prints one line of progress, or of other text that is not part of the result, to standard error.
+  public static func printNotice(_ line: String) { show(TerminalText(line) + .lineBreak) }
+
+  private static func show(_ text: TerminalText) { write(unescaped: text.rendered(withColour: wantsColour(2)), to: 2) }
+
+  @discardableResult private static func write(unescaped text: String, to descriptor: Int32) -> Bool {
     var text = text
     return text.withUTF8 { write(UnsafeRawBufferPointer($0), to: descriptor) }
   }
@@ -55,7 +66,7 @@ public enum Console {
 
   /// Shows a prompt, and returns the line that is typed. It is empty at the end of the input.
   public static func ask(_ prompt: String) -> String {
-    write(prompt, to: 2)
+    show(TerminalText(prompt))
     return readLine() ?? ""
   }
 
@@ -66,16 +77,16 @@ public enum Console {
     guard tcgetattr(0, &settings) == 0 else { return nil }
     var hidden = settings
     hidden.c_lflag &= ~tcflag_t(ECHO)
-    write(question, to: 2)
+    show(TerminalText(question))
     tcsetattr(0, TCSAFLUSH, &hidden)
     let line = readLine()
     tcsetattr(0, TCSAFLUSH, &settings)
-    write("\n", to: 2)
+    show(.lineBreak)
     return line
   }
 
-  /// Writes all bytes. Returns false if that fails.
-  @discardableResult public static func write(_ bytes: UnsafeRawBufferPointer, to descriptor: Int32 = 1) -> Bool {
+  /// Writes all bytes to a file. Returns false if that fails.
+  @discardableResult public static func write(_ bytes: UnsafeRawBufferPointer, to descriptor: Int32) -> Bool {
     var rest = bytes
     while !rest.isEmpty {
       let count = Glibc.write(descriptor, rest.baseAddress, rest.count)

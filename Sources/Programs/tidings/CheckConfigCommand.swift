@@ -1,3 +1,4 @@
+import Client
 import Commands
 import Configuration
 import Core
@@ -88,17 +89,15 @@ enum CheckConfigCommand {
     number == 0 ? nil : "\(number) \(noun)\(number == 1 ? "" : "s")"
   }
 
-  private static func table(_ rows: [ConfigurationCheck.Row]) -> String {
+  private static func table(_ rows: [ConfigurationCheck.Row]) -> TerminalText {
     let first = rows.map(\.option.count).max() ?? 0
     let second = min(maximumColumnWidth, rows.map(\.value.count).max() ?? 0)
     func line(_ option: String, _ value: String, _ source: String) -> String {
-      "\(pad(option, first))  \(pad(value, second))  \(source)\n"
+      "\(pad(option, first))  \(pad(value, second))  \(source)"
     }
-    return Console.styled(line("OPTION", "VALUE", "FROM"), .bold)
-      + rows.map { row in
-        let text = line(row.option, row.value, row.source)
-        return row.source == "default" ? Console.styled(text, .dim) : text
-      }.joined()
+    let lines = rows.map { TerminalText(line($0.option, $0.value, $0.source), $0.source == "default" ? .dim : nil) }
+    return TerminalText(
+      joining: ([TerminalText(line("OPTION", "VALUE", "FROM"), .bold)] + lines).map { $0 + .lineBreak })
   }
 
   /// The widest that the column of values gets. A longer value moves only the rest of its own line.

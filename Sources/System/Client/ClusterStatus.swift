@@ -9,16 +9,16 @@ public enum ClusterStatus {
   }
 
   /// Formats the status as three paragraphs: the cluster, its nodes, its shards. Missing values are left empty.
-  public static func text(of response: ClientResponse, _ palette: Palette = .plain) throws(ClientError) -> String {
+  public static func text(of response: ClientResponse) throws(ClientError) -> TerminalText {
     let document = try response.document()
     guard let cluster = document["cluster"] else { throw .malformedResponse("it does not describe a cluster") }
     let nodes = (document["nodes"]?.array ?? []).sorted(by: precedes)
-    var paragraphs = [summary(cluster, document["totals"], palette)]
-    if !nodes.isEmpty { paragraphs.append(nodeTable(nodes).text(palette)) }
+    var text = summary(cluster, document["totals"])
+    if !nodes.isEmpty { text += .lineBreak + nodeTable(nodes).text }
     if let shards = document["shards"]?.array, !shards.isEmpty {
-      paragraphs.append(shardTable(shards, nodes).text(palette))
+      text += .lineBreak + shardTable(shards, nodes).text
     }
-    return paragraphs.joined(separator: "\n")
+    return text
   }
 
   /// The order of the dashboard: brokers before edges, and then by name.
@@ -33,12 +33,13 @@ public enum ClusterStatus {
     return (String(name.dropLast(digits)), digits, name)
   }
 
-  private static func summary(_ cluster: JSONValue, _ totals: JSONValue?, _ palette: Palette) -> String {
+  private static func summary(_ cluster: JSONValue, _ totals: JSONValue?) -> TerminalText {
     let name =
       text(cluster, "name").isEmpty ? text(cluster, "id") : "'\(text(cluster, "name"))' (\(text(cluster, "id")))"
-    var lines = [
-      "cluster \(name) is \(palette.state(text(cluster, "state"))): \(counted(cluster, "shards")), \(counted(cluster, "replicas"))"
-    ]
+    let headline =
+      TerminalText("cluster \(name) is ") + TerminalText(state: text(cluster, "state"))
+      + TerminalText(": \(counted(cluster, "shards")), \(counted(cluster, "replicas"))")
+    var lines: [String] = []
     // Otherwise the reasons say where it is stopped.
     if text(cluster, "state") == "degraded", text(cluster, "publishing") == "ok" { lines.append("  Publishing works.") }
     for reason in cluster["why"]?.array ?? [] { lines.append("  \(ValueText.plain(reason))") }
@@ -54,7 +55,7 @@ public enum ClusterStatus {
         "\(counted(totals, "connections")), \(counted(totals, "topics")), "
           + "\(ValueText.rate(totals["publishRate"])) published, \(ValueText.rate(totals["deliverRate"])) delivered")
     }
-    return lines.map { $0 + "\n" }.joined()
+    return headline + .lineBreak + TerminalText(joining: lines.map { TerminalText($0) + .lineBreak })
   }
 
   private static func nodeTable(_ nodes: [JSONValue]) -> TextTable {

@@ -11,32 +11,34 @@ public struct Details {
   private static let labels = ["seconds": "oldest", "bytes": "size", "keepAlive": "keep-alive"]
 
   private let now: WallTime
-  private var rows: [(label: String, value: String)] = []
+  private var rows: [(label: TerminalText, value: String)] = []
 
   public init(of object: JSONValue, at now: WallTime) {
     self.now = now
     add(fieldsOf: object, indent: "")
   }
 
-  public func text(_ palette: Palette = .plain) -> String {
-    let width = (rows.filter { !$0.value.isEmpty }.map(\.label.count).max() ?? 0) + 2
-    return rows.map { label, value in
-      let padding = value.isEmpty ? "" : String(repeating: " ", count: width - label.count)
-      return palette.heading(label) + padding + value + "\n"
-    }.joined()
+  public var text: TerminalText {
+    let width = (rows.filter { !$0.value.isEmpty }.map(\.label.width).max() ?? 0) + 2
+    var text = TerminalText()
+    for (label, value) in rows {
+      text += label + TerminalText(spaces: value.isEmpty ? 0 : width - label.width) + TerminalText(value) + .lineBreak
+    }
+    return text
   }
 
   private mutating func add(fieldsOf object: JSONValue, indent: String) {
     for field in object.object?.members ?? [] {
-      let label = indent + Self.label(of: field.name).printable()
+      let label = indent + Self.label(of: field.name)
       let parts = field.value.array ?? [field.value]
       guard parts.first?.object?.members.isEmpty == false else {
         let value = text(of: field.value, named: field.name)
-        rows.append((label, value.isEmpty ? "none" : value.printable()))
+        rows.append((TerminalText(label, .bold), value.isEmpty ? "none" : value))
         continue
       }
       for (index, part) in parts.enumerated() {
-        rows.append((parts.count > 1 ? "\(label) (\(index + 1) of \(parts.count))" : label, ""))
+        let heading = parts.count > 1 ? "\(label) (\(index + 1) of \(parts.count))" : label
+        rows.append((TerminalText(heading, .bold), ""))
         add(fieldsOf: part, indent: indent + "  ")
       }
     }

@@ -13,22 +13,28 @@ public final class EventPrinter: EventSink {
     case json
   }
 
+  public enum Destination: Equatable, Sendable {
+    /// A file or a pipe, which gets payloads exactly as they were published.
+    case program
+    /// The control characters of payloads are escaped, except for line breaks and tabs.
+    case terminal(hasColour: Bool)
+  }
+
   /// The size at which the buffer is written, even if more events are available.
   static let flushSize = 256 << 10
 
   private let style: Style
-  private let terminal: Palette?
+  private let destination: Destination
   private let output: Int32
   private let onNotice: (String) -> Void
   private var buffer = ByteBuffer()
 
   /// Creates a printer that writes to the descriptor `output` (default: standard output) and does not close it.
-  ///
-  /// If that is a terminal, `terminal` has its colours, and the control characters of payloads are escaped, except for
-  /// line breaks and tabs.
-  public init(style: Style, terminal: Palette? = nil, output: Int32 = 1, onNotice: @escaping (String) -> Void) {
+  public init(
+    style: Style, for destination: Destination = .program, output: Int32 = 1, onNotice: @escaping (String) -> Void
+  ) {
     self.style = style
-    self.terminal = terminal
+    self.destination = destination
     self.output = output
     self.onNotice = onNotice
   }
@@ -36,14 +42,15 @@ public final class EventPrinter: EventSink {
   public func writeEvent(_ json: UnsafeRawBufferPointer) throws(ClientError) {
     do throws(JSONError) {
       if style == .topicAndPayload {
-        buffer.append(text: (terminal ?? .plain).topic(try EventPayload.topic(of: json.bytes).printable()) + " ")
+        let topic = TerminalText(try EventPayload.topic(of: json.bytes), .cyan)
+        buffer.append(text: topic.rendered(withColour: destination == .terminal(hasColour: true)) + " ")
       }
-      if terminal == nil {
+      if destination == .program {
         try EventPrinter.append(json, as: style, to: &buffer)
       } else {
         var raw = ByteBuffer()
         try EventPrinter.append(json, as: style, to: &raw)
-        buffer.append(text: raw.freeze().text.printable(keeping: ["\n", "\t"]))
+        buffer.append(text: TerminalText(lines: raw.freeze().text).plain)
       }
     } catch {
       throw .malformedResponse("an event is not valid: \(error)")
@@ -65,8 +72,9 @@ public final class EventPrinter: EventSink {
   public func writeGap(_ json: UnsafeRawBufferPointer) throws(ClientError) {
     onNotice(GapNotice.text(json.bytes))
     guard style == .json else { return }
-    buffer.appendObject { $0.value("gap") { $0.append(compacting: json.bytes) } }
-    buffer.append("\n")
+    var event = ByteBuffer()
+    event.appendObject { $0.value("gap") { $0.append(compacting: json.bytes) } }
+    buffer.append(text: TerminalText(event.freeze().text).plain + "\n")
   }
 
   public func writeClosed(_ json: UnsafeRawBufferPointer) throws(ClientError) {

@@ -8,37 +8,38 @@ public struct TextTable: Sendable {
 
   public init(_ columns: [String]) { self.columns = columns }
 
-  /// Adds a row. Missing cells are left empty, surplus cells are ignored, and control characters are escaped.
+  /// Adds a row. Missing cells are left empty, and surplus cells are ignored.
   public mutating func add(_ cells: [String]) {
-    var row = cells.prefix(columns.count).map { $0.printable() }
+    var row = Array(cells.prefix(columns.count))
     while row.count < columns.count { row.append("") }
     rows.append(row)
   }
 
   /// The table as lines of text. Without rows, only the headings.
-  public func text(_ palette: Palette = .plain) -> String {
-    let all = [columns.map { $0.uppercased() }] + rows
+  public var text: TerminalText {
+    let headings = columns.map { TerminalText($0.uppercased(), .bold) }
+    let cells = rows.map { row in zip(columns, row).map { $0 == "state" ? TerminalText(state: $1) : TerminalText($1) } }
+    let all = [headings] + cells
     let widths = columns.indices.map { column in
-      all.map { TextTable.width($0[column]) }.filter { $0 <= TextTable.widestColumn }.max() ?? 0
+      all.map { $0[column].width }.filter { $0 <= TextTable.widestColumn }.max() ?? 0
     }
     let isNumeric = columns.indices.map { column in
       rows.contains { !$0[column].isEmpty } && rows.allSatisfy { TextTable.isNumber($0[column]) }
     }
-    var text = ""
-    for (index, row) in all.enumerated() {
-      var line = ""
+    var text = TerminalText()
+    for row in all {
+      // Spaces are written only before a cell, so that no line ends with them.
+      var spaces = 0
       for (column, cell) in row.enumerated() {
-        let padding = String(repeating: " ", count: max(0, widths[column] - TextTable.width(cell)))
-        let shown = index == 0 ? palette.heading(cell) : columns[column] == "state" ? palette.state(cell) : cell
-        line += (isNumeric[column] ? padding + shown : shown + padding) + (column + 1 < row.count ? "  " : "")
+        let padding = max(0, widths[column] - cell.width)
+        if isNumeric[column] { spaces += padding }
+        if cell.width > 0 { text += TerminalText(spaces: exchange(&spaces, with: 0)) + cell }
+        spaces += (isNumeric[column] ? 0 : padding) + 2
       }
-      while line.last == " " { line.removeLast() }
-      text += line + "\n"
+      text += .lineBreak
     }
     return text
   }
-
-  private static func width(_ cell: String) -> Int { cell.count }
 
   /// Whether a cell is a number, possibly with a unit. Times and addresses are not numbers.
   private static func isNumber(_ cell: String) -> Bool {

@@ -1,4 +1,5 @@
 import Bench
+import Client
 import Configuration
 import Core
 import Glibc
@@ -212,17 +213,19 @@ enum BenchCommand {
       defer { child.stop() }
       report = try BenchRun.run(plan, at: child.address, serverProcess: child.processID, progress: progress)
     }
-    Console.print(wantsJSON ? report.json + "\n" : table(report))
+    if wantsJSON { Console.print(report.json + "\n") } else { Console.print(table(report)) }
     for complaint in report.complaints { Console.printNotice("  \(complaint)") }
     return report.isSuccessful ? ExitCode.ok : ExitCode.failed
   }
 
   private static func kind(_ plan: BenchPlan) -> ServerAddress.Kind { plan.transport == .mqtt ? .mqtt : .http }
 
-  private static func table(_ report: BenchReport) -> String {
+  private static func table(_ report: BenchReport) -> TerminalText {
     let width = report.table.map(\.name.count).max() ?? 0
-    return report.table.map { row in
-      Console.styled(row.name, .dim) + String(repeating: " ", count: width - row.name.count) + "  \(row.value)\n"
-    }.joined()
+    let lines = report.table.map { row in
+      let padding = String(repeating: " ", count: width - row.name.count)
+      return TerminalText(row.name, .dim) + TerminalText(lines: "\(padding)  \(row.value)\n")
+    }
+    return TerminalText(joining: lines)
   }
 }

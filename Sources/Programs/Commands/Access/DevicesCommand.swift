@@ -87,7 +87,7 @@ enum DevicesCommand {
     guard let first = identifiers.first else { throw NotFoundError("'\(name)' has no stored session") }
     guard identifiers.contains(name) || identifiers.count == 1 else {
       throw UsageError(
-        "'\(name)' has several sessions", hint: "name one: \(identifiers.joined(separator: ", ").printable())")
+        "'\(name)' has several sessions", hint: "name one: \(identifiers.joined(separator: ", "))")
     }
     let identifier = identifiers.contains(name) ? name : first
     let query: QueryParameters = [("kind", "sessions"), ("owner", device["owner"]?.string), ("name", identifier)]
@@ -115,8 +115,9 @@ enum DevicesCommand {
   }
 
   private static func printSecret(of device: JSONValue, in response: ClientResponse, _ arguments: Arguments) throws {
-    let line = "\(ValueText.plain(device["name"])) \(ValueText.plain(device["secret"]))".printable() + "\n"
-    guard arguments.has("json") ? Output.print(json: response.body.slice(device.range)) : Console.print(line) else {
+    let line = "\(ValueText.plain(device["name"])) \(ValueText.plain(device["secret"]))"
+    guard arguments.has("json") ? Output.print(json: response.body.slice(device.range)) : Console.print(line: line)
+    else {
       throw ClientError.output(reason: "the secrets are lost; replace them with 'tidings devices rotate NAME'")
     }
   }

@@ -54,7 +54,7 @@ enum RefusalsCommand {
     sigprocmask(SIG_BLOCK, &signals, nil)
     let trace = try client.send(.post, "/v1/traces", subject + arguments.query("for")).document()
     guard let id = trace["id"]?.string else { throw ClientError.malformedResponse("it does not name the trace") }
-    Console.printNotice("tracing until \(ValueText.plain(trace["until"]))".printable())
+    Console.printNotice("tracing until \(ValueText.plain(trace["until"]))")
     let path = RequestTarget.path("/v1/traces", id)
     let missing = Result {
       try follow(path, client, arguments) { pause in
@@ -96,11 +96,13 @@ enum RefusalsCommand {
     }
   }
 
-  private static func line(_ event: JSONValue) -> String {
+  private static func line(_ event: JSONValue) -> TerminalText {
     let fields = (event.object?.members ?? []).filter { $0.name != "time" && $0.name != "event" }
-    let rest = fields.map { Console.styled($0.name.printable() + "=", .dim) + ValueText.plain($0.value).printable() }
-    let time = ValueText.plain(event["time"]).printable()
-    let kind = ValueText.plain(event["event"]).printable()
-    return ([time, Console.styled(kind, .bold)] + rest).joined(separator: " ") + "\n"
+    let rest = fields.map {
+      TerminalText(" ") + TerminalText($0.name + "=", .dim) + TerminalText(ValueText.plain($0.value))
+    }
+    let time = TerminalText(ValueText.plain(event["time"]) + " ")
+    let kind = TerminalText(ValueText.plain(event["event"]), .bold)
+    return time + kind + TerminalText(joining: rest) + .lineBreak
   }
 }

@@ -88,7 +88,7 @@ enum NodeCommand {
       identity = try requestLeave(of: name, admin, Consent(arguments, clusterOf: client))
     } catch let error as ClientError {
       guard case .rejected(let problem) = error, problem.status == 503 else { throw error }
-      Console.show(problem: "\(error)".printable(), hint: SurvivingDirectories.hint)
+      Console.show(problem: "\(error)", hint: SurvivingDirectories.hint)
       return ExitCode.failed
     }
     guard !arguments.has("no-wait") else { return report(nil, identity, arguments) }
@@ -110,7 +110,7 @@ enum NodeCommand {
       return try admin.request(.leave, for: name)
     } catch {
       guard case .rejected(let problem) = error, problem.status == 412 else { throw error }
-      Console.printNotice(problem.detail.printable())
+      Console.printNotice(problem.detail)
     }
     try consent.require(hint: "add or start a broker first, or accept this with --yes") {
       "Remove '\(name)'? You cannot undo this."

@@ -44,7 +44,7 @@ enum SettingsCommand {
     for field in try response.document()["settings"]?.object?.members ?? [] {
       table.add([field.name, ValueText.plain(field.value)])
     }
-    if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text(Output.palette)) }
+    if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text) }
     return ExitCode.ok
   }
 
@@ -73,11 +73,12 @@ enum SettingsCommand {
     let risk = document["risk"]?.string
     for change in changes where !arguments.has("json") {
       Console.print(
-        "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))\n")
+        line:
+          "\(ValueText.plain(change["name"])): \(ValueText.plain(change["from"])) -> \(ValueText.plain(change["to"]))")
     }
     for remark in document["remarks"]?.array ?? [] { Console.printNotice(ValueText.plain(remark)) }
     if deleted > 0 { Console.printNotice("this deletes \(ValueText.counted(deleted, "message"))") }
-    if let risk { Console.printNotice(risk.printable()) }
+    if let risk { Console.printNotice(risk) }
     guard !changes.isEmpty else {
       return Output.done("the settings already have these values", arguments, json: preview.body)
     }
@@ -106,7 +107,7 @@ enum SettingsCommand {
         let nodes = try client.send(.get, "/v1/cluster").document()["nodes"]?.array ?? []
         late = nodes.filter { $0["settings"]?.integer ?? .max <= version }.map { ValueText.plain($0["name"]) }
       } catch {
-        return Console.show(warning: "cannot see whether all nodes have the change: \(error)".printable(), hint: "")
+        return Console.show(warning: "cannot see whether all nodes have the change: \(error)", hint: "")
       }
       if late.isEmpty { return }
       usleep(UInt32(poll.interval.nanoseconds / 1000))

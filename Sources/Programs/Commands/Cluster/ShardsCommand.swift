@@ -51,7 +51,7 @@ enum ShardsCommand {
         ValueText.plain(shard["id"]), ValueText.plain(shard["state"]), origin(of: shard),
       ])
     }
-    if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text(Output.palette)) }
+    if arguments.has("json") { Output.print(json: response.body) } else { Console.print(table.text) }
     if let progress = document["progress"] { Console.printNotice(ValueText.plain(progress)) }
     return ExitCode.ok
   }
@@ -72,7 +72,7 @@ enum ShardsCommand {
     let splits = preview["splits"]?.array ?? []
     let planned = preview["planned"]?.integer ?? 0
     for shard in splits where !arguments.has("json") {
-      Console.print("shard \(ValueText.plain(shard["id"])): \(origin(of: shard))\n")
+      Console.print(line: "shard \(ValueText.plain(shard["id"])): \(origin(of: shard))")
     }
     for sentence in preview["order"]?.array ?? [] { Console.printNotice(ValueText.plain(sentence)) }
     let deleted = preview["deletes"]?.integer ?? 0

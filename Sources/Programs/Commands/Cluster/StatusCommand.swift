@@ -43,17 +43,15 @@ enum StatusCommand {
       return ExitCode.ok
     }
     while true {
-      var shown: String
       do throws(ClientError) {
-        shown = try text(client, asJSON: arguments.has("json"))
+        let shown = try text(client, asJSON: arguments.has("json"))
+        if !arguments.has("json") { Console.clearScreen() }
+        guard Console.print(shown) else { return ExitCode.failed }
       } catch {
         // Keep polling, to show when the node is back.
         guard error.isTransient else { throw error }
         Console.printNotice("tidings: \(error)")
-        shown = ""
       }
-      let clear = Console.isTerminal && !arguments.has("json") && !shown.isEmpty ? "\u{1b}[H\u{1b}[2J" : ""
-      guard Console.print(clear + shown) else { return ExitCode.failed }
       usleep(UInt32(pause.nanoseconds / 1000))
     }
   }
@@ -87,9 +85,9 @@ enum StatusCommand {
     }
   }
 
-  private static func text(_ client: HTTPClient, asJSON: Bool) throws(ClientError) -> String {
+  private static func text(_ client: HTTPClient, asJSON: Bool) throws(ClientError) -> TerminalText {
     let response = try ClusterStatus.fetch(client)
-    guard asJSON else { return try ClusterStatus.text(of: response, Output.palette) }
-    return response.body.text.split(separator: "\n").joined() + "\n"
+    guard asJSON else { return try ClusterStatus.text(of: response) }
+    return TerminalText(response.body.text.split(separator: "\n").joined()) + .lineBreak
   }
 }

@@ -26,14 +26,19 @@ enum UpgradeCommand {
     let state = try response.document()
     func field(_ name: String) -> String { ValueText.plain(state[name]) }
     let obstacles = state["obstacles"]?.array ?? []
-    var text = "the cluster has format level \(field("level")), and runs with release \(field("release")) or newer\n"
+    var lines = ["the cluster has format level \(field("level")), and runs with release \(field("release")) or newer"]
     if field("level") == field("targetLevel") {
-      text += "there is nothing left to finish\n"
+      lines.append("there is nothing left to finish")
     } else if obstacles.isEmpty {
-      text += "all nodes support level \(field("targetLevel")); after 'tidings upgrade finish', you cannot go back\n"
+      lines.append(
+        "all nodes support level \(field("targetLevel")); after 'tidings upgrade finish', you cannot go back")
     }
-    for obstacle in obstacles { text += ValueText.plain(obstacle) + "\n" }
-    if arguments.has("json") { Output.print(json: response.body) } else { Console.print(text) }
+    lines += obstacles.map(ValueText.plain)
+    if arguments.has("json") {
+      Output.print(json: response.body)
+    } else {
+      for line in lines { Console.print(line: line) }
+    }
     return ExitCode.ok
   }
 }

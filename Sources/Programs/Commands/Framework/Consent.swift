@@ -40,7 +40,7 @@ package struct Consent {
   }
 
   private static func describe(_ name: String?, _ place: String) -> String {
-    name.map { "Cluster '\($0.printable())' \(place)" } ?? "Cluster \(place)"
+    name.map { "Cluster '\($0)' \(place)" } ?? "Cluster \(place)"
   }
 
   /// Returns only if the operator agrees. `question` is not evaluated with `--yes`, so it may print details.
@@ -54,7 +54,7 @@ package struct Consent {
     let answer = Console.ask("\(text) [y/N] ")
     guard ["y", "yes"].contains(answer.lowercased().filter { !$0.isWhitespace }) else {
       throw Refused(
-        problem: "nothing was changed, because the answer was '\(answer.printable())', not 'yes'", hint: hint)
+        problem: "nothing was changed, because the answer was '\(answer)', not 'yes'", hint: hint)
     }
   }
 }

@@ -8,13 +8,12 @@ import Terminal
 /// Prints the result of a command: as text for people, or with `--json` as one line for programs.
 package enum Output {
   package static let option = OptionDescription(switch: "json", "print JSON, one object per line")
-  static let palette = Palette(isOn: Console.colourOnOutput)
 
   /// Returns false if standard output is closed.
   @discardableResult static func print(json: Bytes) -> Bool {
     var line = ByteBuffer()
     line.append(compacting: json.bytes)
-    return Console.print(line.freeze().text.printable() + "\n")
+    return Console.print(line: line.freeze().text)
   }
 
   /// Prints a result on standard output.
@@ -35,7 +34,7 @@ package enum Output {
   }
 
   @discardableResult static func done(_ text: String, _ arguments: Arguments, json: Bytes) -> Int32 {
-    if arguments.has("json") { print(json: json) } else { Console.printNotice(text.printable()) }
+    if arguments.has("json") { print(json: json) } else { Console.printNotice(text) }
     return ExitCode.ok
   }
 
@@ -53,7 +52,7 @@ package enum Output {
     if arguments.has("json") {
       print(json: response.body)
     } else {
-      Console.print(Details(of: document, at: SystemClock.wall()).text(palette))
+      Console.print(Details(of: document, at: SystemClock.wall()).text)
     }
     return exitCode(missing: document.missing)
   }
@@ -63,7 +62,7 @@ package enum Output {
   static func exitCode(missing: [String]) -> Int32 {
     guard !missing.isEmpty else { return ExitCode.ok }
     Console.show(
-      warning: "this is incomplete: no answer from \(missing.joined(separator: ", ").printable())",
+      warning: "this is incomplete: no answer from \(missing.joined(separator: ", "))",
       hint: "run 'tidings status' to see why")
     return ExitCode.failed
   }

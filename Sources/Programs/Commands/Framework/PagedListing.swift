@@ -53,7 +53,7 @@ struct PagedListing {
       let used = columns.indices.filter { index in rows.contains { index < $0.count && !$0[index].isEmpty } }
       var table = TextTable(used.map { columns[$0].heading })
       for row in rows { table.add(used.filter { $0 < row.count }.map { row[$0] }) }
-      Console.print(table.text(Output.palette))
+      Console.print(table.text)
     } else if !arguments.has("json"), end.missing.isEmpty {
       Console.printNotice("no \(noun) found")
     }

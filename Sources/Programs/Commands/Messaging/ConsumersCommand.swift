@@ -105,7 +105,7 @@ enum ConsumersCommand {
       guard case .rejected(let problem) = error, problem.status == 404, arguments.text("owner") == nil else {
         throw error
       }
-      throw NotFoundError("\(error)".printable(), hint: "if the list shows it with an owner, add --owner OWNER")
+      throw NotFoundError("\(error)", hint: "if the list shows it with an owner, add --owner OWNER")
     }
   }
 }

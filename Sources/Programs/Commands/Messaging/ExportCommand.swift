@@ -133,7 +133,7 @@ private struct MessageExport: ~Copyable {
 
   private mutating func flush() {
     // The reader has closed the pipe, as `| head` does.
-    if !buffer.withUnsafeBytes({ Console.write($0) }) { exit(ExitCode.ok) }
+    if !buffer.withUnsafeBytes({ Console.print(payload: $0) }) { exit(ExitCode.ok) }
     buffer.removeAll()
   }
 

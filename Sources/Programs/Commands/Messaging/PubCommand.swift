@@ -199,7 +199,9 @@ enum PubCommand {
     } else if Console.isTerminal, !response.body.isEmpty {
       let document = try JSONValue(parsing: response.body.bytes)
       let what = document["duplicate"]?.boolean == true ? "already published" : "published"
-      if let cursor = document["cursor"]?.string { Console.print(Console.styled("\(what): \(cursor)", .dim) + "\n") }
+      if let cursor = document["cursor"]?.string {
+        Console.print(TerminalText("\(what): \(cursor)", .dim) + .lineBreak)
+      }
     }
   }
 }

@@ -50,7 +50,9 @@ enum SubCommand {
     request.wantsNewest = arguments.has("newest")
     let style: EventPrinter.Style =
       arguments.has("json") ? .json : arguments.has("verbose") ? .topicAndPayload : .payload
-    let printer = EventPrinter(style: style, terminal: Console.isTerminal ? Output.palette : nil) {
+    let destination: EventPrinter.Destination =
+      Console.isTerminal ? .terminal(hasColour: Console.colourOnOutput) : .program
+    let printer = EventPrinter(style: style, for: destination) {
       Console.printNotice("tidings: \($0)")
     }
     var generator = SystemRandomNumberGenerator()

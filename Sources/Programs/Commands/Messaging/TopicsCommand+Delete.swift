@@ -22,7 +22,7 @@ extension TopicsCommand {
     let deletion = TopicDeletion(client: client)
     let topics = try deletion.topics(matching: filters)
     if arguments.has("dry-run") {
-      for topic in topics { Output.result(topic.printable() + "\n", arguments) { $0.member("topic", topic) } }
+      for topic in topics { Output.result(topic + "\n", arguments) { $0.member("topic", topic) } }
       return ExitCode.ok
     }
     if !topics.isEmpty {
@@ -30,7 +30,7 @@ extension TopicsCommand {
         let size = try deletion.size(of: filters).map {
           "up to \(ValueText.counted($0.messages, "message")) (\(ByteSize.rounded($0.bytes)))"
         }
-        for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic.printable()) }
+        for topic in topics.prefix(namedTopics) { Console.printNotice("  " + topic) }
         if topics.count > namedTopics { Console.printNotice("  and \(topics.count - namedTopics) more") }
         return
           "Delete \(ValueText.counted(topics.count, "topic")) with \(size ?? "all their messages")? You cannot undo this."
@@ -42,7 +42,7 @@ extension TopicsCommand {
       do throws(ClientError) { try deletion.eraseExpired(matching: filter) } catch {
         // The user may manage only some of the topics, or the upgrade from 0.3.0 is not finished.
         guard case .rejected(let problem) = error, [400, 401, 403].contains(problem.status) else { throw error }
-        Console.show(warning: "expired messages of \(filter) can stay on the disks: \(error)".printable(), hint: "")
+        Console.show(warning: "expired messages of \(filter) can stay on the disks: \(error)", hint: "")
       }
     }
     return Output.done("\(ValueText.counted(count, "topic")) deleted", arguments) { $0.member("deleted", count) }

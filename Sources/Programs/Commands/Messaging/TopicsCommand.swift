@@ -73,7 +73,7 @@ enum TopicsCommand {
   private static func printValue(_ arguments: Arguments, _ topics: [String]) throws -> Int32 {
     let response = try NodeConnection.client(arguments).send(.get, RequestTarget.topicPath(topics[0]))
     if arguments.has("json") || Console.isTerminal {
-      return Output.result(response.body.text.printable(keeping: ["\n", "\t"]) + "\n", arguments) { json in
+      return Output.result(response.body.text + "\n", arguments) { json in
         json.member("topic", topics[0])
         json.member("datacontenttype", response.contentType)
         if let text = String(validating: response.body.array, as: UTF8.self) {
@@ -85,6 +85,6 @@ enum TopicsCommand {
         }
       }
     }
-    return response.body.withUnsafeBytes { Console.write($0) } ? ExitCode.ok : ExitCode.failed
+    return response.body.withUnsafeBytes { Console.print(payload: $0) } ? ExitCode.ok : ExitCode.failed
   }
 }

@@ -69,7 +69,7 @@ enum WebhooksCommand {
 
   private static func lastError(_ error: JSONValue?) -> String {
     let topic = error?["topic"]?.string.map { ", \($0)" } ?? ""
-    return error?["reason"]?.string.map { "\(PagedListing.relativeTime(error?["time"]))\(topic): \($0)".printable() }
+    return error?["reason"]?.string.map { "\(PagedListing.relativeTime(error?["time"]))\(topic): \($0)" }
       ?? ""
   }
 
@@ -87,7 +87,7 @@ enum WebhooksCommand {
     }
     for name in names {
       let response = try client.send(.put, path(name), json: Bytes.object { $0.member("release", true) })
-      _ = Output.done("'\(name.printable())' was released", arguments, json: response.body)
+      _ = Output.done("'\(name)' was released", arguments, json: response.body)
     }
     return ExitCode.ok
   }
@@ -118,7 +118,7 @@ enum WebhooksCommand {
     let response = try NodeConnection.client(arguments).send(method, path(name), json: body)
     Output.done("'\(name)' was \(method == .post ? "created" : "changed")", arguments, json: response.body)
     if !arguments.has("json"), let secret = try response.document()["secret"]?.string {
-      Console.print(secret.printable() + "\n")
+      Console.print(line: secret)
     }
     return ExitCode.ok
   }

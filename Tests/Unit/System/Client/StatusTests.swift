@@ -17,8 +17,8 @@ struct StatusTests {
     table.add(["longer é", "1000"])
     let huge = String(repeating: "x", count: 81)
     table.add([huge, "2"])
-    #expect(table.text() == "NAME      COUNT  NOTE\na             1  x\nlonger é   1000\n\(huge)      2\n")
-    #expect(TextTable(["a"]).text() == "A\n")
+    #expect(table.text.plain == "NAME      COUNT  NOTE\na             1  x\nlonger é   1000\n\(huge)      2\n")
+    #expect(TextTable(["a"]).text.plain == "A\n")
   }
 
   @Test("The status shows the cluster, its nodes and its shards, with the names of the nodes")
@@ -35,7 +35,7 @@ struct StatusTests {
          "totals":{"connections":3,"topics":2,"published":1042,"delivered":99,"publishRate":12.4,"deliverRate":0}}
         """))
     #expect(
-      text == """
+      text.plain == """
         cluster 0123456789ab is degraded: 2 shards, 3 replicas
           Publishing works.
           broker-2 is suspect
@@ -58,7 +58,7 @@ struct StatusTests {
         {"cluster":{"id":"0123456789ab","state":"healthy","shards":1,"replicas":3},"nodes":[],"totals":{},
          "shards":[{"id":0,"state":"ok","replicas":[{"node":"bb","match":0,"lag":90543184010}]}]}
         """))
-    #expect(text.hasSuffix("bb (catching up)\n"))
+    #expect(text.plain.hasSuffix("bb (catching up)\n"))
   }
 
   @Test("A response that is not a cluster status is an error")
@@ -80,10 +80,10 @@ struct StatusTests {
     var table = TextTable(["state", "name"])
     table.add(["ok", "é\u{1b}[2J\n\u{9b}\u{202e}"])
     #expect(
-      table.text(Palette(isOn: true))
+      table.text.rendered(withColour: true)
         == "\u{1b}[1mSTATE\u{1b}[0m  \u{1b}[1mNAME\u{1b}[0m\n\u{1b}[32mok\u{1b}[0m     é\\u001b[2J\\n\\u009b\\u202e\n")
     let object = try response(#"{"name":"a\r","idle":true,"gone":null}"#).document()
-    #expect(Details(of: object, at: WallTime(milliseconds: 0)).text() == "name  a\\u000d\nidle  yes\ngone  none\n")
+    #expect(Details(of: object, at: WallTime(milliseconds: 0)).text.plain == "name  a\\u000d\nidle  yes\ngone  none\n")
   }
 
   @Test("A list continues after short pages, stops at its limit, and names all that did not answer")

@@ -121,7 +121,7 @@ struct OutageLog {
   init(of activity: String) { self.activity = activity }
 
   mutating func note(_ error: any Error) {
-    let text = "\(error)".printable()
+    let text = "\(error)"
     if text != shown { Console.printNotice("tidings: \(activity) has failed, and is retried: \(text)") }
     shown = text
   }
