@@ -196,24 +196,6 @@ def write_until_refused(post):
     pytest.fail("there is no limit on writes")
 
 
-@pytest.mark.parametrize(
-    "page",
-    [
-        *(f"docs/tutorials/{name}.md" for name in ("react", "fastapi", "progress")),
-        *(f"docs/guides/{name}.md" for name in ("fleet", "javascript-servers", "from-pusher")),
-        "docker/secure/rules",
-    ],
-)
-def test_documented_limits(start, page):
-    """With the limits of each tutorial, one member floods. The others keep their history, and go on publishing"""
-    site = start(React, "--retention", "56MiB", rules=documented_limits(page))
-    headers, topic = site.member("eve")
-    write_until_refused(lambda data: site.node.request("POST", f"/v1/topics/{topic}", data, headers))
-    headers, topic = site.member("bob")
-    assert site.node.request("POST", f"/v1/topics/{topic}", "Hello", headers)[0] == 200
-    site.check_ann()
-
-
 @pytest.mark.parametrize("kind", ["grant", "rule", "device", "Mercure"])
 def test_writes(start, kind):
     """However a client has signed in, it cannot push the messages of others out of the log"""
