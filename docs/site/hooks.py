@@ -41,19 +41,13 @@ def on_config(config):
 
 
 def navigation():
-    """Returns the lists of the front page as sections. The examples follow their own index page."""
+    """Returns the headings and lists of the front page as sections. The examples follow their own index page."""
     sections, places = [{"Home": "README.md"}], {}
     for heading, text in re.findall(r"^## (.+)\n((?:(?!## ).*\n)*)", (DOCS / "README.md").read_text(), re.MULTILINE):
-        entries = []
+        ungrouped, *groups = re.split(r"^### (.+)\n", text, flags=re.MULTILINE)
+        entries = entries_of(ungrouped, places)
+        entries += [{title: entries_of(items, places)} for title, items in zip(groups[::2], groups[1::2])]
         sections.append({heading: entries})
-        for item in re.findall(r"^- .*\n(?: +- .*\n)*", text, re.MULTILINE):
-            pages = re.findall(r"^ *- \[(.+?)\]\((.+?\.md)\)", item, re.MULTILINE)
-            title, first = pages[0]
-            is_chapter = len(pages) > 1 or first.endswith("README.md") and any((DOCS / first).parent.glob("*/*.md"))
-            chapter = [{name: page} for name, page in pages]
-            entries.append({title: chapter if is_chapter else first})
-            for _, page in pages:
-                places[DOCS / page] = chapter if is_chapter and (page != first or len(pages) == 1) else entries
     examples = DOCS / "examples"
     for page in sorted(set(DOCS.rglob("*.md")) - set(places) - {DOCS / "README.md"}):
         name = page.relative_to(DOCS).as_posix()
@@ -62,6 +56,20 @@ def navigation():
         else:
             log.warning(f"docs/{name} is not in the navigation. Add it to a list in docs/README.md.")
     return sections
+
+
+def entries_of(text, places):
+    """Converts a list of links. `places` gets the list that each page is in, or that it is the index of."""
+    entries = []
+    for item in re.findall(r"^- .*\n(?: +- .*\n)*", text, re.MULTILINE):
+        pages = re.findall(r"^ *- \[(.+?)\]\((.+?\.md)\)", item, re.MULTILINE)
+        title, first = pages[0]
+        is_chapter = len(pages) > 1 or first.endswith("README.md") and any((DOCS / first).parent.glob("*/*.md"))
+        chapter = [{name: page} for name, page in pages]
+        entries.append({title: chapter if is_chapter else first})
+        for _, page in pages:
+            places[DOCS / page] = chapter if is_chapter and (page != first or len(pages) == 1) else entries
+    return entries
 
 
 def on_files(files, config):

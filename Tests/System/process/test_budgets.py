@@ -1,4 +1,4 @@
-"""What a client can make a node hold, compared with what it has sent. docs/operate/security.md states the multiple and the constants."""
+"""What a client can make a node hold, compared with what it has sent."""
 
 import contextlib
 import json
