@@ -17,6 +17,7 @@ from .python_client import tidings
 from .websocket import WebSocket
 
 NOTICE = datetime.timedelta(days=365)
+IS_PUBLISHED = False  # docs/internals/releasing.md says when to change it.
 
 
 def output(*words):
@@ -242,8 +243,15 @@ def write(file):
 
 
 def gone_too_early(kept, present, changelog, today):
-    """The names of a release that are not present, unless the changelog has deprecated them, or what they belong to, for long enough."""
-    withdrawn = tuple(
+    """The names of a release that are not present, unless the changelog has deprecated them, or what they belong to, for long enough.
+
+    Until the first publication, it is enough that the changelog lists them as removed or renamed.
+    """
+    changes = (
+        [] if IS_PUBLISHED else re.findall(r"^- (?:Removed|Renamed): ((?:`[^`]+`|[^`:.])*)", changelog, re.MULTILINE)
+    )
+    changed = tuple(f"{' '.join(name.split())} " for name in re.findall("`([^`]+)`", "".join(changes)))
+    withdrawn = changed + tuple(
         f"{name} "
         for date, entry in re.findall(r"^## \S+, (\d{4}-\d\d-\d\d)\n((?:(?!## ).*\n)*)", changelog, re.MULTILINE)
         if datetime.date.fromisoformat(date) + NOTICE <= today

@@ -28,3 +28,12 @@ def test_notice():
         "tidings publish --key",
         "tidings sub --last",
     ]
+
+
+def test_names_are_free_until_the_first_publication(monkeypatch):
+    """The changelog must still name them"""
+    kept = {"swift Old .next", "swift Older .next", "chart a", "chart b", "chart c"}
+    changelog = "- Renamed: `swift Old` is now `New`.\n- Removed: `chart a` and\n  `chart b`. Use `chart c`.\n"
+    for is_published, gone in ((False, ["chart c", "swift Older .next"]), (True, sorted(kept))):
+        monkeypatch.setattr(names, "IS_PUBLISHED", is_published)
+        assert names.gone_too_early(kept, set(), changelog, datetime.date.today()) == gone
