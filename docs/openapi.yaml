@@ -346,6 +346,7 @@ paths:
         - {name: topic, in: query, description: A filter; can be repeated. Required without `consumer`., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}, example: [orders/42]}
         - {name: topics, in: query, description: The same as `topic`., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
         - {name: cursor, in: query, description: "Resume after this cursor. Takes precedence over `since`, `last` and `retained`.", schema: {$ref: "#/components/schemas/CursorOrNone"}}
+        - {name: added, in: query, description: "One of the filters that the cursor was not made for; can be repeated. It starts near the cursor, and not with its whole history.", schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
         - {name: lastEventId, in: query, description: The same as `cursor`., schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - {name: since, in: query, description: "Where to start: `latest`, `earliest`, a time ago such as `5m`, or an RFC 3339 time.", schema: {$ref: "#/components/schemas/Since"}, example: earliest}
         - {name: last, in: query, description: "Start with the last messages of each topic. Beyond 10,000 messages or 4 MiB in all, a gap with the reason `truncated` comes first. Without `limit`, a poll has all of them.", schema: {type: integer, minimum: 0, maximum: 10000}}
@@ -358,7 +359,7 @@ paths:
         - {name: attempts, in: query, description: "With `group`: after this many deliveries without an acknowledgement, a message goes to the dead-letter queue. 10 by default; never with 0.", schema: {type: integer, minimum: 0, maximum: 1000}}
         - {name: wait, in: query, description: "Long-poll: seconds to wait for the first event. Higher values than 60 count as 60.", schema: {type: integer, minimum: 0, default: 0}}
         - {name: round, in: query, description: "Lets a cache answer a long-poll. Send 0 with a new cursor, and count up while it stays the same.", schema: {type: integer, minimum: 0}}
-        - {name: limit, in: query, description: Maximum number of events in the answer of a poll. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 10}
+        - {name: limit, in: query, description: Maximum number of events in the answer of a poll. The answer also ends at about 1 MiB., schema: {type: integer, minimum: 1, default: 1000}, example: 10}
         - {name: format, in: query, description: "SSE only. `json`: `data` has the whole event; `raw`: only the payload.", schema: {enum: [raw, json], default: raw}}
         - {name: enter, in: query, description: Enter this topic as a member; can be repeated. For streams and long-polls., schema: {type: array, maxItems: 256, items: {$ref: "#/components/schemas/Topic"}}}
         - {name: member, in: query, description: The member's name. By default that of the signed-in user., schema: {$ref: "#/components/schemas/MemberName"}}
@@ -471,6 +472,7 @@ paths:
         - {name: topic, in: query, required: true, description: "One topic, without wildcards.", schema: {$ref: "#/components/schemas/Topic"}, example: orders/42}
         - {name: limit, in: query, description: Maximum number of messages. Higher values than 1000 count as 1000., schema: {type: integer, minimum: 1, default: 1000}, example: 2}
         - {name: before, in: query, description: Only messages before this position of an event., schema: {$ref: "#/components/schemas/Position"}}
+        - {name: upTo, in: query, description: "Only messages that a subscription with this cursor does not deliver. `before` takes precedence.", schema: {$ref: "#/components/schemas/Cursor"}}
       responses:
         "200":
           description: "Messages. To get older ones, repeat the request with the returned `before`. It is missing if there are no older messages."
@@ -2918,6 +2920,7 @@ components:
         topic: {$ref: "#/components/schemas/OneOrMoreFilters"}
         topics: {$ref: "#/components/schemas/OneOrMoreFilters"}
         cursor: {$ref: "#/components/schemas/CursorOrNone"}
+        added: {$ref: "#/components/schemas/OneOrMoreFilters"}
         lastEventId: {$ref: "#/components/schemas/CursorOrNone"}
         since: {$ref: "#/components/schemas/Since"}
         last: {type: integer, minimum: 0, maximum: 10000}

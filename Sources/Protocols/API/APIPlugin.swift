@@ -34,8 +34,8 @@ public struct APIPlugin: Plugin {
 }
 
 extension RequestLimits {
-  /// Events in the response to a poll.
-  static let eventsPerResponse = 1000
+  /// The default `limit`: events in the response to a poll. A higher one still stops at `bytesPerResponse`.
+  static let defaultEventsPerResponse = 1000
   /// The largest N in `last=N`.
   static let last = 10_000
   /// The longest `wait` of a long-poll, in seconds.

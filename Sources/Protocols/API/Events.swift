@@ -69,7 +69,15 @@ final class Events {
       )
     }
     try presence.check(parameters.presence, client)
-    guard let name = parameters.consumer else { return try start(parameters.query, nil, parameters, stream, request) }
+    guard let name = parameters.consumer else {
+      guard let added = parameters.addedFilters else {
+        return try start(parameters.query, nil, parameters, stream, request)
+      }
+      let placed = request.onSuccess { [self, parameters] (query: ReadQuery) throws(Problem) in
+        try start(query, nil, parameters, stream, request)
+      }
+      return added.place(for: client, then: placed)
+    }
     let opened = request.onSuccess { [self, parameters] (opened: (consumer: Consumer, isNew: Bool)) throws(Problem) in
       let cursor = opened.consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
       try start(opened.consumer.query, cursor, parameters, stream, request)
@@ -103,8 +111,13 @@ final class Events {
     guard let stream else { return try polls.start(query, cursor, parameters, request) }
     if request.options.isHead { return stream.session.begin(request) }
     try request.client.subscribe(to: query, as: stream.format.skipping(query.start.seen), advancing: cursor)
-    let starting = StartingStream(request, stream.session) { [presence] in
-      presence.apply(parameters.presence, request.client)
+    let applyPresence = { [presence] in presence.apply(parameters.presence, request.client) }
+    // A consumer would get its unacknowledged messages again when it reconnects.
+    let mayCompress = cursor == nil && CatchUpStream.isWanted(by: request, of: stream.session, from: query.start)
+    let starting = StartingStream(request) {
+      if mayCompress { return CatchUpStream(request, stream.session, becameLive: applyPresence).begin() }
+      stream.session.begin(request)
+      applyPresence()
     }
     if query.filters.contains(where: \.hasWildcard) { starting.begin() } else { starting.wait() }
   }

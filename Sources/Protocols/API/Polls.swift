@@ -46,7 +46,7 @@ final class Polls {
   /// nothing.
   private static func isShareable(_ parameters: ReadParameters, _ request: Request) -> Bool {
     guard request.head.method == .get || request.head.method == .head, !request.head.fields.contains(.lastEventID),
-      parameters.consumer == nil, parameters.presence.isEmpty
+      parameters.consumer == nil, parameters.presence.isEmpty, parameters.addedFilters == nil
     else { return false }
     // A long-poll can end with the cursor that it began with. If its client then repeated the URL, the cache would
     // repeat the response at once, until it expires.

@@ -24,11 +24,13 @@ public struct ReadParameters {
   var waitSeconds: Int?
   /// Whether the client numbers its long-polls, so that it never repeats a URL.
   private(set) var hasRound = false
-  var limit = RequestLimits.eventsPerResponse
+  var limit = RequestLimits.defaultEventsPerResponse
   var wantsWholeEvents = false
   var retained = false
   var wantsNewest = false
   var before: Position?
+  /// For a history: the cursor of a subscription, whose messages it leaves out.
+  var upTo: Cursor?
   public var presence = PresenceOptions()
 
   /// A duration counts back from the time of the request, which is only known at the end.
@@ -46,6 +48,7 @@ public struct ReadParameters {
 
   private var count = 0
   private var knownFilters = Set<Filter>()
+  private var added = Set<Filter>()
   private var cursor: ReadQuery.Start?
   private var since: Since?
   private var last: Int?
@@ -61,6 +64,17 @@ public struct ReadParameters {
   var wantsAllLastMessages: Bool { if case .last = start { !hasLimit } else { false } }
 
   public var query: ReadQuery { ReadQuery(filters: filters, start: start, wantsNewest: wantsNewest) }
+
+  /// Nil unless the client resumes with filters that its cursor was not made for.
+  public var addedFilters: AddedFilters? { added.isEmpty ? nil : AddedFilters(added, in: query) }
+
+  /// Whether the value of this parameter can be an array in JSON.
+  public static func isList(_ name: String) -> Bool {
+    switch name {
+    case "topic", "topics", "added", "grants", "enter", "presence": true
+    default: false
+    }
+  }
 
   /// Applies one parameter. Unknown names are rejected, because a misspelt `cursor` must not silently
   /// start at the end.
@@ -87,6 +101,12 @@ public struct ReadParameters {
       filters.append(filter)
       weight += filter.weight
       guard weight <= RequestLimits.filterBytes else { throw .tooManyFilters }
+    case "added":
+      do { added.insert(try Filter(value)) } catch { throw Problem(.badRequest, "added: \(error.description).") }
+    case "upTo":
+      do throws(CursorError) { upTo = try ReadQuery.Start(cursor: value).cursor } catch {
+        throw Problem(.badRequest, "upTo: \(error.description).")
+      }
     case "cursor", "lastEventId", "lastEventID", "last-event-id":
       if value.isEmpty { return }
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch {
@@ -149,7 +169,7 @@ public struct ReadParameters {
       guard let count = Int(value), count >= 1 else {
         throw Problem(.badRequest, "limit must be a number of at least 1.")
       }
-      limit = min(count, RequestLimits.eventsPerResponse)
+      limit = count
       hasLimit = true
     case "format":
       guard value == "json" || value == "raw" else { throw Problem(.badRequest, "format must be 'json' or 'raw'.") }
@@ -246,9 +266,7 @@ public struct ReadParameters {
           try presence.setMemberData(body.extracting(member.value))
           continue
         }
-        if member.kind == .array,
-          name == "topic" || name == "topics" || name == "grants" || name == "enter" || name == "presence"
-        {
+        if member.kind == .array, Self.isList(name) {
           var elements = JSONArrayReader(body, in: member.value)
           while let element = try elements.next() {
             guard element.kind == .string else { throw Problem(.badRequest, "'\(name)' must be an array of strings.") }
@@ -282,7 +300,16 @@ public struct ReadParameters {
     if wantsNewest, consumer != nil {
       throw Problem(.badRequest, "newest and consumer cannot be combined, because a consumer receives every message.")
     }
+    if upTo != nil { throw Problem(.badRequest, "upTo is only for /v1/history.") }
+    if !added.isEmpty, consumer != nil {
+      throw Problem(.badRequest, "added and consumer cannot be combined, because a consumer's filters never change.")
+    }
+    if let missing = added.first(where: { !knownFilters.contains($0) }) {
+      throw Problem(.badRequest, "The added filter '\(missing.description.prefix(64))' must also be listed as a topic.")
+    }
     if let lastEventID, !lastEventID.isEmpty {
+      // An `EventSource` repeats its URL, and the cursor in this header covers all filters of that URL.
+      if cursor != nil { added = [] }
       let seen = cursor?.seen
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {
         throw Problem(.badRequest, "Last-Event-ID: \(error.description).")

@@ -153,21 +153,32 @@ final class TopicReads {
       !filter.hasWildcard
     else { throw Problem(.badRequest, "History requires exactly one topic=TOPIC without wildcards.") }
     let shard = edge.shard(of: filter.bytes)
-    if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
-      if edge.isAwaited(before.shard) {
-        let again = request.onSuccess { [self] (_: Void) throws(Problem) in
-          if request.isWaiting { try readHistory(request) }
-        }
-        return request.client.awaitShard(before.shard, then: again)
+    let upTo = parameters.upTo.map { edge.translate($0, for: [filter]) }
+    let ownCursor = upTo?.cluster == edge.settings.cluster ? upTo : nil
+    if let awaited = [parameters.before?.shard, ownCursor?.newestShard].compactMap(\.self).first(where: edge.isAwaited)
+    {
+      let again = request.onSuccess { [self] (_: Void) throws(Problem) in
+        if request.isWaiting { try readHistory(request) }
       }
+      return request.client.awaitShard(awaited, then: again)
+    }
+    if let before = parameters.before, !edge.shardMap.holds(before, in: shard) {
       throw Problem(
         .badRequest,
         "\(before) is not the position of a message on this topic. Omit before to start at the newest message.")
     }
+    if let ownCursor { try edge.check(.cursor(ownCursor)) }
+    // With the cursor of another cluster, a subscription delivers all messages.
+    let lastOffset = upTo.map { _ in ownCursor.map { edge.shardMap.offset(of: shard, in: $0) } ?? .zero }
+    let end = parameters.before?.offset ?? lastOffset.map { min($0, Offset(.max - 1)).next }
+    let isFirstPage = parameters.before == nil
     let limit = min(parameters.limit, RequestLimits.history)
     let respond = request.onSuccess { [encoder] (reply: ShardReply) throws(Problem) in
       guard case .history(let reply) = reply else { throw Problem(.unknownOutcome) }
-      let records = try reply.result.mapError { Problem($0) }.get()
+      // If all messages up to the cursor have expired, there is no history.
+      let records = try reply.result.flatMapError {
+        $0 == .positionGone && isFirstPage ? .success([]) : .failure(Problem($0))
+      }.get()
       let shard = reply.shard
       var events = ByteBuffer(capacity: 4096)
       var newest, before: Offset?
@@ -195,7 +206,7 @@ final class TopicReads {
         request.respond(.ok, body, fields: fields)
       }
     }
-    let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: parameters.before?.offset, limit: limit)
+    let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: end, limit: limit)
     request.client.ask(shard, .history(history), then: respond)
   }
 }

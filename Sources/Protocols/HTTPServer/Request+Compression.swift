@@ -4,13 +4,18 @@ internal import HTTP
 internal import WebSocket
 
 extension Request {
-  /// Whether a response with a body of this size should be compressed.
+  /// Whether the response may be compressed.
   ///
   /// Its size can tell whether two messages in it are alike. An attacker who can publish one of them and watch the
   /// network needs thousands of responses for that, which a page on another site could make a browser request.
-  public func wantsCompression(ofBytes count: Int) -> Bool {
-    isWaiting && count >= CompressedResponse.smallestBody && !mayBeFromOtherSite
+  public var allowsCompression: Bool {
+    isWaiting && !mayBeFromOtherSite
       && MediaPreference.explicitlyAccepts("gzip", by: .acceptEncoding, in: head.fields, headSpan)
+  }
+
+  /// Whether a response with a body of this size should be compressed.
+  public func wantsCompression(ofBytes count: Int) -> Bool {
+    count >= CompressedResponse.smallestBody && allowsCompression
   }
 
   /// Sends a JSON body with gzip. A large body is compressed over several turns of the client's user, so `caching` and
@@ -26,6 +31,29 @@ extension Request {
     }
     response.compressNextPart()
   }
+}
+
+/// Compresses a body whose parts are sent as they become known.
+public final class StreamCompressor {
+  /// The rest of a larger part is not compressed, because the event loop would be busy for more than 25 ms. Only a very
+  /// large message makes such a part.
+  private static let bytesPerPart = 1 << 20
+
+  private let http: HTTPService
+  private var writer = GzipWriter()
+
+  public init(_ http: HTTPService) { self.http = http }
+
+  /// Returns the next bytes of the body.
+  public func compress(_ part: RawSpan) -> Bytes {
+    let count = min(part.byteCount, Self.bytesPerPart)
+    writer.append(part.extracting(0..<count), with: http.responseDeflater)
+    writer.append(uncompressed: part.extracting(count..<part.byteCount))
+    return writer.takeOutput()
+  }
+
+  /// Returns the last bytes of the body.
+  public func finish() -> Bytes { writer.finish() }
 }
 
 private final class CompressedResponse {

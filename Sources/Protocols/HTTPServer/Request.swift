@@ -125,7 +125,7 @@ public final class Request {
   }
 
   private static func isFilter(_ pair: HTTPQuery.Pair, _ span: RawSpan) -> Bool {
-    pair.isNamed("topic", in: span) || pair.isNamed("topics", in: span)
+    pair.isNamed("topic", in: span) || pair.isNamed("topics", in: span) || pair.isNamed("added", in: span)
   }
 
   /// Clients cut off a URL at an unencoded `#`, so `topic=orders/#` arrives as `topic=orders/`, which matches almost

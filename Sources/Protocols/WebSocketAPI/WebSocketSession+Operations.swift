@@ -42,7 +42,7 @@ extension WebSocketSession {
     }
     guard isShort(id, "id", client), isShort(reference, "ref", client) else { return }
     // Subscriptions change one at a time.
-    if client.readingState == .individual || isOpeningConsumer, operation == "subscribe" || operation == "unsubscribe" {
+    if client.readingState == .individual || isFindingStart, operation == "subscribe" || operation == "unsubscribe" {
       guard pending.deferredOperations.count < WebSocketLimits.deferredOperations,
         pending.deferredBytes < WebSocketLimits.deferredBytes
       else {

@@ -21,7 +21,7 @@ extension WebSocketSession: Subscriber {
     while let member = try members.next() {
       let name = try JSONText.name(of: member, in: text)
       if name == "op" || name == "id" || name == "ref" { continue }
-      if name == "topics" || name == "topic" || name == "grants", member.kind == .array {
+      if ReadParameters.isList(name), member.kind == .array {
         var elements = JSONArrayReader(text, in: member.value)
         while let element = try elements.next() {
           guard element.kind == .string else {
@@ -79,7 +79,23 @@ extension WebSocketSession: Subscriber {
     } catch { return refuse(error) }
     do { try parameters.resolveStart(lastEventID: nil, now: time) } catch { return refuse(error) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
+    if let added = parameters.addedFilters { return subscribe(to: parameters.filters, with: added, id, client) }
     subscribe(to: parameters.query, id, advancing: nil, client)
+  }
+
+  private func subscribe(to filters: [Filter], with added: AddedFilters, _ id: Bytes, _ client: Client) {
+    do { try client.subscriptions.check(filters, as: id.text, hasStoredCursor: false) } catch {
+      return send(error, id, client)
+    }
+    isFindingStart = true
+    added.place(for: client) { [self] result in
+      isFindingStart = false
+      switch result {
+      case .failure(let problem): sendError(client, OperationError(problem), id: id)
+      case .success(let query): subscribe(to: query, id, advancing: nil, client)
+      }
+      runDeferred(client)
+    }
   }
 
   private func subscribe(
@@ -112,9 +128,9 @@ extension WebSocketSession: Subscriber {
         client, OperationError(code: "id-in-use", detail: "This connection already reads as consumer '\(consumer)'."),
         id: id)
     }
-    isOpeningConsumer = true
+    isFindingStart = true
     service.consumers.open(consumer, parameters.query, client) { [self] result in
-      isOpeningConsumer = false
+      isFindingStart = false
       switch result {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)
       case .success(let (consumer, isNew)):
@@ -146,8 +162,7 @@ extension WebSocketSession: Subscriber {
 
   /// Runs the operations that waited for a subscription to be complete.
   func runDeferred(_ client: Client) {
-    while !pending.deferredOperations.isEmpty, client.readingState != .individual, !isOpeningConsumer, !client.isClosed
-    {
+    while !pending.deferredOperations.isEmpty, client.readingState != .individual, !isFindingStart, !client.isClosed {
       guard client.session === self else { return }
       let (text, time) = pending.deferredOperations.removeFirst()
       pending.deferredBytes -= text.count

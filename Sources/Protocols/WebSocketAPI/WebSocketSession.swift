@@ -80,9 +80,9 @@ final class WebSocketSession {
   var isSigningIn = false
   /// Whether further input waits until publishes have their results.
   var isWaitingForResults = false
-  /// Whether a consumer is being found or created for a subscription. Meanwhile further `subscribe` and `unsubscribe`
-  /// operations wait, and the existing subscriptions continue.
-  var isOpeningConsumer = false
+  /// Whether a subscription waits for its consumer, or for the start of its added filters. Meanwhile further
+  /// `subscribe` and `unsubscribe` operations wait, and the existing subscriptions continue.
+  var isFindingStart = false
   var subscriptionMemory = CompactCursors()
   @OnDemand var pending: Pending
 

@@ -32,7 +32,10 @@ DATA = OneOf(["x", "x", [0], {"a": "x"}])
 START = {"last": 1, "retained": True, "since": "earliest", "newest": True, "consumer": "{new}", "ack": "explicit"}
 READ = START | {"wait": 30, "limit": 1000}
 MESSAGE = {"retain": True, "type": "t", "key": "k", "ttl": "1s", "close": True, "lease": "1s", "stored": False}
-ACCEPT = {"Accept": OneOf(["text/event-stream", "application/x-ndjson"]), "Accept-Encoding": "gzip"}
+ACCEPT = {
+    "Accept": OneOf(["text/event-stream", "text/event-stream; catch-up=gzip", "application/x-ndjson"]),
+    "Accept-Encoding": "gzip",
+}
 PUBLISH = {
     "Tidings-Event": "t",
     "Idempotency-Key": "k",

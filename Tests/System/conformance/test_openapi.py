@@ -179,7 +179,7 @@ class Description(NodeTest):
         }
         aliases = {"lastEventID", "last-event-id"}
         query = {each["name"] for each in self.paths["/v1/events"]["get"]["parameters"] if each.get("in") == "query"}
-        self.assertEqual(query, known - aliases - {"before"})
+        self.assertEqual(query, known - aliases - {"before", "upTo"})
         body = set(self.document["components"]["schemas"]["Reading"]["properties"])
         self.assertEqual(body, query - {"access_token", "_", "datastar"})
         for name in query:

@@ -10,10 +10,10 @@ import pytest
 from harness.cluster import Cluster
 from harness.mqtt_publisher import MQTTPublisher, MQTTOverWebSocket
 from harness.node import free_port, until
-from harness.sse import HTTPStream
+from harness.sse import HTTPStream, UnpackingStream
 from harness.websocket import WebSocket
 from harness.workload import Workload
-from harness import mqtt_packets as mqtt, proxies
+from harness import downloads, mqtt_packets as mqtt, proxies
 from harness.upload import check_streamed_publish
 
 IMMEDIATE = 2.0  # seconds; much less than any buffering or timeout would cause
@@ -72,6 +72,13 @@ class ProxyTests:
         self.proxy.publish("stream", "a line")
         self.assertIn("a line", next(line for line in lines if "data" in line))
         self.assert_immediate(began)
+
+    def test_compressed_stream(self):
+        """A client that catches up gets its messages compressed, and then the request to reconnect"""
+        downloads.publish(self.proxy, downloads.answer("answer", 1000), 500)
+        with UnpackingStream(self.proxy.port, "topic=answer&since=earliest&format=json") as stream:
+            self.assertEqual([kind for _, kind, _ in stream.rest()], [None] * 1000 + ["tidings.reconnect"])
+        self.assertIn(stream.received, range(1, 20_000))
 
     def test_streamed_publish(self):
         """A streamed publish passes piece by piece, also after a pause beyond the usual timeouts, and can be larger than a message"""

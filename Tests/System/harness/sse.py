@@ -2,11 +2,13 @@
 
 import string
 import urllib.parse
+import zlib
 
 from .wire import ConnectionEnded, Malformed, Wire, request
 
 SSE = {"Accept": "text/event-stream"}
 LINES = {"Accept": "application/x-ndjson"}
+CATCHING_UP = {"Accept": "text/event-stream; catch-up=gzip", "Accept-Encoding": "gzip"}
 
 
 def offsets_of(cursor):
@@ -153,3 +155,31 @@ class SSEStream(HTTPStream):
         while not self.ids:
             self.dispatch()
         return self
+
+
+class UnpackingStream(SSEStream):
+    """Asks for compression while it catches up. `received` counts the bytes of a compressed body."""
+
+    def __init__(self, port, target, headers=(), **more):
+        self.unpacker, self.received = None, 0
+        super().__init__(port, target, {**CATCHING_UP, **dict(headers)}, **more)
+        if self.response_head["Content-Encoding"] == "gzip":
+            self.unpacker = zlib.decompressobj(zlib.MAX_WBITS | 16)
+
+    def receive_more(self):
+        known = len(self.buffer)
+        has_more = super().receive_more()
+        if self.unpacker:
+            self.received += len(self.buffer) - known
+            self.buffer = self.buffer[:known] + self.unpacker.decompress(self.buffer[known:])
+        return has_more
+
+    def rest(self):
+        """Returns the remaining events that have data. A compressed body must be complete, with a valid checksum."""
+        events = []
+        try:
+            while True:
+                events.append(self.message())
+        except ConnectionEnded:
+            assert not self.unpacker or self.unpacker.eof, "the compressed body has no end"
+            return events

@@ -131,6 +131,30 @@ def test_a_cursor_names_shards_that_the_backup_lacks(back_up, restored):
                 assert (first, [each for each in rest if each != first]) == ("deleted", ["new"] * count), cursor
 
 
+def test_a_filter_is_added_to_a_cursor_whose_split_was_lost(back_up, restored):
+    """The cursor's shard numbers mean nothing for the added filter, and the kept filter still misses nothing"""
+    with Node(shards=2) as node:
+        for topic in TOPICS:
+            node.publish(topic, "saved")
+        back_up(node)
+        split(node, to=4)
+        cursors = {topic: node.publish(topic, "lost")["cursor"] for topic in TOPICS}
+    with restored() as node:
+        for topic in TOPICS:
+            node.publish(topic, f"{topic} new")
+        for kept, added in zip(TOPICS, TOPICS[1:]):
+            query = f"topic={kept}&topic={added}&added={added}&cursor={cursors[kept]}"
+            with SSEStream(node.port, query) as stream:
+                start = stream.wait_for_start().id
+            history = node.json(f"/v1/history?topic={added}&upTo={start}")["events"]
+            delivered = resume(node, start, kept, added)
+            assert delivered.count(f"{kept} new") == 1
+            of_added = [event["data"] for event in reversed(history)] + [
+                text for text in delivered if added in text.split()
+            ]
+            assert (of_added, "saved" in delivered) == (["saved", f"{added} new"], False)
+
+
 def test_an_old_stream_offset_or_if_match_never_means_a_new_message(back_up, restored):
     def append(node, name, number):
         node.request("PUT", f"/v1/streams/{name}", None, JSON)

@@ -90,6 +90,7 @@ final class Connection: ClientState {
   var budgetPool: ConnectionBudget.Pool { isFromReserve ? .reserve : .regular }
 
   @inline(__always) func notify(_ event: ClientEvent) { session.handle(event, self) }
+  @inline(__always) func encodeOutput() { if traits.contains(.encodesOutput) { session.encodeOutput(self) } }
   @inline(__always) func report(_ event: SubscriptionEvent) { session.handle(event, self) }
 }
 

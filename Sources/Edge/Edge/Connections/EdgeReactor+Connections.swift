@@ -118,6 +118,7 @@ extension EdgeReactor {
 
   /// Returns whether everything was sent.
   func sendQueued(_ connection: Connection) -> Bool {
+    connection.encodeOutput()
     while let segment = connection.output.sharedSegments.first {
       switch sockets.send(segment.start, count: segment.count, to: connection.socket) {
       case .bytes(let sent):

@@ -37,6 +37,11 @@ public protocol ClientProtocol: AnyObject {
   /// Only with `deliversItself`. Returns false, and writes nothing, if the client accepts no more until
   /// `continueReading`.
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool
+  /// Only with `encodesOutput`. Replaces the output after `OutputQueue.encodedCount` by the bytes to send.
+  func encodeOutput(_ client: Client)
+  /// Only with `encodesOutput`. The client has caught up, and is about to join a shared stream, whose bytes no protocol
+  /// can encode. So the protocol must either end the connection or let the client speak a protocol without this trait.
+  func finishEncoding(_ client: Client)
 }
 
 /// How the edge treats the clients of a protocol.
@@ -113,6 +118,8 @@ public struct ClientTraits: OptionSet, Sendable {
   public static var keepsNoInput: ClientTraits { ClientTraits(rawValue: 16) }
   /// The connection exists for its `CarriedSocket`s, which sign in by themselves.
   public static var isCarrier: ClientTraits { ClientTraits(rawValue: 32) }
+  /// Nothing is sent before it has passed through `encodeOutput`, for example to compress it.
+  public static var encodesOutput: ClientTraits { ClientTraits(rawValue: 64) }
   /// See `NodeAuthority.startClient`. It has no effect in a profile.
   package static var isOfNode: ClientTraits { ClientTraits(rawValue: 128) }
 }
@@ -125,6 +132,8 @@ extension ClientProtocol {
   public func handle(_ event: SubscriptionEvent, _ client: Client) { client.handleByDefault(event) }
   public func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {}
   public func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool { false }
+  public func encodeOutput(_ client: Client) {}
+  public func finishEncoding(_ client: Client) {}
 }
 
 /// What happens to a client.

@@ -31,6 +31,7 @@ package struct OutputPool: ~Copyable {
     guard let queue = client.borrowedOutput, queue.pointee.isEmpty else { return }
     client.borrowedOutput = nil
     queue.pointee.sent = 0
+    queue.pointee.encodedCount = 0
     queue.pointee.own.removeAll()
     if case let capacity = queue.pointee.own.capacity, capacity > OutputQueue.keptCapacity {
       if capacity > largeBuffer.capacity, capacity <= OutputQueue.largestSpare {

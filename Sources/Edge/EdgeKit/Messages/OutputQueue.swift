@@ -46,6 +46,8 @@ public struct OutputQueue: ~Copyable {
   /// Where a protocol writes.
   public var own = ByteBuffer()
   package var sent = 0
+  /// Only for a protocol that `encodesOutput`: how many bytes at the start of `own` are ready to be sent.
+  public var encodedCount = 0
 
   public var isEmpty: Bool { own.count == sent && sharedSegments.isEmpty }
   public var pendingBytes: Int {
@@ -83,6 +85,7 @@ public struct OutputQueue: ~Copyable {
   package mutating func compact() {
     guard sent > Self.keptCapacity, sent > own.count / 2 else { return }
     own.removeFirst(sent)
+    encodedCount = max(0, encodedCount - sent)
     sent = 0
   }
 }

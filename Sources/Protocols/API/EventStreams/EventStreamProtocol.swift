@@ -40,15 +40,22 @@ public final class EventStreamProtocol: ClientProtocol {
 
   /// Sends the head of the response, and turns the connection into a stream.
   public func begin(_ request: Request) {
-    request.beginStream { buffer in
-      HTTPResponseEncoder.contentType(isLines ? "application/x-ndjson" : "text/event-stream", into: &buffer)
-      buffer.appendNoStoreField()
-      request.options.appendCrossOrigin(into: &buffer)
-    }
+    sendHead(request)
     guard !request.options.isHead else { return request.client.closeWhenSent() }
     request.client.speak(self)
     request.client.markConnected()
     sendRetryDelay(request.client)
+  }
+
+  var mediaType: StaticString { isLines ? "application/x-ndjson" : "text/event-stream" }
+
+  func sendHead(_ request: Request, isCompressed: Bool = false) {
+    request.beginStream { buffer in
+      HTTPResponseEncoder.contentType(mediaType, into: &buffer)
+      if isCompressed { HTTPFieldEncoder.field("Content-Encoding", "gzip", into: &buffer) }
+      buffer.appendNoStoreField()
+      request.options.appendCrossOrigin(into: &buffer)
+    }
   }
 
   public func handle(_ event: ClientEvent, _ client: Client) {
@@ -79,15 +86,19 @@ public final class EventStreamProtocol: ClientProtocol {
   /// `StartingStream`.
   public func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
-    case .started where !isLines:
-      // With an event that contains only an ID, the client can resume before it has received a message.
-      let positions = client.positions(onlyKnown: false)
-      client.write(asChunk: isChunked) { buffer in
-        ServerSentEventEncoder.appendID(positions, client.context.renderer, into: &buffer)
-        buffer.append(UInt8(ascii: "\n"))
-      }
+    case .started: sendCursor(client)
     case .revoked(let filters): send(.revoked(filters.map(\.bytes)), client)
     default: client.handleByDefault(event)
+    }
+  }
+
+  /// With an event that contains only an ID, the client can resume from a place at which it has received no message.
+  func sendCursor(_ client: Client) {
+    guard !isLines else { return }
+    let positions = client.positions(onlyKnown: false)
+    client.write(asChunk: isChunked) { buffer in
+      ServerSentEventEncoder.appendID(positions, client.context.renderer, into: &buffer)
+      buffer.append(UInt8(ascii: "\n"))
     }
   }
 
@@ -98,7 +109,7 @@ public final class EventStreamProtocol: ClientProtocol {
     client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: delay, into: &$0) }
   }
 
-  private func send(_ notice: Notice, _ client: Client) {
+  func send(_ notice: Notice, _ client: Client) {
     client.write(asChunk: isChunked) { buffer in
       if isLines {
         buffer.appendObject { $0.member(notice.name, json: notice.object) }

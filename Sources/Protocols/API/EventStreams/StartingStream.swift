@@ -13,14 +13,13 @@ final class StartingStream: RequestProtocol {
 
   let request: Request
   let profile: ClientProfile
-  private let stream: EventStreamProtocol
-  private let began: () -> Void
+  private let beginResponse: () -> Void
 
-  init(_ request: Request, _ stream: EventStreamProtocol, began: @escaping () -> Void) {
+  /// `beginResponse` must let the client speak the protocol of the stream.
+  init(_ request: Request, beginResponse: @escaping () -> Void) {
     self.request = request
     profile = ClientProfile(request.client.session.profile.transport)
-    self.stream = stream
-    self.began = began
+    self.beginResponse = beginResponse
   }
 
   func wait() {
@@ -30,8 +29,7 @@ final class StartingStream: RequestProtocol {
 
   func begin() {
     request.client.clearTimer()
-    stream.begin(request)
-    began()
+    beginResponse()
   }
 
   func handle(_ event: ClientEvent, _ client: Client) {
@@ -39,7 +37,7 @@ final class StartingStream: RequestProtocol {
     case .timer: begin()
     case .drain, .accessEnded:
       begin()
-      stream.handle(event, client)
+      client.session.handle(event, client)
     default: handleWhileWaiting(event, client)
     }
   }
@@ -47,6 +45,6 @@ final class StartingStream: RequestProtocol {
   func handle(_ event: SubscriptionEvent, _ client: Client) {
     if case .closed = event { return request.respond(.noContent) }
     begin()
-    stream.handle(event, client)
+    client.session.handle(event, client)
   }
 }

@@ -31,6 +31,21 @@ public enum HTTPChunkEncoder {
     return line
   }
 
+  /// Appends only the data of complete chunks that this type has written. They are not checked.
+  public static func appendData(ofChunks chunks: RawSpan, into buffer: inout ByteBuffer) {
+    var at = 0
+    while at < chunks.byteCount {
+      var count = 0
+      while case let digit = chunks.byte(at: at), digit != UInt8(ascii: "\r") {
+        count = count << 4 | Int(digit.isDigit ? digit - UInt8(ascii: "0") : digit - UInt8(ascii: "a") + 10)
+        at += 1
+      }
+      at += chunkEnd.utf8CodeUnitCount
+      buffer.append(chunks.extracting(at..<at + count))
+      at += count + chunkEnd.utf8CodeUnitCount
+    }
+  }
+
   /// Appends the end of the body.
   public static func lastChunk(into buffer: inout ByteBuffer) {
     buffer.append("0\r\n\r\n")

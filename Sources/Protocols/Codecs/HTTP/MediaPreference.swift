@@ -34,6 +34,25 @@ public enum MediaPreference {
     return false
   }
 
+  /// Whether the client names `type` with this parameter, such as `level=1` in `text/html; level=1`.
+  public static func hasParameter(
+    _ parameter: StaticString, of type: StaticString, in fields: HTTPFields, _ input: RawSpan
+  ) -> Bool {
+    for value in fields.all(.accept) {
+      var list = HTTPList(value)
+      while let element = list.next(in: input) {
+        guard MediaType.matches(type, element, in: input) else { continue }
+        var at = parametersStart(element, in: input)
+        while at < element.upperBound {
+          let stop = HTTPList.separator(UInt8(ascii: ";"), in: input, from: at + 1, to: element.upperBound)
+          if input.equalsIgnoringCase(input.trimmed(at + 1..<stop), parameter) { return true }
+          at = stop
+        }
+      }
+    }
+    return false
+  }
+
   /// The quality of `offer`, from the most specific element that matches it.
   private static func quality(
     of offer: StaticString, for fields: HTTPFields, in input: RawSpan, _ hasElement: inout Bool

@@ -9,6 +9,7 @@ public struct GzipWriter: ~Copyable {
   private static let header: [UInt8] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff]
   /// The end of an empty stored block, which `Deflater` leaves out.
   private static let endOfPart: [UInt8] = [0, 0, 0xff, 0xff]
+  private static let storedBlock: UInt8 = 0
   private static let emptyLastBlock: [UInt8] = [3, 0]
 
   private var output = ByteBuffer()
@@ -26,11 +27,27 @@ public struct GzipWriter: ~Copyable {
     output.append(Self.endOfPart)
   }
 
-  /// Returns the file. Call it once.
+  /// Appends a part as it is, in stored blocks. That takes hardly more time than copying it.
+  public mutating func append(uncompressed part: RawSpan) {
+    checksum = part.isEmpty ? checksum : ZlibStream.checksum(of: part, continuing: checksum)
+    length += part.byteCount
+    for start in stride(from: 0, to: part.byteCount, by: Int(UInt16.max)) {
+      let count = UInt16(clamping: part.byteCount - start)
+      output.append(Self.storedBlock)
+      output.append(littleEndian: count)
+      output.append(littleEndian: ~count)
+      output.append(part.extracting(start..<start + Int(count)))
+    }
+  }
+
+  /// Removes and returns what has been written so far. A reader can unpack all parts in it without the rest of the file.
+  public mutating func takeOutput() -> Bytes { exchange(&output, with: ByteBuffer()).freeze() }
+
+  /// Returns the file, or what `takeOutput` has left of it. Call it once.
   public mutating func finish() -> Bytes {
     output.append(Self.emptyLastBlock)
     output.append(littleEndian: UInt32(truncatingIfNeeded: checksum))
     output.append(littleEndian: UInt32(truncatingIfNeeded: length))
-    return exchange(&output, with: ByteBuffer()).freeze()
+    return takeOutput()
   }
 }

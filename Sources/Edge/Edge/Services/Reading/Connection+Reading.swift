@@ -17,8 +17,8 @@ extension Connection {
     try checkShapes(of: query.filters)
     try edge.check(query.start)
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
-    // A client that resumes with a cursor knows its start.
-    if case .cursor = query.start { reader.hasAnnouncedStart = true }
+    // A client that resumes with a cursor knows its start, unless the node has extended that cursor.
+    if case .cursor = query.start, !query.hasAddedFilters { reader.hasAnnouncedStart = true }
     reader.hasUnreportedStart = edge.registry.subscriptionChanged != nil
     reader.storedCursor = cursor
     wantsNewest = query.wantsNewest
@@ -296,9 +296,10 @@ extension Connection: ReaderClient {
     return true
   }
 
-  /// Runs one step of the reader, and compresses its output if the client wants pages. No step sends anything, and a
+  /// Runs one step of the reader, and compresses its output if the client wants that. No step sends anything, and a
   /// step ends after a page of the log or when the output is full, which bounds the time for compressing.
   func collectingPages<Outcome>(_ step: () -> Outcome) -> Outcome {
+    defer { encodeOutput() }
     guard let pages = subscriber?.pageEncoder else { return step() }
     let start = output.own.count
     let outcome = step()
@@ -337,6 +338,8 @@ extension Connection: ReaderClient {
       if self.reader === reader { edge.reading.park(reader, self) }
     } else if !edge.fanout.areClosed(reader.filters) {
       beginOutput(of: reader)
+      if traits.contains(.encodesOutput) { session.finishEncoding(self) }
+      guard self.reader === reader else { return }
       edge.reading.joinAudience(reader, self)
       report(.caughtUp)
     } else if reader.storedCursor?.acknowledgesAutomatically != true || output.isEmpty {
