@@ -154,8 +154,9 @@ extension WebSocketSession: Subscriber {
   func unsubscribe(_ id: Bytes?, _ client: Client) {
     if let id, !pending.loads.isEmpty { pending.loads.remove(id.text) }
     guard let id, removeWorkers(where: { other, _ in other == id }) || client.subscriptions.unsubscribe(id.text) else {
-      return sendError(
-        client, OperationError(code: "no-such-id", detail: "There is no subscription with this 'id'."), id: id)
+      // This is no refusal: a correct client's request can cross the notice that its subscription is closed.
+      let detail = "There is no subscription with this 'id'."
+      return sendError(client, OperationError(code: "no-such-id", detail: detail, refusal: nil), id: id)
     }
     send("unsubscribed", id: id, client)
   }
