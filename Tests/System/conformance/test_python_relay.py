@@ -2,6 +2,7 @@
 
 import asyncio
 import concurrent.futures
+import threading
 import unittest
 
 from harness.cluster import Cluster
@@ -52,6 +53,35 @@ class RelayTests(NodeTest):
             (messages, result.messages),
             ([("", "started")] + [(value, None) for value in ["a", {"tool": 1}, {"tool": 2}, "b"]], 4),
         )
+
+    def test_plain_generator(self):
+        """Python: `AsyncClient.relay` reads and closes a generator that blocks on one other thread, so the event loop continues"""
+        may_continue, threads = threading.Event(), []
+
+        def source():
+            try:
+                threads.append(threading.get_ident())
+                yield "one "
+                self.assertTrue(may_continue.wait(PATIENCE))
+                while True:
+                    threads.append(threading.get_ident())
+                    yield "more "
+            finally:
+                threads.append("closed")
+
+        async def relay(client):
+            relaying = asyncio.create_task(client.relay("local", source()))
+            async for run in client.read_run("local"):
+                if run.text == "one ":
+                    await client.stop("local")
+                if run.state == "stopped":
+                    may_continue.set()
+            self.assertTrue((await relaying).stopped)
+            await client.relay("listed", ["a", "b"])
+
+        self.run_async(relay)
+        self.assertEqual((threads[1:], self.read("listed")), ([threads[0], "closed"], ("ab", None)))
+        self.assertNotEqual(threads[0], threading.get_ident())
 
     def test_lost_responses(self):
         """Python: a relay repeats no text when the response to each publish is lost once, including the first and the one that closes"""

@@ -1,8 +1,9 @@
-"""Calls the application's functions `token`, `grants` and `load`, so that one that hangs stops nothing for good."""
+"""Calls the application's functions `token`, `grants` and `load`, and reads its plain iterables, so that one that hangs stops nothing for good."""
 
 import asyncio
+import concurrent.futures
 import contextvars
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
 import httpx
@@ -24,6 +25,33 @@ async def call(function: Callable[..., Any], *arguments: object) -> Any:
     run = contextvars.copy_context().run
     result = await asyncio.wrap_future(ThreadForEachCall().submit(run, function, *arguments))
     return await result if isinstance(result, Awaitable) else result
+
+
+class OnOwnThread:
+    """Reads a plain iterable without blocking the event loop. All steps share one thread, because a model may keep state there."""
+
+    def __init__(self, source: Iterable[object]) -> None:
+        self._source = source
+        self._iterator = iter(source)
+        self._context = contextvars.copy_context()
+        self._thread = concurrent.futures.ThreadPoolExecutor(1, "tidings-source")
+
+    def __aiter__(self) -> "OnOwnThread":
+        return self
+
+    async def __anext__(self) -> object:
+        piece = await self._call(next, self._iterator, self)
+        if piece is self:
+            raise StopAsyncIteration
+        return piece
+
+    async def aclose(self) -> None:
+        closing = self._call(getattr(self._source, "close", lambda: None))
+        self._thread.shutdown(wait=False)
+        await asyncio.shield(closing)
+
+    def _call(self, function: Callable[..., object], *arguments: object) -> asyncio.Future[object]:
+        return asyncio.wrap_future(self._thread.submit(self._context.run, function, *arguments))
 
 
 async def within_deadline(name: str, result: Awaitable[T], seconds: float | None) -> T:
