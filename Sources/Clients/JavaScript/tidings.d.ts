@@ -87,6 +87,8 @@ export interface Abortable {
 /** Where a subscription starts. The first option that is set applies; without any, it starts with new messages. */
 export interface Start {
   cursor?: string | null;
+  /** With `cursor`: the filters that this cursor was not made for. They start near it, and not with their whole history. */
+  added?: Filters;
   /** The current value of each topic first. */
   retained?: boolean;
   /** This number of recent messages of each topic first. */
@@ -127,7 +129,7 @@ export interface EventsOptions extends Omit<SubscribeOptions, "onError"> {
 
 export interface Subscription {
   readonly filters: readonly string[];
-  /** Pass it as `cursor` to resume from here. It is null until the node has confirmed the start. */
+  /** Pass it as `cursor` to resume after the last event. It is null before the start, and among the current values. */
   readonly cursor: string | null;
   /** Whether all topics are closed or refused. */
   readonly ended: boolean;
@@ -178,6 +180,8 @@ export interface Gap {
 export interface HistoryOptions extends Abortable {
   /** The `position` of an event of this topic. */
   before?: string;
+  /** The cursor of a new subscription, from `onStart`. The events end exactly where that subscription begins. */
+  upTo?: string;
   /** 50 by default. */
   limit?: number;
 }

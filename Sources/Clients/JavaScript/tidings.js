@@ -219,6 +219,35 @@ function parsePosition(text) {
   return [Number(shard), BigInt(offset)];
 }
 
+function cursorsWithin({ events, cursor, origins = {} }) {
+  const lastRetained = events.map(({ retained }) => Boolean(retained)).lastIndexOf(true);
+  const splits = Object.entries(origins).map(([child, origin]) => ({
+    child: Number(child),
+    at: parsePosition(origin),
+  }));
+  const remaining = new Map(); // by shard, as `{index, offset}`, the first one last
+  for (let index = events.length - 1; index > lastRetained; index--) {
+    const { position } = events[index];
+    if (!position || position === events[index - 1]?.position) continue;
+    const [shard, offset] = parsePosition(position);
+    const heirs = [shard];
+    for (const { child, at } of splits) if (heirs.includes(at[0]) && offset <= at[1]) heirs.push(child);
+    for (const heir of heirs) {
+      if (!remaining.has(heir)) remaining.set(heir, []);
+      remaining.get(heir).push({ index, offset });
+    }
+  }
+  return (index) => {
+    if (index < lastRetained) return null;
+    const result = new Cursor(cursor);
+    for (const [shard, list] of remaining) {
+      while (list[list.length - 1]?.index <= index) list.pop();
+      if (list.length > 0) result.places.set(shard, list[list.length - 1].offset - 1n);
+    }
+    return result;
+  };
+}
+
 function placesIn(part) {
   return part.includes(".") ? [parsePosition(part)] : unpack(part);
 }
@@ -533,6 +562,7 @@ const maximumGrantsInHeader = 8;
 const connectionsPerHost = 6; // that a browser keeps
 const secondProbeDelay = 300;
 const eventStreamType = "text/event-stream";
+const eventsPerPoll = 1_000_000; // so that only its size of 1 MiB ends a page
 
 class HTTP {
   hasReachedNode = false;
@@ -555,7 +585,8 @@ class HTTP {
   }
 
   async poll(filters, parameters, options) {
-    const response = await this.#requestEvents(filters, parameters, "application/json", options);
+    const limit = parameters.last === undefined ? eventsPerPoll : undefined;
+    const response = await this.#requestEvents(filters, { limit, ...parameters }, "application/json", options);
     const isEmpty = response.status === 204;
     const cursor = response.headers.get("Tidings-Cursor") ?? parameters.cursor;
     const page = isEmpty ? { events: [], cursor } : this.#read(response, "cursor");
@@ -563,7 +594,8 @@ class HTTP {
   }
 
   async openEventStream(filters, parameters, options) {
-    const { status, headers, body } = await this.#requestEvents(filters, parameters, eventStreamType, options);
+    const accept = options.catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
+    const { status, headers, body } = await this.#requestEvents(filters, parameters, accept, options);
     if (status === 204) return null;
     if (!headers.get("Content-Type")?.startsWith(eventStreamType)) throw this.#notANode();
     return body;
@@ -860,7 +892,8 @@ class Dispatcher {
     this.#noteCluster(page.cursor);
     if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
     if (page.gap) reader.reportGap(page.gap);
-    for (const event of page.events) reader.accept(event, reader.cursor && this.#positionOf(event));
+    if (reader.cursor) for (const event of page.events) reader.accept(event, this.#positionOf(event));
+    else reader.acceptFirstPage(page);
     if (isAmongCurrentValues(page.cursor)) {
       reader.start = { cursor: page.cursor };
       return;
@@ -948,10 +981,11 @@ async function followLongPolls({ http, request, signal, onAnswer, onItem }) {
 // src/transports/sse.js
 
 async function followEventStream({ http, request, signal, watchdog, onAnswer, onItem }) {
-  for (let continues = true; continues; ) {
+  for (let continues = true, catchesUp = true; continues; catchesUp = false) {
     continues = false;
     const { filters, ...parameters } = request();
-    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, { signal, keepsGrants: true });
+    const options = { signal, keepsGrants: true, catchesUp };
+    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, options);
     if (!body) return onItem({ op: "closed" });
     const parser = new EventStreamParser();
     await readText(body, signal, (text) => {
@@ -973,7 +1007,11 @@ function itemsOfEvent(fields) {
   if (notice === "gap") items.push({ op: "gap", gap: decodeGap(JSON.parse(data)) });
   else if (notice === "reconnect") items.push({ op: "drain", reconnectAfter: null });
   else if (notice) items.push({ ...JSON.parse(data), op: notice });
-  else if (data) items.push({ op: "event", event: decodeEvent(JSON.parse(data)) });
+  else if (data) {
+    const content = JSON.parse(data);
+    const isUnknownNotice = event?.startsWith("tidings.") && content?.position === undefined;
+    if (!isUnknownNotice) items.push({ op: "event", event: decodeEvent(content) });
+  }
   if (id) items.push({ op: "cursor", cursor: decodeCursor(id) });
   return items;
 }
@@ -2376,6 +2414,7 @@ class Reader {
   #lastShard = 0; // of the start; a higher one may have begun after it
   #lastPosition = null; // of the last message, until a notice about it follows
   #joining = null; // `{target, events, hasEnded}`
+  #cursorInFirstPage = () => null;
 
   constructor(filters, start, output) {
     this.filters = filters;
@@ -2389,9 +2428,23 @@ class Reader {
     return !this.cursor && Object.keys(this.start).length === 0;
   }
 
+  get reached() {
+    return this.cursor ?? this.#cursorInFirstPage();
+  }
+
+  acceptFirstPage(page) {
+    const cursorAfter = isAmongCurrentValues(page.cursor) ? () => null : cursorsWithin(page);
+    for (const [index, event] of page.events.entries()) {
+      if (this.isStopped) return;
+      this.#cursorInFirstPage = () => cursorAfter(index);
+      this.accept(event, null);
+    }
+  }
+
   begin(cursor, origins, children) {
     if (this.isStopped) return;
     this.cursor = new Cursor(cursor);
+    this.#cursorInFirstPage = () => null; // It holds the whole page.
     this.notes = noNotes;
     this.#lastShard = Math.max(...this.cursor.places.keys(), ...Object.keys(origins).map(Number));
     for (const shard of children) this.addShard(shard);
@@ -2502,16 +2555,21 @@ async function* iterateEvents(client, filters, options) {
   let wake = () => {};
   let failure;
   let isPaused = false;
+  let pauseTimer;
   const fail = (error) => {
     failure = error;
     wake();
   };
-  const keep = (event, subscription) => {
-    waiting.push(event);
-    wake();
-    if (waiting.length < maximumWaitingEvents || !subscription.reader.cursor) return;
+  const pauseIfSlow = () => {
+    pauseTimer = undefined;
+    if (waiting.length < maximumWaitingEvents || !subscription.reader?.cursor) return;
     isPaused = true;
     subscription.unsubscribe();
+  };
+  const keep = (event) => {
+    waiting.push(event);
+    wake();
+    if (waiting.length >= maximumWaitingEvents) pauseTimer ??= setTimeout(pauseIfSlow);
   };
   const onClose = (topic, subscription) => {
     wake();
@@ -2533,7 +2591,7 @@ async function* iterateEvents(client, filters, options) {
         return;
       } else if (isPaused) {
         isPaused = false;
-        subscription = subscribe({ cursor: subscription.cursor });
+        subscription = subscribe({ cursor: subscription.cursor, added: undefined });
       } else {
         const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
         await new Promise((resolve) => {
@@ -2544,18 +2602,20 @@ async function* iterateEvents(client, filters, options) {
     }
   } finally {
     detach();
+    clearTimeout(pauseTimer);
     subscription.unsubscribe();
   }
 }
 
 async function readHistory(client, topic, options) {
-  const { limit = 50, signal } = options;
+  const { limit = 50, upTo, signal } = options;
   let { before } = options;
   const found = [];
   while (found.length < limit) {
     let page;
     try {
-      page = await client.call("GET", "v1/history", { topic, limit: limit - found.length, before }, "events", signal);
+      const parameters = { topic, limit: limit - found.length, ...(before ? { before } : { upTo }) };
+      page = await client.call("GET", "v1/history", parameters, "events", signal);
     } catch (error) {
       if (error instanceof PositionGoneError && found.length > 0) break;
       throw error;
@@ -2887,14 +2947,15 @@ class Subscription {
     this.options = options;
     const { since, last, retained } = options;
     const cursor = this.#withStorage((storage) => storage.getItem(options.storage)) || options.cursor;
-    if (cursor) this.#startAt(cursor);
+    if (cursor) this.#startAt(cursor, cursor === options.cursor ? options.added : undefined);
     else if (retained) this.#start = { retained };
     else if (last !== undefined) this.#start = { last };
     else this.#start = since ? { since } : {};
   }
 
   get cursor() {
-    return this.reader?.cursor ? `${this.reader.cursor}${this.#snapshot?.text ?? ""}` : (this.#start.cursor ?? null);
+    const reached = this.reader?.reached;
+    return reached ? `${reached}${this.#snapshot?.text ?? ""}` : (this.#start.cursor ?? null);
   }
 
   get ended() {
@@ -2906,7 +2967,9 @@ class Subscription {
   }
 
   createReader() {
-    this.reader = new Reader(this.filters, this.#start, {
+    const added = [this.#start.added ?? []].flat().filter((filter) => this.filters.includes(filter));
+    const start = this.#start.cursor ? { cursor: this.#start.cursor, ...(added.length > 0 && { added }) } : this.#start;
+    this.reader = new Reader(this.filters, start, {
       onStart: () => this.#reportStart(),
       onEvent: (event) => this.#deliver(event),
       onGap: (gap) => this.#reportGap(gap),
@@ -2917,7 +2980,7 @@ class Subscription {
   }
 
   dropReader() {
-    if (this.reader.cursor) this.#start = { cursor: this.cursor };
+    if (this.reader.reached) this.#start = { cursor: this.cursor };
     this.reader = null;
   }
 
@@ -2941,8 +3004,8 @@ class Subscription {
     }
   }
 
-  #startAt(cursor) {
-    this.#start = { cursor };
+  #startAt(cursor, added) {
+    this.#start = { cursor, added };
     this.#snapshot = Snapshot.of(cursor);
   }
 

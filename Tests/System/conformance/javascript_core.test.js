@@ -26,6 +26,34 @@ function receivePoll(dispatcher, readers, page) {
   for (const item of itemsOfPage({ events: [], ...page })) dispatcher.receive(item, readers, filters);
 }
 
+/** Returns the cursor that a handler finds at each event of a first page. */
+function cursorsInFirstPage(page) {
+  const dispatcher = new Dispatcher();
+  const cursors = [];
+  const onEvent = () => cursors.push(reader.reached && String(reader.reached));
+  const reader = new Reader(["#"], { since: "earliest" }, { ...ignored, onEvent });
+  dispatcher.add(reader);
+  dispatcher.receivePage(page, reader);
+  return cursors;
+}
+
+test("in the first page, a handler finds the cursor after its message", () => {
+  const events = [message("a", "0.3"), message("b", "1.4"), message("a", "0.7")];
+  assert.deepEqual(cursorsInFirstPage({ events, cursor: at(9, 5) }), [at(6, 3), at(6, 5), at(9, 5)]);
+});
+
+test("that cursor stays before the messages that a new shard has inherited", () => {
+  const events = [message("a", "0.1"), message("b", "0.2"), message("b", "1.6")];
+  const page = { events, cursor: at(5, 6), origins: { 1: "0.4" } };
+  assert.deepEqual(cursorsInFirstPage(page), [at(1, 1), at(5, 5), at(5, 6)]);
+});
+
+test("there is no cursor before the last current value", () => {
+  const values = ["0.8", "0.2"].map((position) => ({ ...message("a", position), retained: true }));
+  const page = { events: [...values, message("a", "0.10")], cursor: at(10) };
+  assert.deepEqual(cursorsInFirstPage(page), [null, at(9), at(10)]);
+});
+
 test("a gap that lies behind the events of a poll hides none of them", () => {
   const dispatcher = new Dispatcher();
   const readers = ["chat", "typing"].map((topic) => start(dispatcher, [topic], at(0)));

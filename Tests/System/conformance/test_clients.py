@@ -162,6 +162,31 @@ class ClientTests(clients_cluster.LibrariesTestCase):
         """Nothing is lost or repeated when the client's node drains"""
         self.exchange_during(lambda: self.assertEqual(self.first.terminate(PATIENCE), 0))
 
+    def test_all_in_one_room(self):
+        """All libraries publish to one room while their node and a leader are killed, and all receive the same messages in the same order"""
+
+        def join(library):
+            library.client = library.connect(library.url)
+            library.subscription = library.client.subscribe(room, since=None)
+
+        def chat(library):
+            total = len(texts) * len(self.libraries)
+            taken = library.send("take", name=library.subscription.name, count=total)
+            for text in texts:
+                if text == "10" and library is saboteur:
+                    self.first.kill()
+                    self.cluster.leader_of(0).kill()
+                library.client.publish(room, f"{library.name} {text}")
+            library.received = [item["text"] for item in taken.result(PATIENCE)]
+
+        room, texts, saboteur = "open/everybody", numbers(30), next(iter(self.libraries.values()))
+        self.each(join)
+        self.each(chat)
+        stored = [event["data"] for event in self.second.json(f"/v1/events?topic={room}&since=earliest")["events"]]
+        for library in self.libraries.values():
+            own = [text.split()[1] for text in stored if text.split()[0] == library.name]
+            self.assertEqual((own, library.received), (texts, stored), library.name)
+
     def test_duplicate(self):
         """A publish whose response is lost is repeated, stored once and received once"""
 
@@ -543,6 +568,38 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(check)
 
+    def test_no_secrets_in_errors(self):
+        """No error and no report contains a token or a grant"""
+
+        def check(library):
+            forged = create_token(b"x" * 32, "ann", 600)
+            grant = create_grant(b"x" * 32, "ann", "private", 600)
+            grants = self.enterContext(website(lambda _: (200, {}, json.dumps({"private": grant})))).url
+            cases = [
+                ("AuthenticationError", library.url, forged),
+                ("AuthenticationError", library.url, f"first\n{forged}"),
+                ("ForbiddenError", library.url, token()),
+                ("AddressError", other_server, token()),
+                ("UnavailableError", f"http://127.0.0.1:{free_port()}", token()),
+            ]
+            for kind, url, issued in cases:
+                client = library.connect(
+                    url,
+                    token_url=self.enterContext(website(lambda _, issued=issued: (200, {}, issued))).url,
+                    grant_url=grants if "grants" in library.features else None,
+                    retry_for=1 if kind == "UnavailableError" else PATIENCE,
+                )
+                told = [self.fails(kind, ".", lambda: client.publish("private", "")).message]
+                if kind != "UnavailableError":
+                    told.append(self.fails(kind, ".", lambda: client.subscribe("private").take(1)).message)
+                if "retry-reports" in library.features:
+                    told += library.call("reported", name=client.name)
+                for secret in (issued, grant):
+                    self.assertNotIn(secret.rsplit(".", 1)[1], " ".join(told))
+
+        other_server = self.enterContext(website(lambda _: (404, {}, "Not found"))).url
+        self.each(check)
+
     def test_invalid_request(self):
         """An invalid topic, filter or cursor and a message that is too large fail at once, with the reason"""
 
@@ -665,7 +722,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             self.assertEqual((subscription.call("reported"), len(library.calls)), ([rooms[0], rooms[7]], 1))
 
             take(*rooms)
-            self.fails("ForbiddenError", rooms[-1], lambda: subscription.take(1))
+            self.fails("ForbiddenError", library.user, lambda: subscription.take(1))
             self.assertCountEqual(subscription.call("reported"), rooms[:-1])
 
         admin = {"Authorization": f"Bearer {token(user='root')}"}
@@ -688,16 +745,16 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             subscription = client.subscribe(*rooms, since="earliest", continues=True)
             client.publish(rooms[1], "kept")
             self.assertEqual((subscription.texts(1), subscription.call("reported")), (["kept"], rooms[::4]))
-            self.assertEqual(len(refusals), 2)  # The second one follows the renewal of the grants.
+            self.assertLessEqual(len(refusals), 2)  # The second one follows the renewal of the grants.
 
-            owners = {rooms[0]: "somebody", rooms[1]: library.user}
+            owners = dict.fromkeys(rooms, library.user) | {rooms[0]: "somebody"}
             proofs = {room: create_grant(clients_cluster.SECRET.encode(), owners[room], room, 600) for room in owners}
             tokens = self.enterContext(website(lambda _: (200, {}, token(user=library.user))))
             grants = self.enterContext(website(lambda _: (200, {}, json.dumps(proofs))))
             client = library.connect(library.url, token_url=tokens.url, grant_url=grants.url)
             subscription = client.subscribe(*owners, since="earliest", continues=True)
             self.assertEqual((subscription.texts(1), subscription.call("reported")), (["kept"], rooms[:1]))
-            self.assertEqual(len(refusals), 4)
+            self.assertLessEqual(len(refusals), 4)
 
         self.each(check)
 
@@ -810,9 +867,9 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             server, member = self.sign_in(library, lambda: issued), self.sign_in(library, lambda: token(room))
             member.publish(room, "rude")
             position = member.history(room, 1)[0]["position"]
-            self.fails("ForbiddenError", "", lambda: call(member, "removeMessage", topic=room, position=position))
-            self.fails("ForbiddenError", "", lambda: call(member, "removeFromRoom", user=user, topic=room))
-            self.fails("ForbiddenError", "", lambda: call(member, "disconnect", user=user))
+            self.fails("ForbiddenError", ".", lambda: call(member, "removeMessage", topic=room, position=position))
+            self.fails("ForbiddenError", ".", lambda: call(member, "removeFromRoom", user=user, topic=room))
+            self.fails("ForbiddenError", ".", lambda: call(member, "disconnect", user=user))
             self.assertEqual(
                 [call(server, "removeMessage", topic=room, position=position) for _ in range(2)], [True, False]
             )

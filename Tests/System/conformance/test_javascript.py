@@ -95,6 +95,39 @@ class ClientTests(JavaScriptTestCase):
             self.js.process.send_signal(signal.SIGCONT)
         self.expect("[got, record.gaps]", [["first", "first", "last", "last"], ["room/gone deleted", "room/+ deleted"]])
 
+    def test_cursor_in_first_page(self):
+        """JavaScript: a program that saves the cursor in its handler and stops there gets exactly the rest later"""
+        texts = [str(number) for number in range(9)]
+        for text in texts:
+            self.node.publish(f"saved/{int(text) % 3}", text)
+        self.js.run(f"open('{self.node.url}')")
+        self.each("""
+          const cursor = await new Promise((resolve) => client.subscribe("saved/+", ({ data }, subscription) => {
+            if (got.push(data) < 4) return;
+            resolve(subscription.cursor);
+            subscription.unsubscribe();
+          }, { since: "earliest" }));
+          client.subscribe("saved/+", keep, { cursor });
+        """)
+        self.expect("[...got].sort()", texts)
+
+    def test_stopped_run_is_no_refusal(self):
+        """JavaScript: a reader leaves a run that the node has just closed, and the operator sees no refusal"""
+        node = self.enterContext(Node())
+        self.js.run(f"open('{node.url}')")
+        self.subscribe("other")
+        node.publish("run", "text")
+        self.each("(async () => { for await (const { state } of client.readRun('run')) got.push(state); })()")
+        self.expect("got", ["running"])
+        # Now the run's subscription has joined the connection.
+        node.publish("run", "more")
+        self.expect("got", ["running"] * 2)
+        node.publish("run", "now", {"Tidings-Event": "stopped", "Tidings-Close": "true"})
+        self.expect("got.at(-1)", "stopped")
+        # This request follows the one that unsubscribes.
+        self.each("await client.publish('other', '')")
+        self.assertEqual(node.json("/v1/refusals")["items"], [])
+
     def test_package(self):
         """JavaScript: the package has the server's version, declares all its exports, and a program that passes tsc --strict works"""
         package = self.project / "node_modules/tidings"

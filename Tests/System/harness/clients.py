@@ -143,6 +143,10 @@ def website(answer):
     return running(http.server.ThreadingHTTPServer(("127.0.0.1", 0), Handler))
 
 
+class LastBytes(bytes):
+    """If `Balancer.edit` returns these, the connection ends after them."""
+
+
 class Balancer(socketserver.ThreadingTCPServer):
     """A load balancer that passes each connection to the first of `ports` that accepts it."""
 
@@ -153,6 +157,8 @@ class Balancer(socketserver.ThreadingTCPServer):
         self.reading = set()  # the connections that have a stream, or a request without a response
         self.connections = set()
         self.edit = lambda data: data  # sees each piece of a response, and returns what the client gets
+        self.edit_request = lambda data: data
+        self.abandoned = 0  # the connections that a client has closed while it was reading
         self.silent = set()
 
     def silence(self):
@@ -185,6 +191,8 @@ class Balancer(socketserver.ThreadingTCPServer):
         while True:
             source, target = (client, server) if poll.poll()[0][0] == client.fileno() else (server, client)
             data = source.recv(262_144)
+            if not data and source is client and client in self.reading:
+                self.abandoned += 1
             if not data or (source is server and self.loses and self.loses in data):
                 return
             if client in self.silent:
@@ -194,4 +202,7 @@ class Balancer(socketserver.ThreadingTCPServer):
                 self.reading.add(client)
             elif not is_stream:
                 self.reading.discard(client)
-            target.sendall(data if source is client else self.edit(data))
+            data = self.edit_request(data) if source is client else self.edit(data)
+            target.sendall(data)
+            if isinstance(data, LastBytes):
+                return

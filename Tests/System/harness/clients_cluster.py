@@ -98,6 +98,21 @@ class AdaptersTestCase(unittest.TestCase):
         self.assertRegex(caught.exception.message, words)
         return caught.exception
 
+    def sign_in(self, library, issue):
+        """Returns a client whose token function returns `issue()`. `library.issued` lists the tokens."""
+
+        def answer(_):
+            library.issued.append(issue())
+            return 200, {}, library.issued[-1]
+
+        library.issued = []
+        return library.connect(library.url, token_url=self.enterContext(website(answer)).url)
+
+    def add_balancers(self, *nodes):
+        for library in self.libraries.values():
+            library.balancer = self.enterContext(running(Balancer([node.port for node in nodes])))
+            library.url = library.balancer.url
+
 
 class LibrariesTestCase(AdaptersTestCase):
     """Adds a cluster. Each library reaches it through its own load balancer."""
@@ -115,9 +130,7 @@ class LibrariesTestCase(AdaptersTestCase):
 
     def setUp(self):
         super().setUp()
-        for library in self.libraries.values():
-            library.balancer = self.enterContext(running(Balancer([edge.port for edge in self.cluster.edges])))
-            library.url = library.balancer.url
+        self.add_balancers(*self.cluster.edges)
 
     def tearDown(self):
         super().tearDown()
@@ -138,16 +151,6 @@ class LibrariesTestCase(AdaptersTestCase):
         for start in range(0, len(events), 200):
             batch = json.dumps([event | {"key": secrets.token_hex(8)} for event in events[start : start + 200]])
             until(is_stored, PATIENCE, "the messages to be stored")
-
-    def sign_in(self, library, issue):
-        """Returns a client whose token function returns `issue()`. `library.issued` lists the tokens."""
-
-        def answer(_):
-            library.issued.append(issue())
-            return 200, {}, library.issued[-1]
-
-        library.issued = []
-        return library.connect(library.url, token_url=self.enterContext(website(answer)).url)
 
     def subscribe(self, library):
         """Gives the library a client, and a subscription that has received its first message."""

@@ -11,6 +11,7 @@ from .wire import fetch
 PAGES = "tidings.v1.pages"
 # A client may download this many times what `gzip -1` makes of its events. This says what users need: do not raise it.
 ALLOWED_FACTOR = 1.6
+ALLOWED_FOR_ANSWER = 60_000  # bytes for an answer of 17 kB in 3,000 messages. The same holds for this number.
 
 
 def words(count, seed):

@@ -25,6 +25,7 @@ const maximumGrantsInHeader = 8;
 const connectionsPerHost = 6; // that a browser keeps
 const secondProbeDelay = 300;
 const eventStreamType = "text/event-stream";
+const eventsPerPoll = 1_000_000; // so that only its size of 1 MiB ends a page
 
 export class HTTP {
   /** Once a node has answered, a wrong answer is more likely from a proxy or a captive portal than a wrong address. */
@@ -50,16 +51,22 @@ export class HTTP {
 
   /** Returns one page of events. With `keepsGrants`, a refusal does not make it ask for new grants. */
   async poll(filters, parameters, options) {
-    const response = await this.#requestEvents(filters, parameters, "application/json", options);
+    // Without a limit, the last messages come in one page, however large.
+    const limit = parameters.last === undefined ? eventsPerPoll : undefined;
+    const response = await this.#requestEvents(filters, { limit, ...parameters }, "application/json", options);
     const isEmpty = response.status === 204;
     const cursor = response.headers.get("Tidings-Cursor") ?? parameters.cursor;
     const page = isEmpty ? { events: [], cursor } : this.#read(response, "cursor");
     return decoded(() => decodePage(page));
   }
 
-  /** Returns the body of an event stream, or null if all its topics are closed. */
+  /**
+   * Returns the body of an event stream, or null if all its topics are closed. With `catchesUp`, a stream that starts
+   * far behind is compressed, and ends with `tidings.reconnect`.
+   */
   async openEventStream(filters, parameters, options) {
-    const { status, headers, body } = await this.#requestEvents(filters, parameters, eventStreamType, options);
+    const accept = options.catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
+    const { status, headers, body } = await this.#requestEvents(filters, parameters, accept, options);
     if (status === 204) return null;
     if (!headers.get("Content-Type")?.startsWith(eventStreamType)) throw this.#notANode();
     return body;

@@ -12,17 +12,23 @@ export async function* iterateEvents(client, filters, options) {
   let wake = () => {};
   let failure;
   let isPaused = false;
+  let pauseTimer;
   const fail = (error) => {
     failure = error;
     wake();
   };
-  const keep = (event, subscription) => {
-    waiting.push(event);
-    wake();
-    // The log keeps the rest for a slow loop. There is no cursor before the first response is complete.
-    if (waiting.length < maximumWaitingEvents || !subscription.reader.cursor) return;
+  const pauseIfSlow = () => {
+    pauseTimer = undefined;
+    // The log keeps the rest for a slow loop. There is no cursor among the current values.
+    if (waiting.length < maximumWaitingEvents || !subscription.reader?.cursor) return;
     isPaused = true;
     subscription.unsubscribe();
+  };
+  const keep = (event) => {
+    waiting.push(event);
+    wake();
+    // A page can have more events than that. A fast loop has taken them before the timer fires.
+    if (waiting.length >= maximumWaitingEvents) pauseTimer ??= setTimeout(pauseIfSlow);
   };
   const onClose = (topic, subscription) => {
     wake();
@@ -44,7 +50,7 @@ export async function* iterateEvents(client, filters, options) {
         return;
       } else if (isPaused) {
         isPaused = false;
-        subscription = subscribe({ cursor: subscription.cursor });
+        subscription = subscribe({ cursor: subscription.cursor, added: undefined });
       } else {
         const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
         await new Promise((resolve) => {
@@ -55,20 +61,22 @@ export async function* iterateEvents(client, filters, options) {
     }
   } finally {
     detach();
+    clearTimeout(pauseTimer);
     subscription.unsubscribe();
   }
 }
 
 /** @param {Public.HistoryOptions} options */
 export async function readHistory(client, topic, options) {
-  const { limit = 50, signal } = options;
+  const { limit = 50, upTo, signal } = options;
   let { before } = options;
   const found = [];
   // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
   while (found.length < limit) {
     let page;
     try {
-      page = await client.call("GET", "v1/history", { topic, limit: limit - found.length, before }, "events", signal);
+      const parameters = { topic, limit: limit - found.length, ...(before ? { before } : { upTo }) };
+      page = await client.call("GET", "v1/history", parameters, "events", signal);
     } catch (error) {
       // Retention has passed between two responses.
       if (error instanceof PositionGoneError && found.length > 0) break;

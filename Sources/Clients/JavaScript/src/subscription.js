@@ -39,7 +39,7 @@ export class Subscription {
     this.options = options;
     const { since, last, retained } = options;
     const cursor = this.#withStorage((storage) => storage.getItem(options.storage)) || options.cursor;
-    if (cursor) this.#startAt(cursor);
+    if (cursor) this.#startAt(cursor, cursor === options.cursor ? options.added : undefined);
     else if (retained) this.#start = { retained };
     else if (last !== undefined) this.#start = { last };
     else this.#start = since ? { since } : {};
@@ -47,7 +47,8 @@ export class Subscription {
 
   /** @returns {string | null} */
   get cursor() {
-    return this.reader?.cursor ? `${this.reader.cursor}${this.#snapshot?.text ?? ""}` : (this.#start.cursor ?? null);
+    const reached = this.reader?.reached;
+    return reached ? `${reached}${this.#snapshot?.text ?? ""}` : (this.#start.cursor ?? null);
   }
 
   get ended() {
@@ -59,7 +60,10 @@ export class Subscription {
   }
 
   createReader() {
-    this.reader = new Reader(this.filters, this.#start, {
+    // A filter may have been refused meanwhile.
+    const added = [this.#start.added ?? []].flat().filter((filter) => this.filters.includes(filter));
+    const start = this.#start.cursor ? { cursor: this.#start.cursor, ...(added.length > 0 && { added }) } : this.#start;
+    this.reader = new Reader(this.filters, start, {
       onStart: () => this.#reportStart(),
       onEvent: (event) => this.#deliver(event),
       onGap: (gap) => this.#reportGap(gap),
@@ -71,7 +75,7 @@ export class Subscription {
 
   /** The next reader continues where this one is. */
   dropReader() {
-    if (this.reader.cursor) this.#start = { cursor: this.cursor };
+    if (this.reader.reached) this.#start = { cursor: this.cursor };
     this.reader = null;
   }
 
@@ -98,8 +102,8 @@ export class Subscription {
     }
   }
 
-  #startAt(cursor) {
-    this.#start = { cursor };
+  #startAt(cursor, added) {
+    this.#start = { cursor, added };
     this.#snapshot = Snapshot.of(cursor);
   }
 

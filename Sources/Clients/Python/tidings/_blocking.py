@@ -131,6 +131,7 @@ class Client:
         filters: str | Sequence[str],
         *,
         cursor: str | None = None,
+        added: str | Sequence[str] = (),
         since: str | datetime.datetime | None = None,
         last: int | None = None,
         retained: bool = False,
@@ -146,6 +147,7 @@ class Client:
                 self._client.subscribe(
                     filters,
                     cursor=cursor,
+                    added=added,
                     since=since,
                     last=last,
                     retained=retained,
@@ -182,9 +184,11 @@ class Client:
                 return
             time.sleep(RELOAD_PAUSE)
 
-    def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
+    def history(
+        self, topic: str, *, before: str | None = None, up_to: str | None = None, limit: int = 50
+    ) -> list[Message]:
         """Returns older messages of a topic. See `AsyncClient.history`."""
-        return block_on(self._client.history(topic, before=before, limit=limit))
+        return block_on(self._client.history(topic, before=before, up_to=up_to, limit=limit))
 
     @contextlib.contextmanager
     def write_run(

@@ -5,9 +5,19 @@ import contextlib
 import datetime
 import inspect
 import ssl
-from collections.abc import AsyncGenerator, AsyncIterable, AsyncIterator, Awaitable, Callable, Mapping, Sequence
+from collections.abc import (
+    AsyncGenerator,
+    AsyncIterable,
+    AsyncIterator,
+    Awaitable,
+    Callable,
+    Iterable,
+    Mapping,
+    Sequence,
+)
 
 from ._background import bound_to, in_background
+from ._callbacks import OnOwnThread
 from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
 from ._history import delete_topic, read_history, remove_message
@@ -116,6 +126,7 @@ class AsyncClient:
         filters: str | Sequence[str],
         *,
         cursor: str | None = None,
+        added: str | Sequence[str] = (),
         since: str | datetime.datetime | None = None,
         last: int | None = None,
         retained: bool = False,
@@ -132,6 +143,9 @@ class AsyncClient:
         `timeout`, the iteration raises `TimeoutError` after that many seconds without an item, and can be continued. With `newest`, a
         subscription that is behind gets only the newest message of each topic.
 
+        To join a room, subscribe again with your cursor, and name the new filters in `added` too. They then start near the cursor, and not
+        with their whole history.
+
         If the user may not read one of the filters, or no longer, the subscription raises `ForbiddenError`. With `on_refused(filter, error)`
         it continues with the others, and calls this function during the iteration. The refusal of its last filter is still raised.
         """
@@ -140,7 +154,9 @@ class AsyncClient:
         subscription = AsyncSubscription(
             self._poller, as_list(filters), consumer, include_closed, timeout, newest, on_refused
         )
-        await subscription._start({"cursor": cursor, "since": since, "last": last, "retained": retained})
+        await subscription._start(
+            {"cursor": cursor, "since": since, "last": last, "retained": retained}, as_list(added)
+        )
         return subscription
 
     async def follow(
@@ -172,12 +188,15 @@ class AsyncClient:
             self._transport, load, timeout, lambda cursor: self.subscribe(filters, cursor=cursor)
         )
 
-    async def history(self, topic: str, *, before: str | None = None, limit: int = 50) -> list[Message]:
+    async def history(
+        self, topic: str, *, before: str | None = None, up_to: str | None = None, limit: int = 50
+    ) -> list[Message]:
         """Returns the newest `limit` messages of a topic, or those before the message at the position `before`, oldest first.
 
         There are fewer only at the beginning of what is stored. If that message has been removed, it raises `PositionGoneError`.
+        With the cursor of a subscription that has just started as `up_to`, the messages end exactly where that subscription begins.
         """
-        return await read_history(self._transport, topic, before, limit)
+        return await read_history(self._transport, topic, before, up_to, limit)
 
     @contextlib.asynccontextmanager
     async def write_run(
@@ -196,7 +215,7 @@ class AsyncClient:
     async def relay(
         self,
         topic: str,
-        source: AsyncIterable[object],
+        source: AsyncIterable[object] | Iterable[object],
         *,
         ttl: float | None = None,
         lease: float = LEASE,
@@ -205,7 +224,10 @@ class AsyncClient:
         """Writes what `source` yields as a run, like `write_run` and `RunWriter.write`, and then closes the source.
 
         After `stop(topic)`, the run ends at once and the source is cancelled. A source that is faster than the node is slowed down.
+        A plain iterable runs on a thread of its own. A thread cannot be cancelled, so this call then returns with the next piece.
         """
+        if not isinstance(source, AsyncIterable):
+            source = OnOwnThread(source)
         writer = self._create_writer(topic, ttl, lease, wait, is_relay=True)
         try:
             async with _writing(writer):

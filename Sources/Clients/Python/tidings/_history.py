@@ -10,11 +10,14 @@ from ._messages import CLOSED, Message, decode_json, decode_message, parse_curso
 from ._transport import Transport
 
 
-async def read_history(transport: Transport, topic: str, before: str | None, limit: int) -> list[Message]:
+async def read_history(
+    transport: Transport, topic: str, before: str | None, up_to: str | None, limit: int
+) -> list[Message]:
     messages: list[Message] = []
     # A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while len(messages) < limit:
-        parameters = {"topic": topic, "limit": limit - len(messages), **({} if before is None else {"before": before})}
+        end = {"before": before} if before is not None else {"upTo": up_to} if up_to is not None else {}
+        parameters = {"topic": topic, "limit": limit - len(messages), **end}
         query = urllib.parse.urlencode(parameters, quote_via=urllib.parse.quote)
         try:
             page, before = await transport.request("GET", f"/v1/history?{query}", _decode, topics=[topic])

@@ -27,6 +27,7 @@ from ._transport import SharedGrantError, Transport
 
 WAIT = 25  # seconds that a node may hold a long-poll, which is less than the timeout of common proxies
 MAX_FILTERS = 1_024  # in one request; this is the limit of a node
+EVENTS_PER_POLL = 1_000_000  # so that only its size of 1 MiB ends a page
 MAX_BACKLOG = 1_048_576  # bytes that a shared poll keeps for a slow subscription. The log keeps the rest
 JOIN_DELAY = (
     0.05  # seconds for which new members are collected, because a long-poll that is interrupted costs its connection
@@ -62,8 +63,11 @@ class Poller:
         self._polls: list[SharedPoll] = []
 
     async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
+        # Without a limit, the last messages come in one page, however large.
+        limit = {"limit": EVENTS_PER_POLL} if parameters.get("last") is None else {}
+        body = {"topics": filters, **limit, **parameters}
         return await self.transport.request(
-            "POST", "/v1/events", decode_page, body={"topics": filters, **parameters}, topics=filters, forever=forever
+            "POST", "/v1/events", decode_page, body=body, topics=filters, forever=forever
         )
 
     async def try_each(self, filters: list[str], forever: bool) -> dict[str, ForbiddenError]:
@@ -230,6 +234,7 @@ class SharedPoll:
             "topics": list(self._by_filter),
             "cursor": format_cursor(self.cluster, self._offsets) + notes,
             "newest": self._newest,
+            "limit": EVENTS_PER_POLL,
             "wait": wait,
         }
         # The members must not wait behind subscriptions that are only starting. After a refusal, each of them finds out alone whether it needs new grants.

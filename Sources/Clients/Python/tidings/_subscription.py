@@ -9,7 +9,7 @@ import dataclasses
 import time
 import urllib.parse
 import weakref
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from ._errors import ForbiddenError, InvalidRequestError
 from ._messages import CLOSED, Gap, Message, Snapshot, split_notes, with_cursors
@@ -18,7 +18,7 @@ from ._polling import Inbox, Poller
 RECENT = (
     1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
 )
-FULL_EVENTS = 1_000  # a node ends a response after this many events
+FULL_EVENTS = 1_000  # a node of 0.5.0 ends a response after this many events
 LARGE_PAGE = 262_144  # bytes. A node also ends a response before the event that would exceed 1 MiB, so this one or the next is large
 
 OnRefused = Callable[[str, ForbiddenError], object]
@@ -81,14 +81,16 @@ class AsyncSubscription:
             topics=self._inbox.filters,
         )
 
-    async def _start(self, start: dict[str, object]) -> None:
+    async def _start(self, start: dict[str, object], added: Sequence[str] = ()) -> None:
         # Only the first request names the consumer. The node would answer the others from the last acknowledgement again.
         consumer = {} if self._consumer is None else {"consumer": self._consumer, "ack": "explicit"}
         self.cursor = str(start.get("cursor") or "")
         self._seen = Snapshot(self.cursor)
         while True:
+            # A filter may have been refused meanwhile.
+            kept = [filter for filter in added if filter in self._inbox.filters]
             try:
-                return await self._poll({**start, **consumer}, forever=False)
+                return await self._poll({**start, **consumer, **({"added": kept} if kept else {})}, forever=False)
             except ForbiddenError as error:
                 if not await self._drop_refused(error, forever=False):
                     raise

@@ -61,6 +61,41 @@ export function parsePosition(text) {
   return [Number(shard), BigInt(offset)];
 }
 
+/**
+ * Returns a function that gives the cursor after the event of a page with this index. The indexes must not decrease.
+ * Current values have no order, so there is no cursor before the last of them.
+ */
+export function cursorsWithin({ events, cursor, origins = {} }) {
+  const lastRetained = events.map(({ retained }) => Boolean(retained)).lastIndexOf(true);
+  const splits = Object.entries(origins).map(([child, origin]) => ({
+    child: Number(child),
+    at: parsePosition(origin),
+  }));
+  const remaining = new Map(); // by shard, as `{index, offset}`, the first one last
+  for (let index = events.length - 1; index > lastRetained; index--) {
+    const { position } = events[index];
+    // An unstored message has no position, and the notice that a topic is closed shares that of the last message.
+    if (!position || position === events[index - 1]?.position) continue;
+    const [shard, offset] = parsePosition(position);
+    // The shards that have split from it since then have the message too.
+    const heirs = [shard];
+    for (const { child, at } of splits) if (heirs.includes(at[0]) && offset <= at[1]) heirs.push(child);
+    for (const heir of heirs) {
+      if (!remaining.has(heir)) remaining.set(heir, []);
+      remaining.get(heir).push({ index, offset });
+    }
+  }
+  return (index) => {
+    if (index < lastRetained) return null;
+    const result = new Cursor(cursor);
+    for (const [shard, list] of remaining) {
+      while (list[list.length - 1]?.index <= index) list.pop();
+      if (list.length > 0) result.places.set(shard, list[list.length - 1].offset - 1n);
+    }
+    return result;
+  };
+}
+
 /** @returns {[number, bigint][]} */
 function placesIn(part) {
   return part.includes(".") ? [parsePosition(part)] : unpack(part);

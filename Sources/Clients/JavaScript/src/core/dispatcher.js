@@ -80,7 +80,8 @@ export class Dispatcher {
     this.#noteCluster(page.cursor);
     if (page.gap && reader.cursor) this.#returnToLog(page.gap, [reader]);
     if (page.gap) reader.reportGap(page.gap);
-    for (const event of page.events) reader.accept(event, reader.cursor && this.#positionOf(event));
+    if (reader.cursor) for (const event of page.events) reader.accept(event, this.#positionOf(event));
+    else reader.acceptFirstPage(page);
     if (isAmongCurrentValues(page.cursor)) {
       reader.start = { cursor: page.cursor };
       return;

@@ -1,6 +1,6 @@
 // Where a cursor moves. Nothing outside this file changes the cursor of a subscription.
 
-import { Cursor } from "./cursor.js";
+import { Cursor, cursorsWithin, isAmongCurrentValues } from "./cursor.js";
 import { hasWildcard, matches } from "./filters.js";
 
 /** The type of the notice that no message follows on a topic. */
@@ -33,8 +33,9 @@ export class Reader {
   #lastShard = 0; // of the start; a higher one may have begun after it
   #lastPosition = null; // of the last message, until a notice about it follows
   #joining = null; // `{target, events, hasEnded}`
+  #cursorInFirstPage = () => null;
 
-  /** `start` has the parameters of the first poll: `cursor`, `since`, `last`, `retained`, or none. */
+  /** `start` has the parameters of the first poll: `cursor` and perhaps `added`, `since`, `last`, `retained`, or none. */
   constructor(filters, start, output) {
     this.filters = filters;
     this.start = start;
@@ -47,10 +48,26 @@ export class Reader {
     return !this.cursor && Object.keys(this.start).length === 0;
   }
 
+  /** The cursor after the last event that was handed over, also before the start is confirmed. It can be null. */
+  get reached() {
+    return this.cursor ?? this.#cursorInFirstPage();
+  }
+
+  /** Hands over the answer to the poll with which it starts. The node has chosen these events, so none is skipped. */
+  acceptFirstPage(page) {
+    const cursorAfter = isAmongCurrentValues(page.cursor) ? () => null : cursorsWithin(page);
+    for (const [index, event] of page.events.entries()) {
+      if (this.isStopped) return;
+      this.#cursorInFirstPage = () => cursorAfter(index);
+      this.accept(event, null);
+    }
+  }
+
   /** The node has confirmed the start. `children` are the shards that splits have created. */
   begin(cursor, origins, children) {
     if (this.isStopped) return;
     this.cursor = new Cursor(cursor);
+    this.#cursorInFirstPage = () => null; // It holds the whole page.
     this.notes = noNotes;
     this.#lastShard = Math.max(...this.cursor.places.keys(), ...Object.keys(origins).map(Number));
     for (const shard of children) this.addShard(shard);

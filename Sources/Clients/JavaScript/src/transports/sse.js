@@ -8,11 +8,13 @@ import { firstAnswerTimeout } from "./watchdog.js";
 
 /** Reads an event stream until it ends. `request()` returns its `{filters, ...parameters}` as they are now. */
 export async function followEventStream({ http, request, signal, watchdog, onAnswer, onItem }) {
-  // The node ends the response of a member regularly. The next request shows that the client is still there.
-  for (let continues = true; continues; ) {
+  // The node asks for another request after a compressed start, and regularly from a member, as a sign of life.
+  // That request is not compressed, or a client on a busy topic would never become live.
+  for (let continues = true, catchesUp = true; continues; catchesUp = false) {
     continues = false;
     const { filters, ...parameters } = request();
-    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, { signal, keepsGrants: true });
+    const options = { signal, keepsGrants: true, catchesUp };
+    const body = await http.openEventStream(filters, { ...parameters, format: "json" }, options);
     if (!body) return onItem({ op: "closed" });
     const parser = new EventStreamParser();
     await readText(body, signal, (text) => {
@@ -35,7 +37,11 @@ function itemsOfEvent(fields) {
   if (notice === "gap") items.push({ op: "gap", gap: decodeGap(JSON.parse(data)) });
   else if (notice === "reconnect") items.push({ op: "drain", reconnectAfter: null });
   else if (notice) items.push({ ...JSON.parse(data), op: notice });
-  else if (data) items.push({ op: "event", event: decodeEvent(JSON.parse(data)) });
+  else if (data) {
+    const content = JSON.parse(data);
+    const isUnknownNotice = event?.startsWith("tidings.") && content?.position === undefined;
+    if (!isUnknownNotice) items.push({ op: "event", event: decodeEvent(content) });
+  }
   if (id) items.push({ op: "cursor", cursor: decodeCursor(id) });
   return items;
 }

@@ -157,7 +157,7 @@ const commands = {
     control = new AbortController();
   },
 
-  connect({ name, urls: [url], retryFor, tokenUrl, grantUrl }) {
+  connect({ name, urls: [url], retryFor, tokenUrl, grantUrl, deflate }) {
     const token = tokenUrl && (async () => (await fetch(tokenUrl)).text());
     const grants =
       grantUrl &&
@@ -165,7 +165,7 @@ const commands = {
     notes[name] = [];
     clients[name] = connect(url, {
       transports: [process.argv[2]],
-      WebSocket: Uncompressed,
+      WebSocket: deflate ? WebSocket : Uncompressed,
       retryFor: retryFor * 1000,
       token,
       grants,

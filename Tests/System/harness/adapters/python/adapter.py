@@ -9,7 +9,7 @@ import urllib.request
 
 import tidings
 
-clients, subscriptions, notes, newest_items = {}, {}, {}, {}
+clients, subscriptions, notes, newest_items, sources, waits = {}, {}, {}, {}, {}, {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
@@ -20,7 +20,7 @@ async def features():
     ).split()
 
 
-async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None, caFile=None):
+async def connect(name, urls, retryFor, tokenUrl=None, grantUrl=None, caFile=None, deflate=False):
     def token():
         with urllib.request.urlopen(tokenUrl) as response:
             return response.read().decode()
@@ -56,8 +56,9 @@ async def publish(client, topic, text=None, json=None, hex=None, responseTopic=N
     return {"duplicate": (await clients[client].publish(topic, data, **options)).duplicate}
 
 
-async def subscribe(name, client, filters, continues=False, **start):
+async def subscribe(name, client, filters, continues=False, changes=False, **start):
     notes[name] = []
+    sources[name] = clients[client], filters
     on_refused = (lambda filter, _: notes[name].append(filter)) if continues else None
     subscriptions[name] = await clients[client].subscribe(filters, on_refused=on_refused, **start)
 
@@ -83,12 +84,35 @@ def describe(item):
     return fields
 
 
+async def setFilters(name, filters):
+    """An application changes its filters with a new subscription, while it reads nothing from the old one."""
+    client, old = sources[name]
+    sources[name] = client, filters
+    if name in waits:
+        waits[name].cancel()
+    added = [filter for filter in filters if filter not in old]
+    starting = asyncio.create_task(client.subscribe(filters, cursor=subscriptions[name].cursor, added=added))
+    subscriptions[name] = starting
+    subscriptions[name] = await starting
+    return subscriptions[name].cursor
+
+
 async def take(name, count):
+    async def read():
+        while len(items) < count and (item := await anext(subscriptions[name], None)):
+            items.append(describe(item))
+            newest_items[name] = item
+
     items = []
-    while len(items) < count and (item := await anext(subscriptions[name], None)):
-        items.append(describe(item))
-        newest_items[name] = item
-    return items
+    while True:
+        if isinstance(subscriptions[name], asyncio.Task):
+            await asyncio.wait([subscriptions[name]])
+            continue
+        reading = waits[name] = asyncio.create_task(read())
+        await asyncio.wait([reading])
+        if not reading.cancelled():
+            reading.result()
+            return items
 
 
 async def cursor(name):
@@ -139,10 +163,10 @@ async def follow(client, filters, loadUrl, loadTimeout, count):
     return [(await anext(changes)).data for _ in range(count)]
 
 
-async def history(client, topic, count, before=None):
+async def history(client, topic, count, before=None, upTo=None):
     return [
         describe(message) | {"position": message.position}
-        for message in await clients[client].history(topic, before=before, limit=count)
+        for message in await clients[client].history(topic, before=before, up_to=upTo, limit=count)
     ]
 
 
