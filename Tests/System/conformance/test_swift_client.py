@@ -1,8 +1,10 @@
 """What only the Swift library has. test_clients.py has the cases that all libraries share."""
 
+import pytest
+
 from harness import adapters, javascript
 from harness.adapters.swift import build_product
-from harness.clients import PATIENCE, Balancer, Library, running
+from harness.clients import PATIENCE, Balancer, Failure, Library, running
 from harness.node import Node, until
 
 
@@ -20,6 +22,23 @@ def test_cancellation():
         for each in (subscription, *others):
             each.call("unsubscribe")
         until(lambda: not balancer.reading, PATIENCE, "the streams to end")
+
+
+def test_changing_filters():
+    """A refused change keeps the earlier filters, and a change before the first item loses no retained message"""
+    with Node(shards=8) as node, Library("swift", adapters.build("swift")["swift"]) as swift:
+        client = swift.connect(node.url)
+        rooms = [f"rooms/{number}" for number in range(8)]
+        for room in rooms:
+            client.publish(room, f"{room} old", retain=True)
+        subscription = client.subscribe("rooms/0", retained=True)
+        subscription.call("setFilters", filters=rooms)
+        waiting = swift.send("take", name=subscription.name, count=3)
+        with pytest.raises(Failure, match="InvalidRequestError"):
+            subscription.call("setFilters", filters=["rooms/#/bad"])
+        for text in ("first", "second"):
+            client.publish("rooms/7", text)
+        assert [item["text"] for item in waiting.result(PATIENCE)] == ["rooms/0 old", "first", "second"]
 
 
 def test_manual():

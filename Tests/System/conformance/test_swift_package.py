@@ -1,6 +1,7 @@
 """The Swift client as a package: its reference, and its repository. test_clients.py tests what it does."""
 
 import json
+import re
 import subprocess
 
 from harness.documents import blocks
@@ -8,6 +9,32 @@ from harness.javascript import run
 from harness.node import ROOT
 
 SOURCES = ROOT / "Sources/Clients/Swift/Sources/Tidings"
+
+# Apple's frameworks are not on Linux, so these are lists: all top-level types of Combine, and the short names of SwiftUI,
+# SwiftData and Observation.
+COMBINE = """AnyCancellable AnyPublisher AnySubscriber AsyncPublisher AsyncThrowingPublisher Cancellable CombineIdentifier
+ConnectablePublisher CurrentValueSubject CustomCombineIdentifierConvertible Deferred Empty Fail Future ImmediateScheduler Just
+ObservableObject ObservableObjectPublisher PassthroughSubject Published Publisher Publishers Record Scheduler
+SchedulerTimeIntervalConvertible Subject Subscriber Subscribers Subscription Subscriptions TopLevelDecoder TopLevelEncoder"""
+SWIFTUI = """Alert Alignment Anchor Angle Animation App Attribute Axis Bindable Binding Button Canvas Capsule Circle Color
+Commands Divider Edge Ellipse Entry Environment Font Form Gauge Gesture Glass Gradient Grid Group Image Label Layout Link List
+Material Menu Model Namespace Observable Observations Path Picker Preview Query Rectangle Relationship Scene Schema Section
+Settings Shader Shape Slider Spacer Spring State Stepper Subview Tab Table Text Toggle Transaction Transition View Visibility
+Widget Window"""
+
+
+def test_no_name_is_ambiguous_in_an_app(tmp_path):
+    """An app imports the library beside Foundation, Combine and SwiftUI"""
+    source = "".join(path.read_text() for path in SOURCES.glob("*.swift"))
+    ours = set(re.findall(r"^public (?:final )?(?:actor|class|enum|protocol|struct|typealias) (\w+)", source, re.M))
+    assert "TidingsClient" in ours
+    assert ours & {*COMBINE.split(), *SWIFTUI.split()} == set()
+    # The compiler knows the names of Foundation and of the standard library. It must find none of ours, but Date.
+    uses = "".join(f"typealias Own{name} = {name}\n" for name in [*ours, "Date"])
+    (tmp_path / "names.swift").write_text(f"import Foundation\nimport FoundationNetworking\n{uses}")
+    command = ["swiftc", "-typecheck", "-module-cache-path", ROOT / ".build/swift-reference", tmp_path / "names.swift"]
+    errors = subprocess.run(command, capture_output=True, text=True).stderr
+    assert set(re.findall(r"cannot find type '(\w+)'", errors)) == ours
 
 
 def test_reference(tmp_path):

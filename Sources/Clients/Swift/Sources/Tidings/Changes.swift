@@ -7,7 +7,7 @@ public struct Changes: AsyncSequence, Sendable {
   /// Reads the changes in a `for try await` loop.
   public struct AsyncIterator: AsyncIteratorProtocol {
     let changes: Changes
-    var subscription: Subscription?
+    var subscription: TidingsSubscription?
 
     /// Returns the next message, or nil if all topics are closed.
     public mutating func next() async throws -> Message? {
@@ -38,7 +38,7 @@ public struct Changes: AsyncSequence, Sendable {
   public func makeAsyncIterator() -> AsyncIterator { AsyncIterator(changes: self) }
 
   /// Tries until the application and a node have answered.
-  private func subscribeAfterLoad() async throws -> Subscription {
+  private func subscribeAfterLoad() async throws -> TidingsSubscription {
     var failures = 0
     while true {
       do {

@@ -10,6 +10,21 @@ struct ServerSentEvent: Sendable {
   var type: String?
   var data: Data?
   var retry: Duration?
+
+  /// After `revoked`, the stream would continue without some topics, and its cursor would pass their messages. A new
+  /// request is refused, or renews the token and the grants.
+  var asksToReconnect: Bool { type == "tidings.reconnect" || type == "tidings.revoked" }
+
+  /// Whether this is a notice of the node, and not a message such as `tidings.removed`. A newer node can have more kinds.
+  var isNotice: Bool {
+    get throws {
+      struct Fields: Decodable { let position: String? }
+      guard type?.hasPrefix("tidings.") == true, let data else { return false }
+      do { return try JSONDecoder().decode(Fields.self, from: data).position == nil } catch DecodingError.typeMismatch {
+        return true
+      }
+    }
+  }
 }
 
 /// One request and its response. Releasing it ends the request.
@@ -27,6 +42,9 @@ final class Exchange: Sendable {
   /// The log keeps the rest for a slow application. Current values do not count, because there is no cursor among them
   /// to resume at.
   static let maximumWaitingEvents = 1_000
+  /// A compressed stream arrives faster than any application reads it, and ends by itself. Ending it earlier would
+  /// download its events twice, so it may continue until they have this size.
+  static let maximumUnpackedBytes = 4 << 20
   /// A page of history can be one message of the largest size that a node allows, in base64. The rest of a longer
   /// response is ignored.
   static let maximumBodyBytes = 128 << 20
@@ -69,10 +87,13 @@ final class Exchange: Sendable {
     #endif
   }
 
+  /// Ends the request. A task that waits in `next` gets an error.
+  func cancel() { task.cancel() }
+
   /// Returns the next part, or nil at the end. Cancelling the calling task ends the request.
   func next() async throws -> Part? {
     for try await part in parts {
-      if case .event(let event) = part, event.id != nil { Sessions.delegate.countTakenEvent(of: task) }
+      if case .event(let event) = part, event.id != nil { Sessions.delegate.countTaken(event, of: task) }
       return part
     }
     try Task.checkCancellation()
@@ -84,6 +105,7 @@ final class Exchange: Sendable {
 struct Receiver {
   let parts: AsyncThrowingStream<Exchange.Part, any Error>.Continuation
   var waitingEvents = 0
+  var waitingBytes = 0
   /// The incomplete line of a stream, or the body of another response.
   var buffer = Data()
   var event = ServerSentEvent()
@@ -102,6 +124,8 @@ struct Receiver {
     }
     buffer.append(rest)
     if waitingEvents < Exchange.maximumWaitingEvents { return true }
+    let isCompressed = (response as? HTTPURLResponse)?.value(forHTTPHeaderField: "Content-Encoding") != nil
+    if isCompressed, waitingBytes < Exchange.maximumUnpackedBytes { return true }
     parts.finish(throwing: Exchange.OverflowError())
     return false
   }
@@ -117,13 +141,18 @@ struct Receiver {
     parts.finish(throwing: error)
   }
 
+  mutating func count(_ event: ServerSentEvent, times factor: Int) {
+    waitingEvents += factor
+    waitingBytes += factor * (event.data?.count ?? 0)
+  }
+
   private static func isStream(_ response: URLResponse?) -> Bool {
     (response as? HTTPURLResponse)?.statusCode == 200 && response?.mimeType == "text/event-stream"
   }
 
   private mutating func handle(line: Data) {
     if line.isEmpty {
-      if event.id != nil { waitingEvents += 1 }
+      if event.id != nil { count(event, times: 1) }
       // Heartbeats must not fill the buffer of an application that does not read.
       if event.id != nil || event.data != nil { parts.yield(.event(event)) }
       event = ServerSentEvent()

@@ -11,8 +11,10 @@ struct HistoryPage: Sendable {
   /// Nil if there are no older messages.
   let before: String?
 
-  static func query(topic: String, before: String?, limit: Int) -> String {
-    let start = before.map { "&before=\(Transport.percentEncoded($0))" } ?? ""
+  static func query(topic: String, before: String?, upTo: String?, limit: Int) -> String {
+    let start =
+      before.map { "&before=\(Transport.percentEncoded($0))" } ?? upTo.map { "&upTo=\(Transport.percentEncoded($0))" }
+      ?? ""
     return "topic=\(Transport.percentEncoded(topic))&limit=\(limit)\(start)"
   }
 

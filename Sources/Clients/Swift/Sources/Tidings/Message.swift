@@ -22,6 +22,7 @@ public struct Gap: Sendable, Decodable {
   ///
   /// - `expired`: retention has deleted them.
   /// - `deleted`: a client has deleted their topic.
+  /// - `restored`: the cluster was restored from a backup, which may lack the newest messages.
   /// - `foreign`: the cursor belongs to another cluster.
   /// - `future`: the cursor is beyond the newest message.
   /// - `truncated`: there are more last messages than a subscription can get, so it starts with the newest of them.
@@ -71,6 +72,8 @@ public struct Message: Sendable {
   public let responseTopic: String?
   /// What the publisher expects with an answer.
   public let correlationData: Data?
+  /// Only for a job of a consumer group.
+  let attempt: Int?
 
   /// The payload as UTF-8 text.
   public var text: String { String(decoding: data, as: UTF8.self) }
@@ -103,9 +106,10 @@ extension Message {
     let responseTopic: String?
     let correlationData: String?
     let correlationBytes: Data?
+    let attempt: Int?
 
     enum CodingKeys: String, CodingKey {
-      case topic, position, time, type, sender, retained, properties, responseTopic, correlationData
+      case topic, position, time, type, sender, retained, properties, responseTopic, correlationData, attempt
       case correlationBytes = "correlationData_base64"
       case contentType = "datacontenttype"
       case bytes = "data_base64"
@@ -132,7 +136,8 @@ extension Message {
       position: envelope.position ?? "", isRetained: envelope.retained ?? false, cursor: cursor,
       properties: envelope.properties?.mapValues(\.all) ?? [:],
       responseTopic: envelope.responseTopic,
-      correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) })
+      correlationData: envelope.correlationBytes ?? envelope.correlationData.map { Data($0.utf8) },
+      attempt: envelope.attempt)
   }
 
   /// Finds the name of the field `data`, with the comma before it. A property can have the same name, so the fields are

@@ -82,8 +82,8 @@ final class Sessions: NSObject, URLSessionDataDelegate, @unchecked Sendable {
     task.resume()
   }
 
-  func countTakenEvent(of task: URLSessionTask) {
-    lock.withLock { receivers[ObjectIdentifier(task)]?.waitingEvents -= 1 }
+  func countTaken(_ event: ServerSentEvent, of task: URLSessionTask) {
+    lock.withLock { receivers[ObjectIdentifier(task)]?.count(event, times: -1) }
   }
 
   func urlSession(_ session: URLSession, dataTask task: URLSessionDataTask, didReceive data: Data) {

@@ -17,12 +17,8 @@ extension TidingsClient {
     let query = "topic=\(Transport.percentEncoded(topic))&position=\(Transport.percentEncoded(position))"
     let request = Transport.Request(path: "v1/history", body: nil, topics: [], query: query, isDeletion: true)
     do {
-      return try await transport.send(request) { reply in
-        guard case .response(let response, _) = reply.first, response.statusCode == 204 else {
-          throw TidingsError.notANode(reply.node, outcome: .unknown)
-        }
-        return true
-      }
+      try await transport.send(request) { try $0.requireNoContent() }
+      return true
     } catch let error as TidingsError where error.kind == .invalidRequest && error.status == 404 {
       return false
     }

@@ -56,10 +56,10 @@ public struct TidingsClient: Sendable {
   /// - Parameter filter: A topic, or a filter in which `+` matches one level and `#` all remaining ones.
   /// - Parameter start: Where the subscription starts.
   /// - Parameter consumer: A name under which the cluster stores the progress. A consumer that exists ignores `start`,
-  ///   and begins after the last ``Subscription/acknowledge(_:)``.
+  ///   and begins after the last ``TidingsSubscription/acknowledge(_:)``.
   /// - Parameter newest: Whether a subscription that is behind gets only the newest message of each topic.
   public func subscribe(_ filter: String, from start: Start = .latest, consumer: String? = nil, newest: Bool = false)
-    async throws -> Subscription
+    async throws -> TidingsSubscription
   {
     try await subscribe([filter], from: start, consumer: consumer, newest: newest)
   }
@@ -68,16 +68,21 @@ public struct TidingsClient: Sendable {
   ///
   /// If the user may not read one of them, or no longer, the subscription throws ``TidingsError/Kind/forbidden``. With
   /// `onRefused` it continues with the others, and tells this function. The refusal of its last filter is still thrown.
+  ///
+  /// If you resume from a stored cursor with more filters than before, name the new ones in `added` too. Otherwise they
+  /// may replay all their stored messages.
   public func subscribe(
-    _ filters: [String], from start: Start = .latest, consumer: String? = nil, newest: Bool = false,
+    _ filters: [String], from start: Start = .latest, added: [String] = [], consumer: String? = nil,
+    newest: Bool = false,
     onRefused: (@Sendable (_ filter: String, TidingsError) -> Void)? = nil
-  ) async throws -> Subscription {
+  ) async throws -> TidingsSubscription {
     guard consumer == nil || onRefused == nil else {
       throw TidingsError(
         .invalidRequest, "A consumer cannot skip a topic that is refused. Pass either consumer or onRefused.")
     }
-    return try await Subscription(
-      filters, start: start, consumer: consumer, newest: newest, onRefused: onRefused, transport: transport)
+    return try await TidingsSubscription(
+      filters, start: start, added: added, consumer: consumer, newest: newest, onRefused: onRefused,
+      transport: transport)
   }
 
   /// Returns the messages of one filter after the state that `load` has fetched, like
@@ -118,13 +123,18 @@ public struct TidingsClient: Sendable {
   /// To scroll back, pass the ``Message/position`` of the oldest message that you have. A result with fewer than
   /// `limit` messages has reached the beginning of what is stored.
   ///
+  /// With the cursor at which a subscription has started or changed its filters as `upTo`, the result ends exactly where
+  /// that subscription begins.
+  ///
   /// - Throws: ``TidingsError/Kind/positionGone`` if the message at `before` and all older ones are gone.
-  public func history(_ topic: String, before: String? = nil, limit: Int = 50) async throws -> [Message] {
+  public func history(_ topic: String, before: String? = nil, upTo: String? = nil, limit: Int = 50) async throws
+    -> [Message]
+  {
     var messages: [Message] = []
     var before = before
     // A response can end before the limit: it has a maximum size, and the end of a topic counts as a message.
     while messages.count < limit {
-      let query = HistoryPage.query(topic: topic, before: before, limit: limit - messages.count)
+      let query = HistoryPage.query(topic: topic, before: before, upTo: upTo, limit: limit - messages.count)
       do {
         let request = Transport.Request(path: "v1/history", body: nil, topics: [topic], query: query)
         let page = try await transport.send(request) { try HistoryPage($0) }
@@ -149,7 +159,7 @@ public struct TidingsClient: Sendable {
     _ topic: String, json value: some Encodable, encoder: JSONEncoder = JSONEncoder(),
     options: PublishOptions = PublishOptions()
   )
-    async throws -> Published
+    async throws -> PublishReceipt
   {
     try await publish(
       topic, field: "data", value: encoder.encode(value), contentType: "application/json", options: options)
@@ -158,7 +168,7 @@ public struct TidingsClient: Sendable {
   /// Publishes text, with the guarantees of ``publish(_:json:encoder:options:)``.
   @discardableResult
   public func publish(_ topic: String, text: String, options: PublishOptions = PublishOptions()) async throws
-    -> Published
+    -> PublishReceipt
   {
     try await publish(
       topic, field: "data", value: TidingsClient.encode(text), contentType: "text/plain; charset=utf-8",
@@ -171,7 +181,7 @@ public struct TidingsClient: Sendable {
     _ topic: String, data: Data, contentType: String = "application/octet-stream",
     options: PublishOptions = PublishOptions()
   )
-    async throws -> Published
+    async throws -> PublishReceipt
   {
     try await publish(
       topic, field: "data_base64", value: TidingsClient.encode(data), contentType: contentType, options: options)
@@ -180,7 +190,7 @@ public struct TidingsClient: Sendable {
   /// Sends the message as an event in JSON, because URLSession would change a topic in a path and an event type in a
   /// header.
   private func publish(_ topic: String, field: String, value: Data, contentType: String, options: PublishOptions)
-    async throws -> Published
+    async throws -> PublishReceipt
   {
     struct Event: Encodable {
       let topic, datacontenttype, key: String
@@ -211,18 +221,18 @@ public struct TidingsClient: Sendable {
       ifMatch: options.ifMatch, retain: options.retain, close: options.close, stored: options.isStored,
       properties: options.properties.isEmpty ? nil : options.properties, responseTopic: options.responseTopic,
       correlationBytes: options.correlationData)
-    let body = try TidingsClient.encode(event).dropLast() + Data(",\"\(field)\":".utf8) + value + Data("}".utf8)
+    let body = try TidingsClient.encode(event).addingField(field, json: value)
     do {
       return try await transport.send(Transport.Request(path: "v1/publish", body: body, topics: [topic])) { reply in
         let result = try reply.decode(Answer.self).results.first
         if let problem = result?.error {
           throw TidingsError(status: problem.status, problem: problem, node: reply.node, conflict: .topicClosed)
         }
-        if result?.stored == false { return Published(position: "", cursor: "", isDuplicate: false) }
+        if result?.stored == false { return PublishReceipt(position: "", cursor: "", isDuplicate: false) }
         guard let position = result?.position, let cursor = result?.cursor else {
           throw TidingsError.notANode(reply.node, outcome: .unknown)
         }
-        return Published(position: position, cursor: cursor, isDuplicate: result?.duplicate ?? false)
+        return PublishReceipt(position: position, cursor: cursor, isDuplicate: result?.duplicate ?? false)
       }
     } catch var error as TidingsError {
       error.key = key
@@ -280,7 +290,7 @@ public struct PublishOptions: Sendable {
 }
 
 /// A message is on disk. If it is unstored, it has only been sent, and its position and cursor are empty.
-public struct Published: Sendable {
+public struct PublishReceipt: Sendable {
   /// Identifies the message within its cluster, for example for ``PublishOptions/ifMatch``.
   public let position: String
   /// Subscribe with this cursor to continue after this message.

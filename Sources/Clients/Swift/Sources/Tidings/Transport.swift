@@ -16,6 +16,9 @@ actor Transport {
   static let requestTimeout: TimeInterval = 10
   static let streamTimeout: TimeInterval = 45
 
+  /// The time to wait after a stream has ended, unless the node has chosen one.
+  static var delayAfterBreak: Duration { firstBackoff * Double.random(in: 0...1) }
+
   /// A request that is safe to repeat.
   struct Request {
     let path: String
@@ -30,6 +33,8 @@ actor Transport {
     var isDeletion = false
     /// Whether it tries once more with a new token and new grants after a refusal.
     var renews = true
+    /// The previous stream has just caught up. If this one were compressed too, a busy topic might never become live.
+    var hasCaughtUp = false
 
     var isPublish: Bool { path == "v1/publish" }
   }
@@ -50,6 +55,12 @@ actor Transport {
         throw TidingsError.notANode(node, outcome: .unknown)
       }
       return value
+    }
+
+    func requireNoContent() throws {
+      guard case .response(let response, _) = first, response.statusCode == 204 else {
+        throw TidingsError.notANode(node, outcome: .unknown)
+      }
     }
   }
 
@@ -75,6 +86,7 @@ actor Transport {
 
   /// Returns what `read` makes of the reply. Its errors are handled like those of the request.
   func send<Value: Sendable>(_ request: Request, read: @Sendable (Reply) async throws -> Value) async throws -> Value {
+    var request = request
     let began = ContinuousClock.now
     let deadline = began + retryFor
     var failures = 0
@@ -128,6 +140,7 @@ actor Transport {
       }
 
       hasRenewed = false
+      request.hasCaughtUp = false
       failures += 1
       // Another request may have moved on already.
       if index == current { current = (index + 1) % nodes.count }
@@ -176,7 +189,8 @@ actor Transport {
     http.httpBody = request.body
     http.timeoutInterval = request.isStream ? Transport.streamTimeout : Transport.requestTimeout
     http.setValue("application/json", forHTTPHeaderField: "Content-Type")
-    http.setValue(request.isStream ? "text/event-stream" : "application/json", forHTTPHeaderField: "Accept")
+    let streamType = request.hasCaughtUp ? "text/event-stream" : "text/event-stream; catch-up=gzip"
+    http.setValue(request.isStream ? streamType : "application/json", forHTTPHeaderField: "Accept")
     if let token {
       guard token.utf8.allSatisfy({ (0x20...0x7E).contains($0) }) else {
         throw TidingsError(
@@ -192,7 +206,7 @@ actor Transport {
     }
     if !grants.isEmpty, !request.isPublish, let body = request.body {
       // A header has no room for many.
-      http.httpBody = try body.dropLast() + Data(",\"grants\":".utf8) + JSONEncoder().encode(grants) + Data("}".utf8)
+      http.httpBody = body.addingField("grants", json: try JSONEncoder().encode(grants))
     } else if !grants.isEmpty {
       http.setValue(grants.joined(separator: ","), forHTTPHeaderField: "Tidings-Grant")
     }
@@ -201,8 +215,8 @@ actor Transport {
       request.isStream ? try await Exchange.stream(http, watch: pathWatch) : Exchange(http, watch: pathWatch)
     guard let first = try await exchange.next() else { throw URLError(.networkConnectionLost) }
     if case .response(let response, let body) = first, response.statusCode >= 300 {
-      // All paths that this library uses exist on every node. Only a consumer, or what is to be deleted, can be gone.
-      let canBeGone = request.isDeletion || request.path.hasPrefix("v1/consumers/")
+      // All paths that this library uses exist on every node. Only a consumer, a job, or what is to be deleted can be gone.
+      let canBeGone = request.isDeletion || ["v1/consumers/", "v1/groups/"].contains(where: request.path.hasPrefix)
       if response.statusCode == 404, !canBeGone { throw TidingsError.notANode(node) }
       var error = TidingsError(
         status: response.statusCode, problem: try? JSONDecoder().decode(Problem.self, from: body), node: node)
@@ -233,5 +247,12 @@ actor Transport {
     default:
       return TidingsError(.unavailable, "No answer from \(node): \(reason).", outcome: .unknown)
     }
+  }
+}
+
+extension Data {
+  /// Returns this JSON object with one more field, whose value is JSON already.
+  func addingField(_ name: String, json: Data) -> Data {
+    dropLast() + Data(",\"\(name)\":".utf8) + json + Data("}".utf8)
   }
 }

@@ -12,14 +12,29 @@ enum Adapter {
     let id: Int
     let op: String
     let name, client, tokenUrl, grantUrl, topic, text, hex, type, key, since, cursor, consumer, before, responseTopic,
-      correlation, user, position, loadUrl: String?
+      correlation, user, position, loadUrl, upTo, member, secret, group, filter, url: String?
     let properties: [String: [String]]?
-    let urls, filters: [String]?
+    let urls, filters, added, subscribe, manage: [String]?
+    let data: [String: String]?
+    let publish: Permission?
     let json: [String: [Int?]]?
-    let retryFor, loadTimeout: Double?
-    let count, last: Int?
-    let retain, close, retained, newest, continues: Bool?
+    let retryFor, loadTimeout, expiresIn, ackWait, retryDelay: Double?
+    let count, last, concurrency, attempts: Int?
+    let retain, close, retained, newest, continues, enter, server: Bool?
   }
+
+  /// `publish` is a list in a token, and a boolean in a grant.
+  struct Permission: Decodable {
+    let filters: [String]?
+    let isGranted: Bool?
+
+    init(from decoder: any Decoder) {
+      filters = try? [String](from: decoder)
+      isGranted = try? Bool(from: decoder)
+    }
+  }
+
+  struct JobError: Error { let answer: String }
 
   /// The retries of a client, or the filters that a subscription has lost.
   final class Notes: @unchecked Sendable {
@@ -31,7 +46,9 @@ enum Adapter {
   }
 
   static var clients: [String: TidingsClient] = [:]
-  static var subscriptions: [String: Subscription] = [:]
+  static var subscriptions: [String: TidingsSubscription] = [:]
+  static var rooms: [String: Presence] = [:]
+  static var workers: [String: Task<Void, any Error>] = [:]
   static var tasks: [Task<Void, Never>] = []
   static var notes: [String: Notes] = [:]
   static var newestItems: [String: Item] = [:]
@@ -70,11 +87,12 @@ enum Adapter {
     case "features":
       return [
         "addresses", "retry-reports", "message-cursors", "newest", "grants", "partial-refusal", "connection-check",
-        "consumers", "load", "moderation",
+        "consumers", "load", "moderation", "catch-up", "changing-filters", "presence", "signing",
       ]
     case "reset":
       for task in tasks { task.cancel() }
-      (tasks, clients, subscriptions) = ([], [:], [:])
+      for worker in workers.values { worker.cancel() }
+      (tasks, clients, subscriptions, rooms, workers) = ([], [:], [:], [:], [:])
     case "connect":
       var token: (@Sendable () async throws -> String?)?
       if let url = command.tokenUrl {
@@ -107,7 +125,8 @@ enum Adapter {
       var onRefused: (@Sendable (String, TidingsError) -> Void)?
       if command.continues == true { onRefused = { filter, _ in lost.add(filter) } }
       subscriptions[name] = try await clients[command.client!]!.subscribe(
-        command.filters!, from: start, consumer: command.consumer, newest: command.newest == true, onRefused: onRefused)
+        command.filters!, from: start, added: command.added ?? [], consumer: command.consumer,
+        newest: command.newest == true, onRefused: onRefused)
     case "take":
       var items: [[String: Any?]] = []
       for try await item in subscriptions[name]!.prefix(command.count!) {
@@ -126,7 +145,7 @@ enum Adapter {
     case "checkConnection": clients[command.client!]!.checkConnection()
     case "history":
       let messages = try await clients[command.client!]!.history(
-        command.topic!, before: command.before, limit: command.count!)
+        command.topic!, before: command.before, upTo: command.upTo, limit: command.count!)
       return try messages.map { try describe(.message($0)).merging(["position": $0.position]) { first, _ in first } }
     case "removeMessage":
       return try await clients[command.client!]!.removeMessage(command.topic!, position: command.position!)
@@ -135,7 +154,32 @@ enum Adapter {
     case "disconnect": return try await clients[command.client!]!.disconnect(user: command.user!).connections
     case "acknowledge": try await subscriptions[name]!.acknowledge(newestItems[name]!)
     case "cursor": return await subscriptions[name]!.cursor
-    case "unsubscribe": subscriptions[name] = nil
+    case "unsubscribe":
+      subscriptions[name] = nil
+      rooms[name] = nil
+    case "setFilters": return try await subscriptions[name]!.setFilters(command.filters!)
+    case "presence":
+      let client = clients[command.client!]!
+      rooms[name] =
+        command.enter == true
+        ? try await client.enter(command.topic!, as: command.member, data: command.data)
+        : try await client.watch(command.topic!)
+    case "members":
+      return try await rooms[name]!.members.map { member -> [String: Any?] in
+        ["id": member.id, "data": try member.decode([String: String].self)]
+      }
+    case "signToken":
+      return try TokenSigner(secret: command.secret!).token(
+        for: command.user!, subscribe: command.subscribe ?? [], publish: command.publish?.filters ?? [],
+        manage: command.manage ?? [], isServer: command.server == true, expiresIn: .seconds(command.expiresIn ?? 600))
+    case "signGrant":
+      return try TokenSigner(secret: command.secret!).grant(
+        for: command.user!, topic: command.topic!, canPublish: command.publish?.isGranted == true,
+        expiresIn: .seconds(command.expiresIn ?? 3600))
+    case "work": workers[name] = work(command, clients[command.client!]!)
+    case "stopWork", "awaitWork":
+      if command.op == "stopWork" { workers[name]!.cancel() }
+      try await workers[name]!.value
     case "cancel":
       // Waits for an item, and gives up after `count` microseconds.
       let reader = Task { [subscription = subscriptions[name]!] in try await subscription.next() }
@@ -147,7 +191,37 @@ enum Adapter {
     return nil
   }
 
-  static func publish(_ command: Command, _ client: TidingsClient, to topic: String) async throws -> Published {
+  static let jobSession = {
+    let configuration = URLSessionConfiguration.ephemeral
+    configuration.httpMaximumConnectionsPerHost = 100
+    return URLSession(configuration: configuration)
+  }()
+
+  static func work(_ command: Command, _ client: TidingsClient) -> Task<Void, any Error> {
+    var options = WorkerOptions(start: command.since == "latest" ? .latest : .earliest)
+    if let count = command.concurrency { options.concurrency = count }
+    if let count = command.attempts { options.attempts = count }
+    if let seconds = command.ackWait { options.ackWait = .seconds(seconds) }
+    if let seconds = command.retryDelay { options.retryDelay = .seconds(seconds) }
+    return Task { [options, jobSession] in
+      try await client.work(group: command.group!, filter: command.filter!, options: options) { job in
+        let message = job.message
+        var request = URLRequest(url: URL(string: command.url!)!)
+        request.httpMethod = "POST"
+        request.httpBody = try JSONSerialization.data(withJSONObject: [
+          "topic": message.topic, "position": message.position, "attempt": job.attempt, "text": message.text,
+        ])
+        let (body, response) = try await jobSession.data(for: request)
+        switch (response as! HTTPURLResponse).statusCode {
+        case 200: return
+        case 422: throw DeadLetter(String(decoding: body, as: UTF8.self))
+        default: throw JobError(answer: String(decoding: body, as: UTF8.self))
+        }
+      }
+    }
+  }
+
+  static func publish(_ command: Command, _ client: TidingsClient, to topic: String) async throws -> PublishReceipt {
     let options = PublishOptions(
       type: command.type, key: command.key, retain: command.retain ?? false, close: command.close ?? false,
       properties: command.properties ?? [:], responseTopic: command.responseTopic,

@@ -18,16 +18,26 @@ public enum Start: Sendable {
   case retained
   /// After the item that has this cursor.
   case cursor(String)
+
+  /// The value of the parameter `since`, if that is how a request names this start.
+  var since: String? {
+    switch self {
+    case .latest: "latest"
+    case .earliest: "earliest"
+    case .since(let time): Date.ISO8601FormatStyle(includingFractionalSeconds: true).format(time)
+    case .last, .retained, .cursor: nil
+    }
+  }
 }
 
 /// Yields each message once and in order, through disconnects. It ends when all its topics are closed.
 ///
 /// Read it from one task at a time. If that task is cancelled, the loop throws `CancellationError` and the connection
 /// closes; a later loop continues with the next item. Releasing the subscription closes the connection too.
-public actor Subscription: AsyncSequence {
+public actor TidingsSubscription: AsyncSequence {
   /// Reads a subscription in a `for try await` loop.
   public struct AsyncIterator: AsyncIteratorProtocol, Sendable {
-    let subscription: Subscription
+    let subscription: TidingsSubscription
 
     /// Returns the next item, or nil if all topics are closed.
     public func next() async throws -> Item? { try await subscription.next() }
@@ -36,6 +46,7 @@ public actor Subscription: AsyncSequence {
   /// The parameters of `/v1/events`.
   private struct Query: Encodable {
     var topics: [String]
+    var added: [String]?
     var format: String? = "json"
     var cursor: String?
     var since: String?
@@ -45,38 +56,52 @@ public actor Subscription: AsyncSequence {
     var ack: String?
     var limit: Int?
     var newest: Bool?
+
+    /// The cursor replaces the consumer too, whose stream would begin at the last acknowledgement again.
+    func resuming(at cursor: String) -> Query { Query(topics: topics, cursor: cursor, newest: newest) }
   }
 
   /// Subscribe with this cursor to continue after the last item that this subscription has returned. It is nil until
   /// the current values have been read, and until a consumer has received something.
   public var cursor: String? { query.cursor }
+  /// The filters that the subscription has now.
+  public var filters: [String] { query.topics }
 
   private let transport: Transport
   private let consumer: String?
   private let onRefused: (@Sendable (String, TidingsError) -> Void)?
   private var query: Query
+  /// The filters that the cursor was made for. As bytes, because different topics can be equal as strings.
+  private var covered: [Data]
   private var exchange: Exchange?
+  /// Opens the next stream. Both the reading task and `setFilters` can wait for it.
+  private var connecting: Task<Void, any Error>?
+  /// The cursor at which the present stream has begun.
+  private var streamStart: String?
+  /// Why the node has refused the latest change of filters.
+  private var refusedChange: TidingsError?
   /// The events that have arrived before the subscription has started, newest first.
   private var initialEvents: [ServerSentEvent] = []
   /// The time to wait after the stream has ended. The node chooses it, so that its clients do not reconnect together.
   private var reconnectDelay = Duration.zero
+  private var hasCaughtUp = false
   private var hasEnded = false
   private var isReading = false
   /// Malformed events since the last item.
   private var failures = 0
 
   init(
-    _ filters: [String], start: Start, consumer: String?, newest: Bool,
+    _ filters: [String], start: Start, added: [String], consumer: String?, newest: Bool,
     onRefused: (@Sendable (String, TidingsError) -> Void)?, transport: Transport
   ) async throws {
     self.transport = transport
     self.consumer = consumer
     self.onRefused = onRefused
     query = Query(topics: filters, consumer: consumer, ack: consumer == nil ? nil : "explicit", newest: newest)
+    covered = filters.map { Data($0.utf8) }.filter { filter in !added.contains { $0.utf8.elementsEqual(filter) } }
     switch start {
     case .latest: break
-    case .earliest: query.since = "earliest"
-    case .since(let time): query.since = Date.ISO8601FormatStyle(includingFractionalSeconds: true).format(time)
+    case .earliest, .since: query.since = start.since
     case .last(let count): query.last = count
     case .retained: query.retained = true
     case .cursor(let cursor): query.cursor = cursor.isEmpty ? nil : cursor
@@ -104,12 +129,42 @@ public actor Subscription: AsyncSequence {
       do {
         guard let item = try handle(event) else { continue }
         failures = 0
+        try applyInitialCursors()
         return item
       } catch {
         try await resume(before: event)
       }
     }
     return nil
+  }
+
+  /// Replaces the filters, also while another task reads the subscription. Returns when the change is in effect.
+  ///
+  /// The filters that stay miss and repeat no stored message. A new filter starts near the subscription's cursor. If the
+  /// node refuses the change, the call throws, and the subscription continues with its earlier filters.
+  ///
+  /// - Returns: A cursor for ``TidingsClient/history(_:before:upTo:limit:)``, which then returns the messages of a new
+  ///   topic that the subscription does not deliver.
+  @discardableResult
+  public func setFilters(_ filters: [String]) async throws -> String {
+    guard consumer == nil, !filters.isEmpty else {
+      throw TidingsError(
+        .invalidRequest, "A subscription needs at least one filter, and those of a consumer cannot change.")
+    }
+    connecting?.cancel()
+    connecting = nil
+    closeStream()
+    // The next stream repeats what follows the cursor. Retained messages come before it, so they stay.
+    if cursor != nil { initialEvents = [] }
+    query.topics = filters
+    refusedChange = nil
+    hasEnded = false
+    try await awaitStream()
+    if let refusedChange { throw refusedChange }
+    guard let streamStart else {
+      throw TidingsError(.topicClosed, "The subscription has never started, because all its topics are closed.")
+    }
+    return streamStart
   }
 
   /// Acknowledges this item and all earlier ones, so that the consumer does not deliver them again.
@@ -127,38 +182,77 @@ public actor Subscription: AsyncSequence {
 
   /// Ends the stream at a malformed event, because the cursor of the next one would pass it.
   private func resume(before malformed: ServerSentEvent) async throws {
-    exchange = nil
+    closeStream()
     initialEvents = []
-    reconnectDelay = .zero
     failures += 1
     let description =
       "The stream has a malformed event of the type '\(malformed.type ?? "message")'. Check the proxies in front of the node."
     try await transport.backOff(after: TidingsError(.unavailable, description), failures: failures)
   }
 
+  private func closeStream() {
+    exchange?.cancel()
+    exchange = nil
+    reconnectDelay = .zero
+  }
+
   private func nextEvent() async throws -> ServerSentEvent? {
     while true {
       if Task.isCancelled {
-        exchange = nil
-        reconnectDelay = .zero
+        closeStream()
         throw CancellationError()
       }
       if let event = initialEvents.popLast() { return event }
       if hasEnded { return nil }
       guard let exchange else {
-        try await transport.pathWatch.pause(for: reconnectDelay)
-        try await connect(retriesForever: true)
+        try await awaitStream()
         continue
       }
-      do {
-        if case .event(let event) = try await exchange.next() { return event }
-      } catch is Exchange.OverflowError, is PathWatch.ChangedError {
-        reconnectDelay = .zero
-      } catch {
-        // A broken stream is resumed like one that has ended. If the reason remains, the next request reports it.
+      let part: Result<Exchange.Part?, any Error>
+      do { part = .success(try await exchange.next()) } catch { part = .failure(error) }
+      // The filters have changed meanwhile, and the new stream repeats the event.
+      guard exchange === self.exchange else { continue }
+      switch part {
+      case .success(.event(let event)): return event
+      case .failure(is Exchange.OverflowError), .failure(is PathWatch.ChangedError): closeStream()
+      // A broken stream is resumed like one that has ended. If the reason remains, the next request reports it.
+      default: self.exchange = nil
       }
-      self.exchange = nil
     }
+  }
+
+  /// Returns when there is a stream, or all topics are closed. If one waiting task is cancelled, another starts again.
+  private func awaitStream() async throws {
+    while exchange == nil, !hasEnded {
+      let task = connecting ?? Task { try await reconnect() }
+      connecting = task
+      let result = await withTaskCancellationHandler(operation: { await task.result }, onCancel: { task.cancel() })
+      if connecting == task { connecting = nil }
+      if Task.isCancelled {
+        reconnectDelay = .zero
+        throw CancellationError()
+      }
+      if !task.isCancelled { try result.get() }
+    }
+  }
+
+  private func reconnect() async throws {
+    try await transport.pathWatch.pause(for: reconnectDelay)
+    do {
+      try await connect(retriesForever: true)
+    } catch let error as TidingsError where [.forbidden, .invalidRequest].contains(error.kind) && !addedFilters.isEmpty
+    {
+      try Task.checkCancellation()
+      guard !covered.isEmpty else { throw error }
+      refusedChange = error
+      query.topics = covered.map { String(decoding: $0, as: UTF8.self) }
+      try await connect(retriesForever: true)
+    }
+  }
+
+  private var addedFilters: [String] {
+    let covered = Set(covered)
+    return query.topics.filter { !covered.contains(Data($0.utf8)) }
   }
 
   /// Makes a short request, to learn whether the node accepts the query.
@@ -193,6 +287,7 @@ public actor Subscription: AsyncSequence {
       error.topics.isEmpty
       ? try await tryEachFilter(retriesForever: retriesForever)
       : error.topics.map { ($0, error.refusal(of: $0)) }
+    try Task.checkCancellation()
     let count = query.topics.count
     for (filter, refusal) in refusals where query.topics.count > 1 {
       // Different topics can be equal as strings.
@@ -216,36 +311,38 @@ public actor Subscription: AsyncSequence {
   }
 
   private func openStream(retriesForever: Bool) async throws {
-    // Without a cursor or a consumer, the subscription has started when the node sends its first cursor. If the stream
-    // breaks before that, the node sends all current values again, so none is returned until then.
-    let awaitsCursor = query.cursor == nil && query.consumer == nil
-    let request = Transport.Request(
+    var query = query
+    if let held = initialEvents.lazy.compactMap(\.id).first { query = query.resuming(at: held) }
+    if query.cursor != nil, !addedFilters.isEmpty { query.added = addedFilters }
+    // The subscription has started, or has its added filters, when the node sends a cursor. If the stream breaks before
+    // that, the node sends all current values again, so none is returned until then. A consumer's stream can stay silent.
+    let awaitsCursor = query.added != nil || (query.cursor == nil && query.consumer == nil)
+    var request = Transport.Request(
       path: "v1/events", body: try JSONEncoder().encode(query), topics: query.topics, isStream: true,
       retriesForever: retriesForever)
-    (exchange, initialEvents) = try await transport.send(request) { reply -> (Exchange?, [ServerSentEvent]) in
-      switch reply.first {
-      case .response(let response, _):
-        guard response.statusCode == 204 else { throw TidingsError.notANode(reply.node) }
-        return (nil, [])
-      case .event(let first):
-        var events = [first]
-        while awaitsCursor, events.last?.id == nil {
-          guard case .event(let event) = try await reply.exchange.next() else { throw URLError(.networkConnectionLost) }
-          events.append(event)
-        }
-        return (reply.exchange, events.reversed())
-      }
-    }
-    hasEnded = exchange == nil
-    // Events that have no item are applied now, so that `cursor` is known when `subscribe` returns.
+    request.hasCaughtUp = hasCaughtUp
+    hasCaughtUp = false
+    let stream = try await transport.openStream(request) { !awaitsCursor || $0.id != nil }
+    try Task.checkCancellation()
+    exchange = stream?.exchange
+    hasEnded = stream == nil
+    streamStart = awaitsCursor ? stream?.firstEvents.last?.id ?? query.cursor : query.cursor
+    guard let stream else { return }
+    covered = query.topics.map { Data($0.utf8) }
+    reconnectDelay = Transport.delayAfterBreak
+    initialEvents.insert(contentsOf: stream.firstEvents.reversed(), at: 0)
+    try applyInitialCursors()
+  }
+
+  /// Events that have no item are applied at once, so that `cursor` is known when `subscribe` returns.
+  private func applyInitialCursors() throws {
     while let event = initialEvents.last, event.data == nil { _ = try handle(initialEvents.removeLast()) }
   }
 
   private func handle(_ event: ServerSentEvent) throws -> Item? {
     if let retry = event.retry { reconnectDelay = retry }
     let item = try item(of: event)
-    // The cursor replaces the consumer too, whose stream would begin at the last acknowledgement again.
-    if let id = event.id { query = Query(topics: query.topics, cursor: id, newest: query.newest) }
+    if let id = event.id { query = query.resuming(at: id) }
     return item
   }
 
@@ -256,11 +353,9 @@ public actor Subscription: AsyncSequence {
       var gap = try JSONDecoder().decode(Gap.self, from: data)
       gap.cursor = event.id ?? cursor
       return .gap(gap)
-    case "tidings.revoked":
-      // The stream would continue without these topics, and its cursor would pass their messages. A new request is
-      // refused or renews the token and the grants.
-      exchange = nil
-      reconnectDelay = .zero
+    case _ where event.asksToReconnect:
+      hasCaughtUp = true
+      closeStream()
       return nil
     case "tidings.closed":
       // The node ends the stream after its last topic, and the next request says so. With a wildcard, there is no last
@@ -272,7 +367,7 @@ public actor Subscription: AsyncSequence {
       reconnectDelay = .zero
       return nil
     default:
-      return .message(try Message(event: data, cursor: event.id ?? cursor))
+      return try event.isNotice ? nil : .message(Message(event: data, cursor: event.id ?? cursor))
     }
   }
 }
