@@ -5,6 +5,7 @@ import logging
 import os
 import pathlib
 import re
+import shlex
 
 import pygments
 from mkdocs.structure.files import Files
@@ -15,7 +16,7 @@ from pygments.lexers import TextLexer, find_lexer_class_for_filename
 DOCS = pathlib.Path(__file__).resolve().parents[1]
 ROOT = DOCS.parent
 # The site has these files as they are. It shows all others as source code.
-PUBLISHED = (".md", ".png", ".svg", "openapi.yaml")
+PUBLISHED = (".md", ".png", ".svg", "openapi.yaml", "site/style.css")
 
 # The search multiplies a page's score by the weight of the first prefix that matches its path. Other pages have 1.
 SEARCH_BOOSTS = {
@@ -118,11 +119,33 @@ def on_page_content(content, page, **_):
     page.meta["search"] = {"boost": next(boosts, 1)}
     # In a table, GitHub needs a backslash before a bar, also in code.
     content = re.sub(r"<td>.*?</td>", lambda cell: cell[0].replace("\\|", "|"), content)
+    content = re.sub(r'(<div class="language-console highlight")(>.*?</div>)', copy_commands, content, flags=re.DOTALL)
     return re.sub(
         r'href="source:([^"#]+)[^"]*"',
         lambda link: f'href="{get_relative_url(source_page(link[1]), page.url)}"',
         content,
     )
+
+
+def copy_commands(block):
+    """Makes the copy button of a transcript take the commands, without their prompts and their output."""
+    commands = []
+    for line in html.unescape(re.sub(r"<.*?>", "", block[2][1:])).splitlines():
+        if commands and is_unfinished(commands[-1]):
+            commands[-1] += f"\n{line}"
+        elif line.startswith("$ "):
+            commands.append(line.removeprefix("$ "))
+    text = html.escape("\n".join(commands))
+    return f'{block[1]} data-copy="{text}"{block[2]}'
+
+
+def is_unfinished(command):
+    """Whether the command continues on the next line: inside quotes, or after a backslash."""
+    try:
+        shlex.split(command)
+    except ValueError:
+        return True
+    return False
 
 
 def source_page(path):

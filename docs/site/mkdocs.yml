@@ -17,17 +17,26 @@ plugins:
 theme:
   name: material
   font: false # Pages load nothing from other servers.
-  features: [navigation.tabs, navigation.top, search.highlight]
+  logo: site/logo.svg
+  favicon: site/logo.svg
+  features: [content.code.copy, navigation.sections, navigation.tabs, navigation.top, search.highlight]
   palette:
     - media: "(prefers-color-scheme: light)"
       scheme: default
+      primary: custom
+      accent: custom
       toggle: {icon: material/weather-night, name: Dark mode}
     - media: "(prefers-color-scheme: dark)"
       scheme: slate
+      primary: custom
+      accent: custom
       toggle: {icon: material/weather-sunny, name: Light mode}
+
+extra_css: [site/style.css]
 
 markdown_extensions:
   - pymdownx.highlight:
+      pygments_lang_class: true
       extend_pygments_lang: [{name: json5, lang: javascript}, {name: tsx, lang: typescript}]
   - pymdownx.magiclink
   - pymdownx.superfences

@@ -1,6 +1,8 @@
 """The documentation builds as a site, in which every page can be found and every link works."""
 
+import functools
 import html
+import http.server
 import json
 import os
 import re
@@ -10,6 +12,9 @@ import urllib.parse
 
 import pytest
 
+from harness.browser import Browser
+from harness.clients import running
+from harness.documents import blocks
 from harness.node import ROOT
 from harness.tools import installed
 
@@ -99,6 +104,98 @@ def test_common_terms(site, term):
 
     pages_for_users = [entry for entry in index["docs"] if entry["boost"] >= 1]
     assert any(words(term) in words(f"{entry['title']} {entry['text']}") for entry in pages_for_users)
+
+
+@pytest.fixture(scope="module")
+def visit(site):
+    """Opens a page of the site in a browser."""
+
+    class Files(http.server.SimpleHTTPRequestHandler):
+        def log_message(self, *_):
+            pass
+
+    server = http.server.ThreadingHTTPServer(("127.0.0.1", 0), functools.partial(Files, directory=site))
+    with running(server), Browser() as browser:
+        yield lambda page, **options: browser.open(f"{server.url}/{page}", **options)
+
+
+SEARCH = """
+  const [input, list] = ["input[name=query]", ".md-search-result__list"].map((each) => document.querySelector(each));
+  list.replaceChildren();
+  input.focus();
+  input.value = %s;
+  input.dispatchEvent(new KeyboardEvent("keyup"));
+"""
+# The best section of each of the first three pages. The first link of a result is the page itself.
+RESULTS = """[...document.querySelectorAll(".md-search-result__item")].slice(0, 3)
+  .map((item) => [...item.querySelectorAll(":scope > a")].at(-1).href.replace(/\\?h=[^#]*/, ""))"""
+ANSWERS = {
+    "not receiving messages": "faq.html#my-page-receives-nothing",
+    "validate message": "faq.html#how-do-i-validate",
+    "push notification offline": "faq.html#how-do-i-send-a-push-notification",
+    "expo": "guides/react-native.html",
+    "share connection between tabs": "faq.html#can-several-browser-tabs",
+    "Auth0": "operate/access/openid.html",
+    "Clerk": "operate/access/openid.html",
+    "hosting Fly.io": "faq.html#where-can-i-host",
+    "integration test": "guides/testing.html",
+    "exclude sender": "faq.html#how-do-i-exclude-the-sender",
+}
+
+
+def test_first_questions(visit):
+    """The search shows the answer to a newcomer's question among its first three results"""
+    page, missed = visit("index.html", size=(1280, 800)), {}
+    for question, answer in ANSWERS.items():
+        page.run(SEARCH % json.dumps(question))
+        found = page.until(f"{RESULTS}.join(' ')", 60)
+        if answer not in found:
+            missed[question] = found
+    assert missed == {}
+
+
+def test_phone(visit):
+    """On a phone, no page is wider than the screen, and the diagram of a run is whole"""
+    for name in ("index.html", "reference/configuration.html", "guides/models.html"):
+        page = visit(name, size=(375, 700))
+        assert page.evaluate("document.documentElement.scrollWidth") <= 375, name
+    diagram = "document.querySelector('.language-text code')"
+    assert page.evaluate(f"{diagram}.scrollWidth <= {diagram}.clientWidth")
+
+
+def test_diagrams():
+    """A text diagram for users fits the 80 columns that a code block shows on a laptop"""
+    wide = [
+        block.location
+        for folder in ("guides", "install", "operate", "reference", "tutorials")
+        for path in (DOCS / folder).rglob("*.md")
+        for block in blocks(path)
+        if "─" in "".join(block.lines) and max(map(len, block.lines)) > 80
+    ]
+    assert wide == []
+
+
+def test_copy_button(visit):
+    """The copy button of a transcript takes whole commands, without prompts and output"""
+    listen = "addEventListener('copy', () => (window.copied = document.activeElement.value))"
+    page = visit("guides/postgresql.html", before=listen)
+    button = "document.querySelectorAll('.language-console [data-clipboard-target]')[1]"
+    page.until(f"Boolean({button})")
+    page.call("Runtime.evaluate", expression=f"{button}.click()", userGesture=True)
+    assert [line.split()[0] for line in page.until("window.copied").splitlines()] == [
+        "psql",
+        "psql",
+        "INSERT",
+        "SELECT",
+        "curl",
+    ]
+
+
+def test_colours():
+    """The site has the dashboard's colours"""
+    dashboard = (ROOT / "Sources/Protocols/Admin/Web/dashboard.css").read_text()
+    colours = re.findall(r"--[\w-]+: #\w+;", (DOCS / "site/style.css").read_text())
+    assert colours and [colour for colour in colours if colour not in dashboard] == []
 
 
 def test_links(site):
