@@ -17,6 +17,7 @@ LONGEST = [
     "process/test_tls.py",
     "process/test_neighbours.py",
     "conformance/test_clients.py",
+    "conformance/test_go_client.py",
     "conformance/test_openapi.py",
     "conformance/test_models.py",
     "conformance/test_python_package.py",

@@ -1,5 +1,6 @@
 """Runs the commands and transcripts in the documentation. docs/internals/contributing.md describes the format."""
 
+import importlib
 import os
 import pathlib
 import re
@@ -98,8 +99,17 @@ class Document:
         self.variables = {}
 
     def __enter__(self):
-        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="tidings-docs-"))
         console = [line for block in self.blocks if block.kind == "console" for line in block.lines]
+        libraries = {
+            name: importlib.import_module(f"{__package__}.adapters.{name}")
+            for name in ("go", "dart")
+            if any(line.startswith(f"$ {name} ") for line in console)
+        }
+        for library in libraries.values():
+            self.variables |= library.variables()
+        self.directory = pathlib.Path(tempfile.mkdtemp(prefix="tidings-docs-"))
+        for name, library in libraries.items():  # This has the effect of unpacking the file of a release.
+            shutil.copytree(library.LIBRARY, self.directory / f"tidings-{name}")
         starts_own_node = any(re.search(r"tidings serve.*&", line) for line in console)
         named = console + [line for block in self.blocks if block.words for line in block.lines]
         needs_node = bool(console) or any(block.kind == "websocket" for block in self.blocks)
@@ -171,7 +181,7 @@ class Document:
             plain
             | self.variables
             | {
-                "PATH": f"{BINARY.parent}:/usr/bin:/bin:{os.environ['PATH']}",
+                "PATH": f"{BINARY.parent}:{self.variables.get('PATH', '/usr/bin:/bin:' + os.environ['PATH'])}",
                 "TIDINGS_HTTP": f"127.0.0.1:{self.port}",
                 "TIDINGS_URL": f"http://127.0.0.1:{self.port}",
                 # These two have the effect of installing the Python library.

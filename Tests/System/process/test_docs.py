@@ -67,6 +67,7 @@ class DocumentationTests(unittest.TestCase):
                 "php",
                 "ruby",
                 "go",
+                "dart",
                 "sql",
             },
         )

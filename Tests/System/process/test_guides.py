@@ -21,7 +21,7 @@ def write_files(page, folder, address):
     return ["\n".join(block.lines) for block in found if block.kind == "sh"]
 
 
-@pytest.mark.parametrize("command", ["php notify.php", "ruby notify.rb", "go run notify.go"])
+@pytest.mark.parametrize("command", ["php notify.php", "ruby notify.rb"])
 def test_other_languages(command, tmp_path):
     """Without a library, a publish whose response is lost is stored once, and only what can succeed later is repeated"""
 

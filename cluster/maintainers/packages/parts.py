@@ -48,7 +48,9 @@ def archive(folder, file):
 
 def copy_sources(source, target):
     """Copies a folder of the repository without what builds have left in it, and adds the licence."""
-    shutil.copytree(source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", "__pycache__"))
+    shutil.copytree(
+        source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", ".dart_tool", "pubspec.lock", "__pycache__")
+    )
     write(target / "LICENSE", ROOT / "LICENSE")
     return target
 
@@ -176,11 +178,12 @@ def clients(program, out):
     library = library_wheel(program)
     write(out / library.name, library)
     run(CLIENTS / "JavaScript/pack", out)
-    # The package manager identifies a package by the name of its folder.
-    archive(
-        copy_sources(CLIENTS / "Swift", program.new_folder() / "tidings-swift"),
-        out / f"tidings-{program.version}-swift.tar.gz",
-    )
+    for language in ("Swift", "Dart", "Go"):
+        # Swift's package manager identifies a package by the name of its folder, and the guides name these folders.
+        archive(
+            copy_sources(CLIENTS / language, program.new_folder() / f"tidings-{language.lower()}"),
+            out / f"tidings-{program.version}-{language.lower()}.tar.gz",
+        )
 
 
 def compose(program, out):

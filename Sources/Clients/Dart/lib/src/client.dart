@@ -1,0 +1,286 @@
+import 'dart:convert';
+import 'dart:developer';
+import 'dart:io';
+import 'dart:math' show Random;
+import 'dart:typed_data';
+
+import 'credentials.dart';
+import 'events.dart';
+import 'exception.dart';
+import 'presence.dart';
+import 'scope.dart';
+import 'subscription.dart';
+import 'transport.dart';
+
+/// Confirms that a message is on disk, or that an unstored one was sent.
+final class PublishReceipt {
+  /// Creates a receipt, for example in your tests.
+  const PublishReceipt({this.position, this.cursor, this.isDuplicate = false});
+
+  /// Identifies the message within its cluster. An unstored message has none.
+  final String? position;
+
+  /// Lets a subscription to the message's topic start after it.
+  final String? cursor;
+
+  /// Whether an earlier request with the same key has stored the message. That
+  /// can be an earlier attempt of the same call.
+  final bool isDuplicate;
+}
+
+/// Talks to one cluster, as one user. Create a client when the user signs in,
+/// and [close] it when the user signs out.
+///
+/// ```dart
+/// final client = TidingsClient('https://tidings.example', token: fetchToken);
+/// client.subscribe(['rooms/7']).listen(print);
+/// await client.publish('rooms/7', {'text': 'Hello'});
+/// ```
+interface class TidingsClient {
+  /// Creates a client for the node at [address], without connecting yet. If
+  /// that node fails, the client tries the [fallbacks] in turn.
+  ///
+  /// [publish] and [history] are retried for [retryFor], which can be up to
+  /// nine minutes. Subscriptions are retried without a limit. [onRetry] is told
+  /// each failure that will be retried; by default, it writes to the log of
+  /// `dart:developer`.
+  ///
+  /// Pass [createHttpClient] for your own CA or proxy. It must return a new
+  /// client each time, because [checkConnection] closes the previous one.
+  factory TidingsClient(
+    String address, {
+    List<String> fallbacks = const [],
+    TokenProvider? token,
+    GrantsProvider? grants,
+    Duration retryFor = const Duration(minutes: 1),
+    HttpClient Function() createHttpClient = HttpClient.new,
+    void Function(TidingsException error, Duration delay) onRetry = _logRetry,
+  }) {
+    if (retryFor.isNegative || retryFor > longestRetry) {
+      throw ArgumentError.value(
+        retryFor,
+        'retryFor',
+        'Must be 0 to ${longestRetry.inMinutes} minutes, or a retry could store a message twice',
+      );
+    }
+    final nodes = {address, ...fallbacks}.map(_checkAddress).toSet().toList();
+    final scope = Scope();
+    return TidingsClient._(
+      Transport(
+        nodes,
+        scope,
+        Credentials(token, grants, scope),
+        retryFor,
+        createHttpClient,
+        onRetry,
+      ),
+    );
+  }
+
+  TidingsClient._(this._transport);
+
+  final Transport _transport;
+
+  /// Starts a subscription. A filter is a topic, in which `+` can stand for one
+  /// level and `#` for all remaining ones.
+  ///
+  /// With [newest], a subscription that is behind skips to the newest message
+  /// of each topic. With [presence], it also follows who is online.
+  ///
+  /// If the user may not read one of the filters, or no longer, the stream ends
+  /// with [TidingsErrorKind.forbidden]. With [onRefused], it calls that function
+  /// instead and continues, until it loses its last filter.
+  TidingsSubscription subscribe(
+    Iterable<String> filters, {
+    StartAt from = StartAt.latest,
+    bool newest = false,
+    PresenceOptions? presence,
+    void Function(String filter, TidingsException error)? onRefused,
+  }) =>
+      startSubscription(_transport, filters, from, presence, newest, onRefused);
+
+  /// Publishes a message, and completes when it is on disk. A [String] is sent
+  /// as text, a [Uint8List] as bytes, and any other [data] as JSON.
+  ///
+  /// All attempts use one idempotency [key], so the message is stored once. The
+  /// key is random by default; set it if your application may repeat the call.
+  /// After a failure, [TidingsException.maybeStored] says whether the message
+  /// may be stored anyway.
+  ///
+  /// * [type] is the event type, such as `created`.
+  /// * After [timeToLive], the message is no longer delivered.
+  /// * [retain] makes it the retained message (current value) of its topic.
+  /// * [ifMatch] is the position that the topic's newest message must have, or
+  ///   `0` if the topic must be empty.
+  /// * [closeTopic] makes it the last message of its topic.
+  /// * If [stored] is false, it reaches only those who are subscribed now.
+  /// * [properties], [responseTopic] and [correlationData] reach the
+  ///   subscribers on every transport.
+  Future<PublishReceipt> publish(
+    String topic,
+    Object? data, {
+    String? type,
+    String? contentType,
+    String? key,
+    Duration? timeToLive,
+    bool retain = false,
+    String? ifMatch,
+    bool closeTopic = false,
+    bool stored = true,
+    Map<String, List<String>> properties = const {},
+    String? responseTopic,
+    List<int>? correlationData,
+  }) async {
+    key ??= _randomKey();
+    // The topic is in the body, because a proxy may change `..` in a path.
+    final body = {
+      'topic': topic,
+      'key': key,
+      if (data is Uint8List)
+        'data_base64': base64.encode(data)
+      else
+        'data': data,
+      'datacontenttype':
+          contentType ??
+          switch (data) {
+            Uint8List() => 'application/octet-stream',
+            String() => 'text/plain; charset=utf-8',
+            _ => 'application/json',
+          },
+      if (type != null) 'type': type,
+      if (timeToLive != null)
+        'ttl': '${(timeToLive.inMicroseconds / 1000).ceil()}ms',
+      if (retain) 'retain': true,
+      if (ifMatch != null) 'ifMatch': ifMatch,
+      if (closeTopic) 'close': true,
+      if (!stored) 'stored': false,
+      if (properties.isNotEmpty) 'properties': properties,
+      if (responseTopic != null) 'responseTopic': responseTopic,
+      if (correlationData != null)
+        'correlationData_base64': base64.encode(correlationData),
+    };
+    try {
+      return await _transport.send(Request.publish(body, topic), (
+        response,
+      ) async {
+        return switch ((await response.readJson())['results']) {
+          [
+            {
+              'error':
+                  final Map<String, Object?> problem &&
+                  {'status': final int status},
+            },
+          ] =>
+            throw refusal(status, problem, response.node),
+          [final Map<String, Object?> result] => PublishReceipt(
+            position: result.optional('position'),
+            cursor: result.optional('cursor'),
+            isDuplicate: result['duplicate'] == true,
+          ),
+          _ => throw notANode(response.node),
+        };
+      });
+    } on TidingsException catch (error, stack) {
+      Error.throwWithStackTrace(error.copyWith(key: key), stack);
+    }
+  }
+
+  /// Returns the newest [limit] messages of a topic, oldest first. A shorter
+  /// result has reached the beginning of what is stored.
+  ///
+  /// To scroll back, pass the position of the oldest message that you have as
+  /// [before]. With the result of [TidingsSubscription.ready] or
+  /// [TidingsSubscription.setFilters] as [upTo], the history ends exactly where
+  /// that subscription begins.
+  Future<List<TidingsMessage>> history(
+    String topic, {
+    int limit = 50,
+    String? before,
+    String? upTo,
+  }) async {
+    final messages = <TidingsMessage>[];
+    // A page can end before the limit: it has a maximum size, and the end of a
+    // topic counts as a message.
+    do {
+      final query = {
+        'topic': topic,
+        'limit': '${limit - messages.length}',
+        if (before != null)
+          'before': before
+        else if (upTo != null)
+          'upTo': upTo,
+      }.entries.map((each) => '${each.key}=${Uri.encodeComponent(each.value)}');
+      try {
+        before = await _transport.send(
+          Request.history(query.join('&'), topic),
+          (response) async {
+            final page = await response.readJson();
+            final events =
+                page.optional<List<Object?>>('events') ??
+                (throw notANode(response.node));
+            final (parsed, next) = (
+              [...events.map(parseMessage)],
+              page.optional<String>('before'),
+            );
+            messages.addAll(
+              parsed.where((each) => each.type != 'tidings.closed'),
+            );
+            return next;
+          },
+        );
+      } on TidingsException catch (error) {
+        // Retention may pass between two pages.
+        if (error.kind != TidingsErrorKind.positionGone || messages.isEmpty) {
+          rethrow;
+        }
+        break;
+      }
+    } while (before != null && messages.length < limit);
+    return [...messages.reversed];
+  }
+
+  /// Replaces all connections at once. Call it when the app returns from the
+  /// background, and when the network changes.
+  ///
+  /// The connections are then often dead without any sign of it, and a
+  /// subscription would wait 45 s for its timeout. Subscriptions continue at
+  /// their cursors, and requests that wait are repeated.
+  void checkConnection() => _transport.replaceConnections();
+
+  /// Ends all subscriptions, connections and timers. Calls that are in progress,
+  /// and later ones, fail with [TidingsErrorKind.closed].
+  void close() => _transport.scope.cancel(
+    const TidingsException(TidingsErrorKind.closed, 'The client is closed.'),
+  );
+}
+
+String _checkAddress(String address) {
+  if (Uri.tryParse(address) case Uri(
+    scheme: 'http' || 'https',
+    host: != '',
+    port: <= 65535,
+    userInfo: '',
+    hasQuery: false,
+    hasFragment: false,
+  )) {
+    return address.replaceFirst(RegExp(r'/+$'), '');
+  }
+  // The message does not repeat the address, which may contain a password.
+  throw const TidingsException(
+    TidingsErrorKind.address,
+    'An address is not valid. Write it like http://127.0.0.1:8080, and pass '
+    'credentials in token.',
+  );
+}
+
+String _randomKey() {
+  final random = Random.secure();
+  return base64Url.encode([for (var i = 0; i < 18; i++) random.nextInt(256)]);
+}
+
+void _logRetry(TidingsException error, Duration delay) => log(
+  'Retrying in ${delay.inMilliseconds} ms',
+  name: 'tidings',
+  level: 900,
+  error: error,
+);

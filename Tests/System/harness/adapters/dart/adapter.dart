@@ -1,0 +1,223 @@
+/// Runs the commands of ../README.md with the Dart library.
+library;
+
+import 'dart:async';
+import 'dart:convert';
+import 'dart:io';
+import 'dart:typed_data';
+
+import 'package:tidings/tidings.dart';
+
+typedef Command = Map<String, dynamic>;
+
+final clients = <String, TidingsClient>{};
+final subscriptions = <String, TidingsSubscription>{};
+final readers = <String, StreamIterator<TidingsEvent>>{};
+final rooms = <String, String>{};
+final reported = <String, List<String>>{};
+final http = HttpClient();
+
+void main() {
+  stdin.transform(utf8.decoder).transform(const LineSplitter()).listen((
+    line,
+  ) async {
+    final Command command = jsonDecode(line);
+    final reply = {'id': command['id']};
+    try {
+      reply['value'] = await run(command);
+    } on TidingsException catch (error) {
+      final kind = error.kind.name;
+      reply['error'] = {
+        'kind': '${kind[0].toUpperCase()}${kind.substring(1)}Error',
+        'message': '$error',
+        'outcome': error.maybeStored ? 'unknown' : 'refused',
+        'key': error.key,
+      };
+    }
+    stdout.add(utf8.encode('${jsonEncode(reply)}\n'));
+  }, onDone: () => exit(0));
+}
+
+Future<Object?> run(Command command) async {
+  final String name = command['name'] ?? '';
+  late final client = clients[command['client']]!;
+  late final subscription = subscriptions[name]!;
+  switch (command['op']) {
+    case 'features':
+      return [
+        ...['catch-up', 'addresses', 'own-ca', 'retry-reports', 'newest'],
+        ...['message-cursors', 'grants', 'partial-refusal', 'presence'],
+        ...['changing-filters', 'connection-check'],
+      ];
+    case 'reset':
+      for (final client in clients.values) {
+        client.close();
+      }
+    case 'connect':
+      clients[name] = connect(command, reported[name] = []);
+    case 'reported':
+      return reported[name];
+    case 'publish':
+      return {'duplicate': (await publish(client, command)).isDuplicate};
+    case 'subscribe':
+      final lost = reported[name] = [];
+      final started =
+          subscriptions[name] = client.subscribe(
+            strings(command['filters']),
+            from: start(command),
+            newest: command['newest'] == true,
+            onRefused:
+                command['continues'] == true
+                    ? (filter, _) => lost.add(filter)
+                    : null,
+          );
+      readers[name] = StreamIterator(started);
+      await started.ready;
+    case 'take':
+      final (reader, items) = (readers[name]!, <Object>[]);
+      while (items.length < command['count'] && await reader.moveNext()) {
+        items.add(describe(reader.current));
+      }
+      return items;
+    case 'cursor':
+      return subscription.cursor;
+    case 'setFilters':
+      return subscription.setFilters(strings(command['filters']));
+    case 'unsubscribe':
+      subscription.close();
+    case 'history':
+      final messages = await client.history(
+        command['topic'],
+        limit: command['count'],
+        before: command['before'],
+        upTo: command['upTo'],
+      );
+      return [
+        for (final each in messages)
+          {...describe(each), 'position': each.position},
+      ];
+    case 'presence':
+      final options = PresenceOptions(
+        enter: command['enter'] == true,
+        member: command['member'],
+        data: command['data'],
+      );
+      final room = rooms[name] = command['topic'];
+      await (subscriptions[name] = client.subscribe([room], presence: options))
+          .ready;
+    case 'members':
+      final members = subscription.presenceOf(rooms[name]!)?.members ?? [];
+      return [
+        for (final each in members) {'id': each.id, 'data': each.data},
+      ];
+    case 'checkConnection':
+      client.checkConnection();
+    default:
+      throw UnsupportedError('unknown command ${command['op']}');
+  }
+  return null;
+}
+
+TidingsClient connect(Command command, List<String> retries) {
+  final [address, ...fallbacks] = strings(command['urls']);
+  final (tokenUrl, grantUrl) = (command['tokenUrl'], command['grantUrl']);
+  final context =
+      command['caFile'] == null
+          ? null
+          : (SecurityContext()..setTrustedCertificates(command['caFile']));
+  return TidingsClient(
+    address,
+    fallbacks: fallbacks,
+    retryFor: const Duration(seconds: 1) * command['retryFor'],
+    token: tokenUrl == null ? null : () => fetch(tokenUrl),
+    grants:
+        grantUrl == null
+            ? null
+            : (topics) async =>
+                Map.from(jsonDecode(await fetch(grantUrl, topics))),
+    createHttpClient: () => HttpClient(context: context),
+    onRetry: (error, _) => retries.add('$error'),
+  );
+}
+
+Future<PublishReceipt> publish(TidingsClient client, Command command) =>
+    client.publish(
+      command['topic'],
+      command['text'] ?? command['json'] ?? fromHex(command['hex']),
+      type: command['type'],
+      key: command['key'],
+      retain: command['retain'] == true,
+      closeTopic: command['close'] == true,
+      properties: {
+        for (final MapEntry(:key, :value)
+            in (command['properties'] ?? {}).entries)
+          key: strings(value),
+      },
+      responseTopic: command['responseTopic'],
+      correlationData: fromHex(command['correlation']),
+    );
+
+StartAt start(Command command) => switch (command) {
+  {'cursor': final String cursor} => StartAt.cursor(
+    cursor,
+    added: strings(command['added']),
+  ),
+  {'last': final int count} => StartAt.last(count),
+  {'retained': true} => StartAt.retained,
+  {'since': 'earliest'} => StartAt.earliest,
+  _ => StartAt.latest,
+};
+
+Map<String, Object?> describe(TidingsEvent event) => switch (event) {
+  TidingsGap() => {
+    'gap': event.reason,
+    'topics': event.topics,
+    'cursor': event.cursor,
+  },
+  TidingsMessage() => {
+    'topic': event.topic,
+    'type': event.type,
+    'sender': event.sender,
+    'cursor': event.cursor,
+    if (event.properties.isNotEmpty) ...{
+      'properties': event.properties,
+      'responseTopic': event.responseTopic,
+      'correlation': toHex(event.correlationData),
+    },
+    ...switch (event.contentType) {
+      'application/json' => {'json': event.json},
+      'application/octet-stream' => {'hex': toHex(event.bytes)},
+      _ => {'text': event.text},
+    },
+  },
+};
+
+Future<String> fetch(String url, [Object? json]) async {
+  final request = await http.openUrl(
+    json == null ? 'GET' : 'POST',
+    Uri.parse(url),
+  );
+  final body = json == null ? <int>[] : utf8.encode(jsonEncode(json));
+  final response =
+      await (request
+            ..contentLength = body.length
+            ..add(body))
+          .close();
+  final text = await utf8.decodeStream(response);
+  return response.statusCode == 200
+      ? text
+      : throw HttpException('status ${response.statusCode}');
+}
+
+List<String> strings(List<dynamic>? list) => [...?list?.cast()];
+
+Uint8List? fromHex(String? hex) =>
+    hex == null
+        ? null
+        : Uint8List.fromList([
+          for (var i = 0; i < hex.length; i += 2)
+            int.parse(hex.substring(i, i + 2), radix: 16),
+        ]);
+
+String? toHex(List<int>? bytes) =>
+    bytes?.map((byte) => byte.toRadixString(16).padLeft(2, '0')).join();

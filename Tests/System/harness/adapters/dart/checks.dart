@@ -1,0 +1,246 @@
+/// What is specific to the Dart library. test_dart_client.py runs each check.
+///
+/// A check ends without `exit`, so a timer or a socket that is left keeps its
+/// process running. An error that nothing handles fails it.
+library;
+
+import 'dart:async';
+import 'dart:convert';
+import 'dart:io';
+import 'dart:typed_data';
+
+import 'package:tidings/tidings.dart';
+
+const noNode = 'http://127.0.0.1:1';
+late final String address;
+late final String topic;
+late final client = TidingsClient(address);
+final timers = <Timer>[];
+
+final checks = <String, Future<void> Function()>{
+  'close ends every call': () async {
+    final retried = Completer<void>();
+    final unreachable = TidingsClient(
+      noNode,
+      onRetry: (_, _) => retried.isCompleted ? null : retried.complete(),
+    );
+    final signingIn = TidingsClient(
+      address,
+      token: () => Completer<String>().future,
+    );
+    final granting = TidingsClient(
+      address,
+      grants: (_) => Completer<Map<String, String>>().future,
+    );
+    final clients = [client, unreachable, signingIn, granting];
+    final calls = [
+      for (final each in clients.skip(1)) ...[
+        fails(each.publish(topic, ''), TidingsErrorKind.closed),
+        fails(each.history(topic), TidingsErrorKind.closed),
+        fails(each.subscribe([topic]).ready, TidingsErrorKind.closed),
+      ],
+    ];
+    client.subscribe([topic]); // without a listener
+    final quiet = client.subscribe([
+      'quiet',
+    ], presence: const PresenceOptions(member: 'ann'));
+    calls.addAll([quiet.drain(), quiet.presence.drain()]);
+    await (quiet.ready, retried.future, client.publish(topic, '')).wait;
+    for (final each in clients) {
+      each.close();
+    }
+    await Future.wait(calls);
+    await fails(client.publish(topic, ''), TidingsErrorKind.closed);
+  },
+  'a paused listener loses nothing': () async {
+    final subscription = client.subscribe([topic]);
+    final reader = StreamIterator(subscription);
+    await subscription.ready;
+    for (var number = 0; number < 20; number++) {
+      await client.publish(topic, '$number'.padRight(500000));
+    }
+    for (var number = 0; number < 20; number++) {
+      await reader.moveNext();
+      expect((reader.current as TidingsMessage).text.trim(), '$number');
+      await Future<void>.delayed(Duration.zero);
+      expect(subscription.cursor, reader.current.cursor);
+    }
+  },
+  'a listener that throws gets the next message': () async {
+    final errors = StreamController<Object>();
+    final subscription = client.subscribe([topic], from: StartAt.earliest);
+    runZonedGuarded(
+      () =>
+          subscription.listen((event) => throw (event as TidingsMessage).text),
+      (error, _) => errors.add(error),
+    );
+    await client.publish(topic, 'a');
+    await client.publish(topic, 'b');
+    expect(await errors.stream.take(2).toList(), ['a', 'b']);
+  },
+  'a token function can throw or sign out': () async {
+    var calls = 0;
+    final retries = <String>[];
+    final flaky = TidingsClient(
+      address,
+      token: () => ++calls == 1 ? jsonDecode('{"token": "secret"') : null,
+      onRetry: (error, _) => retries.add('$error'),
+    );
+    await flaky.publish(topic, '');
+    expect(
+      [
+        retries.single.contains('token function'),
+        retries.single.contains('secret'),
+      ],
+      [true, false],
+    );
+    final signedOut = TidingsClient(
+      address,
+      token:
+          () =>
+              throw const TidingsException(
+                TidingsErrorKind.authentication,
+                'signed out',
+              ),
+    );
+    await fails(
+      signedOut.subscribe([topic]).first,
+      TidingsErrorKind.authentication,
+    );
+    flaky.close();
+    signedOut.close();
+  },
+  'no payload stops a subscription': () async {
+    final reader = StreamIterator(
+      client.subscribe([topic], from: StartAt.earliest),
+    );
+    final deep = '${'[' * 20000}${']' * 20000}';
+    for (final payload in [
+      deep,
+      '1e999',
+      '"text"',
+      'null',
+      '{broken',
+      '',
+      '{"cups":"two"}',
+      '{"cups":2}',
+    ]) {
+      await client.publish(
+        topic,
+        utf8.encode(payload),
+        contentType: 'application/json',
+      );
+      await reader.moveNext();
+      int? cups;
+      try {
+        cups = (reader.current as TidingsMessage).decode(
+          (json) => json['cups'] as int,
+        );
+      } on FormatException {
+        cups = null;
+      }
+      expect(cups, payload == '{"cups":2}' ? 2 : null);
+    }
+    await fails(
+      client.publish(topic, DateTime.now()),
+      TidingsErrorKind.invalidRequest,
+    );
+    await fails(
+      client.publish(topic, Uint8List(1 << 20)),
+      TidingsErrorKind.invalidRequest,
+    );
+  },
+  'changes can overlap and a refused one keeps the filters': () async {
+    final subscription = client.subscribe(['$topic/first']);
+    await [
+      subscription.ready,
+      subscription.setFilters(['$topic/a']),
+      subscription.setFilters(['$topic/a', '$topic/b']),
+    ].wait;
+    await client.publish('$topic/b', 'kept');
+    await fails(
+      subscription.setFilters(['a/#/b']),
+      TidingsErrorKind.invalidRequest,
+    );
+    expect([...subscription.filters], ['$topic/a', '$topic/b']);
+    expect((await subscription.first as TidingsMessage).text, 'kept');
+    await fails(subscription.setFilters([topic]), TidingsErrorKind.closed);
+  },
+  'the http client of the application is used and replaced': () async {
+    var created = 0;
+    final proxied = TidingsClient(
+      'http://localhost:1',
+      createHttpClient: () {
+        created++;
+        return HttpClient()
+          ..connectionFactory =
+              (_, _, _) =>
+                  Socket.startConnect('127.0.0.1', Uri.parse(address).port);
+      },
+    );
+    await proxied.publish(topic, '');
+    proxied.checkConnection();
+    await proxied.publish(topic, '');
+    expect(created, 2);
+    proxied.close();
+  },
+  'options reach the node': () async {
+    await client.publish(topic, 'early', ifMatch: '0');
+    await fails(
+      client.publish(topic, '', ifMatch: '0'),
+      TidingsErrorKind.conflict,
+    );
+    await client.publish(
+      topic,
+      'fleeting',
+      timeToLive: const Duration(microseconds: 1),
+    );
+    while ((await client.history(topic)).length > 1) {}
+    final after = (await client.history(
+      topic,
+    )).single.time.add(const Duration(milliseconds: 1));
+    await client.publish(topic, 'late');
+    final reader = StreamIterator(
+      client.subscribe([topic], from: StartAt.time(after.toLocal())),
+    );
+    await reader.moveNext();
+    expect((reader.current as TidingsMessage).text, 'late');
+    expect(
+      (await client.publish(topic, 'typing', stored: false)).position,
+      null,
+    );
+  },
+};
+
+Future<void> main(List<String> arguments) async {
+  final [node, name] = arguments;
+  address = node;
+  topic = name;
+  final notesTimers = ZoneSpecification(
+    createTimer: (_, parent, zone, duration, callback) {
+      timers.add(parent.createTimer(zone, duration, callback));
+      return timers.last;
+    },
+  );
+  await runZoned(zoneSpecification: notesTimers, () async {
+    await checks[name]!();
+    client.close();
+  });
+  await Future<void>.delayed(Duration.zero);
+  expect(timers.where((timer) => timer.isActive).length, 0);
+  print('passed');
+}
+
+void expect(Object? actual, Object? expected) {
+  if (jsonEncode(actual) != jsonEncode(expected))
+    throw StateError('got $actual, expected $expected');
+}
+
+Future<void> fails(Future<Object?> call, TidingsErrorKind kind) async {
+  try {
+    await call;
+  } on TidingsException catch (error) {
+    return expect(error.kind.name, kind.name);
+  }
+  throw StateError('expected the error ${kind.name}');
+}

@@ -1,0 +1,335 @@
+// Runs the commands of ../README.md with the Go library.
+package main
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"io"
+	"log"
+	"log/slog"
+	"net/http"
+	"os"
+	"strings"
+	"sync"
+	"time"
+
+	"tidings.example/tidings"
+)
+
+type object = map[string]any
+
+type command struct {
+	ID                                                        int
+	Op, Name, Client, TokenURL, CAFile, Topic, Type, Key, Hex string
+	ResponseTopic, Correlation, Since, Cursor, Consumer       string
+	Before, UpTo, Secret, User, Group, Filter, URL            string
+	URLs, Filters, Added, Subscribe, Manage                   []string
+	Text                                                      *string
+	JSON, Publish                                             any
+	Properties                                                map[string][]string
+	RetryFor, ExpiresIn, AckWait, RetryDelay                  float64
+	Count                                                     int
+	Last, Attempts, Concurrency                               *int
+	Retain, Close, Retained, Newest, Server                   bool
+}
+
+// A client also collects what the library logs.
+type client struct {
+	*tidings.Client
+	mu       sync.Mutex
+	reported []string
+}
+
+func (c *client) Write(line []byte) (int, error) {
+	var record struct{ Error string }
+	check(json.Unmarshal(line, &record))
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.reported = append(c.reported, record.Error)
+	return len(line), nil
+}
+
+type subscription struct {
+	*tidings.Subscription
+	lastTaken string
+}
+
+type worker struct {
+	stop context.CancelFunc
+	done chan struct{}
+	err  error
+}
+
+var (
+	named sync.Map
+	ctx   = context.Background()
+	kinds = map[error]string{
+		tidings.ErrUnavailable: "Unavailable", tidings.ErrLimit: "Limit", tidings.ErrAddress: "Address",
+		tidings.ErrAuthentication: "Authentication", tidings.ErrForbidden: "Forbidden", tidings.ErrConflict: "Conflict",
+		tidings.ErrInvalidRequest: "InvalidRequest", tidings.ErrPositionGone: "PositionGone", tidings.ErrTopicClosed: "TopicClosed",
+	}
+)
+
+func main() {
+	var output sync.Mutex
+	for input := json.NewDecoder(os.Stdin); input.More(); {
+		var c command
+		check(input.Decode(&c))
+		go func() {
+			value, err := run(c)
+			reply := object{"id": c.ID, "value": value}
+			if failure := (*tidings.Error)(nil); errors.Is(err, tidings.ErrClosed) {
+				return
+			} else if errors.As(err, &failure) {
+				outcome := map[bool]string{true: "unknown", false: "refused"}[failure.MaybeStored]
+				reply["error"] = object{"kind": kinds[failure.Kind] + "Error", "message": err.Error(), "outcome": outcome, "key": failure.Key}
+			} else {
+				check(err)
+			}
+			output.Lock()
+			defer output.Unlock()
+			check(json.NewEncoder(os.Stdout).Encode(reply))
+		}()
+	}
+}
+
+func run(c command) (any, error) {
+	own, _ := named.Load(c.Name)
+	sub, _ := own.(*subscription)
+	found, _ := named.Load(c.Client)
+	cl, _ := found.(*client)
+	if c.Client != "" && cl == nil {
+		return nil, tidings.ErrClosed // A reset has overtaken this command.
+	}
+	switch c.Op {
+	case "features":
+		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest changing-filters signing consumers"), nil
+	case "reset":
+		for _, each := range named.Range {
+			if cl, ok := each.(*client); ok {
+				cl.Close()
+			}
+		}
+		named.Clear()
+		return nil, nil
+	case "connect":
+		return nil, connect(c)
+	case "reported":
+		cl := own.(*client)
+		cl.mu.Lock()
+		defer cl.mu.Unlock()
+		return append([]string{}, cl.reported...), nil
+	case "publish":
+		receipt, err := publish(cl, c)
+		return object{"duplicate": receipt.Duplicate}, err
+	case "subscribe":
+		options := &tidings.SubscribeOptions{Start: start(c), Added: c.Added, Consumer: c.Consumer, Newest: c.Newest}
+		started, err := cl.Subscribe(ctx, c.Filters, options)
+		named.Store(c.Name, &subscription{Subscription: started})
+		return nil, err
+	case "take":
+		return sub.take(c.Count)
+	case "cursor":
+		return orNil(sub.Cursor()), nil
+	case "setFilters":
+		return sub.SetFilters(ctx, c.Filters)
+	case "acknowledge":
+		return nil, sub.Ack(ctx, sub.lastTaken)
+	case "unsubscribe":
+		sub.Close()
+		return nil, nil
+	case "history":
+		messages, err := cl.History(ctx, c.Topic, &tidings.HistoryOptions{Limit: c.Count, Before: c.Before, UpTo: c.UpTo})
+		items := []object{}
+		for _, message := range messages {
+			item := describe(message)
+			item["position"] = message.Position
+			items = append(items, item)
+		}
+		return items, err
+	case "signToken", "signGrant":
+		return sign(c)
+	case "work":
+		work(cl, c)
+		return nil, nil
+	case "stopWork", "awaitWork":
+		w := own.(*worker)
+		if c.Op == "stopWork" {
+			w.stop()
+		}
+		<-w.done
+		return nil, w.err
+	}
+	panic("unknown command " + c.Op)
+}
+
+func connect(c command) (err error) {
+	cl := new(client)
+	config := tidings.Config{Addresses: c.URLs, RetryFor: seconds(c.RetryFor), Logger: slog.New(slog.NewJSONHandler(cl, nil))}
+	if c.TokenURL != "" {
+		config.Token = func(ctx context.Context) (string, error) {
+			status, body, err := fetch(ctx, http.MethodGet, c.TokenURL, nil)
+			if err == nil && status != http.StatusOK {
+				err = errors.New(http.StatusText(status))
+			}
+			return body, err
+		}
+	}
+	if c.CAFile != "" {
+		roots := x509.NewCertPool()
+		roots.AppendCertsFromPEM(must(os.ReadFile(c.CAFile)))
+		config.HTTPClient = &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true}}
+	}
+	if cl.Client, err = tidings.NewClient(config); err == nil {
+		named.Store(c.Name, cl)
+	}
+	return err
+}
+
+func publish(cl *client, c command) (tidings.Receipt, error) {
+	options := &tidings.PublishOptions{
+		Type: c.Type, Key: c.Key, Retain: c.Retain, Close: c.Close, Properties: c.Properties, ResponseTopic: c.ResponseTopic,
+		CorrelationData: must(hex.DecodeString(c.Correlation)),
+	}
+	switch {
+	case c.Text != nil:
+		return cl.Publish(ctx, c.Topic, []byte(*c.Text), options)
+	case c.JSON != nil:
+		return cl.PublishJSON(ctx, c.Topic, c.JSON, options)
+	default:
+		options.ContentType = "application/octet-stream"
+		return cl.Publish(ctx, c.Topic, must(hex.DecodeString(c.Hex)), options)
+	}
+}
+
+func start(c command) tidings.Start {
+	switch {
+	case c.Cursor != "":
+		return tidings.After(c.Cursor)
+	case c.Last != nil:
+		return tidings.Last(*c.Last)
+	case c.Retained:
+		return tidings.Retained()
+	case c.Since == "earliest":
+		return tidings.Earliest()
+	case c.Since == "latest":
+		return tidings.Latest()
+	case c.Since != "":
+		return tidings.Since(time.Now().Add(-must(time.ParseDuration(c.Since))))
+	}
+	return tidings.Start{}
+}
+
+func (s *subscription) take(count int) ([]object, error) {
+	items := []object{}
+	for message, err := range s.Messages(ctx) {
+		if gap := (*tidings.GapError)(nil); errors.As(err, &gap) {
+			items, s.lastTaken = append(items, object{"gap": gap.Reason, "topics": gap.Topics, "cursor": gap.Cursor}), gap.Cursor
+		} else if err != nil {
+			return nil, err
+		} else {
+			items, s.lastTaken = append(items, describe(message)), message.Cursor
+		}
+		if len(items) == count {
+			break
+		}
+	}
+	return items, nil
+}
+
+func describe(m *tidings.Message) object {
+	item := object{"topic": m.Topic, "type": orNil(m.Type), "sender": orNil(m.Sender), "cursor": orNil(m.Cursor)}
+	if m.Properties != nil {
+		item["properties"], item["responseTopic"] = m.Properties, orNil(m.ResponseTopic)
+		item["correlation"] = orNil(hex.EncodeToString(m.CorrelationData))
+	}
+	switch m.ContentType {
+	case "application/json":
+		var value map[string][]*int64
+		check(m.Decode(&value))
+		item["json"] = value
+	case "application/octet-stream":
+		item["hex"] = hex.EncodeToString(m.Data)
+	default:
+		item["text"] = string(m.Data)
+	}
+	return item
+}
+
+func sign(c command) (string, error) {
+	signer, err := tidings.NewSigner([]byte(c.Secret))
+	if err != nil {
+		return "", err
+	}
+	if c.Op == "signGrant" {
+		return signer.Grant(c.User, c.Topic, &tidings.GrantOptions{Publish: c.Publish == true, ExpiresIn: seconds(c.ExpiresIn)})
+	}
+	options := &tidings.TokenOptions{Subscribe: c.Subscribe, Manage: c.Manage, Server: c.Server, ExpiresIn: seconds(c.ExpiresIn)}
+	check(json.Unmarshal(must(json.Marshal(c.Publish)), &options.Publish))
+	return signer.Token(c.User, options)
+}
+
+func work(cl *client, c command) {
+	options := &tidings.WorkOptions{Start: start(c), AckWait: seconds(c.AckWait), RetryDelay: seconds(c.RetryDelay)}
+	// In the commands, 0 is a value. In the options, it selects the default.
+	for option, value := range map[*int]*int{&options.Attempts: c.Attempts, &options.Concurrency: c.Concurrency} {
+		if value != nil {
+			if *option = *value; *value == 0 {
+				*option = -1
+			}
+		}
+	}
+	handler := func(ctx context.Context, job tidings.Job) error {
+		request := object{"topic": job.Topic, "position": job.Position, "attempt": job.Attempt, "text": string(job.Data)}
+		status, body, err := fetch(ctx, http.MethodPost, c.URL, must(json.Marshal(request)))
+		switch {
+		case err != nil || status == http.StatusOK:
+			return err
+		case status == http.StatusUnprocessableEntity:
+			return tidings.DeadLetter(errors.New(body))
+		}
+		return errors.New(body)
+	}
+	ctx, stop := context.WithCancel(ctx)
+	w := &worker{stop: stop, done: make(chan struct{})}
+	named.Store(c.Name, w)
+	go func() {
+		defer close(w.done)
+		w.err = cl.Work(ctx, c.Group, c.Filter, handler, options)
+	}()
+}
+
+func fetch(ctx context.Context, method, url string, body []byte) (int, string, error) {
+	response, err := http.DefaultClient.Do(must(http.NewRequestWithContext(ctx, method, url, bytes.NewReader(body))))
+	if err != nil {
+		return 0, "", err
+	}
+	defer response.Body.Close()
+	text, err := io.ReadAll(response.Body)
+	return response.StatusCode, string(text), err
+}
+
+func seconds(value float64) time.Duration { return time.Duration(value * float64(time.Second)) }
+
+func orNil(text string) any {
+	if text == "" {
+		return nil
+	}
+	return text
+}
+
+func must[T any](value T, err error) T {
+	check(err)
+	return value
+}
+
+func check(err error) {
+	if err != nil {
+		log.Panic(err)
+	}
+}
