@@ -51,7 +51,7 @@ class OnOwnThread:
         await asyncio.shield(closing)
 
     def _call(self, function: Callable[..., object], *arguments: object) -> asyncio.Future[object]:
-        return asyncio.wrap_future(self._thread.submit(self._context.run, function, *arguments))
+        return asyncio.wrap_future(self._thread.submit(lambda: self._context.run(function, *arguments)))
 
 
 async def within_deadline(name: str, result: Awaitable[T], seconds: float | None) -> T:

@@ -65,7 +65,7 @@ class Poller:
     async def request(self, filters: list[str], parameters: dict[str, object], forever: bool = False) -> Page:
         # Without a limit, the last messages come in one page, however large.
         limit = {"limit": EVENTS_PER_POLL} if parameters.get("last") is None else {}
-        body = {"topics": filters, **limit, **parameters}
+        body: dict[str, object] = {"topics": filters, **limit, **parameters}
         return await self.transport.request(
             "POST", "/v1/events", decode_page, body=body, topics=filters, forever=forever
         )
