@@ -134,6 +134,8 @@ ANSWERS = {
     "validate message": "faq.html#how-do-i-validate",
     "push notification offline": "faq.html#how-do-i-send-a-push-notification",
     "expo": "guides/react-native.html",
+    "how do I send a message to one user": "faq.html#how-do-i-send-a-message-to-one-user",
+    "scheduled messages": "faq.html#what-tidings-does-not-do",
     "share connection between tabs": "faq.html#can-several-browser-tabs",
     "Auth0": "operate/access/openid.html",
     "Clerk": "operate/access/openid.html",
