@@ -58,7 +58,7 @@ def test_checksums(release):
     assert (
         len(run("sha256sum", "--check", "SHA256SUMS", cwd=release).splitlines())
         == len(list(release.iterdir())) - 1
-        == 11
+        == 12
     )
     files = {
         each["name"]: each["components"]
@@ -157,6 +157,7 @@ def test_version(tmp_path):
         "Sources/Node/Node/TidingsNode.swift",
         "Sources/Clients/Python/pyproject.toml",
         "Sources/Clients/JavaScript/package.json",
+        "Sources/Clients/Java/pom.xml",
         "Sources/Clients/Dart/pubspec.yaml",
         "docker/.env",
         "docs/openapi.yaml",

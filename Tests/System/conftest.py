@@ -18,6 +18,8 @@ LONGEST = [
     "process/test_neighbours.py",
     "conformance/test_clients.py",
     "conformance/test_go_client.py",
+    "conformance/test_oracle_libraries.py",
+    "conformance/test_java_client.py",
     "conformance/test_clients_heartbeats.py",
     "conformance/test_clients_streams.py",
     "conformance/test_openapi.py",

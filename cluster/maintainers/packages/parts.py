@@ -48,9 +48,8 @@ def archive(folder, file):
 
 def copy_sources(source, target):
     """Copies a folder of the repository without what builds have left in it, and adds the licence."""
-    shutil.copytree(
-        source, target, ignore=shutil.ignore_patterns(".build", ".swiftpm", ".dart_tool", "pubspec.lock", "__pycache__")
-    )
+    built = shutil.ignore_patterns(".build", ".swiftpm", ".dart_tool", "pubspec.lock", "target", "__pycache__")
+    shutil.copytree(source, target, ignore=built)
     write(target / "LICENSE", ROOT / "LICENSE")
     return target
 
@@ -178,7 +177,7 @@ def clients(program, out):
     library = library_wheel(program)
     write(out / library.name, library)
     run(CLIENTS / "JavaScript/pack", out)
-    for language in ("Swift", "Dart", "Go"):
+    for language in ("Swift", "Java", "Dart", "Go"):
         # Swift's package manager identifies a package by the name of its folder, and the guides name these folders.
         archive(
             copy_sources(CLIENTS / language, program.new_folder() / f"tidings-{language.lower()}"),

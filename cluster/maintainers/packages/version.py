@@ -10,6 +10,7 @@ FILES = {
     "Sources/Node/Node/TidingsNode.swift": '  public static let version = "',
     "Sources/Clients/Python/pyproject.toml": 'version = "',
     "Sources/Clients/JavaScript/package.json": '  "version": "',
+    "Sources/Clients/Java/pom.xml": "  <version>",
     "Sources/Clients/Dart/pubspec.yaml": "version: ",
     "cluster/chart/Chart.yaml": "(?:version|appVersion): ",
     "docker/.env": "TIDINGS_IMAGE=tidings:",

@@ -1,0 +1,44 @@
+package tidings;
+
+import java.util.List;
+import org.jetbrains.annotations.NotNull;
+import org.jetbrains.annotations.Nullable;
+
+/** Messages may be missing, so reload what you have built from them. The subscription continues. A gap can repeat. */
+public final class Gap {
+  private final String reason;
+  private final List<String> topics;
+  private final String cursor;
+
+  Gap(Fields notice, String cursor) {
+    reason = notice.string("reason");
+    topics = notice.strings("topics");
+    this.cursor = cursor;
+  }
+
+  /**
+   * Returns why: {@code expired}, {@code deleted}, {@code restored}, {@code truncated}, {@code foreign} or {@code
+   * future}. A newer node can have further reasons.
+   */
+  @NotNull
+  public String getReason() {
+    return reason;
+  }
+
+  /** Returns the filters that may have lost messages. */
+  @NotNull
+  public List<String> getTopics() {
+    return topics;
+  }
+
+  /** Returns the cursor with which a new subscription continues after this gap. */
+  @Nullable
+  public String getCursor() {
+    return cursor;
+  }
+
+  @Override
+  public String toString() {
+    return "Gap{reason=" + reason + ", topics=" + topics + "}";
+  }
+}

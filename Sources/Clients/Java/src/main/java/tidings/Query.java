@@ -1,0 +1,54 @@
+package tidings;
+
+import com.google.gson.JsonElement;
+import java.util.Collection;
+import java.util.Collections;
+import java.util.LinkedHashMap;
+import java.util.Map;
+
+/** A request to any node, which is safe to repeat. */
+final class Query {
+  enum Type {
+    CALL("application/json"),
+    /** Like a call, but its grants must allow publishing. */
+    PUBLISH("application/json"),
+    STREAM("text/event-stream"),
+    /** A stream that is compressed, and ends, if much is waiting. OkHttp unpacks it. */
+    CATCH_UP("text/event-stream; catch-up=gzip");
+
+    final String accept;
+
+    Type(String accept) {
+      this.accept = accept;
+    }
+  }
+
+  final Type type;
+  /** The filters whose grants it needs. */
+  final Collection<String> topics;
+  /** The segments after /v1/. */
+  final String[] path;
+  final Map<String, String> parameters = new LinkedHashMap<>();
+  /** Without a body, the method is GET. */
+  JsonElement body;
+
+  Query(Type type, Collection<String> topics, String... path) {
+    this.type = type;
+    this.topics = topics;
+    this.path = path;
+  }
+
+  Query(Type type, String topic, String... path) {
+    this(type, Collections.singleton(topic), path);
+  }
+
+  Query with(String name, Object value) {
+    if (value != null) parameters.put(name, value.toString());
+    return this;
+  }
+
+  Query posting(JsonElement json) {
+    body = json;
+    return this;
+  }
+}

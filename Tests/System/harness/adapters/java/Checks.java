@@ -1,0 +1,290 @@
+import com.google.gson.JsonParseException;
+import java.io.IOException;
+import java.nio.file.Files;
+import java.nio.file.Path;
+import java.time.Duration;
+import java.util.ArrayList;
+import java.util.List;
+import java.util.Set;
+import java.util.concurrent.BlockingQueue;
+import java.util.concurrent.Callable;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.CountDownLatch;
+import java.util.concurrent.ExecutorService;
+import java.util.concurrent.Executors;
+import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.atomic.AtomicInteger;
+import java.util.stream.Stream;
+import okhttp3.OkHttpClient;
+import tidings.*;
+import tidings.TidingsException.Kind;
+
+/** The cases of conformance/test_java_client.py, which ends a case that hangs. Each has its own JVM and topic. */
+public final class Checks {
+  static String url;
+  static String topic;
+
+  /** Lists the texts of messages, and then how the subscription has ended. */
+  static class Recorder implements SubscriptionListener {
+    final BlockingQueue<Object> calls = new LinkedBlockingQueue<>();
+
+    @Override
+    public void onMessage(Message message) throws Exception {
+      calls.add(message.getText());
+    }
+
+    @Override
+    public void onError(Throwable error) {
+      calls.add(error);
+    }
+
+    @Override
+    public void onClosed() {
+      calls.add("closed");
+    }
+
+    void expect(Object... expected) throws InterruptedException {
+      for (Object call : expected) equal(calls.take(), call);
+    }
+  }
+
+  public static void main(String[] arguments) throws Exception {
+    url = arguments[0];
+    topic = arguments[1];
+    Thread.currentThread().setUncaughtExceptionHandler((thread, error) -> {
+      error.printStackTrace();
+      System.exit(1);
+    });
+    Checks.class.getDeclaredMethod(topic).invoke(null);
+  }
+
+  static void closingLeavesNoThreadOrSocket() throws Exception {
+    TidingsClient client = TidingsClient.builder(url).build();
+    TidingsClient offline = TidingsClient.builder("http://127.0.0.1:1").build();
+    Recorder connected = new Recorder();
+    Recorder waiting = new Recorder();
+    client.subscribe(topic, connected).started().join();
+    client.publish(topic, "one").join();
+    connected.expect("one");
+    offline.subscribe(topic, waiting);
+    Worker worker = offline.work("group", topic, job -> {});
+    List<CompletableFuture<?>> calls = List.of(offline.publish(topic, ""), offline.history(topic, 1));
+    offline.checkConnection();
+    equal(connections() > 0, true);
+
+    client.close();
+    offline.close();
+    connected.expect("closed");
+    waiting.expect("closed");
+    worker.finished().join();
+    for (CompletableFuture<?> call : calls) equal(failure(call).getKind(), Kind.UNAVAILABLE);
+    until(() -> Thread.getAllStackTraces().keySet().stream().noneMatch(each -> each.getName().startsWith("tidings")));
+    until(() -> connections() == 0);
+    fails(IllegalStateException.class, () -> client.publish(topic, ""));
+  }
+
+  static void aSlowListenerNeedsNoMemory() throws Exception {
+    String padding = "x".repeat(200_000);
+    int count = (int) (Runtime.getRuntime().maxMemory() * 3 / 2 / padding.length());
+    CountDownLatch published = new CountDownLatch(1);
+    Recorder listener = new Recorder() {
+      @Override
+      public void onMessage(Message message) throws InterruptedException {
+        published.await();
+        calls.add(message.getText().replace(padding, ""));
+      }
+    };
+    try (TidingsClient client = TidingsClient.builder(url).build()) {
+      client.subscribe(topic, listener).started().join();
+      for (int i = 0; i < count; i++) client.publish(topic, i + padding).join();
+      published.countDown();
+      for (int i = 0; i < count; i++) listener.expect("" + i);
+    }
+  }
+
+  static void aListenerThatThrowsSkipsNothing() throws Exception {
+    // The library retries after this exception if its own code throws it.
+    IOException thrown = new IOException("The database is down.");
+    Recorder failing = new Recorder() {
+      @Override
+      public void onMessage(Message message) throws Exception {
+        if (message.getText().equals("two")) throw thrown;
+        super.onMessage(message);
+      }
+    };
+    try (TidingsClient client = TidingsClient.builder(url).build()) {
+      for (String text : List.of("one", "two", "three")) client.publish(topic, text);
+      Subscription first = client.subscribe(topic, new SubscribeOptions().from(Start.earliest()), failing);
+      failing.expect("one", thrown);
+      Recorder next = new Recorder();
+      client.subscribe(topic, new SubscribeOptions().cursor(first.getCursor()), next);
+      next.expect("two", "three");
+    }
+  }
+
+  static void listenersRunOnTheExecutor() throws Exception {
+    ExecutorService screen = Executors.newSingleThreadExecutor(work -> new Thread(work, "screen"));
+    CompletableFuture<Subscription> subscription = new CompletableFuture<>();
+    Recorder listener = new Recorder() {
+      @Override
+      public void onMessage(Message message) {
+        subscription.join().close();
+        calls.add(message.getText() + " on " + Thread.currentThread().getName());
+      }
+    };
+    try (TidingsClient client = TidingsClient.builder(url).callbackExecutor(screen).build()) {
+      client.publish(topic, "one");
+      client.publish(topic, "two").join();
+      subscription.complete(client.subscribe(topic, new SubscribeOptions().from(Start.earliest()), listener));
+      listener.expect("one on screen", "closed");
+      Recorder next = new Recorder();
+      client.subscribe(topic, new SubscribeOptions().cursor(subscription.join().getCursor()), next).started().join();
+      next.expect("two");
+      client.close();
+      next.expect("closed");
+    }
+    screen.shutdown();
+  }
+
+  static void closingEndsATokenFunctionThatHangs() throws Exception {
+    AtomicInteger calls = new AtomicInteger();
+    BlockingQueue<TidingsException> retries = new LinkedBlockingQueue<>();
+    Error thrown = new NoClassDefFoundError("login");
+    TokenProvider tokens = () -> {
+      if (calls.incrementAndGet() == 1) throw thrown;
+      return new LinkedBlockingQueue<String>().take();
+    };
+    CompletableFuture<?> publish;
+    try (
+        TidingsClient client = TidingsClient.builder(url).token(tokens).onRetry((e, delay) -> retries.add(e)).build()) {
+      publish = client.publish(topic, "", new PublishOptions().key("mine"));
+      equal(retries.take().getCause(), thrown);
+      until(() -> calls.get() == 2);
+    }
+    equal(List.of(failure(publish).getOutcome(), failure(publish).getKey()),
+        List.of(TidingsException.Outcome.REFUSED, "mine"));
+  }
+
+  static void theApplicationsHttpClientKeepsItsInterceptorsButNotItsTimeouts() throws Exception {
+    AtomicInteger streams = new AtomicInteger();
+    Duration brief = Duration.ofMillis(500);
+    OkHttpClient.Builder builder = new OkHttpClient.Builder().callTimeout(brief).readTimeout(brief);
+    builder.addInterceptor(chain -> {
+      if (chain.request().url().encodedPath().equals("/v1/events")) streams.incrementAndGet();
+      return chain.proceed(chain.request());
+    });
+    OkHttpClient http = builder.build();
+    Recorder listener = new Recorder();
+    try (TidingsClient client = TidingsClient.builder(url).httpClient(http).build()) {
+      client.subscribe(topic, listener).started().join();
+      Thread.sleep(brief.toMillis() * 3); // The time that is measured.
+      client.publish(topic, "late").join();
+      listener.expect("late");
+      equal(streams.get(), 1);
+    }
+    equal(http.dispatcher().executorService().isShutdown(), false);
+  }
+
+  static void publishesKeepTheirOrderWithoutWaiting() throws Exception {
+    AtomicInteger requests = new AtomicInteger();
+    CountDownLatch queued = new CountDownLatch(1);
+    OkHttpClient.Builder http = new OkHttpClient.Builder().addInterceptor(chain -> {
+      requests.incrementAndGet();
+      return chain.proceed(chain.request());
+    });
+    TokenProvider afterQueueing = () -> {
+      queued.await();
+      return null;
+    };
+    try (TidingsClient client = TidingsClient.builder(url).httpClient(http.build()).token(afterQueueing).build()) {
+      CompletableFuture<?> conflict = null;
+      for (int i = 0; i < 1_000; i++) {
+        client.publish(topic, "" + i);
+        if (i == 500) conflict = client.publish(topic, "refused", new PublishOptions().ifMatch("0"));
+        if (i == 900) client.publish(topic, "cancelled").cancel(false);
+      }
+      // What is chained to a publish can wait for another.
+      CompletableFuture<?> last = client.publish(topic, "1000").thenRun(() -> client.publish(topic, "1001").join());
+      queued.countDown();
+      last.join();
+      equal(failure(conflict).getKind(), Kind.CONFLICT);
+      equal(requests.get() < 10, true);
+      List<Message> stored = client.history(topic, 2_000).join();
+      equal(stored.size(), 1_002);
+      for (int i = 0; i < stored.size(); i++) equal(stored.get(i).getText(), "" + i);
+    }
+  }
+
+  static void aBatchAboveTheNodesLimitIsSplit() throws Exception {
+    try (TidingsClient client = TidingsClient.builder(url).build()) {
+      List<CompletableFuture<?>> publishes = new ArrayList<>();
+      for (int i = 0; i < 30; i++) publishes.add(client.publish(topic, "x".repeat(i == 15 ? 5_000 : 500)));
+      equal(failure(publishes.remove(15)).getStatus(), 413);
+      publishes.forEach(CompletableFuture::join);
+    }
+  }
+
+  static void aPayloadKeepsItsBytes() throws Exception {
+    String json = "{\"price\":1.10,\"id\":123456789012345678901,\"name\":\"\\u00e9\",\"data\":[[{}]]}";
+    try (TidingsClient client = TidingsClient.builder(url).build()) {
+      client.publish(topic, json, new PublishOptions().contentType("application/json"));
+      client.publishJson(topic, "text");
+      client.publishJson(topic, null).join();
+      List<Message> messages = client.history(topic, 3).join();
+      equal(messages.stream().map(Message::getText).toList(), List.of(json, "\"text\"", "null"));
+      equal(messages.get(1).getJson(String.class), "text");
+      for (Message message : messages) fails(JsonParseException.class, () -> message.getJson(int[].class));
+    }
+  }
+
+  static void aBadNewFilterLeavesTheOthersAlone() throws Exception {
+    Recorder listener = new Recorder();
+    try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
+      Subscription subscription = client.subscribe(topic, listener);
+      equal(failure(subscription.addFilters("a/#/b")).getKind(), Kind.INVALID_REQUEST);
+      equal(failure(subscription.addFilters("private")).getTopics(), List.of("private"));
+      client.publish(topic, "kept");
+      listener.expect("kept");
+      equal(subscription.getFilters(), Set.of(topic));
+
+      subscription.removeFilters(topic).join();
+      client.publish(topic, "away").join();
+      subscription.addFilters(topic).join();
+      client.publish(topic, "back");
+      listener.expect("back");
+    }
+  }
+
+  static long connections() throws IOException {
+    List<String> sockets = new ArrayList<>();
+    try (Stream<Path> files = Files.list(Path.of("/proc/self/fd"))) {
+      for (Path file : files.toList()) {
+        try {
+          sockets.add(Files.readSymbolicLink(file).toString());
+        } catch (IOException closedMeanwhile) {
+          // It is no connection any more.
+        }
+      }
+    }
+    List<String> table = new ArrayList<>(Files.readAllLines(Path.of("/proc/self/net/tcp")));
+    if (Files.exists(Path.of("/proc/self/net/tcp6"))) table.addAll(Files.readAllLines(Path.of("/proc/self/net/tcp6")));
+    return table.stream().filter(line -> sockets.contains("socket:[" + line.trim().split(" +")[9] + "]")).count();
+  }
+
+  static TidingsException failure(CompletableFuture<?> call) {
+    Throwable error = call.handle((value, thrown) -> thrown).join();
+    return (TidingsException) (error instanceof TidingsException ? error : error.getCause());
+  }
+
+  static void fails(Class<?> expected, Runnable action) {
+    equal(expected.isInstance(CompletableFuture.runAsync(action).handle((value, e) -> e.getCause()).join()), true);
+  }
+
+  static void until(Callable<Boolean> condition) throws Exception {
+    while (!condition.call()) Thread.sleep(10);
+  }
+
+  static void equal(Object actual, Object expected) {
+    if (!expected.equals(actual)) throw new AssertionError("expected " + expected + ", but got " + actual);
+  }
+}
