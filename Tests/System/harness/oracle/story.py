@@ -14,9 +14,10 @@ import random
 import shutil
 import tempfile
 import time
+import unittest
 import urllib.parse
 
-from .. import javascript, mercure, stored
+from .. import adapters, javascript, mercure, stored
 from ..browser import Browser
 from ..clients import PATIENCE, running
 from ..cluster import Cluster
@@ -147,6 +148,13 @@ class Story:
 
     def add_swift(self):
         self.add_driver(devices.swift_driver(self.root, self.folder))
+
+    def add_other_libraries(self):
+        """Adds every further library that has an adapter, always in its present version."""
+        for name in sorted(set(adapters.selected()) - {"javascript", "python", "swift"}):
+            with contextlib.suppress(unittest.SkipTest):  # test_adapters.py reports a missing compiler.
+                for variant, command in adapters.build(name).items():
+                    self.add_driver(devices.Library(variant, command))
 
     def add_driver(self, library):
         client = self.stack.enter_context(library).connect(self.add_link(self.http_ports).url, retry_for=LONGEST_SLEEP)
