@@ -125,9 +125,7 @@ extension EdgeReactor {
         if sockets.heldBytes(of: connection.socket) > 0 { memory.count(connection) } else { memory.recount(connection) }
         return
       case .closed:
-        connection.peerHasShutDown = true
-        connection.notify(.inputEnded)
-        return
+        return inputEnded(on: connection)
       case .failed:
         close(connection)
         return
@@ -135,6 +133,20 @@ extension EdgeReactor {
     }
     connection.mayReadMore = true
     turns.add(connection)
+  }
+
+  private func inputEnded(on connection: Connection) {
+    connection.peerHasShutDown = true
+    // A pause may have ended in this turn. The requests that have waited for that would look like a truncated one.
+    if connection.undecodedBytes > 0 {
+      receive(UnsafeMutableRawBufferPointer(start: nil, count: 0), on: connection)
+      if connection.isClosed { return }
+      if connection.isInputPaused || connection.isWaitingForTurn {
+        connection.mayReadMore = true
+        return
+      }
+    }
+    connection.notify(.inputEnded)
   }
 
   private func receive(_ bytes: UnsafeMutableRawBufferPointer, on connection: Connection) {
