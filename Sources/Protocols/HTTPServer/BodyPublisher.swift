@@ -71,7 +71,7 @@ final class BodyPublisher {
   private var uncoveredBytes = 0
   private(set) var messages = 0
   private(set) var problem: Problem?
-  private(set) var hasEnded = false
+  private var hasEnded = false
   /// Where the newest message is stored.
   private(set) var newest: (shard: ShardID, offset: Offset, time: WallTime)?
 
@@ -285,7 +285,6 @@ final class BodyPublisher {
   /// The producer has gone. Subscribers are told, and the topic stays open for the time of the lease, so that the
   /// producer can continue.
   func interrupt(_ client: Client) {
-    guard !hasEnded else { return }
     hasEnded = true
     flush(client)
     if problem == nil { announceInterruption(client) }
@@ -327,6 +326,7 @@ extension HTTPSession {
 
   func publishEndOfBody(_ client: Client) {
     guard let publisher = bodyPublisher ?? beginPublishingBody(client) else { return }
+    state = .storingBody(publisher)
     publisher.finish(client)
     finishPublishingBody(client)
   }
@@ -339,8 +339,8 @@ extension HTTPSession {
     var options = responseOptions(client)
     options.connection = .close
     let isPublish = route.handler == nil && head.method == .post
-    let topicStart = topics.count
-    var topic: Bytes { topics.withBytes { Bytes(copying: $0.extracting(topicStart...)) } }
+    let topicStart = responses.topics.count
+    var topic: Bytes { responses.topics.withBytes { Bytes(copying: $0.extracting(topicStart...)) } }
     do throws(Problem) {
       try examineRequest(client, &options)
       guard isPublish else {
@@ -351,7 +351,7 @@ extension HTTPSession {
       }
       try decodeTopic()
       let publisher = try makePublisher(kind, to: topic, options, client)
-      bodyPublisher = publisher
+      state = .publishingBody(publisher)
       publisher.renewLease(client)
       return publisher
     } catch {
@@ -412,11 +412,11 @@ extension HTTPSession {
   func finishPublishingBody(_ client: Client) {
     guard let publisher = bodyPublisher else { return }
     if let problem = publisher.problem {
-      bodyPublisher = nil
+      state = .closing
       return respondWithProblem(client, publisher.response, problem)
     }
     guard publisher.isComplete else { return client.resumeInput() }
-    bodyPublisher = nil
+    state = .closing
     let body = Bytes.object { json in
       json.member("messages", publisher.messages)
       guard let newest = publisher.newest else { return }

@@ -12,7 +12,7 @@ extension HTTPSession {
     signInProblem = nil
     // Keep the grants while earlier requests wait for their shards, because those requests are checked again
     // afterwards.
-    if pendingResponses.isEmpty { edge.grants.dropAll(of: client) }
+    if responses.isEmpty { edge.grants.dropAll(of: client) }
     guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
     switch credentials(client) {
     case .success(let sent):
@@ -24,7 +24,7 @@ extension HTTPSession {
         return
       }
       guard let result = edge.signIns.signIn(client, with: found) else {
-        isSigningIn = true
+        state = .signingIn
         return
       }
       use(result, client)
@@ -59,8 +59,8 @@ extension HTTPSession {
 
   /// The password was checked. The request continues where it was interrupted.
   func signedIn(_ result: SignInResult, _ client: Client) {
-    guard isSigningIn else { return }
-    isSigningIn = false
+    guard case .signingIn = state else { return }
+    state = .collectingBody
     use(result, client)
     // The request can be complete already, so there may be no further input.
     client.resumeInput(evenIfEmpty: true)

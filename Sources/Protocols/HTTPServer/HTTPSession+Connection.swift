@@ -12,10 +12,11 @@ extension HTTPSession: ClientProtocol {
     var status = ClientStatus(isIdle: isIdle(client))
     status.onlyInspects = route.traits.contains(.needsNoCluster) && route.privilege != .admin
     // A load balancer keeps its connections open, for the requests of any user or for health checks.
-    let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && bodyStarted == nil
-    status.needsNoPermission = proxy != nil || isChecking || !pendingResponses.isEmpty
-    let awaitsRoute = isPaused && deferredRequest == nil && !route.traits.contains(.isPipelined)
-    status.awaitsRead = awaitsRoute && [.get, .head, .query].contains(head.method)
+    let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && !isInsideRequest
+    status.needsNoPermission = proxy != nil || isChecking || !responses.isEmpty
+    if case .inRoute = state {
+      status.awaitsRead = head.method == .get || head.method == .head || head.method == .query
+    }
     return status
   }
 
@@ -49,8 +50,8 @@ extension HTTPSession: ClientProtocol {
   func receive(_ input: inout MutableRawSpan, from client: Client) -> Int {
     lastInput = edge.runningTime
     decoder.limitNextBody(to: edge.clusterSettings.maximumMessage)
-    if !hasReceivedInput, input.byteCount >= 4 {
-      hasReceivedInput = true
+    // Nothing is consumed before the first head is complete, so the input still begins with the connection's first byte.
+    if headBytes.isEmpty, input.byteCount >= 4 {
       let isHTTP2 =
         edge.socketFacts.applicationProtocol(of: client).map { $0 == "h2" }
         ?? input.withUnsafeBytes { $0.starts(with: "PRI ".utf8) }
@@ -69,13 +70,18 @@ extension HTTPSession: ClientProtocol {
   }
 
   func isInputPaused(_ client: Client) -> Bool {
-    isPaused || isSigningIn || (bodyPublisher.map { $0.isFull || $0.hasEnded } ?? hasFinalRequest)
-      || client.output.pendingBytes + renderedBytes > RequestLimits.queuedResponseBytes
+    switch state {
+    case .betweenRequests, .collectingBody, .discardingBody: break
+    case .publishingBody(let publisher): if publisher.isFull { return true }
+    case .signingIn, .storingBody, .pipelineFull, .deferred, .inRoute, .closing: return true
+    }
+    return client.output.pendingBytes + responses.renderedBytes > RequestLimits.queuedResponseBytes
   }
 
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
   func reserveMemory(_ client: Client) {
-    client.reserve(headBytes.count + renderedBytes + (deferredRequest?.body.count ?? 0), in: &memory)
+    let deferredBytes = if case .deferred(_, let body) = state { body.count } else { 0 }
+    client.reserve(headBytes.count + responses.renderedBytes + deferredBytes, in: &memory)
   }
 
   func inputHandled(_ client: Client) {
@@ -84,7 +90,7 @@ extension HTTPSession: ClientProtocol {
       if bodyPublisher.problem != nil { finishPublishingBody(client) }
       return
     }
-    if client.undecodedBytes == 0, bodyStarted == nil {
+    if client.undecodedBytes == 0, !isInsideRequest {
       unfinishedSince = nil
     } else if !isInputPaused(client), !client.isFromReserve {
       startRequestTimer(client)
@@ -92,18 +98,18 @@ extension HTTPSession: ClientProtocol {
   }
 
   func inputEnded(_ client: Client) {
-    if let publisher = bodyPublisher, !publisher.hasEnded { return client.close() }
+    if case .publishingBody = state { return client.close() }
     if isRequestTruncated(client) { return rejectMalformedRequest(.truncated, client) }
     // A client that only closed its sending side may still wait for responses.
-    if pendingResponses.isEmpty, client.output.isEmpty { return client.close() }
-    inputHasEnded = true
-    client.closesWhenSent = pendingResponses.isEmpty
+    if responses.isEmpty, client.output.isEmpty { return client.close() }
+    state = .closing
+    client.closesWhenSent = responses.isEmpty
   }
 
   /// Whether the input ended within a request. A single empty line after a request is allowed.
   private func isRequestTruncated(_ client: Client) -> Bool {
     let count = client.undecodedBytes
-    if bodyStarted == nil, count > 0, count <= 2, isAtEmptyLine { return false }
+    if !isInsideRequest, count > 0, count <= 2, isAtEmptyLine { return false }
     return decoder.isInsideMessage(pending: count)
   }
 
@@ -112,16 +118,16 @@ extension HTTPSession: ClientProtocol {
   /// Discards the pending requests of a connection that closes.
   func connectionEnded(_ client: Client) {
     awaitedPublishes = []
-    bodyPublisher?.interrupt(client)
-    bodyPublisher = nil
-    pendingResponses.removeAll()
-    deferredRequest = nil
+    if case .publishingBody(let publisher) = exchange(&state, with: .closing) { publisher.interrupt(client) }
+    responses.removeAll()
   }
+
+  /// Whether every complete request has been answered.
+  private func hasAnsweredAll(_ client: Client) -> Bool { responses.isEmpty && !isDeferring && client.output.isEmpty }
 
   /// Whether the connection is between two requests.
   func isIdle(_ client: Client) -> Bool {
-    pendingResponses.isEmpty && deferredRequest == nil && client.output.isEmpty
-      && !decoder.isInsideMessage(pending: client.undecodedBytes)
+    hasAnsweredAll(client) && !decoder.isInsideMessage(pending: client.undecodedBytes)
   }
 
   // MARK: Timeouts
@@ -130,11 +136,12 @@ extension HTTPSession: ClientProtocol {
   private func startRequestTimer(_ client: Client) {
     if unfinishedSince == nil {
       unfinishedSince = edge.runningTime
-      client.setTimer(after: bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyPauseTimeout)
+      client.setTimer(after: isInsideRequest ? http.settings.bodyPauseTimeout : http.settings.headTimeout)
     }
   }
 
   private func signInExpired(_ client: Client) {
+    let isSigningIn = if case .signingIn = state { true } else { false }
     guard isSigningIn || decoder.isInsideMessage(pending: client.undecodedBytes) else { return client.closeWhenSent() }
     guard isSigningIn || signInProblem?.kind == .unavailable else { return timeOut(client) }
     // The client has sent credentials, so it is the node that is late.
@@ -162,17 +169,17 @@ extension HTTPSession: ClientProtocol {
       publisher.renewLease(client)
       return finishPublishingBody(client)
     }
-    let isUnfinished = (bodyStarted != nil || client.undecodedBytes > 0) && !isInputPaused(client)
+    let isUnfinished = (isInsideRequest || client.undecodedBytes > 0) && !isInputPaused(client)
     if isUnfinished {
-      let since = bodyStarted ?? unfinishedSince ?? edge.runningTime
+      let since = unfinishedSince ?? edge.runningTime
       let hasStopped = edge.runningTime - lastInput >= http.settings.bodyPauseTimeout
-      let allowed = bodyStarted == nil ? http.settings.headTimeout : http.settings.bodyTimeout
+      let allowed = isInsideRequest ? http.settings.bodyTimeout : http.settings.headTimeout
       if edge.runningTime - since >= allowed || hasStopped { return timeOut(client) }
       return client.setTimer(after: TimeSpan.seconds(1))
     }
     unfinishedSince = nil
     let idle = edge.runningTime - lastInput
-    if pendingResponses.isEmpty, deferredRequest == nil, client.output.isEmpty, idle >= http.settings.idleTimeout {
+    if hasAnsweredAll(client), idle >= http.settings.idleTimeout {
       client.close()
     } else {
       client.setTimer(

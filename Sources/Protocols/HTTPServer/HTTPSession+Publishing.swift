@@ -14,7 +14,7 @@ struct RepeatablePublish {
 
 extension HTTPSession {
   func publishFinished(_ number: UInt32, _ shard: ShardID, _ outcome: PublishResult.Outcome, _ client: Client) {
-    guard let index = pendingIndex(number) else {
+    guard let index = responses.index(of: number) else {
       if continueBody(after: outcome, number, shard, client) { return }
       guard let awaited = awaitedPublishes.first(where: { Int(number &- $0.first) < $0.count }) else { return }
       if !awaited.then(Int(number &- awaited.first), shard, outcome) {
@@ -24,35 +24,43 @@ extension HTTPSession {
     }
     // A fast path for pipelined publishes, most of which need only their response. The first result of the turn has
     // done the remaining work; see `sendReadyResponses`.
-    if index == 0, case .accepted(let offset, let time) = outcome, pendingResponses.count > 1,
-      case .waiting = pendingResponses[1].state, client.isWriteScheduled, !isPaused, !hasFinalRequest
+    if index == 0, case .accepted(let offset, let time) = outcome, responses.count > 1,
+      case .waiting = responses[1].state, client.isWriteScheduled, acceptsRequests
     {
-      appendPublishResponse(pendingResponses[0], Position(shard, offset), time, isDuplicate: false, client)
-      return removeFirstResponse()
+      appendPublishResponse(responses[0], Position(shard, offset), time, isDuplicate: false, client)
+      return responses.removeFirst()
     }
     switch outcome {
     case .accepted(let offset, let time):
-      pendingResponses[index].state = .published(shard, offset, time, isDuplicate: false)
+      responses.markPublished(at: index, shard, offset, time, isDuplicate: false)
     case .duplicate(let offset, let time):
-      pendingResponses[index].state = .published(shard, offset, time, isDuplicate: true)
+      responses.markPublished(at: index, shard, offset, time, isDuplicate: true)
     case .refused(let refusal): return respondWithProblem(client, number, Problem(ofPublish: refusal))
     }
     if index == 0 { sendReadyResponses(client) }
   }
 
+  /// Whether no request waits for the earlier responses, so that sending one of them changes no state.
+  @inline(__always) private var acceptsRequests: Bool {
+    switch state {
+    case .betweenRequests, .collectingBody: true
+    default: false
+    }
+  }
+
   @inline(always) func appendPublishResponse(
-    _ response: PendingResponse, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ client: Client
+    _ response: ResponseQueue.Entry, _ position: Position, _ time: WallTime, isDuplicate: Bool, _ client: Client
   ) {
-    topics.withUnsafeBytes {
+    responses.topics.withUnsafeBytes {
       http.appendPublishResponse(
         $0.slice(response.topic), position, time, isDuplicate: isDuplicate,
-        options(of: response), into: &client.output.own)
+        responses.options(of: response), into: &client.output.own)
     }
   }
 
   /// `POST` and `PUT /v1/topics/{topic}`. It allocates no objects, unless the message has properties.
   func publish(_ client: Client, _ options: ResponseOptions, body: RawSpan) {
-    let topicStart = topics.count
+    let topicStart = responses.topics.count
     var headers = PublishHeaders(isRetained: head.method == .put)
     let properties: MessageProperties
     do throws(Problem) {
@@ -60,17 +68,17 @@ extension HTTPSession {
       try headers.parse(&head, headSpan, http)
       properties = try MessageProperties(head.fields, headSpan)
     } catch {
-      return refusePublish(error, topic: topicStart..<topics.count, options, client)
+      return refusePublish(error, topic: topicStart..<responses.topics.count, options, client)
     }
     guard properties.isEmpty else {
       // Properties differ from one request to the next, so there is nothing to repeat.
-      _ = enqueue(body, topic: topicStart..<topics.count, headers, properties, options, client, edge)
+      _ = enqueue(body, topic: topicStart..<responses.topics.count, headers, properties, options, client, edge)
       return
     }
     lastPublish = HTTPRequestPattern(head, fixedPathBytes: Router.topicsPath.utf8CodeUnitCount).map {
       RepeatablePublish(pattern: $0, headers: headers, options: options)
     }
-    _ = enqueue(body, topic: topicStart..<topics.count, headers, nil, options, client, edge)
+    _ = enqueue(body, topic: topicStart..<responses.topics.count, headers, nil, options, client, edge)
   }
 
   /// Publishes the requests at the start of `input` that have the same headers as the last one. Returns the number of
@@ -86,7 +94,7 @@ extension HTTPSession {
     var offset = 0
     // A topic is decoded once for all requests in a row that have it.
     var known: (path: Range<Int>, topic: Range<Int>)?
-    while !isPaused {
+    while true {
       let rest = input.extracting(offset..<input.byteCount)
       guard let (path, body) = decoder.match(pattern, of: headSpan, in: rest) else { break }
       let pathInInput = offset + path.lowerBound..<offset + path.upperBound
@@ -99,17 +107,20 @@ extension HTTPSession {
       {
         topic = known.topic
       } else {
-        let topicStart = topics.count
+        let topicStart = responses.topics.count
         // The edge checks the topic itself.
-        if !PercentCoding.decode(path, in: rest, into: &topics) {
-          refusePublish(Self.invalidEncoding, topic: topicStart..<topics.count, options, client)
+        if !PercentCoding.decode(path, in: rest, into: &responses.topics) {
+          refusePublish(Self.invalidEncoding, topic: topicStart..<responses.topics.count, options, client)
           isValid = false
         }
-        topic = topicStart..<topics.count
+        topic = topicStart..<responses.topics.count
         known = (pathInInput, topic)
       }
       let isWaiting = isValid && enqueue(rest.extracting(body), topic: topic, headers, nil, options, client, edge)
-      if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
+      if responses.isFull {
+        pauseForFullPipeline()
+        break
+      }
       // After an immediate response, the caller checks whether the client accepts more.
       if !isWaiting { break }
     }
@@ -118,7 +129,7 @@ extension HTTPSession {
 
   private func refusePublish(_ problem: Problem, topic: Range<Int>, _ options: ResponseOptions, _ client: Client) {
     edge.counters.publishErrors += 1
-    let problem = client.recorded(problem, topic: Bytes(copying: topics.bytes.extracting(topic)))
+    let problem = client.recorded(problem, topic: Bytes(copying: responses.topics.bytes.extracting(topic)))
     respondWithProblem(client, reserveResponse(options), problem)
   }
 
@@ -131,7 +142,7 @@ extension HTTPSession {
     do {
       let head = headSpan
       var message = NewMessage(
-        topic: topics.bytes.extracting(topic), type: head.extracting(headers.type),
+        topic: responses.topics.bytes.extracting(topic), type: head.extracting(headers.type),
         contentType: head.extracting(headers.contentType), key: head.extracting(headers.key), payload: body)
       message.expectedHead = headers.expectedHead
       if headers.isRetained { message.draft.flags.insert(.retain) }
@@ -162,13 +173,13 @@ extension HTTPSession {
 
   /// `DELETE /v1/topics/{topic}`: publishes a message that clears the current value.
   func clearValue(_ request: Request) throws(Problem) {
-    let topicStart = topics.count
+    let topicStart = responses.topics.count
     var headers = PublishHeaders()
     try decodeTopic()
     try headers.parse(&head, headSpan, http)
     let properties = try request.properties()
-    let topic = topicStart..<topics.count
-    let name = Bytes(copying: topics.bytes.extracting(topic))
+    let topic = topicStart..<responses.topics.count
+    let name = Bytes(copying: responses.topics.bytes.extracting(topic))
     let span = headSpan
     var message = NewMessage(topic: name.bytes, key: span.extracting(headers.key), payload: RawSpan())
     message.expectedHead = headers.expectedHead
@@ -177,15 +188,15 @@ extension HTTPSession {
     if !headers.isStored { message.draft.flags.insert(.unstored) }
     if headers.closesTopic { message.draft.close(hasMessage: true) }
     try request.client.publish(&message, with: properties)
-    pendingResponses[pendingResponses.count - 1].topic = topic
+    responses.setTopicOfLast(topic)
   }
 
-  /// Decodes the topic in the path, and appends it to the session's `topics`.
+  /// Decodes the topic in the path, and appends it to the `topics` of the queue.
   func decodeTopic() throws(Problem) {
-    let start = topics.count
+    let start = responses.topics.count
     let path = head.path.dropFirst(Router.topicsPath.utf8CodeUnitCount)
-    guard PercentCoding.decode(path, in: headSpan, into: &topics) else { throw Self.invalidEncoding }
-    let error = topics.withBytes { Topic.validationError($0.extracting(start..<$0.byteCount)) }
+    guard PercentCoding.decode(path, in: headSpan, into: &responses.topics) else { throw Self.invalidEncoding }
+    let error = responses.topics.withBytes { Topic.validationError($0.extracting(start..<$0.byteCount)) }
     if let error { throw Problem(.badRequest, "Invalid topic: \(error.description).") }
   }
 

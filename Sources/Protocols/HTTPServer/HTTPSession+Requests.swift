@@ -7,12 +7,16 @@ extension HTTPSession {
   /// Decodes requests until the input ends or too many are pending. Returns the number of consumed bytes.
   func decode(_ input: RawSpan, _ client: Client) -> Int {
     var offset = 0
+    // Where a body that has arrived in one piece lies in the input. Its request ends in the next step.
+    var wholeBody: Range<Int>?
     defer { client.releaseInput(upTo: offset - (bodyPublisher?.unpublishedBytes ?? body.count)) }
     // Credentials can expire within a body. The edge would then close the connection without an answer.
-    if body.count > Self.uncheckedBodyBytes, client.mustSignIn { checkLargeBody(client) }
+    if body.count > Self.uncheckedBodyBytes, case .collectingBody = state, client.mustSignIn { checkLargeBody(client) }
     while !isInputPaused(client) {
       let rest = input.extracting(offset..<input.byteCount)
-      if rest.byteCount > 0, bodyStarted == nil, case let consumed = publishRepeated(rest, client), consumed > 0 {
+      if rest.byteCount > 0, case .betweenRequests = state, case let consumed = publishRepeated(rest, client),
+        consumed > 0
+      {
         unfinishedSince = nil
         offset += consumed
         guard !client.isClosed, client.session === self else { return offset }
@@ -23,50 +27,35 @@ extension HTTPSession {
         isAtEmptyLine = rest.byteCount > 0 && rest.byte(at: 0) == UInt8(ascii: "\r")
         // Start before the first piece of the body, which can take long. The producer needs its lease or its refusal
         // now.
-        if bodyStarted != nil, head.isBodyDivided, bodyPublisher == nil { beginPublishingBody(client) }
+        if case .collectingBody = state, head.isBodyDivided { beginPublishingBody(client) }
         return offset
       case .head(let consumed):
-        unfinishedSince = nil
-        lastPublish = nil
-        headBytes.removeAll()
-        headBytes.append(rest.extracting(0..<consumed))
-        body.removeAll()
-        reserveMemory(client)
+        headArrived(rest.extracting(0..<consumed), client)
         offset += consumed
-        headArrived(client)
         if client.isClosed { return offset }
       case .body(let range, let consumed):
         if head.isBodyDivided {
           publishBody(rest.extracting(range), client)
           if client.isClosed || client.session !== self { return offset }
         } else if body.isEmpty, head.contentLength == range.count {
-          wholeBodyRange = offset + range.lowerBound..<offset + range.upperBound
+          wholeBody = offset + range.lowerBound..<offset + range.upperBound
         } else {
           keepBody(rest.extracting(range), client)
         }
         offset += consumed
       case .end(let consumed):
         offset += consumed
-        edge.counters.requests += 1
-        bodyStarted = nil
-        unfinishedSince = nil
-        mustSendContinue = false
-        defer { discardBody() }
-        if head.isBodyDivided {
-          publishEndOfBody(client)
-        } else if let (options, problem) = bodyRefusal.take() {
-          respondWithProblem(client, reserveResponse(options), problem)
-        } else if let range = wholeBodyRange.take() {
-          requestArrived(client, body: input.extracting(range))
+        if let range = wholeBody.take() {
+          requestEnded(body: input.extracting(range), client)
         } else {
-          requestArrived(client, body: body.bytes)
+          requestEnded(body: body.bytes, client)
         }
+        discardBody()
         guard !client.isClosed, client.session === self else { return offset }
-        if pendingResponses.count >= Self.maximumPipelined { isPaused = true }
-        if offset < input.byteCount, !isPaused, client.yieldTurn() { return offset }
-      case .failure(.bodyTooLarge) where !hasFinalRequest:
+        if offset < input.byteCount, case .betweenRequests = state, client.yieldTurn() { return offset }
+      case .failure(.bodyTooLarge) where bodyPublisher == nil:
         // A head whose Content-Length is too large has been decoded, but is still in the input.
-        if bodyStarted == nil { rejectLargeBody(head: rest, client) } else { rejectLargeBody(head: headSpan, client) }
+        if isInsideRequest { rejectLargeBody(head: headSpan, client) } else { rejectLargeBody(head: rest, client) }
         return input.byteCount
       case .failure(let failure):
         rejectMalformedRequest(failure, client)
@@ -76,15 +65,47 @@ extension HTTPSession {
     return offset
   }
 
+  private func headArrived(_ bytes: RawSpan, _ client: Client) {
+    state = .collectingBody
+    unfinishedSince = nil
+    lastPublish = nil
+    headBytes.removeAll()
+    headBytes.append(bytes)
+    body.removeAll()
+    reserveMemory(client)
+    route = http.router.route(of: &head, headSpan)
+    if let proxy { findAddress(behind: proxy, client) }
+    if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return client.refuse(as: .http) }
+    wasAccessEnforced = edge.isAccessEnforced
+    if wasAccessEnforced { signIn(client) }
+    responses.owesContinue = head.expectsContinue
+    sendContinueIfDue(client)
+  }
+
+  private func requestEnded(body: RawSpan, _ client: Client) {
+    edge.counters.requests += 1
+    unfinishedSince = nil
+    responses.owesContinue = false
+    guard !head.isBodyDivided else { return publishEndOfBody(client) }
+    if case .discardingBody(let options, let problem) = exchange(&state, with: .betweenRequests) {
+      respondWithProblem(client, reserveResponse(options), problem)
+    } else {
+      requestArrived(client, body: body)
+    }
+    if responses.isFull { pauseForFullPipeline() }
+  }
+
+  func pauseForFullPipeline() { if case .betweenRequests = state { state = .pipelineFull } }
+
   /// The body size that is buffered without checking permissions: the edge's limit before sign-in, minus two chunk
   /// headers.
   private static var uncheckedBodyBytes: Int { RequestLimits.bytesBeforeSignIn - 2 * HTTPLimits.standard.chunkLine }
 
   private func keepBody(_ piece: RawSpan, _ client: Client) {
-    guard bodyRefusal == nil else { return }
+    guard case .collectingBody = state else { return }
     let limit = Self.uncheckedBodyBytes
     if wasAccessEnforced, body.count <= limit, body.count + piece.byteCount > limit { checkLargeBody(client) }
-    if bodyRefusal == nil { body.append(piece) }
+    if case .collectingBody = state { body.append(piece) }
   }
 
   /// Keeps a large body only if the client may make the request. The response follows the body in any case, because
@@ -96,7 +117,7 @@ extension HTTPSession {
       if route.handler == nil { try requireAccessToRequestedTopic(client) }
       if client.mustSignIn { throw client.accessProblem("You may not send a body of this size.") }
     } catch {
-      bodyRefusal = (options, record(error, topic: requestedTopic, client))
+      state = .discardingBody(options, record(error, topic: requestedTopic, client))
       discardBody()
     }
   }
@@ -110,26 +131,6 @@ extension HTTPSession {
     }
   }
 
-  func headArrived(_ client: Client) {
-    let edge = edge
-    route = http.router.route(of: &head, headSpan)
-    if let proxy { findAddress(behind: proxy, client) }
-    if client.isFromReserve, !route.traits.contains(.isHealthCheck) { return client.refuse(as: .http) }
-    wasAccessEnforced = edge.isAccessEnforced
-    if wasAccessEnforced { signIn(client) }
-    if head.hasBody { bodyStarted = edge.runningTime }
-    mustSendContinue = head.expectsContinue
-    if pendingResponses.isEmpty { sendContinueIfDue(client) }
-  }
-
-  /// Sends `100 Continue` to a client that waits for it, after all earlier responses.
-  func sendContinueIfDue(_ client: Client) {
-    guard mustSendContinue else { return }
-    mustSendContinue = false
-    HTTPResponseEncoder.continueResponse(into: &client.output.own)
-    client.scheduleWrite()
-  }
-
   /// Rejects a request that violates the protocol. The connection closes after the response, which follows all earlier
   /// ones.
   func rejectMalformedRequest(
@@ -137,12 +138,12 @@ extension HTTPSession {
   ) {
     edge.counters.protocolErrors += 1
     // Without a valid head, the address is still that of the proxy's previous request.
-    if let proxy, bodyStarted == nil { client.address = proxy }
+    if let proxy, !isInsideRequest { client.address = proxy }
     var problem = client.recorded(
       Problem(Problem.Kind(rawValue: failure.status.rawValue) ?? .badRequest, "\(failure.explanation)"),
-      topic: bodyStarted == nil ? Bytes() : requestedTopic)
+      topic: isInsideRequest ? requestedTopic : Bytes())
     problem.sizeLimit = sizeLimit
-    if let publisher = bodyPublisher, !publisher.hasEnded {
+    if case .publishingBody(let publisher) = state {
       publisher.fail(problem)
       return finishPublishingBody(client)
     }
@@ -154,7 +155,7 @@ extension HTTPSession {
   /// Rejects a body that is too large, and names the limit so that the client can split the body. The response has CORS
   /// headers. Without them, a web page would see a network error, and send the same body again.
   private func rejectLargeBody(head span: RawSpan, _ client: Client) {
-    let allowance = bodyStarted == nil ? http.router.route(of: &head, span).bodyAllowance : route.bodyAllowance
+    let allowance = isInsideRequest ? route.bodyAllowance : http.router.route(of: &head, span).bodyAllowance
     let limit = UInt32(clamping: max(edge.clusterSettings.maximumMessage, allowance))
     var origin: Bytes?
     if case .allowed(let value) = decideOrigin(head: span) { origin = Bytes(value) }
@@ -207,7 +208,7 @@ extension HTTPSession {
     try requireAccessToRoute(client)
   }
 
-  func requestArrived(_ client: Client, body: RawSpan) {
+  private func requestArrived(_ client: Client, body: RawSpan) {
     var options = responseOptions(client)
     do { try examineRequest(client, &options) } catch let problem {
       let request = Request(self, route, options, body: Bytes(), client)
@@ -215,134 +216,27 @@ extension HTTPSession {
     }
     guard route.handler != nil else { return publish(client, options, body: body) }
     let body = Bytes(copying: body)
-    guard !route.traits.contains(.isPipelined), !pendingResponses.isEmpty else {
+    guard !route.traits.contains(.isPipelined), !responses.isEmpty else {
       return dispatch(options, body: body, client)
     }
-    isPaused = true
-    deferredRequest = (options, body)
+    state = .deferred(options, body: body)
     reserveMemory(client)
   }
 
   private func dispatch(_ options: ResponseOptions, body: Bytes, _ client: Client) {
     let request = Request(self, route, options, body: body, client)
-    // The response ends the pause.
-    if !route.traits.contains(.isPipelined) { isPaused = true }
+    if !route.traits.contains(.isPipelined) { state = .inRoute }
     do throws(Problem) { try route.handler?(request) } catch {
       request.respond(record(error, topic: requestedTopic, client))
     }
     request.body = Bytes()
   }
 
-  /// Reserves the next response in order, and returns its number. Every reserved response must be sent.
-  func reserveResponse(_ options: ResponseOptions) -> UInt32 {
-    reserveResponse(edge.requestNumbers.next(), options, topic: 0..<0)
-  }
-
-  @inline(__always) func reserveResponse(_ sequence: UInt32, _ options: ResponseOptions, topic: Range<Int>) -> UInt32 {
-    pendingResponses.append(
-      PendingResponse(number: sequence, connection: options.connection, isHead: options.isHead, topic: topic))
-    if let origin = options.origin { pendingOrigins[sequence] = origin }
-    if options.closes { hasFinalRequest = true }
-    return sequence
-  }
-
-  /// Sends a response as soon as all earlier ones have been sent. `body` follows what `render` writes.
-  func sendResponse(
-    _ client: Client, _ sequence: UInt32, body: SharedBody? = nil,
-    _ render: (ResponseOptions, inout ByteBuffer) -> Void
-  ) {
-    guard let index = pendingIndex(sequence), case .waiting = pendingResponses[index].state else { return }
-    let options = options(of: pendingResponses[index])
-    let start = client.output.own.count
-    render(options, &client.output.own)
-    if index > 0 {
-      // Earlier responses are still pending. Move this response out of the output, which only served as scratch space.
-      if let body { client.output.own.append(body.bytes) }
-      pendingResponses[index].state = .rendered
-      renderedResponses[sequence] = client.output.own.withBytes { Bytes(copying: $0.extracting(start...)) }
-      renderedBytes += client.output.own.count - start
-      client.output.own.truncate(to: start)
-      return reserveMemory(client)
-    }
-    if let body { client.output.append(body) }
-    removeFirstResponse()
-    sendReadyResponses(client, closes: options.closes)
-  }
-
-  @inline(__always) func removeFirstResponse() {
-    let number = pendingResponses.removeFirst().number
-    if !pendingOrigins.isEmpty { pendingOrigins[number] = nil }
-  }
-
-  /// Sends the responses that waited only for earlier ones.
-  func sendReadyResponses(_ client: Client, closes: Bool = false) {
-    var closes = closes
-    sending: while var response = pendingResponses.first {
-      switch response.state {
-      case .waiting: break sending
-      case .rendered:
-        guard let bytes = renderedResponses.removeValue(forKey: response.number) else { break }
-        renderedBytes -= bytes.count
-        reserveMemory(client)
-        client.output.own.append(bytes)
-      case .published(let shard, let offset, let time, let isDuplicate):
-        // The request may have arrived before the draining began. Without the header, the client would send its next
-        // one into the closed connection.
-        if pendingResponses.count == 1, closesForDraining(client) { response.connection = .close }
-        let start = client.output.own.count
-        appendPublishResponse(response, Position(shard, offset), time, isDuplicate: isDuplicate, client)
-        // The other responses of a pipeline usually follow in this turn, and are as long.
-        if start == 0 {
-          _ = client.output.own.reserve(min(client.output.own.count * (pendingResponses.count - 1), 64 << 10))
-        }
-      }
-      if response.connection == .close { closes = true }
-      removeFirstResponse()
-    }
-    discardAnsweredTopics()
-    if closes || (pendingResponses.isEmpty && closesForDraining(client)) {
-      client.closeWhenSent()
-      return
-    }
-    if pendingResponses.isEmpty {
-      topics.removeAll()
-      sendContinueIfDue(client)
-    }
-    if !client.isWriteScheduled { client.scheduleWrite() }
-    resumeRequests(client)
-  }
-
-  /// A draining node closes a connection after its last pending response, unless more requests have arrived.
-  @inline(__always) private func closesForDraining(_ client: Client) -> Bool {
-    edge.isDraining && deferredRequest == nil && client.undecodedBytes == 0
-  }
-
-  /// Resumes requests that waited for earlier responses.
-  func resumeRequests(_ client: Client) {
-    guard isPaused else {
-      if inputHasEnded, pendingResponses.isEmpty { client.closesWhenSent = true }
-      return
-    }
-    if deferredRequest != nil {
-      // The results of one batch can end the wait of thousands of requests.
-      if pendingResponses.isEmpty { client.runInTurn { self.dispatchDeferred(client) } }
-      return
-    }
-    if pendingResponses.count <= Self.maximumPipelined / 2 { isPaused = false }
-    closeIfAnswered(client)
-  }
-
-  private func dispatchDeferred(_ client: Client) {
-    guard pendingResponses.isEmpty, let deferred = deferredRequest.take() else { return }
+  func dispatchDeferred(_ client: Client) {
+    guard responses.isEmpty, case .deferred(let options, let body) = state else { return }
+    state = .inRoute
     reserveMemory(client)
-    isPaused = false
-    dispatch(deferred.options, body: deferred.body, client)
-    if client.session === self { closeIfAnswered(client) }
-  }
-
-  private func closeIfAnswered(_ client: Client) {
-    // Input that is already buffered is decoded after the responses have been written.
-    if inputHasEnded, pendingResponses.isEmpty, client.undecodedBytes == 0 { client.closesWhenSent = true }
+    dispatch(options, body: body, client)
   }
 
   /// Records the problem as a refusal, unless it says that something does not exist or comes from a public route, such
@@ -362,20 +256,5 @@ extension HTTPSession {
       PercentCoding.decode(head.path.dropFirst(start.count), in: headSpan, into: &topic)
     else { return Bytes() }
     return topic.freeze()
-  }
-
-  func respondWithProblem(_ client: Client, _ sequence: UInt32, _ problem: Problem, as status: HTTPStatus? = nil) {
-    record(problem, client)
-    sendResponse(client, sequence) { options, buffer in append(problem, as: status, options, into: &buffer) { _ in } }
-  }
-
-  func append(
-    _ problem: Problem, as status: HTTPStatus? = nil, _ options: ResponseOptions, into buffer: inout ByteBuffer,
-    fields: (inout ByteBuffer) -> Void
-  ) {
-    http.append(problem, as: status, options, into: &buffer) { buffer in
-      fields(&buffer)
-      if problem.kind == .unauthorized { appendChallenge(into: &buffer) }
-    }
   }
 }

@@ -2,88 +2,96 @@ public import Core
 internal import EdgeKit
 public import HTTP
 
-/// An HTTP/1.1 connection: the request that is being received, and the queue of pipelined requests whose responses must
-/// be sent in order.
+/// An HTTP/1.1 connection: the request that is being received, and the queue of responses that must be sent in order.
 ///
 /// - `+Connection` handles the events of the socket, and all timeouts.
-/// - `+Requests` decodes and dispatches requests, and sends the responses in order.
+/// - `+Requests` decodes and dispatches requests.
+/// - `+Responses` sends the responses in order.
 /// - `+Access` checks the credentials of each request.
 /// - `+Publishing` is the fast path for publishes, which needs no `Request` object.
 ///
 /// The session holds only one head, and the next head overwrites it. So a route without the trait `isPipelined` starts
 /// only when all earlier requests are answered, and pauses decoding until its own response.
 final class HTTPSession {
+  /// What the session does with its input.
+  ///
+  /// | state             | reads | is left at           | for                                                      |
+  /// | ----------------- | ----- | -------------------- | -------------------------------------------------------- |
+  /// | `betweenRequests` | yes   | a complete head      | `signingIn`, `collectingBody`                            |
+  /// | `signingIn`       |       | `.signedIn`          | `collectingBody`                                         |
+  /// | `collectingBody`  | yes   | a large body         | `discardingBody`, if the client may not send it          |
+  /// |                   |       | `Tidings-Split`      | `publishingBody`                                         |
+  /// |                   |       | the end of the body  | `betweenRequests`, `pipelineFull`, `deferred`, `inRoute` |
+  /// | `discardingBody`  | yes   | the end of the body  | `betweenRequests`, `pipelineFull`                        |
+  /// | `publishingBody`  | yes   | the end of the body  | `storingBody`                                            |
+  /// | `storingBody`     |       | the last result      | `closing`                                                |
+  /// | `pipelineFull`    |       | enough responses     | `betweenRequests`                                        |
+  /// | `deferred`        |       | the last response    | `inRoute`                                                |
+  /// | `inRoute`         |       | the route's response | `betweenRequests`                                        |
+  ///
+  /// Input and `.inputEnded` arrive only in the states that read. Timers and the results of earlier publishes arrive in
+  /// every state, and every state can lead to `closing`.
+  enum State {
+    /// The next input is a head, or the rest of one.
+    case betweenRequests
+    /// The head is complete, and waits until its sender's password has been checked.
+    case signingIn
+    /// The head is complete. The body, which can be empty, is kept until its end.
+    case collectingBody
+    /// The request is refused whatever its body is. The response follows the body.
+    indirect case discardingBody(ResponseOptions, Problem)
+    /// The body is published while it arrives. The input pauses while the publisher `isFull`.
+    case publishingBody(BodyPublisher)
+    /// The body has ended, and its last messages are not stored yet. No further request follows.
+    case storingBody(BodyPublisher)
+    /// Too many requests wait for their responses.
+    case pipelineFull
+    /// The request in `head` starts when all earlier ones have their responses.
+    indirect case deferred(ResponseOptions, body: Bytes)
+    /// The route of the request in `head` has not responded yet. No other response is pending.
+    case inRoute
+    /// No further request is read. The connection closes after the pending responses.
+    case closing
+  }
+
+  var state = State.betweenRequests
+  var responses = ResponseQueue()
   var decoder: HTTPRequestDecoder
-  var head = HTTPRequestHead()
-  /// The bytes of the head, which its ranges refer to. They are valid while the request is handled.
-  var headBytes = ByteBuffer()
-  /// The received part of a body that arrives in several pieces.
-  var body = ByteBuffer()
-  /// Where a body that arrived in one piece lies in the input. The request ends in the same call of `decode`, so the
-  /// range never outlives that input.
-  var wholeBodyRange: Range<Int>?
-  /// Set if the request is refused whatever its body is. The body is discarded while it arrives.
-  var bodyRefusal: (options: ResponseOptions, problem: Problem)?
-  /// Publishes the body while it arrives.
-  var bodyPublisher: BodyPublisher?
-  /// The route, determined when the head is complete.
-  var route: Route
-  /// The peer, if it is a trusted proxy.
-  var proxy: RemoteAddress?
-  /// Whether the first bytes of the connection have been examined.
-  var hasReceivedInput = false
-  /// Whether access control was on when `head` arrived. If that has changed, `lastPublish` must not be reused.
-  var wasAccessEnforced = false
-  /// Why the sender's credentials are refused.
-  var signInProblem: Problem?
-  /// Whether the request waits until its sender's password has been checked.
-  var isSigningIn = false
-  /// When the head of the current request arrived. Non-nil only until the body of that request is complete.
-  var bodyStarted: RunningInstant?
-  /// The client waits for `100 Continue`, which must follow the earlier responses.
-  var mustSendContinue = false
-  /// Since when an incomplete request has been waiting for more input.
-  var unfinishedSince: RunningInstant?
-  var lastInput: RunningInstant
-
-  /// The requests whose responses are not in the output yet, in the order of their numbers. Only the first response may
-  /// be written. Between two events the first entry is `waiting`, because `sendReadyResponses` sends all that are
-  /// ready.
-  var pendingResponses = Queue<PendingResponse>()
-  /// The CORS origins and the rendered bytes of pending responses, by number. They are kept outside of
-  /// `PendingResponse`, because most responses to publishes have neither.
-  var pendingOrigins: [UInt32: Bytes] = [:]
-  var renderedResponses: [UInt32: Bytes] = [:]
-  /// The total size of `renderedResponses`.
-  var renderedBytes = 0
-  /// Charges the head, the rendered responses and a deferred body to the client's memory budget.
-  var memory: Reservation?
-  /// Set if the request in `head` was a publish whose parsed headers can be reused. It refers to `headBytes`, so a new
-  /// head clears it.
-  var lastPublish: RepeatablePublish?
-  /// The messages of routes that wait for their results.
-  var awaitedPublishes: [AwaitedPublishes] = []
-  /// The topics of pending publishes, which their responses contain. `PendingResponse.topic` is a range of this buffer.
-  /// The ranges are in the order of the requests, so `discardAnsweredTopics` can remove a prefix.
-  var topics = ByteBuffer()
-
-  /// Whether decoding is paused, because too many requests are pending or one must be answered before the next.
-  var isPaused = false
-  /// A request that starts when all earlier ones have their responses. `isPaused` is true meanwhile, which keeps its
-  /// `head` valid.
-  var deferredRequest: (options: ResponseOptions, body: Bytes)?
-  /// Whether the client has closed its sending side. The connection then closes after the last response.
-  var inputHasEnded = false
-  /// Whether a request was received that closes the connection. Everything after it is ignored.
-  var hasFinalRequest = false
   /// Whether the undecoded input begins with a carriage return. An empty line after the last request is not a truncated
   /// request.
   var isAtEmptyLine = false
+
+  // MARK: The newest request
+
+  /// Whether access control was on when `head` arrived. If that has changed, `lastPublish` must not be reused.
+  var wasAccessEnforced = false
+  var head = HTTPRequestHead()
+  /// The bytes of the head, which its ranges refer to. They are valid while the request is handled.
+  var headBytes = ByteBuffer()
+  /// The received part of a body that arrives in several pieces. It is not part of `collectingBody`, so that the next
+  /// request can reuse its memory.
+  var body = ByteBuffer()
+  /// The route, determined when the head is complete.
+  var route: Route
+  /// Why the sender's credentials are refused.
+  var signInProblem: Problem?
+  /// Set if the request in `head` was a publish whose parsed headers can be reused. It refers to `headBytes`, so a new
+  /// head clears it.
+  var lastPublish: RepeatablePublish?
+
+  // MARK: The connection
+
+  /// The peer, if it is a trusted proxy.
+  var proxy: RemoteAddress?
+  /// Since when the node has waited for the rest of a head, or for the rest of a body.
+  var unfinishedSince: RunningInstant?
+  var lastInput: RunningInstant
+  /// Charges the head, the rendered responses and a deferred body to the client's memory budget.
+  var memory: Reservation?
+  /// The messages of routes that wait for their results.
+  var awaitedPublishes: [AwaitedPublishes] = []
   unowned(unsafe) let http: HTTPService
   unowned(unsafe) let edge: EdgeContext
-
-  /// Requests that wait for their responses. Beyond this, no more requests are read.
-  static var maximumPipelined: Int { 128 }
 
   init(_ http: HTTPService) {
     self.http = http
@@ -103,56 +111,25 @@ final class HTTPSession {
     }
   }
 
-  /// Removes the topics of publishes that have their response: immediately if no publish is pending, otherwise when
-  /// there are many.
-  func discardAnsweredTopics() {
-    guard !pendingResponses.isEmpty else {
-      return topics.removeAll(keepingCapacity: topics.capacity <= Self.keptTopicBytes)
-    }
-    guard topics.count > Self.keptTopicBytes else { return }
-    let publishes = (0..<pendingResponses.count).filter { !pendingResponses[$0].topic.isEmpty }
-    let passed = publishes.first.map { pendingResponses[$0].topic.lowerBound } ?? topics.count
-    topics.removeFirst(passed)
-    for index in publishes {
-      pendingResponses[index].topic =
-        pendingResponses[index].topic.lowerBound - passed..<pendingResponses[index].topic.upperBound - passed
-    }
-  }
-
   /// Frees the memory of large bodies.
   func discardBody() { body.removeAll(keepingCapacity: body.capacity <= OutputQueue.keptCapacity) }
 
-  /// Bytes for topics that a connection keeps between responses.
-  static let keptTopicBytes = 4096
-
-  @inline(__always) func options(of response: PendingResponse) -> ResponseOptions {
-    ResponseOptions(
-      connection: response.connection, isHead: response.isHead,
-      origin: pendingOrigins.isEmpty ? nil : pendingOrigins[response.number])
+  /// Whether `head` belongs to a request whose end has not been decoded.
+  var isInsideRequest: Bool {
+    switch state {
+    case .signingIn, .collectingBody, .discardingBody, .publishingBody: true
+    case .betweenRequests, .storingBody, .pipelineFull, .deferred, .inRoute, .closing: false
+    }
   }
 
-  /// Returns nil if the response has been sent.
-  @inline(__always) func pendingIndex(_ number: UInt32) -> Int? {
-    pendingResponses.index(ofRequest: number) { $0.number }
-  }
-}
+  var isDeferring: Bool { if case .deferred = state { true } else { false } }
 
-/// A response that has not been sent yet.
-struct PendingResponse {
-  enum State {
-    case waiting
-    /// Ready in `renderedResponses`, but earlier responses are still pending.
-    case rendered
-    case published(ShardID, Offset, WallTime, isDuplicate: Bool)
+  var bodyPublisher: BodyPublisher? {
+    switch state {
+    case .publishingBody(let publisher), .storingBody(let publisher): publisher
+    default: nil
+    }
   }
-
-  /// The number of the request to the shard or to the node, if one was necessary.
-  let number: UInt32
-  var state: State = .waiting
-  var connection: HTTPResponseEncoder.Connection
-  let isHead: Bool
-  /// The published topic, as a range of the session's `topics`.
-  var topic: Range<Int> = 0..<0
 }
 
 /// How a response must be sent, according to the request's head.

@@ -157,12 +157,12 @@ public final class Request {
   // MARK: Responding
 
   /// False when the request has its response, or its connection has ended.
-  public var isWaiting: Bool { session.pendingIndex(number) != nil }
+  public var isWaiting: Bool { session.responses.index(of: number) != nil }
 
   /// Sends what `render` appends, and then `body`, as soon as all earlier responses have been sent. Only the first
   /// response counts.
   public func respond(followedBy body: SharedBody? = nil, raw render: (inout ByteBuffer) -> Void) {
-    guard session.pendingIndex(number) != nil else { return }
+    guard session.responses.index(of: number) != nil else { return }
     if client.session !== session {
       client.speak(session)
       client.setTimer(after: http.settings.idleTimeout)
@@ -209,7 +209,7 @@ public final class Request {
   }
 
   public func respond(_ problem: Problem, fields: (inout ByteBuffer) -> Void = { _ in }) {
-    if session.pendingIndex(number) != nil { session.record(problem, client) }
+    if session.responses.index(of: number) != nil { session.record(problem, client) }
     if keepsEventSource, problem.kind == .unavailable {
       let body = Bytes("retry: \(edge.reconnectMilliseconds())\n")
       return respond(.ok, type: "text/event-stream", body)
@@ -237,8 +237,6 @@ extension RequestProtocol {
 
   public func handleWhileWaiting(_ event: ClientEvent, _ client: Client) {
     switch event {
-    // A client that has only closed its sending side still waits for the response.
-    case .inputEnded: request.session.inputHasEnded = true
     case .disconnected: client.close()
     case .ended: request.session.connectionEnded(client)
     default: client.handleByDefault(event)

@@ -176,6 +176,7 @@ struct PublishingTests {
       Issue.record("the connection does not exist")
       return
     }
-    #expect(session.topics.capacity < 64 << 10)
+    let capacity = session.responses.topics.capacity
+    #expect(capacity < 64 << 10)
   }
 }
