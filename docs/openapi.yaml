@@ -355,6 +355,7 @@ paths:
         - {name: consumer, in: query, description: Resume where this consumer stopped., schema: {$ref: "#/components/schemas/ConsumerName"}}
         - {name: ack, in: query, description: "Whether the node acknowledges for the consumer, or the client.", schema: {enum: [auto, explicit], default: auto}}
         - {name: group, in: query, description: "Share the messages of one filter with the other workers of this group. `limit` and `wait` then default to 1.", schema: {$ref: "#/components/schemas/GroupName"}}
+        - {name: worker, in: query, description: "With `group`: an ID for this stream, which `/v1/groups/{name}/leave` can end.", schema: {$ref: "#/components/schemas/WorkerID"}}
         - {name: ackWait, in: query, description: "With `group`: seconds after which an unacknowledged message is delivered again.", schema: {type: integer, minimum: 1, maximum: 43200}}
         - {name: attempts, in: query, description: "With `group`: after this many deliveries without an acknowledgement, a message goes to the dead-letter queue. 10 by default; never with 0.", schema: {type: integer, minimum: 0, maximum: 1000}}
         - {name: wait, in: query, description: "Long-poll: seconds to wait for the first event. Higher values than 60 count as 60.", schema: {type: integer, minimum: 0, default: 0}}
@@ -1749,6 +1750,141 @@ paths:
         "429": {$ref: "#/components/responses/TooMany"}
         "431": {$ref: "#/components/responses/HeadTooLarge"}
         "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/extend:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+    post:
+      operationId: extendForGroup
+      tags: [consumers]
+      summary: Keep a message longer
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [position, attempt, ackWait]
+              additionalProperties: false
+              properties:
+                position: {$ref: "#/components/schemas/Position"}
+                attempt: {$ref: "#/components/schemas/Attempt"}
+                ackWait: {type: integer, minimum: 1, maximum: 43200, description: Seconds from now.}
+            example: {position: "0.1", attempt: 1, ackWait: 30}
+      responses:
+        "204": {description: Done.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/AttemptOver"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/retry:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+    post:
+      operationId: retryForGroup
+      tags: [consumers]
+      summary: Give back a message whose attempt has failed
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [position, attempt]
+              additionalProperties: false
+              properties:
+                position: {$ref: "#/components/schemas/Position"}
+                attempt: {$ref: "#/components/schemas/Attempt"}
+                delay: {type: number, minimum: 0, maximum: 43200, default: 0, description: Seconds until the next attempt.}
+                reason: {type: string, description: Stored in the dead-letter queue if this was the last attempt.}
+            example: {position: "0.1", attempt: 1, delay: 2.5}
+      responses:
+        "204": {description: Done.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/AttemptOver"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/release:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+    post:
+      operationId: releaseForGroup
+      tags: [consumers]
+      summary: Give back a message without using an attempt
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [position, attempt]
+              additionalProperties: false
+              properties:
+                position: {$ref: "#/components/schemas/Position"}
+                attempt: {$ref: "#/components/schemas/Attempt"}
+            example: {position: "0.1", attempt: 1}
+      responses:
+        "204": {description: Done.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "409": {$ref: "#/components/responses/AttemptOver"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+  /v1/groups/{name}/leave:
+    parameters:
+      - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
+      - {name: topic, in: query, required: true, description: The group's filter., schema: {$ref: "#/components/schemas/Filter"}, example: pages}
+    post:
+      operationId: leaveGroup
+      tags: [consumers]
+      summary: End a worker's stream, and let the worker keep its messages
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [worker]
+              properties:
+                worker: {$ref: "#/components/schemas/WorkerID"}
+            example: {worker: w-7}
+      responses:
+        "204": {description: Done.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
   /v1/groups/{name}/fail:
     parameters:
       - {name: name, in: path, required: true, schema: {$ref: "#/components/schemas/GroupName"}, example: printers}
@@ -1769,6 +1905,7 @@ paths:
               properties:
                 topic: {$ref: "#/components/schemas/Topic"}
                 position: {type: string, pattern: '^[0-9]+\.[0-9]+$'}
+                attempt: {$ref: "#/components/schemas/Attempt"}
                 reason: {type: string, description: Why it has failed. The first 512 characters are kept.}
             example: {topic: pages, position: "0.1", reason: out of paper}
       responses:
@@ -2607,6 +2744,12 @@ components:
         application/problem+json:
           schema: {$ref: "#/components/schemas/Problem"}
           example: {type: about:blank, title: Not Found, status: 404, detail: "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history."}
+    AttemptOver:
+      description: The message was given back or delivered again since this attempt.
+      content:
+        application/problem+json:
+          schema: {$ref: "#/components/schemas/Problem"}
+          example: {type: about:blank, title: Not Found, status: 404, detail: "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history."}
     NotAcceptable:
       description: "`Accept` matches none of the formats for events."
       content:
@@ -2931,6 +3074,7 @@ components:
         group: {$ref: "#/components/schemas/GroupName"}
         ackWait: {type: integer, minimum: 1, maximum: 43200}
         attempts: {type: integer, minimum: 0, maximum: 1000}
+        worker: {$ref: "#/components/schemas/WorkerID"}
         wait: {type: integer, minimum: 0}
         round: {type: integer, minimum: 0}
         limit: {type: integer, minimum: 1}
@@ -3009,6 +3153,8 @@ components:
                   error: {$ref: "#/components/schemas/Problem"}
         published: {type: integer, minimum: 0}
         failed: {type: integer, minimum: 0}
+    Attempt: {type: integer, minimum: 1, maximum: 1001, description: The number of a delivery to a worker of a consumer group.}
+    WorkerID: {type: string, pattern: '^[A-Za-z0-9._:-]{1,128}$'}
     Event:
       type: object
       required: [topic, time]
@@ -3018,6 +3164,7 @@ components:
         topic: {$ref: "#/components/schemas/Topic"}
         position: {$ref: "#/components/schemas/Position"}
         time: {$ref: "#/components/schemas/Time"}
+        attempt: {$ref: "#/components/schemas/Attempt"}
         sender: {type: string, minLength: 1, description: "The verified user, if the message is stamped."}
         type: {type: string, minLength: 1}
         datacontenttype: {type: string, minLength: 1}

@@ -73,6 +73,7 @@ extension EdgeReactor {
     pressure.add(to: &report.plugins)
     addressShares.add(to: &report.plugins)
     access.addLimitNotice(to: &report.plugins)
+    if let notice = namelessServer?.notice(at: now) { report.plugins.notices.append(notice) }
     for add in registry.reports { add(&report.plugins) }
     report.counters = counters
     report.refusedAccounts = refusals.accounts

@@ -31,6 +31,7 @@ open class EdgeState {
   /// Why the node serves no client: its cluster has access control, and it has none.
   public package(set) final var lockout: String?
   public let refusals = RefusalLog()
+  package final var namelessServer: NamelessServer?
   public private(set) final var observer: (any ClientObserver)?
   package final var outputs = OutputPool()
   /// Up to where the protocol that is receiving has released its input.

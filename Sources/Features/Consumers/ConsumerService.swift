@@ -50,6 +50,7 @@ public final class ConsumerService {
   public func open(_ name: String, _ query: ReadQuery, _ client: Client, then: @escaping (Opened) -> Void) {
     // The rules can make everybody an administrator, but only a user has consumers of its own.
     do { try client.requireUser(ConsumerOperation.wording.notUser) } catch { return then(.failure(error)) }
+    client.noteOwnership(of: "a consumer")
     let name = client.owner.qualify(name)
     request(.show(name: name), named: name, client) { [self] result in
       switch result {

@@ -26,10 +26,14 @@ public struct Failure {
   public init(of record: RecordView, at position: Position, _ receiver: Receiver, attempts: Int, reason: String) {
     self.receiver = receiver
     self.attempts = attempts
-    self.reason = String(String.UnicodeScalarView(reason.unicodeScalars.prefix(Self.longestReason)))
+    self.reason = Self.shortened(reason)
     self.position = position
     topic = Topic(trusting: Bytes(copying: record.topic))
     time = record.time
+  }
+
+  public static func shortened(_ reason: String) -> String {
+    String(String.UnicodeScalarView(reason.unicodeScalars.prefix(longestReason)))
   }
 
   /// Reads the properties of a copy; nil for any other record.

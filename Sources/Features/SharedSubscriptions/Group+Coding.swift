@@ -1,4 +1,5 @@
 public import Core
+internal import Failures
 public import ShardAPI
 
 extension FeatureTag {
@@ -17,7 +18,9 @@ extension ShardError {
   public static let noSuchGroup = feature(.sharedSubscriptions, code: 2)
   public static let groupHasMembers = feature(.sharedSubscriptions, code: 3)
   /// The group has finished the message, or no edge has had it.
-  static let notInProgress = feature(.sharedSubscriptions, code: 5)
+  public static let notInProgress = feature(.sharedSubscriptions, code: 5)
+  /// The message was given back, or delivered again, since the attempt that a worker names.
+  public static let attemptIsOver = feature(.sharedSubscriptions, code: 6)
 }
 
 extension ShardRequest.Operation {
@@ -47,8 +50,8 @@ public struct GroupRequest: FeatureValue {
 
   public var effect: FeatureEffect {
     switch operation {
-    case .release, .countFailure: .reads
-    case .join, .claim, .extendExpiry, .reset, .reopen: .writes
+    case .release, .countFailure, .changeLease, .dismiss: .reads
+    case .join, .claim, .extendExpiry, .reset, .reopen, .create: .writes
     case .leave, .acknowledge, .finish, .delete: .releases
     }
   }
@@ -66,14 +69,38 @@ public struct GroupAnswer: FeatureValue {
 
 extension GroupPush: FeatureValue {
   public static let feature = FeatureTag.sharedSubscriptions
-  public static let blanks: [Self] = [.assigned(.blank, gap: nil), .finished(.blank, []), .ended(.blank)]
+  public static let blanks: [Self] = [
+    .assigned(.blank, gap: nil), .finished(.blank, []), .ended(.blank),
+    .leaseChanged(.blank, .zero, attempt: 0, .blank),
+    .dismissed(.blank, worker: ""),
+  ]
 
   public func coded(by c: Coder) -> Self {
     switch self {
-    case .assigned(let group, let gap, let failures):
-      c.kind(0, .assigned(c.value(group), gap: c.optional(gap), failures: c.failures(failures)))
+    case .assigned(let group, let gap, let failures, let retried):
+      c.kind(
+        0,
+        .assigned(
+          c.value(group), gap: c.optional(gap), failures: c.failures(failures),
+          retried: c.added(1, retried.isEmpty ? nil : retried, blank: [], c.offsets) ?? []))
     case .finished(let group, let offsets): c.kind(1, .finished(c.value(group), c.offsets(offsets)))
     case .ended(let group): c.kind(2, .ended(c.value(group)))
+    case .leaseChanged(let group, let offset, let attempt, let change):
+      c.kind(3, .leaseChanged(c.value(group), c.value(offset), attempt: c.attempt(attempt), c.value(change)))
+    case .dismissed(let group, let worker): c.kind(4, .dismissed(c.value(group), worker: c.workerID(worker)))
+    }
+  }
+}
+
+extension LeaseChange: Coded {
+  public static let blanks: [Self] = [.extend(.zero), .retry(after: .zero, reason: ""), .release]
+
+  public func coded(by c: Coder) -> Self {
+    switch self {
+    case .extend(let time): c.kind(0, .extend(c.wait(time)))
+    case .retry(let delay, let reason):
+      c.kind(1, .retry(after: c.wait(delay), reason: c.text(reason, atMost: 4 * Failure.longestReason)))
+    case .release: c.kind(2, .release)
     }
   }
 }
@@ -91,6 +118,7 @@ extension GroupOperation: Coded {
     .join(.blank), .leave(isPermanent: false), .acknowledge([]), .release([]),
     .claim(session: 0, []),
     .extendExpiry(seconds: 0), .finish([]), .delete, .reset(.zero), .countFailure([]), .reopen(.zero),
+    .create(after: .zero), .changeLease(.zero, attempt: 0, .blank), .dismiss(worker: ""),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -107,6 +135,10 @@ extension GroupOperation: Coded {
     case .reset(let offset): c.kind(8, .reset(c.value(offset)))
     case .countFailure(let offsets): c.kind(9, .countFailure(c.offsets(offsets)))
     case .reopen(let offset): c.kind(10, .reopen(c.value(offset)))
+    case .create(let offset): c.kind(11, .create(after: c.value(offset)))
+    case .changeLease(let offset, let attempt, let change):
+      c.kind(12, .changeLease(c.value(offset), attempt: c.attempt(attempt), c.value(change)))
+    case .dismiss(let worker): c.kind(13, .dismiss(worker: c.workerID(worker)))
     }
   }
 }
@@ -125,7 +157,7 @@ extension GroupCommand: Coded {
   public static let blanks: [Self] = [
     .open(.blank), .acknowledge(.blank, []), .claim(.blank, session: 0, []), .close(.blank),
     .extendExpiry(.blank, seconds: 0),
-    .reset(.blank, .zero), .reopen(.blank, .zero),
+    .reset(.blank, .zero), .reopen(.blank, .zero), .create(.blank, after: .zero),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -138,6 +170,7 @@ extension GroupCommand: Coded {
     case .extendExpiry(let group, let seconds): c.kind(4, .extendExpiry(c.value(group), seconds: c.number(seconds)))
     case .reset(let group, let offset): c.kind(5, .reset(c.value(group), c.value(offset)))
     case .reopen(let group, let offset): c.kind(6, .reopen(c.value(group), c.value(offset)))
+    case .create(let group, let offset): c.kind(7, .create(c.value(group), after: c.value(offset)))
     }
   }
 }
@@ -157,6 +190,13 @@ extension GroupProgress: Coded {
 
 extension Coder {
   fileprivate func offsets(_ offsets: [Offset]) -> [Offset] { list(offsets, atMost: GroupLimits.offsets) }
+  /// The count of failures stops at `GroupLimits.attempts`, and an attempt follows them.
+  fileprivate func attempt(_ attempt: Int) -> Int { number(attempt, atMost: GroupLimits.attempts + 1) }
+  fileprivate func workerID(_ id: String) -> String { text(id, atMost: GroupLimits.workerIDBytes) }
+
+  fileprivate func wait(_ time: TimeSpan) -> TimeSpan {
+    .milliseconds(number(time.milliseconds, atMost: GroupLimits.waitSeconds * 1000))
+  }
 
   fileprivate func failures(_ counts: [Offset: Int]) -> [Offset: Int] {
     let sorted = counts.keys.sorted().map { ($0, counts[$0] ?? 0) }

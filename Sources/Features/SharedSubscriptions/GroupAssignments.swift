@@ -13,6 +13,9 @@ internal import ShardAPI
 /// Messages between the group's cursor and `scanned` are done unless they are in `pending`. Messages are assigned in
 /// the order of the log. When some are returned, `position` moves back to the first of them, and the scan skips those
 /// that are still assigned or done.
+///
+/// A worker can reserve a message for some time: to go on working on it, or as the delay before a retry. The reservation
+/// is kept here, so that it outlives the worker's connection and its edge.
 struct GroupAssignments {
   /// An edge, and the messages that are assigned to it.
   struct Edge {
@@ -32,10 +35,19 @@ struct GroupAssignments {
     var hasCredit: Bool { isAttached && members > 0 && count < credit && bytes < GroupLimits.creditBytes }
   }
 
+  /// The latest delivery of a message.
+  enum Attempt: Equatable {
+    /// An earlier leader has assigned the message.
+    case unknown
+    /// It counts as failed if the message is assigned again.
+    case running(Int)
+    /// It is counted in `failures`, or does not count.
+    case over
+  }
+
   struct Pending {
     let offset: Offset
     var bytes: Int
-    /// Nil if the message must be assigned again.
     var edge: EdgeIdentity?
     /// Another edge had the message before, and one of its sessions may still have it.
     var wasReassigned = false
@@ -43,6 +55,25 @@ struct GroupAssignments {
     var failures = 0
     /// See `Overtaking.publisher`. Nil if an edge has reported the message.
     var publisher: UInt64?
+    var attempt = Attempt.unknown
+    /// The message is not assigned again before this time.
+    var reservedUntil: Instant?
+    /// A worker has reported the last failure itself, so the message has not crashed that worker.
+    var wasRetried = false
+
+    /// Whether the message must be assigned again.
+    var isWaiting: Bool { edge == nil && reservedUntil == nil }
+
+    fileprivate mutating func beginAttempt() {
+      if case .running(let abandoned) = attempt { count(failures: abandoned, isReported: false) }
+      attempt = .running(failures + 1)
+    }
+
+    fileprivate mutating func count(failures: Int, isReported: Bool) {
+      self.failures = min(failures, GroupLimits.attempts)
+      wasRetried = isReported
+      attempt = .over
+    }
   }
 
   /// Finished messages that moved between edges, with the session that finished each of them, or 0 for any other
@@ -105,6 +136,8 @@ struct GroupAssignments {
   /// For each message that was assigned out of order and whose acknowledgement is not in the log: the offset after the
   /// group's previous message. The message's done range begins there, so that adjacent ranges merge. For lookups only.
   private var rangeStarts: [Offset: Offset] = [:]
+  /// No reservation ends earlier.
+  private var nextReservationEnd: Instant?
 
   /// For a leader that does not know any edge yet.
   init(after cursor: Offset = .zero) {
@@ -181,9 +214,10 @@ struct GroupAssignments {
     return true
   }
 
+  /// The edge's workers may still run, and can reserve their messages at another edge until those are assigned again.
   mutating func remove(_ edge: EdgeIdentity) {
     if let index = index(of: edge) { edges.remove(at: index) }
-    unassign { $0.edge == edge }
+    unassign(endingAttempts: false) { $0.edge == edge }
   }
 
   mutating func release(_ edge: EdgeIdentity, _ offsets: [Offset]) {
@@ -200,9 +234,11 @@ struct GroupAssignments {
     for offset in offsets {
       let index = pendingIndex(of: offset)
       guard index < pending.count, pending[index].offset == offset else { continue }
-      pending[index].failures = min(pending[index].failures + 1, GroupLimits.attempts)
-      if let publisher = pending[index].publisher { overtaking.countFailure(of: publisher) }
       hasCounted = true
+      // The worker has changed its lease while that was ending at the edge.
+      guard pending[index].reservedUntil == nil, pending[index].attempt != .over else { continue }
+      pending[index].count(failures: pending[index].failures + 1, isReported: false)
+      if let publisher = pending[index].publisher { overtaking.countFailure(of: publisher) }
     }
     return hasCounted
   }
@@ -216,6 +252,57 @@ struct GroupAssignments {
     return counts
   }
 
+  /// The messages that the edge holds, and whose last failure a worker has reported.
+  func retried(at edge: EdgeIdentity) -> [Offset] {
+    Array(pending.lazy.filter { $0.wasRetried && $0.edge == edge }.map(\.offset).prefix(GroupLimits.offsets))
+  }
+
+  /// Extends or ends a worker's attempt. Returns the edge that has the message, which must be told.
+  ///
+  /// An earlier leader may have assigned the messages up to `inherited`. For them, the worker's word is all there is.
+  mutating func changeLease(
+    of offset: Offset, attempt: Int, _ change: LeaseChange, at now: Instant, _ progress: GroupProgress,
+    inherited: Offset
+  ) -> Result<EdgeIdentity?, ShardError> {
+    let index = pendingIndex(of: offset)
+    if index == pending.count || pending[index].offset != offset {
+      guard offset > scanned, offset <= inherited || reassignedAhead.contains(offset), !progress.isDone(offset),
+        !doneAhead.contains(offset), pending.count < GroupLimits.pending
+      else { return .failure(.notInProgress) }
+      reassignedAhead.remove(offset)
+      pending.insert(Pending(offset: offset, bytes: 0, edge: nil, wasReassigned: true), at: index)
+    }
+    guard attempt > 0, [.unknown, .running(attempt)].contains(pending[index].attempt) else {
+      return .failure(.attemptIsOver)
+    }
+    pending[index].failures = attempt - 1
+    var end = now
+    switch change {
+    case .extend(let time):
+      end = now + time
+      pending[index].attempt = .running(attempt)
+    case .retry(let delay, _):
+      end = now + delay
+      pending[index].count(failures: attempt, isReported: true)
+      if let publisher = pending[index].publisher { overtaking.countFailure(of: publisher) }
+    case .release: pending[index].attempt = .over
+    }
+    pending[index].reservedUntil = end
+    nextReservationEnd = min(nextReservationEnd ?? end, end)
+    return .success(pending[index].edge)
+  }
+
+  mutating func endReservations(at now: Instant) {
+    guard let next = nextReservationEnd, next <= now else { return }
+    var first: Offset?
+    for index in pending.indices where pending[index].reservedUntil.map({ $0 <= now }) == true {
+      pending[index].reservedUntil = nil
+      if first == nil, pending[index].isWaiting { first = pending[index].offset }
+    }
+    nextReservationEnd = pending.lazy.compactMap(\.reservedUntil).min()
+    scanAgain(from: first)
+  }
+
   /// Makes a message that was done available again. The group's stored progress must already show it as not done.
   mutating func reopen(_ offset: Offset) {
     acknowledged.removeAll { $0 == offset }
@@ -224,7 +311,7 @@ struct GroupAssignments {
     reassigned.remove(offset)
     let index = pendingIndex(of: offset)
     guard offset > .zero, offset <= scanned, index == pending.count || pending[index].offset != offset else { return }
-    pending.insert(Pending(offset: offset, bytes: 0, edge: nil, wasReassigned: true), at: index)
+    pending.insert(Pending(offset: offset, bytes: 0, edge: nil, wasReassigned: true, attempt: .over), at: index)
     position = min(position, Offset(offset.value - 1))
     round += 1
   }
@@ -241,25 +328,40 @@ struct GroupAssignments {
     }
   }
 
-  private mutating func unassign(_ isBack: (Pending) -> Bool) {
+  private mutating func unassign(endingAttempts: Bool = true, _ isBack: (Pending) -> Bool) {
     var first: Offset?
     for index in pending.indices where pending[index].edge != nil && isBack(pending[index]) {
       pending[index].edge = nil
       pending[index].wasReassigned = true
+      guard pending[index].isWaiting else { continue }
+      if endingAttempts { pending[index].attempt = .over }
       if first == nil { first = pending[index].offset }
     }
+    scanAgain(from: first)
+  }
+
+  /// Call this when messages have begun to wait, with the first of them.
+  private mutating func scanAgain(from first: Offset?) {
     // A later scan will find these messages.
-    for item in pending where item.edge == nil && item.offset > scanned {
+    for item in pending where item.isWaiting && item.offset > scanned {
       reassignedAhead.insert(item.offset)
       if item.offset <= overtaking.position { overtaking.move(to: Offset(item.offset.value - 1)) }
     }
-    pending.removeAll { $0.edge == nil && $0.offset > scanned }
+    pending.removeAll { $0.isWaiting && $0.offset > scanned }
     guard let first, first <= position else { return }
     position = Offset(first.value - 1)
     round += 1
   }
 
   // MARK: Assignment
+
+  /// Passes over the messages that are assigned or done. After a retry of an old message, the scan would otherwise read
+  /// the whole log since then, and new messages would wait for that.
+  mutating func skipToNextWaiting() {
+    guard position < scanned else { return }
+    let next = pending[pendingIndex(of: position.next)...].first(where: \.isWaiting)
+    position = next.map { min(scanned, Offset($0.offset.value - 1)) } ?? scanned
+  }
 
   /// Decides on a message that a scan has found. No other message between `position` and this one matches the filter.
   mutating func offer(_ offset: Offset, bytes: Int, publisher: UInt64? = nil, isDone: Bool) -> Decision {
@@ -272,7 +374,7 @@ struct GroupAssignments {
       advance(to: offset)
       return .skip
     }
-    if isKnown ? pending[position].edge != nil : offset <= scanned || isDone || doneAhead.contains(offset) {
+    if isKnown ? !pending[position].isWaiting : offset <= scanned || isDone || doneAhead.contains(offset) {
       advance(to: offset)
       return .skip
     }
@@ -288,6 +390,7 @@ struct GroupAssignments {
         Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved), at: position)
     }
     pending[position].publisher = publisher
+    pending[position].beginAttempt()
     overtaking.assignedInRow = 0
     edges[index].count += 1
     edges[index].bytes += bytes
@@ -328,8 +431,8 @@ struct GroupAssignments {
     let from = pendingIndex(of: position.next)
     let to = pendingIndex(of: offset)
     guard from < to else { return }
-    for item in pending[from..<to] where item.edge == nil { acknowledged.append(item.offset) }
-    pending.removeAll { $0.edge == nil && $0.offset > position && $0.offset < offset }
+    for item in pending[from..<to] where item.isWaiting { acknowledged.append(item.offset) }
+    pending.removeAll { $0.isWaiting && $0.offset > position && $0.offset < offset }
   }
 
   // MARK: Overtaking
@@ -377,6 +480,7 @@ struct GroupAssignments {
     pending.insert(
       Pending(offset: offset, bytes: bytes, edge: edges[index].edge, wasReassigned: hasMoved, publisher: publisher),
       at: position)
+    pending[position].beginAttempt()
     rangeStarts[offset] = overtaking.lastMessage.next
     edges[index].count += 1
     edges[index].bytes += bytes

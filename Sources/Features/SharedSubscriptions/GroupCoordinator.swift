@@ -12,6 +12,8 @@ struct GroupCoordinator {
     var assignments = GroupAssignments()
     /// The group exists in the state, and the assignments start at its cursor.
     var isStarted = false
+    /// This leader has created the group, so no earlier leader has assigned its messages.
+    var isNew = false
     /// The read in progress, and the round of the assignments in which it started.
     var reading: (number: UInt64, round: Int)?
     /// The read in progress for the `Overtaking`. Its page is used at once, and not kept.
@@ -41,7 +43,8 @@ struct GroupCoordinator {
     }
 
     var isEmpty: Bool {
-      !isStarted && assignments.edges.isEmpty && assignments.acknowledged.isEmpty && acknowledging.isEmpty
+      !isStarted && assignments.edges.isEmpty && assignments.pending.isEmpty && assignments.acknowledged.isEmpty
+        && acknowledging.isEmpty
         && leaving.isEmpty
     }
   }
@@ -127,12 +130,10 @@ struct GroupCoordinator {
 
   /// Returns the number of the read for the next page of a group, or nil if the group needs none now.
   mutating func beginRead(_ index: Int, committed: Offset) -> UInt64? {
+    guard entries[index].isStarted, entries[index].reading == nil, entries[index].readAhead.isEmpty else { return nil }
+    entries[index].assignments.skipToNextWaiting()
     let entry = entries[index]
-    guard entry.isStarted, entry.reading == nil, entry.readAhead.isEmpty, entry.assignments.position < committed,
-      entry.assignments.canAssign
-    else {
-      return nil
-    }
+    guard entry.assignments.position < committed, entry.assignments.canAssign else { return nil }
     guard !memory.isNearlyFull(for: entry.owner) || entry.heldBytes == 0 else { return nil }
     guard memory.hasRoom(for: entry.lastPageBytes, of: entry.owner) else { return nil }
     memory.add(entry.lastPageBytes, for: entry.owner)
@@ -204,7 +205,7 @@ extension GroupCoordinator.Entry {
     guard let gap = page.gap else { return knownByLastPage = page.known }
     let found = Set(page.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } })
     let lacksUnassigned = assignments.pending.contains {
-      $0.edge == nil && $0.offset > gap.from && $0.offset <= page.upTo && !found.contains($0.offset)
+      $0.isWaiting && $0.offset > gap.from && $0.offset <= page.upTo && !found.contains($0.offset)
     }
     let isLoss = lacksUnassigned || min(page.upTo, page.newestLoss) > assignments.scanned
     knownByLastPage = isLoss ? page.known : known

@@ -25,10 +25,15 @@ public final class GroupFeature: ShardFeature {
   /// The groups with a `reopen` that is not applied yet. Their acknowledgements wait, because a done range proposed
   /// after the `reopen` would close the message again.
   private var reopening: Set<GroupName> = []
+  /// No earlier leader has assigned a message after this offset. Nil until this leader is settled.
+  private var inherited: Offset?
 
   public init() {}
 
-  public func handle(_ event: EdgeEvent, _ shard: Shard) { groups.handle(event) }
+  public func handle(_ event: EdgeEvent, _ shard: Shard) {
+    if case .settled = event { inherited = shard.log.committed }
+    groups.handle(event)
+  }
 
   public func handle(_ event: ShardEvent, _ shard: Shard) {
     switch event {
@@ -37,6 +42,7 @@ public final class GroupFeature: ShardFeature {
       for entry in groups.end() { answerWaiting(of: entry, reason, shard) }
       for reset in exchange(&resets, with: []) { answer(reset.requester, reason, shard) }
       reopening = []
+      inherited = nil
     case .turnEnded: distribute(shard)
     case .tick:
       runResets(shard)
@@ -123,7 +129,44 @@ public final class GroupFeature: ShardFeature {
       guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
       resets.append((name, cursor, requester))
       runResets(shard)
+    case (.create(let cursor), _): create(name, after: cursor, requester, shard)
+    case (.changeLease(let offset, let attempt, let change), _):
+      answer(requester, changeLease(of: offset, in: name, attempt: attempt, change, shard), shard)
+    case (.dismiss(let worker), _):
+      guard shard.isSettled else { return answer(requester, .electing, shard) }
+      for holder in groups.index(of: name).map({ groups[$0].assignments.edges }) ?? [] {
+        shard.push(GroupPush.dismissed(name, worker: worker), to: holder.edge)
+      }
+      answer(requester, nil, shard)
     }
+  }
+
+  private func create(_ name: GroupName, after cursor: Offset, _ requester: Requester, _ shard: Shard) {
+    guard shard.meets(.upToDate) else { return answer(requester, .electing, shard) }
+    guard shard.table[name] == nil else { return answer(requester, nil, shard) }
+    shard.propose(.create(name, after: cursor), by: requester) { [self] result in
+      if result.refusal == nil, shard.meets(.leading) { groups[groups.entry(name)].isNew = true }
+      answer(requester, result.refusal, shard)
+    }
+  }
+
+  /// Returns the refusal, or nil.
+  private func changeLease(of offset: Offset, in name: GroupName, attempt: Int, _ change: LeaseChange, _ shard: Shard)
+    -> ShardError?
+  {
+    // A new leader must hear of a running job before it assigns any. But it can pass on that a message was given back
+    // only when it knows which edge has that message.
+    let isReady = if case .extend = change { shard.meets(.upToDate) } else { shard.meets(.upToDate) && shard.isSettled }
+    guard isReady else { return .electing }
+    guard let progress = shard.table[name] else { return .noSuchGroup }
+    let index = groups.entry(name)
+    let inherited = groups[index].isNew ? .zero : inherited ?? shard.log.committed
+    let result = groups[index].assignments.changeLease(
+      of: offset, attempt: attempt, change, at: shard.now, progress, inherited: inherited)
+    if case .success(let edge?) = result {
+      shard.push(GroupPush.leaseChanged(name, offset, attempt: attempt, change), to: edge)
+    }
+    return result.refusal
   }
 
   private func join(
@@ -140,6 +183,7 @@ public final class GroupFeature: ShardFeature {
     }
     let index = groups.entry(name)
     let isKnown = groups[index].isStarted && groups[index].assignments.contains(edge)
+    if progress == nil, shard.meets(.upToDate) { groups[index].isNew = true }
     groups[index].assignments.join(edge, membership)
     if membership.members > 0 { answerLeaving(index, shard) }
     if isKnown || membership.members == 0 { return answer(requester, nil, shard) }
@@ -226,6 +270,7 @@ public final class GroupFeature: ShardFeature {
     let first = groups.beginTurn(with: shard.memory)
     for step in groups.entries.indices {
       let index = (first + step) % groups.entries.count
+      groups[index].assignments.endReservations(at: shard.now)
       readToOvertake(index, table, shard)
       sendAssigned(index, table, shard)
       readNextPage(index, committed: committed, shard)
@@ -284,8 +329,10 @@ public final class GroupFeature: ShardFeature {
     if !given.isEmpty { groups[index].gap = nil }
     for (edge, pieces) in given {
       groups.lastServed = index
-      let failures = groups[index].assignments.failures(at: edge)
-      shard.push(GroupPush.assigned(progress.group, gap: gap.take(), failures: failures), pieces: pieces, to: edge)
+      let push = GroupPush.assigned(
+        progress.group, gap: gap.take(), failures: groups[index].assignments.failures(at: edge),
+        retried: groups[index].assignments.retried(at: edge))
+      shard.push(push, pieces: pieces, to: edge)
     }
   }
 

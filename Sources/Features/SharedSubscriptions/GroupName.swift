@@ -45,6 +45,10 @@ public enum GroupLimits {
   public static let members = 1 << 20
   /// The highest `attempts` of a worker.
   public static let attempts = 1000
+  /// The longest `ackWait`, and the longest delay before a retry, in seconds.
+  public static let waitSeconds = 12 * 3600
+  /// The size of the ID that a worker chooses for itself.
+  public static let workerIDBytes = 128
   /// A group ends with its last session if all its sessions end with their connections. If a node with all the members
   /// fails, its clients have this much time to reconnect.
   public static let emptyTimeout = TimeSpan.seconds(60)

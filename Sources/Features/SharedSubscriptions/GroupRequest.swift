@@ -14,6 +14,9 @@ public import Core
 ///            ── delete ─────────────▶ log        the group ends, unless it has members
 ///            ── reset(offset) ──────▶ log        the group continues after the offset, unless it has members
 ///            ── reopen(offset) ─────▶ log        a message that was done is assigned again
+///            ── create(offset) ─────▶ log        the group begins after the offset, unless it exists
+///            ── changeLease ────────▶            a worker extends or gives back; the edge that has the message gets a push
+///            ── dismiss(worker) ────▶            all edges get a push, and the one that has this worker ends its stream
 /// ```
 public enum GroupOperation: Sendable {
   case join(GroupMembership)
@@ -39,6 +42,21 @@ public enum GroupOperation: Sendable {
   /// message was delivered and is not done. A leader of version 0.3.0 accepts any message.
   case countFailure([Offset])
   case reopen(Offset)
+  /// This and the following operations need `FormatLevel.fourth`.
+  case create(after: Offset)
+  /// Fails with `notInProgress` or `attemptIsOver`.
+  case changeLease(Offset, attempt: Int, LeaseChange)
+  case dismiss(worker: String)
+}
+
+/// What a worker does with a message that it has not finished.
+public enum LeaseChange: Sendable, Equatable {
+  /// The worker keeps the message for this time from now, also if its connection or its edge ends.
+  case extend(TimeSpan)
+  /// The attempt has failed. `reason` is stored if it was the last one.
+  case retry(after: TimeSpan, reason: String)
+  /// The worker has not tried the message, so the next delivery has the same attempt.
+  case release
 }
 
 /// The members of a group at one edge.

@@ -16,7 +16,7 @@ public struct GroupProgress: Sendable, Hashable {
   public internal(set) var expiry: UInt32 = 0
   /// The sessions that have received messages with QoS 2, sorted by offset.
   public internal(set) var claims: [GroupClaim] = []
-  /// The entry that has last reset the group. What was deleted before it is no gap; see `Cursor.known`.
+  /// The entry that has last chosen the cursor. What was deleted before it is no gap; see `Cursor.known`.
   var known = Offset.zero
   public internal(set) var anonymousAccount: AccountID?
 
@@ -56,6 +56,8 @@ public enum GroupCommand: Sendable, Hashable {
   case reset(GroupName, Offset)
   /// The message at the offset is no longer done.
   case reopen(GroupName, Offset)
+  /// Creates the group, starting after the offset, if it does not exist.
+  case create(GroupName, after: Offset)
 }
 
 /// The groups of one shard.
@@ -68,7 +70,11 @@ public struct GroupTable: RowTable {
 
   public init() {}
 
-  /// Only `open` has an effect on a group that does not exist.
+  public static func level(of command: GroupCommand) -> FormatLevel {
+    if case .create = command { .fourth } else { .first }
+  }
+
+  /// Only `open` and `create` have an effect on a group that does not exist.
   public mutating func apply(_ command: GroupCommand, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
     switch command {
     case .open(let group):
@@ -79,6 +85,13 @@ public struct GroupTable: RowTable {
         ).map { _ in }
       }
       rows.update(group) { $0.updated = time }
+    case .create(let group, let cursor):
+      guard rows[group] == nil else { break }
+      return rows.insert(
+        GroupProgress(
+          group: group, cursor: min(cursor, offset), created: time, updated: time, known: offset,
+          anonymousAccount: rows.anonymousAccount)
+      ).map { _ in }
     case .acknowledge(let group, let ranges):
       if rows.update(group, { $0.markDone(ranges, at: time) }) == false { return .failure(.overloaded) }
     case .claim(let group, let session, let offsets):

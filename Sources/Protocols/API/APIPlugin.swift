@@ -30,6 +30,10 @@ public struct APIPlugin: Plugin {
     http.add([.post], "/v1/groups/*/reset", [], workers.reset)
     http.add([.post], "/v1/groups/*/ack", [], workers.acknowledge)
     http.add([.post], "/v1/groups/*/fail", [], workers.giveUp)
+    http.add([.post], "/v1/groups/*/extend", [], workers.route(for: .extend))
+    http.add([.post], "/v1/groups/*/retry", [], workers.route(for: .retry))
+    http.add([.post], "/v1/groups/*/release", [], workers.route(for: .release))
+    http.add([.post], "/v1/groups/*/leave", [], workers.dismiss)
   }
 }
 
@@ -40,10 +44,8 @@ extension RequestLimits {
   static let last = 10_000
   /// The longest `wait` of a long-poll, in seconds.
   static let waitSeconds = 60
-  /// The default `ackWait`: how long a worker may hold a message before it is redelivered. Next, its maximum in
-  /// seconds.
+  /// The default `ackWait`: how long a worker may hold a message before it is redelivered.
   static let defaultAckWait = TimeSpan.seconds(30)
-  static let ackWaitSeconds = 12 * 3600
   /// The default `attempts`: how often a message is delivered to workers before it is dead-lettered.
   static let defaultAttempts = 10
   /// The largest `limit` of a history query.

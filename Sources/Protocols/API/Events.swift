@@ -46,7 +46,7 @@ final class Events {
     let body = request.body
     if method == .post || method == .query { try parameters.parseBody(body.bytes) }
     try client.context.grants.present(parameters.grants, for: client, requesting: parameters.filters)
-    let worker = try parameters.workerOptions()
+    let worker = try parameters.workerOptions(at: request.edge.wallTime)
     try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.
     try client.requireAccess(toRequested: parameters.filters)

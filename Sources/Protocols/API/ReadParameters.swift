@@ -55,6 +55,7 @@ public struct ReadParameters {
   private var group: String?
   private var ackWait: TimeSpan?
   private var attempts: Int?
+  private var workerID: String?
   /// Whether the client has given `limit` and `ack`. Their defaults are different for workers.
   private var hasLimit = false, hasAck = false
 
@@ -146,11 +147,8 @@ public struct ReadParameters {
       acknowledgesAutomatically = value == "auto"
       hasAck = true
     case "group": group = value
-    case "ackWait":
-      guard let seconds = Int(value), (1...RequestLimits.ackWaitSeconds).contains(seconds) else {
-        throw Problem(.badRequest, "ackWait must be a number of seconds from 1 to \(RequestLimits.ackWaitSeconds).")
-      }
-      ackWait = .seconds(seconds)
+    case "ackWait": ackWait = try LeaseRequest.ackWait(seconds: Int(value))
+    case "worker": workerID = try Workers.workerID(value)
     case "attempts":
       guard let count = Int(value), (0...GroupLimits.attempts).contains(count) else {
         throw Problem(.badRequest, "attempts must be a number from 1 to \(GroupLimits.attempts), or 0 for no limit.")
@@ -226,23 +224,25 @@ public struct ReadParameters {
   }
 
   /// Nil unless the client wants to be a worker of a group.
-  public func workerOptions() throws(Problem) -> GroupWorker.Options? {
+  public func workerOptions(at now: WallTime) throws(Problem) -> GroupWorker.Options? {
     guard let group else {
       if ackWait != nil { throw Problem(.badRequest, "ackWait requires group=NAME.") }
       if attempts != nil { throw Problem(.badRequest, "attempts requires group=NAME.") }
+      if workerID != nil { throw Problem(.badRequest, "worker requires group=NAME.") }
       return nil
     }
     guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
-    guard consumer == nil, cursor == nil, since == nil, last == nil, !retained, !wantsNewest, presence.isEmpty,
+    guard consumer == nil, cursor == nil, last == nil, !retained, !wantsNewest, presence.isEmpty,
       !(hasAck && acknowledgesAutomatically)
     else {
       throw Problem(
         .badRequest,
-        "group cannot be combined with consumer, cursor, since, last, retained, newest, presence or ack=auto.")
+        "group cannot be combined with consumer, cursor, last, retained, newest, presence or ack=auto.")
     }
     return GroupWorker.Options(
       group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait,
-      attempts: attempts ?? RequestLimits.defaultAttempts)
+      attempts: attempts ?? RequestLimits.defaultAttempts,
+      start: since == .start(.latest) ? nil : since?.start(at: now), id: workerID)
   }
 
   public static func isConsumerName(_ text: String) -> Bool {

@@ -8,8 +8,8 @@ internal import Security
 internal import ShardAPI
 internal import SharedSubscriptions
 
-/// The HTTP API of consumer groups: `/v1/events?group=NAME` joins as a worker, and `/v1/groups/{name}` acknowledges,
-/// fails, resets and deletes.
+/// The HTTP API of consumer groups: `/v1/events?group=NAME` joins as a worker, and `/v1/groups/{name}` has what a
+/// worker does with its messages, and resets and deletes the group.
 final class Workers {
   fileprivate let groups: GroupService
   fileprivate let transport: Transport
@@ -66,17 +66,49 @@ final class Workers {
       positions, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
   }
 
-  /// The body is `{"topic":"…","position":"3.17","reason":"…"}`.
-  func giveUp(_ request: Request) throws(Problem) {
-    let name = try group(of: request, accepting: ["topic", "owner"]).name
-    let json: JSONValue
+  /// The body is a `LeaseRequest`.
+  func route(for action: LeaseRequest.Action) -> (Request) throws(Problem) -> Void {
+    { [self] request throws(Problem) in
+      let name = try group(of: request, accepting: ["topic"]).name
+      let lease = try LeaseRequest(action, json(of: request), at: request.edge)
+      try groups.changeLease(
+        of: lease.position, attempt: lease.attempt, lease.change, in: name, request.client,
+        then: request.onSuccess { _ in request.respond(.noContent) })
+    }
+  }
+
+  /// The body is `{"worker":"…"}`.
+  func dismiss(_ request: Request) throws(Problem) {
+    let name = try group(of: request, accepting: ["topic"]).name
+    let id = try Self.workerID(json(of: request)["worker"]?.string ?? "")
+    try groups.dismiss(
+      worker: id, of: name, request.client, then: request.onSuccess { _ in request.respond(.noContent) })
+  }
+
+  static func workerID(_ text: String) throws(Problem) -> String {
+    guard ReadParameters.isConsumerName(text), text.utf8.count <= GroupLimits.workerIDBytes else {
+      throw Problem(
+        .badRequest,
+        "'worker' must have 1 to \(GroupLimits.workerIDBytes) characters: letters, digits, '.', '_', '-' and ':'.")
+    }
+    return text
+  }
+
+  private func json(of request: Request) throws(Problem) -> JSONValue {
     let body = request.body
-    do { json = try JSONValue(parsing: body.bytes) } catch {
+    do { return try JSONValue(parsing: body.bytes) } catch {
       throw Problem(.badRequest, "The body is not JSON: \(error.description).")
     }
+  }
+
+  /// The body is `{"topic":"…","position":"3.17","attempt":1,"reason":"…"}`.
+  func giveUp(_ request: Request) throws(Problem) {
+    let name = try group(of: request, accepting: ["topic", "owner"]).name
+    let json = try json(of: request)
+    let attempt = json["attempt"] == nil ? 1 : try LeaseRequest.attempt(json["attempt"])
     let (topic, position) = try request.message(topic: json["topic"]?.string, position: json["position"]?.string)
     groups.giveUp(
-      position, of: topic, in: name, reason: json["reason"]?.string ?? "", request.client,
+      position, of: topic, in: name, attempt: attempt, reason: json["reason"]?.string ?? "", request.client,
       then: confirm("give up message \(position) of", name, request))
   }
 
@@ -164,14 +196,17 @@ private final class WorkerRequest: RequestProtocol {
       stream.begin(request)
       WorkerStream(worker, stream, stream.isLines ? workers.lines : workers.events).begin(client)
     // The response follows in the next turn, with all that has arrived until then.
-    case .message(let record, let shard):
+    case .message(let record, let shard, let attempt):
       if events.count == 0 { client.setTimer(after: .zero) }
-      workers.poll.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &events)
+      client.context.renderer.adding(attempt: attempt) {
+        workers.poll.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &events)
+      }
       client.reserve(events.count, in: &memory)
       worker.isPaused = events.count >= RequestLimits.bytesPerResponse
     case .gap(let gap):
       gaps.append(gap)
       client.setTimer(after: .zero)
+    case .dismissed: respond()
     }
   }
 
@@ -230,10 +265,13 @@ private final class WorkerStream: ClientProtocol {
 
   private func handle(_ event: GroupWorker.Event, _ client: Client) {
     switch event {
-    case .message(let record, let shard):
-      client.write(asChunk: stream.isChunked) {
-        encoder.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &$0)
+    case .message(let record, let shard, let attempt):
+      client.context.renderer.adding(attempt: attempt) {
+        client.write(asChunk: stream.isChunked) {
+          encoder.appendMessage(record.span, shard, at: client.context.wallTime, isCurrent: false, into: &$0)
+        }
       }
+    case .dismissed: client.closeWhenSent()
     case .gap(let gap): stream.handle(.notice(Notice("gap") { $0.members(of: gap) }), client)
     case .started, .refused: break
     }

@@ -190,6 +190,8 @@ extension ShardError {
     case .noSuchConsumer: "no-such-consumer"
     case .consumerDiffers: "consumer-differs"
     case .noSuchGroup: "no-such-group"
+    case .notInProgress: "not-in-progress"
+    case .attemptIsOver: "attempt-over"
     case .incomplete, .feature: "unavailable"
     }
   }

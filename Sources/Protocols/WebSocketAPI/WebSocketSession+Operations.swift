@@ -64,12 +64,15 @@ extension WebSocketSession {
     case "presence":
       try handlePresence(text, id, reference, client)
     case let name?:
+      if let action = LeaseRequest.Action(rawValue: name) {
+        return try changeLease(action, text, id, reference, client)
+      }
       sendError(
         client,
         OperationError(
           code: "unknown-op",
           detail:
-            "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, presence, auth, grant, ping."
+            "Unknown operation '\(name.prefix(64))'. Use subscribe, unsubscribe, publish, ack, extend, retry, release, presence, auth, grant, ping."
         ),
         id: id, reference: reference)
     case nil:

@@ -48,7 +48,7 @@ extension WebSocketSession: Subscriber {
   /// reported when it runs.
   func expectSubscription(_ text: RawSpan, _ client: Client) throws(JSONError) {
     guard case .success(let parameters) = try readParameters(in: text) else { return }
-    do throws(Problem) { guard try parameters.workerOptions() == nil else { return } } catch { return }
+    do throws(Problem) { guard try parameters.workerOptions(at: edge.wallTime) == nil else { return } } catch { return }
     client.subscriptions.expect(parameters.filters)
   }
 
@@ -70,7 +70,7 @@ extension WebSocketSession: Subscriber {
     }
     guard worker(id) == nil else { return sendError(client, .idInUse, id: id) }
     do throws(Problem) {
-      if let options = try parameters.workerOptions() {
+      if let options = try parameters.workerOptions(at: time) {
         do { try client.subscriptions.check([], as: id.text, hasStoredCursor: false) } catch {
           return send(error, id, client)
         }

@@ -47,8 +47,13 @@ extension WebSocketSession {
     case .refused(let problem):
       removeWorkers { other, _ in other == id }
       sendError(client, OperationError(problem), id: id)
-    case .message(let record, let shard):
-      client.write { formats.plainEncoder.appendEvents(of: record.span, shard, isCurrent: false, id: id, into: &$0) }
+    case .dismissed:
+      removeWorkers { other, _ in other == id }
+      send("unsubscribed", id: id, client)
+    case .message(let record, let shard, let attempt):
+      edge.renderer.adding(attempt: attempt) {
+        client.write { formats.plainEncoder.appendEvents(of: record.span, shard, isCurrent: false, id: id, into: &$0) }
+      }
     case .gap(let gap): send("gap", id: id, client) { $0.members(of: gap) }
     }
   }
@@ -62,16 +67,39 @@ extension WebSocketSession {
     }
     if worker.acknowledge(position) { return }
     // The lease has ended, so another member may have the message.
+    askGroup(id, reference, client) { service.groups.acknowledge([position], of: worker.name, client, then: $0) }
+  }
+
+  /// Extends or gives back one message. The server responds only if there is an error.
+  func changeLease(_ action: LeaseRequest.Action, _ text: RawSpan, _ id: Bytes?, _ reference: Bytes?, _ client: Client)
+    throws(JSONError)
+  {
+    let json = try JSONValue(parsing: text)
+    askGroup(id, reference, client) { then throws(Problem) in
+      guard let worker = worker(id) else {
+        throw Problem(.badRequest, "'\(action.rawValue)' needs the 'id' of a subscription with 'group'.")
+      }
+      let lease = try LeaseRequest(action, json, envelope: ["op", "id", "ref"], at: edge)
+      try service.groups.changeLease(
+        of: lease.position, attempt: lease.attempt, lease.change, in: worker.name, client, then: then)
+    }
+  }
+
+  private func askGroup(
+    _ id: Bytes?, _ reference: Bytes?, _ client: Client,
+    ask: (_ then: @escaping (Result<Void, Problem>) -> Void) throws(Problem) -> Void
+  ) {
     guard pending.acknowledgements < WebSocketLimits.pendingAcknowledgements else {
-      return refuse(
-        OperationError(code: "overloaded", detail: "Too many acknowledgements are pending.", refusal: .limit))
+      let error = OperationError(code: "overloaded", detail: "Too many acknowledgements are pending.", refusal: .limit)
+      return sendError(client, error, id: id, reference: reference)
     }
     pending.acknowledgements += 1
-    service.groups.acknowledge([position], of: worker.name, client) { [self] result in
+    let finish = { [self] (result: Result<Void, Problem>) in
       pending.acknowledgements -= 1
       if case .failure(let problem) = result {
         sendError(client, OperationError(problem), id: id, reference: reference)
       }
     }
+    do throws(Problem) { try ask(finish) } catch { finish(.failure(error)) }
   }
 }

@@ -49,7 +49,7 @@ def create_token(**claims):
 
 def send_message(sender, receiver, text):
     """Publishes as the application, so that nobody can send in the name of another user."""
-    token = create_token(tidings={"server": True, "publish": ["messages/+"]})
+    token = create_token(sub="$app", tidings={"server": True, "publish": ["messages/+"]})
     request = urllib.request.Request(
         f"{NODE}/v1/topics/messages/{receiver}",
         data=json.dumps({"from": sender, "text": text}).encode(),

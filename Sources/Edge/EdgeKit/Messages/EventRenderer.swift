@@ -16,6 +16,7 @@ public final class EventRenderer {
   /// A copy of `shardMap.inherited` for each shard. With it, rendering a new message does not touch the map, whose
   /// reference counts all event loops would contend for.
   private var inherited: [Offset]
+  private var attempt: Int?
 
   package init(cluster: ClusterID, shardMap: ShardMap) {
     self.shardMap = shardMap
@@ -87,6 +88,14 @@ public final class EventRenderer {
 
   // MARK: Events
 
+  /// Adds the member `attempt` to the first event that `render` produces, in whichever format. A message that closes its
+  /// topic is two events, but only one job for a worker.
+  public func adding(attempt: Int, _ render: () -> Void) {
+    self.attempt = attempt
+    render()
+    self.attempt = nil
+  }
+
   /// Appends an event as an object, on one line.
   public func appendEvent(_ kind: EventKind, _ record: RecordSpan, _ shard: ShardID, into buffer: inout ByteBuffer) {
     buffer.appendObject { addEvent(kind, record, shard, to: &$0) }
@@ -100,6 +109,10 @@ public final class EventRenderer {
     let payload = record.payload
     json.member("topic", text: record.topic)
     addPosition(shard, record.offset, record.time, to: &json)
+    if let attempt {
+      json.member("attempt", attempt)
+      self.attempt = nil
+    }
     if flags.contains(.sender) { json.member("sender", text: record.sender) }
     // The event that follows a closing message does not repeat its properties.
     if MessageProperties.areIn(record.view), kind != .closed || flags.contains(.noMessage) {

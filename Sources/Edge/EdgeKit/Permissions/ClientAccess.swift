@@ -18,6 +18,8 @@ public final class ClientAccess {
   public private(set) var hasWriteLimit = false
   /// Whether the client is not a server, no rule names it as a publisher, and no rule says how much it may write.
   package private(set) var lacksWritesRule = false
+  /// Whether the client has the permission `server` and a token without a user.
+  package private(set) var isNamelessServer = false
   /// The version of the rules when they were determined.
   package var rulesVersion = 0
   package private(set) var isOver = false
@@ -87,6 +89,7 @@ public final class ClientAccess {
         account: $0.account, claim: $0.claim, $0.limits, meter: meters.meter(of: "\u{0}claim \($0.account)", at: now))
     }
     use([own] + shared)
+    isNamelessServer = identity.user == nil && identity.tokenDigest != nil && permissions.allows(.server)
     lacksWritesRule =
       !permissions.allows(.server) && !accounts.contains(where: \.limits.hasWritesRule)
       && !policy.namesPublisher(identity)
@@ -120,6 +123,7 @@ public final class ClientAccess {
     permissions = .everything
     limits = UserLimits()
     lacksWritesRule = false
+    isNamelessServer = false
     use([])
   }
 }

@@ -12,16 +12,14 @@ internal import ShardAPI
 /// ```
 extension GroupService {
   /// Ends a lease without an acknowledgement. A dead-lettered message stays with this edge until its copy is stored.
-  func fail(_ lease: WorkerLease, of group: SharedGroup) {
+  func fail(_ lease: WorkerLease, of group: SharedGroup, reason: String) {
     let message = lease.message
-    let (attempts, allowed) = (message.failures + 1, lease.worker.options.attempts)
-    // The last attempt counts too, because it tells the leader whose messages fail.
-    group.memberships[group.shardIndex(of: message)].failed.append(message.offset)
+    let (attempts, allowed) = (message.attempt, lease.worker.options.attempts)
     guard allowed > 0, attempts >= allowed else { return group.release(message) }
     message.record.withRecord { record in
       let failure = Failure(
         of: record, at: group.position(of: message), group.name.asReceiver, attempts: attempts,
-        reason: "No worker has acknowledged it in time.")
+        reason: reason)
       failures.store(record, failure, paidBy: group.account) { [self] result in
         if case .success = result { group.acknowledge(message) } else { group.release(message) }
         schedule(group)
@@ -32,7 +30,7 @@ extension GroupService {
   /// Moves a message to the dead-letter queue at once, whichever member has it. This works only for a message that the
   /// group has delivered, or a reader could fill the queue with failures that never happened.
   public func giveUp(
-    _ position: Position, of topic: Topic, in name: GroupName, reason: String, _ client: Client,
+    _ position: Position, of topic: Topic, in name: GroupName, attempt: Int, reason: String, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) {
     // The client may read the group's filter, and must learn nothing about other topics.
@@ -50,7 +48,7 @@ extension GroupService {
     let stored = next { [self] (_: Void, client) in acknowledge([position], of: name, client, then: then) }
     let found = next { [self] (record: Bytes, _) in
       record.withRecord {
-        let failure = Failure(of: $0, at: position, name.asReceiver, attempts: 1, reason: reason)
+        let failure = Failure(of: $0, at: position, name.asReceiver, attempts: attempt, reason: reason)
         failures.store($0, failure, paidBy: account, then: stored)
       }
     }

@@ -85,6 +85,7 @@ public final class GroupService: AttachedService {
     guard byName[name] != nil || hasRoom(for: Owner(of: name.name), client.account.tier) else {
       throw client.recorded(Problem(ofGroup: .quotaExceeded), topic: name.filter.bytes)
     }
+    client.noteOwnership(of: "a consumer group")
     let group = group(name)
     group.join(client.key, as: member)
     group.account = client.account
@@ -257,9 +258,9 @@ public final class GroupService: AttachedService {
     }
     guard let (push, pieces) = message.pushed(as: GroupPush.self) else { return false }
     switch push {
-    case .assigned(let name, let gap, let failures):
+    case .assigned(let name, let gap, let failures, let retried):
       let group = group(name)
-      group.receive(pieces, gap: gap, failures: failures, from: shard)
+      group.receive(pieces, gap: gap, failures: failures, retried: Set(retried), from: shard)
       edge.counters.pushes += 1
       schedule(group)
     case .finished(let name, let offsets):
@@ -272,6 +273,13 @@ public final class GroupService: AttachedService {
       group.detach(shardIndex)
       group.reportAgain(shardIndex)
       schedule(group)
+    case .leaseChanged(let name, let offset, let attempt, let change):
+      guard let group = byName[name] else { break }
+      apply(change, toLeaseOf: edge.shardMap.position(shard, offset), attempt: attempt, in: group)
+    case .dismissed(let name, let id):
+      for case let worker as GroupWorker in byName[name]?.members.map(\.member) ?? [] where worker.options.id == id {
+        worker.dismiss()
+      }
     }
     return true
   }

@@ -17,8 +17,16 @@ public final class GroupWorker: GroupMember {
     public let ackWait: TimeSpan
     /// A message goes to the dead-letter topic after this many deliveries without an acknowledgement. 0 means never.
     public let attempts: Int
+    /// Where the group starts if it does not exist yet. Nil means with new messages.
+    public let start: ReadQuery.Start?
+    /// The name by which `GroupService.dismiss` finds the worker.
+    public let id: String?
 
-    public init(group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int) {
+    public init(
+      group: String, filter: Filter, limit: Int, ackWait: TimeSpan, attempts: Int, start: ReadQuery.Start?, id: String?
+    ) {
+      self.start = start
+      self.id = id
       self.attempts = attempts
       self.group = group
       self.filter = filter
@@ -32,9 +40,14 @@ public final class GroupWorker: GroupMember {
     case started
     /// The worker has left the group.
     case refused(Problem)
-    case message(RecordView, ShardID)
+    case message(RecordView, ShardID, attempt: Int)
     case gap(SubscriptionGap)
+    /// The worker has left the group at its own request, and keeps its messages.
+    case dismissed
   }
+
+  /// When the connection of a worker with an ID breaks, the worker has this long to extend its leases on another one.
+  private static let reconnectTime = TimeSpan.seconds(2)
 
   public let options: Options
   public let name: GroupName
@@ -44,7 +57,7 @@ public final class GroupWorker: GroupMember {
   public var isPaused = false
   private unowned let service: GroupService
   private let key: SlotKey
-  /// Nil after the worker has left.
+  /// Nil while the group is being created, and after the worker has left.
   private var group: SharedGroup?
   private var hasStarted = false
   /// The messages that it has leases for.
@@ -63,8 +76,30 @@ public final class GroupWorker: GroupMember {
     self.handler = handler
     name = try service.name(options.group, options.filter, client)
     do { try client.checkWriteLimit() } catch { throw client.recorded(error) }
+    guard let start = options.start else {
+      try join(client)
+      return
+    }
+    try service.create(name, at: start, client) { [self] result in
+      guard self.handler != nil, let client = service.edge.client(key) else { return }
+      do throws(Problem) {
+        try result.get()
+        try join(client)
+      } catch { end(with: .refused(error)) }
+    }
+  }
+
+  private func join(_ client: Client) throws(Problem) {
     group = try service.join(name, as: self, expiry: GroupLimits.workerExpiry, client)
     group?.waitingMembers.insert(key)
+  }
+
+  func dismiss() { end(with: .dismissed) }
+
+  private func end(with event: Event) {
+    let handler = handler
+    leave(keepingMessages: true)
+    if let client = service.edge.client(key) { handler?(event, client) }
   }
 
   var hasLeft: Bool { group == nil }
@@ -73,15 +108,25 @@ public final class GroupWorker: GroupMember {
   }
 
   /// Leaves the group. The worker's messages go to other members immediately, or with `keepingMessages` when their
-  /// leases expire.
+  /// leases expire. An extended lease always lasts to its end.
   public func leave(keepingMessages: Bool = false) {
+    handler = nil
     guard let group else { return }
-    if !keepingMessages { for position in positions.inOrder { service.endLease(of: position, in: group, .released) } }
+    for position in positions.inOrder {
+      if service.handsOverLeases {
+        service.endLease(of: position, in: group, .handedOver)
+      } else if !keepingMessages, let lease = group.leases[position], !lease.isExtended {
+        if options.id == nil {
+          service.endLease(of: position, in: group, .abandoned)
+        } else {
+          group.leases[position]?.end = min(lease.end, service.edge.now + Self.reconnectTime)
+        }
+      }
+    }
     for lease in positions.compactMap({ group.leases[$0] }) {
       group.memberships[group.shardIndex(of: lease.message)].leasedToAbsent += 1
     }
     self.group = nil
-    handler = nil
     service.leave(group, key, isPermanent: false)
   }
 
@@ -104,15 +149,16 @@ public final class GroupWorker: GroupMember {
     guard hasRoom, client.hasRoomForGroupMessage else { return .refused }
     let position = group.position(of: message)
     // A message that crashes its worker also fails all other messages that the worker holds. The last attempt is
-    // therefore delivered alone, so that only the bad message is dead-lettered.
-    if message.failures > 0, options.attempts > 0, message.failures + 1 >= options.attempts {
+    // therefore delivered alone, so that only the bad message is dead-lettered. A message that a worker has given back
+    // has crashed nobody, and must not make the others wait.
+    if message.failures > 0, !message.wasRetried, options.attempts > 0, message.attempt >= options.attempts {
       guard positions.isEmpty else { return .refused }
       lastAttempt = position
     }
     group.leases[position] = WorkerLease(worker: self, message: message, end: service.edge.now + options.ackWait)
     positions.insert(position)
     client.countDelivery(of: record)
-    handler?(.message(record, group.shard(of: message)), client)
+    handler?(.message(record, group.shard(of: message), attempt: message.attempt), client)
     return .held
   }
 
@@ -121,10 +167,7 @@ public final class GroupWorker: GroupMember {
     case .live:
       hasStarted = true
       handler?(.started, client)
-    case .full:
-      let handler = handler
-      leave()
-      handler?(.refused(Problem(ofGroup: .quotaExceeded)), client)
+    case .full: end(with: .refused(Problem(ofGroup: .quotaExceeded)))
     case .gap(let gap, let shard):
       func cursor(_ offset: Offset) -> String {
         Cursor(cluster: service.edge.settings.cluster, positions: [Position(shard, offset)]).description
@@ -142,11 +185,22 @@ public final class GroupWorker: GroupMember {
 
 /// A message that a worker holds, and the time at which it is redelivered unless acknowledged.
 struct WorkerLease {
-  enum End { case acknowledged, finishedElsewhere, released }
+  enum End {
+    case acknowledged
+    case finishedElsewhere
+    /// The time is over, or the connection has ended.
+    case abandoned
+    /// The worker has given the message back through the leader, which has counted the attempt.
+    case retried(reason: String)
+    case released
+    /// This edge stops, and the leader keeps the message for the worker.
+    case handedOver
+  }
 
   let worker: GroupWorker
   let message: SharedGroup.Message
-  let end: Instant
+  var end: Instant
+  var isExtended = false
 }
 
 extension GroupService {
@@ -181,13 +235,20 @@ extension GroupService {
     _ positions: [Position], of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) {
     guard (1...GroupLimits.offsets).contains(positions.count) else { return then(.failure(invalidPositions)) }
-    guard positions.contains(where: { edge.isAwaited($0.shard) }) else {
-      return finish(positions, of: name, client, then: then)
+    awaitShards(of: positions, in: name, client, orFail: then) { [self] in
+      finish(positions, of: name, client, then: then)
     }
+  }
+
+  func awaitShards(
+    of positions: [Position], in name: GroupName, _ client: Client,
+    orFail fail: @escaping (Result<Void, Problem>) -> Void, then: @escaping () -> Void
+  ) {
+    guard positions.contains(where: { edge.isAwaited($0.shard) }) else { return then() }
     // The worker's edge learned of a split before this one. Send an empty request to learn of it too: a shard that has
     // split answers only edges that know about the split.
-    ask(about: name, client) { [self] result in
-      if case .success = result { finish(positions, of: name, client, then: then) } else { then(result) }
+    ask(about: name, client) { result in
+      if case .success = result { then() } else { fail(result) }
     } operation: { _, _ in
       .finish([])
     }
@@ -253,7 +314,16 @@ extension GroupService {
     switch end {
     case .acknowledged: group.acknowledge(lease.message)
     case .finishedElsewhere: group.memberships[index].held[position.offset] = nil
-    case .released: fail(lease, of: group)
+    case .abandoned:
+      // The last attempt counts too, because it tells the leader whose messages fail.
+      group.memberships[index].failed.append(position.offset)
+      fail(lease, of: group, reason: "No worker has acknowledged it in time.")
+    case .retried(let reason): fail(lease, of: group, reason: reason)
+    case .released: group.release(lease.message)
+    case .handedOver:
+      let rest = LeaseChange.extend(max(.zero, lease.end - edge.now))
+      group.memberships[index].handedOver.append(.changeLease(position.offset, attempt: lease.message.attempt, rest))
+      group.release(lease.message)
     }
     schedule(group)
   }
@@ -262,7 +332,12 @@ extension GroupService {
   func maintainWorkers(of group: SharedGroup) {
     let now = edge.now
     for position in group.leases.filter({ $0.value.end <= now }).keys.inOrder {
-      endLease(of: position, in: group, .released)
+      endLease(of: position, in: group, .abandoned)
+    }
+    if handsOverLeases {
+      for position in group.leases.filter(\.value.worker.hasLeft).keys.inOrder {
+        endLease(of: position, in: group, .handedOver)
+      }
     }
     guard group.isStalled || !group.queue.isEmpty else { return }
     if group.members.contains(where: {
@@ -284,6 +359,10 @@ extension Problem {
     case .notInProgress:
       self.init(
         .notFound, "No worker of this group has this message: it was not delivered, or was already acknowledged.",
+        cause: error)
+    case .attemptIsOver:
+      self.init(
+        .conflict, "This is not the running attempt: the message was given back, or was delivered again since.",
         cause: error)
     case .groupHasMembers: self.init(.conflict, "This group has members. Stop them first.", cause: error)
     case .quotaExceeded:

@@ -17,6 +17,10 @@ public final class SharedGroup {
     fileprivate var source: (shardIndex: Int, shardCount: Int)?
     /// How many delivery attempts to workers have failed.
     var failures = 0
+    /// A worker has reported the last failure itself.
+    var wasRetried = false
+
+    var attempt: Int { failures + 1 }
 
     func shard(in map: ShardMap) -> ShardID {
       record.withRecord { map.shard(of: $0.topic) }
@@ -50,6 +54,8 @@ public final class SharedGroup {
     var released: [Offset] = []
     /// Those of them that a worker had.
     var failed: [Offset] = []
+    /// Those of them that workers keep although this edge stops.
+    var handedOver: [GroupOperation] = []
     /// The number of unanswered requests.
     var pendingRequests = 0
 
@@ -154,7 +160,9 @@ public final class SharedGroup {
   // MARK: Messages
 
   /// Adds assigned messages to the queue. If the last member has just left, they are returned.
-  func receive(_ pieces: [Bytes], gap: ReadGap?, failures: [Offset: Int] = [:], from shard: ShardID) {
+  func receive(
+    _ pieces: [Bytes], gap: ReadGap?, failures: [Offset: Int] = [:], retried: Set<Offset> = [], from shard: ShardID
+  ) {
     guard let shardIndex = shardIndex(of: shard) else { return }
     if let gap { gaps.append((shard, gap)) }
     let queued = Set(queue.lazy.filter { self.shardIndex(of: $0) == shardIndex }.map(\.offset))
@@ -169,7 +177,7 @@ public final class SharedGroup {
             queue.append(
               Message(
                 offset: record.offset, record: whole, source: (shardIndex, map.count),
-                failures: failures[record.offset] ?? 0))
+                failures: failures[record.offset] ?? 0, wasRetried: retried.contains(record.offset)))
             memberships[shardIndex].doubtful.remove(record.offset)
           }
           start += record.length
@@ -288,6 +296,7 @@ public final class SharedGroup {
       membership.reportedExpiry = expiry
       operations.append(.extendExpiry(seconds: expiry))
     }
+    operations += exchange(&membership.handedOver, with: [])
     operations += parts(of: exchange(&membership.failed, with: [])).map { .countFailure($0) }
     operations += parts(of: exchange(&membership.released, with: [])).map { .release($0) }
     if members == 0, membership.reported?.members != 0 {
@@ -331,7 +340,7 @@ public final class SharedGroup {
       }
       memberships[shardIndex].confirmedExpiry = max(memberships[shardIndex].confirmedExpiry, seconds)
       return isLive ? .live : .nothing
-    case .claim, .finish, .delete, .reset, .countFailure, .reopen: break
+    case .claim, .finish, .delete, .reset, .countFailure, .reopen, .create, .changeLease, .dismiss: break
     case .leave: if refusal != nil { memberships[shardIndex].reported = nil }
     }
     return .nothing

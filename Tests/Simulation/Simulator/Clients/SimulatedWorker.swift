@@ -1,9 +1,9 @@
 internal import Core
 internal import MQTT
 
-/// Long-polls as a worker in the group of the MQTT workers. Each request goes to another node. It ignores some
-/// messages, which must then reach a member again, and acknowledges some after their lease has ended. What its
-/// group gives up, it has sent again.
+/// Long-polls as a worker in the group of the MQTT workers. Each request goes to another node. It ignores,
+/// extends or gives back some messages without doing them, and those must reach a member again. It acknowledges others
+/// after their lease has ended. What its group gives up, it has sent again.
 struct SimulatedWorker {
   let index: Int
 
@@ -20,10 +20,16 @@ struct SimulatedWorker {
       cluster.ledger.sharedSubscriptionChecker.start(cluster.ledger.topicMessages)
       guard response.status == 200 else { return }
       var positions: [String] = []
-      for event in try ReceivedJSON.elements(of: ReceivedJSON.members(of: response.body)["events"] ?? "")
-      where cluster.clientRandom.below(5) > 0 {
+      for event in try ReceivedJSON.elements(of: ReceivedJSON.members(of: response.body)["events"] ?? "") {
         let event = try ReceivedJSON.members(of: event)
         let position = try ReceivedJSON.position(event["position"] ?? "")
+        guard let attempt = event["attempt"].flatMap({ Int($0) }), attempt >= 1 else {
+          throw CheckError("the HTTP worker received \(position) without the number of its attempt")
+        }
+        guard cluster.clientRandom.below(5) > 0 else {
+          leaveUndone(position, attempt: attempt, filter, cluster)
+          continue
+        }
         let number = SimulatedMessage.number(in: event["data"] ?? "")
         cluster.log("the HTTP worker receives message \(number) (\(position))")
         try cluster.ledger.checkSharedDelivery(number, .atLeastOnce, to: index)
@@ -39,6 +45,22 @@ struct SimulatedWorker {
           // When the clocks catch up, the group can expire.
           if let response, !cluster.ledger.haveSessionsAged { _ = try isSuccess(response) }
         }
+      }
+    }
+  }
+
+  private func leaveUndone(_ position: Position, attempt: Int, _ filter: String, _ cluster: SimulatedCluster) {
+    let choices = [("extend", ",\"ackWait\":3"), ("retry", ",\"delay\":1.5"), ("retry", ""), ("release", ""), nil]
+    guard let (action, more) = choices[cluster.clientRandom.below(choices.count)] else { return }
+    // Some requests arrive as the lease ends, or after the next delivery.
+    cluster.after(.milliseconds(cluster.clientRandom.below(3) == 0 ? 1500 + cluster.clientRandom.below(2000) : 10)) {
+      guard let node = cluster.randomEdge else { return }
+      let body = "{\"position\":\"\(position)\",\"attempt\":\(attempt)\(more)}"
+      cluster.request("POST", "/v1/groups/workers/\(action)?\(filter)", body: body, to: node) {
+        response throws(CheckError) in
+        cluster.log(
+          "the HTTP worker's \(action) of \(position) gets \(response.map { "\($0.status)" } ?? "no response")")
+        if let response, response.status != 404, response.status != 409 { _ = try isSuccess(response) }
       }
     }
   }

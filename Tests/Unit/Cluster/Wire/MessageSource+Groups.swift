@@ -17,6 +17,8 @@ extension MessageSource {
       .release(offsets), .claim(session: random.next(), offsets),
       .extendExpiry(seconds: UInt32(random.below(1000))),
       .countFailure(offsets), .reopen(offset()), .finish(offsets), .delete, .reset(Offset(UInt64(random.below(1000)))),
+      .create(after: offset()), .dismiss(worker: "w-1"), .changeLease(offset(), attempt: 2, .extend(.seconds(30))),
+      .changeLease(offset(), attempt: 1, .retry(after: .milliseconds(1500), reason: "busy")),
     ]
   }
 
@@ -28,6 +30,8 @@ extension MessageSource {
     ]
     let pushes: [GroupPush] = [
       .assigned(group(), gap: gap, failures: [offset(): 3]), .finished(group(), [offset()]), .ended(group()),
+      .assigned(group(), gap: nil, failures: [Offset(4): 1], retried: [Offset(4)]),
+      .leaseChanged(group(), offset(), attempt: 3, .release), .dismissed(group(), worker: "w-1"),
     ]
     let pieces = [records(2, from: 5), records(1, from: 12)]
     return results.map { .answer(FeatureAnswer(shard: shard(), ticket: ticket(), result: $0)) }

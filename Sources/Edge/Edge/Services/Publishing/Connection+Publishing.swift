@@ -8,6 +8,7 @@ extension Connection {
   func publish(_ message: inout NewMessage) throws(Problem) {
     try check(&message, requiring: message.onlyAdds ? .publish : .manage)
     if access.lacksWritesRule { edge.access.noteUnlimitedPublish(to: message.topic, by: self) }
+    if access.isNamelessServer, !message.key.isEmpty { noteOwnership(of: "an idempotency key") }
     if access.hasRateLimit || access.hasWriteLimit { try publishWithinLimits(&message) } else { try enqueue(&message) }
   }
 

@@ -48,6 +48,85 @@ import Testing
     #expect(leader.claim(1, by: 7, at: 2) == .granted && leader.claim(1, by: 8) == .refused)
   }
 
+  @Test("A message that waits for its retry holds up no other, and comes back as the next attempt")
+  func retry() {
+    let leader = Leader()
+    leader.join(EdgeIdentity(1), join(credit: 1))
+    #expect(leader.assign(upTo: 3) == [1: [1]])
+    #expect(leader.change(1, attempt: 1, .retry(after: .seconds(5), reason: "")) == nil)
+    // The lease has ended at the edge at the same moment.
+    leader.assignments.countFailure(of: [Offset(1)])
+    leader.release(EdgeIdentity(1), [Offset(1)])
+    #expect(leader.assign(upTo: 3) == [1: [2]])
+    leader.acknowledge([Offset(2)])
+    leader.wait(.seconds(4))
+    #expect(leader.assign(upTo: 3) == [1: [3]])
+    leader.acknowledge([Offset(3)])
+    #expect(leader.removeDone(cursor: .zero) == [OffsetRange(first: Offset(2), last: Offset(3))])
+    leader.wait(.seconds(1))
+    #expect(leader.assign(upTo: 3) == [1: [1]])
+    #expect(leader.assignments.failures(at: EdgeIdentity(1)) == [Offset(1): 1])
+    #expect(leader.assignments.retried(at: EdgeIdentity(1)) == [Offset(1)])
+  }
+
+  @Test("An extended message outlives its edge, and its attempt counts when the extension ends")
+  func extendedWithoutEdge() {
+    let leader = Leader()
+    leader.join(EdgeIdentity(1), join())
+    #expect(leader.assign(upTo: 1) == [1: [1]])
+    #expect(leader.change(1, attempt: 1, .extend(.seconds(5))) == nil)
+    leader.remove(EdgeIdentity(1))
+    leader.join(EdgeIdentity(2), join())
+    for _ in 0..<3 {
+      leader.wait(.seconds(4))
+      #expect(leader.assign(upTo: 1).isEmpty && leader.change(1, attempt: 1, .extend(.seconds(5))) == nil)
+    }
+    leader.wait(.seconds(5))
+    #expect(leader.assign(upTo: 1) == [2: [1]] && leader.assignments.failures(at: EdgeIdentity(2)) == [Offset(1): 1])
+  }
+
+  @Test(
+    "Only the running attempt of an unfinished message can be changed",
+    arguments: [LeaseChange.extend(.seconds(9)), .retry(after: .seconds(9), reason: ""), .release])
+  func staleChanges(change: LeaseChange) {
+    let leader = Leader()
+    leader.join(EdgeIdentity(1), join())
+    #expect(leader.assign(upTo: 2) == [1: [1, 2]])
+    leader.acknowledge([Offset(1)])
+    leader.assignments.countFailure(of: [Offset(2)])
+    leader.release(EdgeIdentity(1), [Offset(2)])
+    #expect(leader.change(2, attempt: 1, change) == .attemptIsOver)
+    #expect(leader.assign(upTo: 2) == [1: [2]])
+    #expect([1, 3].map { leader.change(2, attempt: $0, change) } == [.attemptIsOver, .attemptIsOver])
+    #expect([1, 3].map { leader.change($0, attempt: 1, change) } == [.notInProgress, .notInProgress])
+    #expect(leader.change(2, attempt: 2, change) == nil)
+  }
+
+  @Test("A new leader takes a worker's word for a message that its predecessor may have assigned")
+  func inheritedLease() {
+    let leader = Leader()
+    leader.inherited = Offset(3)
+    #expect(leader.change(2, attempt: 4, .extend(.seconds(5))) == nil)
+    leader.join(EdgeIdentity(1), join())
+    #expect(leader.assign(upTo: 3) == [1: [1, 3]])
+    #expect(leader.change(2, attempt: 4, .release) == nil)
+    leader.wait(.zero)
+    #expect(leader.assign(upTo: 3) == [1: [2]] && leader.assignments.failures(at: EdgeIdentity(1)) == [Offset(2): 3])
+  }
+
+  @Test("After the retry of an old message, the scan continues where it was, and does not read the log in between")
+  func skipsAfterRetry() {
+    let leader = Leader()
+    leader.join(EdgeIdentity(1), join())
+    #expect(leader.assign(upTo: 9000) { $0 == 1 || $0 == 5000 } == [1: [1, 5000]])
+    leader.release(EdgeIdentity(1), [Offset(1), Offset(5000)])
+    for (offset, next) in [(Offset(1), Offset(4999)), (Offset(5000), Offset(9000))] {
+      #expect(leader.offer(offset, bytes: 1, isDone: false) == .assign(EdgeIdentity(1)))
+      leader.assignments.skipToNextWaiting()
+      #expect(leader.assignments.position == next)
+    }
+  }
+
   @Test("Edges take turns, in proportion to the number of their members")
   func turns() {
     let leader = Leader()
@@ -231,6 +310,17 @@ import Testing
 /// The assignments of a leader, and a log in which every offset matches.
 private final class Leader {
   var assignments = GroupAssignments()
+  var inherited = Offset.zero
+  private var now = Instant(nanoseconds: 0)
+
+  func wait(_ time: TimeSpan) {
+    now = now + time
+    assignments.endReservations(at: now)
+  }
+
+  func change(_ offset: UInt64, attempt: Int, _ change: LeaseChange) -> ShardError? {
+    assignments.changeLease(of: Offset(offset), attempt: attempt, change, at: now, .blank, inherited: inherited).refusal
+  }
 
   func join(_ edge: EdgeIdentity, _ membership: GroupMembership) { assignments.join(edge, membership) }
   func leave(_ edge: EdgeIdentity) { assignments.leave(edge) }

@@ -10,7 +10,7 @@ import Testing
 
 extension AddressedReply {
   fileprivate var push: (value: GroupPush, pieces: [Bytes])? { reply.pushed(as: GroupPush.self) }
-  fileprivate var gap: ReadGap? { if case .assigned(_, let gap, _) = push?.value { gap } else { nil } }
+  fileprivate var gap: ReadGap? { if case .assigned(_, let gap, _, _) = push?.value { gap } else { nil } }
   fileprivate var finished: [Offset]? { if case .finished(_, let offsets) = push?.value { offsets } else { nil } }
 }
 
@@ -79,6 +79,21 @@ extension Harness {
     harness.settleTurns()
     #expect(harness.removeAssigned().isEmpty)
     #expect(harness.replica.gauges[GroupFeature.stored] == 1 && harness.replica.gauges[GroupFeature.members] == 2)
+  }
+
+  @Test("A group can start in the past, but only when it is created")
+  func startsInThePast() throws {
+    let harness = try Harness()
+    harness.publish([Draft("a/1", "old")])
+    harness.settleTurns()
+    for start in [Offset.zero, harness.replica.committed] {
+      let ticket = harness.share(.create(after: start))
+      harness.settleTurns()
+      #expect(harness.answer(ticket) == .some(nil))
+    }
+    _ = harness.join()
+    harness.settleTurns()
+    #expect(harness.removeAssigned().map(\.payload) == ["old"])
   }
 
   @Test("Acknowledgements are written as one entry, confirmed when it is committed, and remain valid after a restart")

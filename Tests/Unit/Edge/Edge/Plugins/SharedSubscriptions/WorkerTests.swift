@@ -49,6 +49,8 @@ import Testing
       case .acknowledge(let offsets): "acknowledge \(offsets.map(\.value))"
       case .release(let offsets): "release \(offsets.map(\.value))"
       case .finish(let offsets): "finish \(offsets.map(\.value))"
+      case .changeLease(let offset, let attempt, .extend(let time)):
+        "extend \(offset.value), attempt \(attempt), by \(time.milliseconds / 1000)"
       default: nil
       }
     }
@@ -98,6 +100,64 @@ import Testing
     #expect(reports() == ["release [2]", "finish [2]"])
   }
 
+  private func finishUpgrade() {
+    var settings = harness.edge.clusterSettings
+    settings.level = .fourth
+    harness.edge.use(settings)
+  }
+
+  @Test(
+    "Each delivery has its number",
+    arguments: ["text/event-stream", "application/x-ndjson", "application/json", "websocket"])
+  func attempt(transport: String) throws {
+    let client = try connect(transport)
+    let offsets = ["job1", "job2"].map { harness.publish("orders/1", $0, settling: false).offset }
+    shard.push(.assigned(group, gap: nil, failures: [offsets[1]: 4]), offsets)
+    harness.advance(by: .milliseconds(100))
+    let text = String(decoding: client.received, as: UTF8.self)
+    #expect(text.split(separator: #""attempt":"#).dropFirst().map(\.first) == ["1", "5"])
+  }
+
+  @Test("An extended message stays with its worker after ackWait, and after the connection has ended")
+  func extended() throws {
+    let client = try connect("application/x-ndjson")
+    let offsets = try assign("job1", "job2")
+    shard.push(.leaseChanged(group, offsets[0], attempt: 1, .extend(.seconds(10))))
+    shard.push(.leaseChanged(group, offsets[1], attempt: 2, .extend(.seconds(10))))
+    harness.advance(by: .seconds(5))
+    #expect(reports() == ["release [2]"])
+    try fixture.setRules("anyone subscribe news/#")
+    harness.advance(by: .seconds(4))
+    #expect(client.hasEnded && reports() == [])
+    harness.advance(by: .seconds(3))
+    #expect(reports() == ["release [1]"])
+  }
+
+  @Test("An edge that stops asks the leader to keep the messages of its workers")
+  func handsOver() throws {
+    finishUpgrade()
+    _ = try connect("application/x-ndjson")
+    _ = try assign("job1")
+    harness.edge.drain(over: .zero)
+    harness.settle()
+    #expect(reports() == ["extend 1, attempt 1, by 3", "release [1]"])
+  }
+
+  @Test("Until the upgrade is finished, no broker gets a request that it may not know")
+  func beforeUpgrade() throws {
+    let job = #"{"position":"\#(Position(shard.id, Offset(1)))","attempt":1}"#
+    let requests = [
+      request(Self.path + "&since=earliest", bearer), post("/v1/groups/g/retry?topic=orders/1", job, bearer),
+      post("/v1/groups/g/leave?topic=orders/1", #"{"worker":"w"}"#, bearer),
+    ]
+    for text in requests {
+      #expect(String(decoding: try harness.connect(sending: text).received, as: UTF8.self).contains("release 0.6.0"))
+    }
+    #expect(shard.drainGroupRequests().isEmpty)
+    finishUpgrade()
+    #expect(try requests.dropFirst().map(fixture.status) == [204, 204])
+  }
+
   @Test("A WebSocket that loses the permission for its group continues with its other subscriptions")
   func partlyRevoked() throws {
     let client = try connect("websocket")
@@ -132,7 +192,7 @@ import Testing
     let requests = [
       request("/v1/events?group=g&topic=news/1"), request(Self.path, writer), post(ack, other, writer),
       request("/v1/groups/g?topic=orders/1", method: "DELETE", writer), post(ack, other, bearer),
-      post(ack, #"{"positions":[]}"#, bearer), request(Self.path + "&since=earliest", bearer),
+      post(ack, #"{"positions":[]}"#, bearer), request(Self.path + "&last=1", bearer),
       request(Self.path + "&ack=auto", bearer), request(Self.path + "&topic=orders/2", bearer),
       request("/v1/events?group=a/b&topic=orders/1", bearer),
     ]
