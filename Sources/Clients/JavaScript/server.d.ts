@@ -1,5 +1,15 @@
 import { RefusedError } from "./tidings.js";
-import type { Abortable, Client, ClientOptions, Filters, Member, PublishOptions, TidingsError } from "./tidings.js";
+import type {
+  Abortable,
+  Client,
+  ClientOptions,
+  Filters,
+  Gap,
+  Member,
+  PublishOptions,
+  TidingsError,
+  TidingsEvent,
+} from "./tidings.js";
 
 /** Creates a client that also has the calls of a server. One is enough for a process. */
 export function connect(url: string | URL, options?: ClientOptions): ServerClient;
@@ -50,6 +60,17 @@ export interface ServerClient extends Client {
     job: (run: RunWriter) => Value | Promise<Value>,
     options?: RelayOptions,
   ): Promise<Relayed & { value: Value }>;
+  /**
+   * Calls the handler for this worker's share of the messages, until `signal` is aborted or the client is closed, and the running handlers have
+   * finished. Workers with the same user, group and filter share the jobs. A job is done when its handler returns, however long that takes.
+   * If the handler throws, the client's `onError` is told, and the job comes back later. It rejects if the node refuses the worker.
+   */
+  work<Data = unknown>(
+    group: string,
+    filter: string,
+    handler: (job: Job<Data>) => unknown,
+    options?: WorkOptions,
+  ): Promise<void>;
   /** Returns the number of members that are present in a topic, and the first 1,000. */
   members<Data = unknown>(topic: string, options?: Abortable): Promise<{ count: number; members: Member<Data>[] }>;
   /**
@@ -65,6 +86,31 @@ export interface ServerClient extends Client {
   signOut(user: User, options?: Abortable): Promise<void>;
   /** Ends the user's connections to topics that this client may manage. They can come back. `missing` names the nodes that have not answered. It needs `server`. */
   disconnect(user: User, options?: Abortable): Promise<{ connections: number; missing: string[] }>;
+}
+
+export interface Job<Data = unknown> extends TidingsEvent<Data> {
+  /** 1 for the first delivery. A failover can reset it. */
+  attempt: number;
+}
+
+export interface WorkOptions extends Abortable {
+  /** How many handlers run at once; 1 by default, and 256 at most. */
+  concurrency?: number;
+  /** If this process dies, another worker gets its jobs within this many milliseconds; 30,000 by default. */
+  ackWait?: number;
+  /** After this many failed attempts, a job moves to the dead-letter queue; 10 by default, and 0 means no limit. */
+  attempts?: number;
+  /** Where a new group starts: `"earliest"` (the default), `"latest"`, a duration such as `"5m"`, or an RFC 3339 time. */
+  since?: string;
+  /** Milliseconds before the second attempt; 1,000 by default. The delay doubles with each attempt, up to five minutes. */
+  retryDelay?: number;
+  /** Jobs have expired before a worker got them. Without this option, `onError` is told. */
+  onGap?: (gap: Gap) => void;
+}
+
+/** A handler throws this for a job that can never succeed. The job moves to the dead-letter queue, with this message. */
+export class DeadLetter extends Error {
+  name: "DeadLetter";
 }
 
 /** Its methods return at once, and throw nothing. */

@@ -1,4 +1,4 @@
-// Tidings for an application's server: it signs tokens and grants, shows jobs and the answers of models, and manages rooms.
+// Tidings for an application's server: it signs tokens and grants, runs and shows jobs and the answers of models, and manages rooms.
 //
 //   import { connect, createToken } from "tidings/server";
 //   const tidings = connect("http://127.0.0.1:8080", { token: () => createToken(secret, "app", { server: true, manage: "#", subscribe: "#" }) });
@@ -16,6 +16,9 @@ import {
   TopicClosedError,
   UnavailableError,
 } from "./tidings.js";
+import { GroupWorker } from "./worker.js";
+
+export { DeadLetter } from "./worker.js";
 
 const TOKEN_LIFE = 600; // s
 const GRANT_LIFE = 3_600; // s
@@ -116,6 +119,8 @@ async function signer(secret, user, seconds) {
   const { subtle } = await webCrypto();
   const key = await subtle.importKey("raw", keyOf(secret), { name: "HMAC", hash: "SHA-256" }, false, ["sign"]);
   return async (claims) => {
+    // Without it, each token of a server would have other keys, consumers and groups.
+    if ("sub" in claims) nameOf(claims.sub);
     const now = Date.now() / 1000;
     const parts = [
       { alg: "HS256", typ: "JWT" },
@@ -168,6 +173,7 @@ function base64URL(bytes) {
 
 class ServerClient extends Client {
   #standIn;
+  #workers = new Set();
 
   constructor(url, options = {}) {
     const token = typeof options.token === "function" ? () => this.#standIn.loadToken() : options.token;
@@ -185,6 +191,27 @@ class ServerClient extends Client {
         "The job must be a function. It receives the run as its argument, and writes its output to it.",
       );
     return new RunWriter(this, this.#standIn, topic, options).perform(job);
+  }
+
+  async work(group, filter, handler, options = {}) {
+    const standIn = (...request) => thread?.postMessage(this.#standIn.request(...request));
+    const worker = new GroupWorker(this, group, filter, handler, options, standIn);
+    const stop = () => worker.stop();
+    if (options.signal?.aborted) return;
+    options.signal?.addEventListener("abort", stop);
+    this.#workers.add(worker);
+    const thread = await renewingThread();
+    try {
+      await worker.run();
+    } finally {
+      options.signal?.removeEventListener("abort", stop);
+      this.#workers.delete(worker);
+    }
+  }
+
+  close() {
+    for (const worker of this.#workers) worker.stop();
+    super.close();
   }
 
   async members(topic, { signal } = {}) {
@@ -518,7 +545,8 @@ class RunWriter {
   #keepLease(thread) {
     const { topic, lease } = this;
     const control = new AbortController();
-    const postpone = () => thread?.postMessage(this.standIn.renewal(topic, lease));
+    const renewal = { topic, lease: `${Math.ceil(lease)}ms` };
+    const postpone = () => thread?.postMessage(this.standIn.request("v1/publish", topic, renewal, lease / 3));
     postpone();
     const timer = setInterval(() => {
       postpone();
@@ -530,7 +558,7 @@ class RunWriter {
     return () => {
       clearInterval(timer);
       control.abort();
-      thread?.postMessage(this.standIn.cancellation(topic));
+      thread?.postMessage(this.standIn.request("v1/publish", topic));
     };
   }
 
@@ -607,6 +635,7 @@ function reasonOf(error) {
 //
 // No timer fires while the application computes or waits synchronously, so one slow tool would end all runs of its process.
 // So with each of its own renewals, a writer leaves a request with another thread, which sends it only if the next one is late.
+// A worker extends its jobs in the same way.
 
 /** Prepares the requests of one client for that thread. */
 class StandIn {
@@ -626,18 +655,16 @@ class StandIn {
     return this.#token;
   }
 
-  renewal(topic, lease) {
+  /** `name` tells the requests with one path apart. Without a `body`, the thread stops repeating the request. */
+  request(path, name, body, interval) {
+    const url = new URL(path, this.client.base).href;
+    if (!body) return { url, name };
     if (Date.now() - this.#loadedAt > STAND_IN_TOKEN_AGE) this.loadToken().catch((error) => this.client.warn(error));
     const headers = {
       "Content-Type": "application/json",
       ...(this.#token && { Authorization: `Bearer ${String(this.#token).trim()}` }),
     };
-    const request = { method: "POST", headers, body: JSON.stringify({ topic, lease: `${Math.ceil(lease)}ms` }) };
-    return { ...this.cancellation(topic), request, interval: lease / 3 };
-  }
-
-  cancellation(topic) {
-    return { url: new URL("v1/publish", this.client.base).href, topic };
+    return { url, name, request: { method: "POST", headers, body: JSON.stringify(body) }, interval };
   }
 }
 
@@ -646,8 +673,8 @@ class StandIn {
 const RENEWING_PROGRAM = `
   import { parentPort } from "node:worker_threads";
   const timers = new Map();
-  parentPort.on("message", ({ url, topic, request, interval }) => {
-    const key = url + " " + topic;
+  parentPort.on("message", ({ url, name, request, interval }) => {
+    const key = url + " " + name;
     clearInterval(timers.get(key));
     timers.delete(key);
     const end = Date.now() + ${LONGEST_BLOCK};

@@ -595,9 +595,13 @@ class HTTP {
 
   async openEventStream(filters, parameters, options) {
     const accept = options.catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
-    const { status, headers, body } = await this.#requestEvents(filters, parameters, accept, options);
-    if (status === 204) return null;
+    const response = await this.#requestEvents(filters, parameters, accept, options);
+    return response.status === 204 ? null : this.streamOf(response);
+  }
+
+  streamOf({ headers, body }) {
     if (!headers.get("Content-Type")?.startsWith(eventStreamType)) throw this.#notANode();
+    this.hasReachedNode = true;
     return body;
   }
 
@@ -3161,6 +3165,14 @@ export class Client {
 
   get rooms() {
     return this.#registry.rooms;
+  }
+
+  get http() {
+    return this.#context.http;
+  }
+
+  decode(event) {
+    return decodeEvent(event);
   }
 
   call(method, path, parameters, field, signal) {

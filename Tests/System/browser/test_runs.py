@@ -18,9 +18,9 @@ TOKENS = 2_000
 
 # Nodes do not serve the module for servers. A page shows that it needs nothing of Node.js.
 LOAD_SERVER = """
-  const source = %s.replace('"./tidings.js"', `"${location.origin}/tidings.js"`);
-  window.server = await import(URL.createObjectURL(new Blob([source], { type: "text/javascript" })));
-""" % json.dumps((ROOT / "Sources/Clients/JavaScript/server.js").read_text())
+  const urlOf = (source) => URL.createObjectURL(new Blob([source.replace('"./tidings.js"', `"${location.origin}/tidings.js"`)], { type: "text/javascript" }));
+  window.server = await import(urlOf(%s.replaceAll("./worker.js", urlOf(%s))));
+""" % tuple(json.dumps((ROOT / f"Sources/Clients/JavaScript/{name}.js").read_text()) for name in ("server", "worker"))
 
 PRODUCE = """
   const { connect } = server;

@@ -3,6 +3,7 @@
 import { Connection } from "./connection/connection.js";
 import { filtersOf } from "./core/filters.js";
 import { Grants, Token } from "./credentials.js";
+import { decodeEvent } from "./encoding.js";
 import { HTTP } from "./http.js";
 import { checkPlatform, originOf } from "./platform.js";
 import { publishMessage } from "./publishing.js";
@@ -108,6 +109,14 @@ export class Client {
 
   get rooms() {
     return this.#registry.rooms;
+  }
+
+  get http() {
+    return this.#context.http;
+  }
+
+  decode(event) {
+    return decodeEvent(event);
   }
 
   /** Sends a request that is safe to repeat, until a node answers or `retryFor` has passed. */

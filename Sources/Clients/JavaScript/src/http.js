@@ -66,9 +66,13 @@ export class HTTP {
    */
   async openEventStream(filters, parameters, options) {
     const accept = options.catchesUp ? `${eventStreamType}; catch-up=gzip` : eventStreamType;
-    const { status, headers, body } = await this.#requestEvents(filters, parameters, accept, options);
-    if (status === 204) return null;
+    const response = await this.#requestEvents(filters, parameters, accept, options);
+    return response.status === 204 ? null : this.streamOf(response);
+  }
+
+  streamOf({ headers, body }) {
     if (!headers.get("Content-Type")?.startsWith(eventStreamType)) throw this.#notANode();
+    this.hasReachedNode = true;
     return body;
   }
 

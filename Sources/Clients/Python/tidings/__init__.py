@@ -21,6 +21,7 @@ from ._runs import Piece, Run, RunError
 from ._subscription import AsyncSubscription
 from ._tokens import create_grant, create_token
 from ._users import Disconnected, Member, Presence
+from ._working import DeadLetter, Job
 from ._writing import Relayed, RunWriter
 
 __all__ = [
@@ -30,10 +31,12 @@ __all__ = [
     "AuthenticationError",
     "Client",
     "ConflictError",
+    "DeadLetter",
     "Disconnected",
     "ForbiddenError",
     "Gap",
     "InvalidRequestError",
+    "Job",
     "LimitError",
     "Member",
     "Message",

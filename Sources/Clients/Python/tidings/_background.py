@@ -50,6 +50,22 @@ def block_on(coroutine: Coroutine[Any, Any, T]) -> T:
         future.cancel()  # After a KeyboardInterrupt.
 
 
+def block_to_the_end(coroutine: Coroutine[Any, Any, None]) -> None:
+    """Like `block_on`, but after a `KeyboardInterrupt` it also waits until the coroutine has handled its cancellation."""
+
+    async def run() -> None:
+        try:
+            await coroutine
+        finally:
+            has_ended.set()
+
+    has_ended = threading.Event()
+    try:
+        block_on(run())
+    finally:
+        has_ended.wait()
+
+
 def in_background(coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
     """Runs a coroutine on the background loop, for a caller on another loop."""
     return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(coroutine, background_loop()))

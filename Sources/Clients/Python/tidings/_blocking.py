@@ -8,7 +8,7 @@ import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
-from ._background import block_on
+from ._background import block_on, block_to_the_end
 from ._client import AsyncClient
 from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
 from ._messages import Gap, Message
@@ -17,6 +17,7 @@ from ._runs import START_WITHIN, Run
 from ._subscription import AsyncSubscription, OnRefused
 from ._transport import OnRetry
 from ._users import Disconnected, Presence
+from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job
 from ._writing import LEASE, WAIT, Relayed, RunWriter
 
 
@@ -183,6 +184,35 @@ class Client:
             else:
                 return
             time.sleep(RELOAD_PAUSE)
+
+    def work(
+        self,
+        group: str,
+        filter: str,
+        handler: Callable[[Job], object],
+        *,
+        concurrency: int = 1,
+        ack_wait: float = ACK_WAIT,
+        attempts: int = ATTEMPTS,
+        since: str = "earliest",
+        retry_delay: float = RETRY_DELAY,
+    ) -> None:
+        """Calls `handler(job)` on other threads for this worker's share of the messages. See `AsyncClient.work`.
+
+        After a `KeyboardInterrupt`, or a `close` on another thread, it waits for the running handlers. A second interrupt ends that wait.
+        """
+        block_to_the_end(
+            self._client.work(
+                group,
+                filter,
+                handler,
+                concurrency=concurrency,
+                ack_wait=ack_wait,
+                attempts=attempts,
+                since=since,
+                retry_delay=retry_delay,
+            )
+        )
 
     def history(
         self, topic: str, *, before: str | None = None, up_to: str | None = None, limit: int = 50

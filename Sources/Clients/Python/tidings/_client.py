@@ -29,6 +29,7 @@ from ._subscription import AsyncSubscription, OnRefused
 from ._tokens import Token, as_list, name_of
 from ._transport import OnRetry, Transport
 from ._users import Disconnected, Presence, disconnect, members, remove_from_room, sign_out
+from ._working import ACK_WAIT, ATTEMPTS, RETRY_DELAY, Job, Options, Worker
 from ._writing import LEASE, RETRY_ROUND, WAIT, Relayed, RunWriter, Writers
 
 
@@ -58,8 +59,10 @@ class AsyncClient:
         self._publisher = Publisher(self._transport)
         self._poller = Poller(self._transport)
         self._writers: Writers | None = None
-        self._connect_writers: Callable[[asyncio.AbstractEventLoop], Transport] = lambda loop: Transport(
-            urls, bound_to(loop, token), auth, tls, timeout, RETRY_ROUND, bound_to(loop, grants), on_retry
+        self._workers: set[Worker] = set()
+        self._retry_for = retry_for
+        self._connect_in_background: Callable[[asyncio.AbstractEventLoop, float], Transport] = lambda loop, seconds: (
+            Transport(urls, bound_to(loop, token), auth, tls, timeout, seconds, bound_to(loop, grants), on_retry)
         )
 
     async def __aenter__(self) -> "AsyncClient":
@@ -69,8 +72,12 @@ class AsyncClient:
         await self.aclose()
 
     async def aclose(self) -> None:
-        """Closes the connections. Unfinished runs first tell their readers that they have failed. Calls in progress raise `TidingsError`."""
+        """Closes the connections. Unfinished runs first tell their readers that they have failed. Calls in progress raise `TidingsError`.
+
+        Workers first finish their running jobs, so do not wait for this call in a handler.
+        """
         try:
+            await asyncio.gather(*(in_background(worker.stop()) for worker in self._workers))
             if self._writers:
                 await in_background(self._writers.close())
         finally:
@@ -188,6 +195,42 @@ class AsyncClient:
             self._transport, load, timeout, lambda cursor: self.subscribe(filters, cursor=cursor)
         )
 
+    async def work(
+        self,
+        group: str,
+        filter: str,
+        handler: Callable[[Job], object],
+        *,
+        concurrency: int = 1,
+        ack_wait: float = ACK_WAIT,
+        attempts: int = ATTEMPTS,
+        since: str = "earliest",
+        retry_delay: float = RETRY_DELAY,
+    ) -> None:
+        """Calls `handler(job)` for this worker's share of the messages, until the task is cancelled or the client is closed.
+
+        Workers with the same user, `group` and `filter` share the jobs. A new group starts at `since`. Up to `concurrency` handlers run
+        at once: coroutines on this event loop, and plain functions on threads. A job is done when its handler returns, however long that
+        takes. If this process dies, another worker gets the job within `ack_wait` seconds.
+
+        If the handler raises, the job comes back after `retry_delay` seconds, which double with each attempt up to 300. After `attempts`
+        (0 for no limit), or if the handler raises `DeadLetter`, the job moves to the dead-letter queue. A worker that stops waits for
+        its running handlers.
+        """
+        self._transport.check_open()
+        options = Options(concurrency, ack_wait, attempts, since, retry_delay)
+        loop = asyncio.get_running_loop()
+        transport = self._connect_in_background(loop, self._retry_for)
+        worker = Worker(transport, group, filter, bound_to(loop, handler), options)
+        self._workers.add(worker)
+        try:
+            await asyncio.shield(in_background(worker.run()))
+        except asyncio.CancelledError:
+            await in_background(worker.stop())
+            raise
+        finally:
+            self._workers.discard(worker)
+
     async def history(
         self, topic: str, *, before: str | None = None, up_to: str | None = None, limit: int = 50
     ) -> list[Message]:
@@ -242,7 +285,7 @@ class AsyncClient:
     def _create_writer(self, topic: str, ttl: float | None, lease: float, wait: float, is_relay: bool) -> RunWriter:
         self._transport.check_open()
         loop = asyncio.get_running_loop()
-        self._writers = self._writers or Writers(lambda: self._connect_writers(loop))
+        self._writers = self._writers or Writers(lambda: self._connect_in_background(loop, RETRY_ROUND))
         return RunWriter(self._writers, topic, ttl, lease, wait, is_relay)
 
     async def read_run(self, topic: str, *, start_within: float = START_WITHIN) -> AsyncGenerator[Run, None]:

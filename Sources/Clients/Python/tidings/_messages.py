@@ -89,11 +89,15 @@ class Snapshot:
 
 
 def decode_json(response: httpx.Response) -> Any:
+    return parse_json(response.content)
+
+
+def parse_json(text: bytes) -> Any:
     """Python refuses an integer of thousands of digits. One such payload must not stop everybody who reads its topic."""
     try:
-        return response.json()
+        return json.loads(text)
     except ValueError:
-        return json.loads(response.content, parse_int=_int_or_infinity)
+        return json.loads(text, parse_int=_int_or_infinity)
 
 
 def _int_or_infinity(digits: str) -> float:

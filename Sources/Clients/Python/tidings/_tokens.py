@@ -68,7 +68,8 @@ def _sign(secret: str | bytes, user: str | int, expires_in: float, claims: Mappi
     if not key:
         raise ValueError("The secret is empty. Pass the content of the node's --jwt-secret-file.")
     now = time.time()
-    payload = {"sub": name_of(user), "iat": int(now), "exp": math.ceil(now + expires_in), **claims}
+    payload: dict[str, Any] = {"sub": name_of(user), "iat": int(now), "exp": math.ceil(now + expires_in), **claims}
+    name_of(payload["sub"])  # Without it, each token of a server would have other keys, consumers and groups.
     signed = _encode(b'{"alg":"HS256","typ":"JWT"}') + "." + _encode(json.dumps(payload).encode())
     return signed + "." + _encode(hmac.digest(key, signed.encode(), "sha256"))
 

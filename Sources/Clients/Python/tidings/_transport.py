@@ -343,8 +343,9 @@ class Transport:
         body: bytes,
         headers: Mapping[str, str],
         wait: float = 0,
+        streams: bool = False,
     ) -> T:
-        """Makes one attempt."""
+        """Makes one attempt. With `streams`, the caller reads the body of a successful response, and closes it."""
         fields = {name.encode(): value.encode() for name, value in headers.items()}
         if credentials.grants:
             fields[b"Tidings-Grant"] = ",".join(grant.strip() for grant in credentials.grants).encode()
@@ -357,7 +358,10 @@ class Transport:
         timeout = httpx.Timeout(self._timeout, read=self._timeout + wait)
         try:
             async with self._sleep_watch.interrupting():
-                response = await self._http.request(method, url + path, content=body, headers=fields, timeout=timeout)
+                request = self._http.build_request(method, url + path, content=body, headers=fields, timeout=timeout)
+                response = await self._http.send(request, stream=streams)
+                if not response.is_success:
+                    await response.aread()
         except SleptError:
             error = UnavailableError(f"No answer from {url} since this process was suspended.")
             error.outcome = "unknown"
@@ -384,6 +388,7 @@ class Transport:
                 raise _error(url, path, response)
             result = decode(response)
         except (ValueError, LookupError, TypeError, AttributeError) as cause:
+            await response.aclose()
             wrong = _not_a_node(url, response.status_code)
             wrong.outcome = "unknown"
             raise wrong from cause
@@ -453,7 +458,7 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_
         error = PositionGoneError(detail)
     elif status in (409, 412):
         error = ConflictError(detail)
-    elif status == 413 or (problem and (status != 404 or path.startswith("/v1/consumers/"))):
+    elif status == 413 or (problem and (status != 404 or path.startswith(("/v1/consumers/", "/v1/groups/")))):
         error = InvalidRequestError(detail)
     else:
         error = _not_a_node(url, status)

@@ -108,7 +108,7 @@ func run(c command) (any, error) {
 	}
 	switch c.Op {
 	case "features":
-		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest changing-filters signing consumers"), nil
+		return strings.Fields("catch-up addresses own-ca retry-reports message-cursors newest changing-filters signing consumers workers"), nil
 	case "reset":
 		for _, each := range named.Range {
 			if cl, ok := each.(*client); ok {

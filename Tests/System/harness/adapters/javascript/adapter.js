@@ -3,11 +3,12 @@
 import { setMaxListeners } from "node:events";
 import { createInterface } from "node:readline";
 import { InvalidRequestError, RefusedError, TidingsError } from "tidings";
-import { connect, createGrants, createToken } from "tidings/server";
+import { connect, createGrants, createToken, DeadLetter } from "tidings/server";
 import WebSocket from "ws";
 
 const clients = {};
 const subscriptions = {};
+const workers = {};
 const notes = {}; // the retries of a client, or the filters that a subscription has lost
 let control = new AbortController();
 
@@ -149,7 +150,7 @@ class Handlers extends Inbox {
 const commands = {
   features: () => [
     ...["catch-up", "own-ca", "retry-reports", "newest", "grants", "partial-refusal", "changing-filters", "presence"],
-    ...["connection-check", "signing", "load", "moderation"],
+    ...["connection-check", "signing", "load", "moderation", "workers"],
   ],
 
   reset() {
@@ -233,6 +234,27 @@ const commands = {
     const options = { [publish ? "publish" : "subscribe"]: topic, expiresInSeconds: expiresIn };
     return (await createGrants(secret, user, options).catch(asInvalidRequest))[topic];
   },
+
+  work({ name, client, group, filter, url, ackWait, retryDelay, ...options }) {
+    async function handler({ topic, position, attempt, data: text }) {
+      const response = await fetch(url, { method: "POST", body: JSON.stringify({ topic, position, attempt, text }) });
+      const answer = await response.text();
+      if (!response.ok) throw new (response.status === 422 ? DeadLetter : Error)(answer);
+    }
+    const stopping = new AbortController();
+    control.signal.addEventListener("abort", () => stopping.abort());
+    const times = { ackWait: ackWait && ackWait * 1000, retryDelay: retryDelay && retryDelay * 1000 };
+    const ended = clients[client].work(group, filter, handler, { ...options, ...times, signal: stopping.signal });
+    ended.catch(() => {}); // It is the reply to a later command.
+    workers[name] = { stopping, ended };
+  },
+
+  stopWork({ name }) {
+    workers[name].stopping.abort();
+    return workers[name].ended;
+  },
+
+  awaitWork: ({ name }) => workers[name].ended,
 
   removeMessage: ({ client, topic, position }) => clients[client].removeMessage(topic, position),
   removeFromRoom: ({ client, user, topic }) => clients[client].removeFromRoom(user, topic),

@@ -5,18 +5,20 @@ import json
 import logging
 import ssl
 import sys
+import urllib.error
 import urllib.request
 
 import tidings
 
 clients, subscriptions, notes, newest_items, sources, waits = {}, {}, {}, {}, {}, {}
+workers = {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
 async def features():
     return (
         "catch-up addresses own-ca retry-reports message-cursors newest grants partial-refusal changing-filters signing "
-        "consumers load moderation"
+        "consumers load moderation workers"
     ).split()
 
 
@@ -168,6 +170,29 @@ async def history(client, topic, count, before=None, upTo=None):
         describe(message) | {"position": message.position}
         for message in await clients[client].history(topic, before=before, up_to=upTo, limit=count)
     ]
+
+
+async def work(name, client, group, filter, url, ackWait=30, retryDelay=1, **options):
+    def handler(job):
+        body = json.dumps({"topic": job.topic, "position": job.position, "attempt": job.attempt, "text": job.data})
+        try:
+            urllib.request.urlopen(url, body.encode()).close()
+        except urllib.error.HTTPError as error:
+            raise (tidings.DeadLetter if error.code == 422 else RuntimeError)(error.read().decode()) from None
+
+    running = clients[client].work(group, filter, handler, ack_wait=ackWait, retry_delay=retryDelay, **options)
+    workers[name] = asyncio.create_task(running)
+
+
+async def stopWork(name):
+    workers[name].cancel()
+    await awaitWork(name)
+
+
+async def awaitWork(name):
+    await asyncio.wait([workers[name]])
+    if not workers[name].cancelled():
+        workers[name].result()
 
 
 async def run(id, op, **arguments):

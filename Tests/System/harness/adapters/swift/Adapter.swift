@@ -87,7 +87,7 @@ enum Adapter {
     case "features":
       return [
         "addresses", "retry-reports", "message-cursors", "newest", "grants", "partial-refusal", "connection-check",
-        "consumers", "load", "moderation", "catch-up", "changing-filters", "presence", "signing",
+        "consumers", "load", "moderation", "catch-up", "changing-filters", "presence", "signing", "workers",
       ]
     case "reset":
       for task in tasks { task.cancel() }

@@ -1,0 +1,249 @@
+"""The workers of all libraries for backends. Each handler asks the test what to do with its job."""
+
+import collections
+import itertools
+import json
+import threading
+import time
+import types
+
+from harness import clients_cluster
+from harness.access import create_token
+from harness.clients import PATIENCE, Library, website
+from harness.clients_cluster import SECRET, needs, numbers, token
+from harness.node import until
+
+ACK_WAIT = 2
+DONE = 200, {}, ""
+ADMIN = {"Authorization": f"Bearer {create_token(SECRET.encode(), 'root', 3600)}"}
+
+
+class WorkerTests(clients_cluster.LibrariesTestCase):
+    def setUp(self):
+        super().setUp()
+        self.token_url = self.enterContext(website(lambda _: (200, {}, token()))).url
+        for library in self.libraries.values():
+            library.group = f"{self._testMethodName}-{library.name}"
+            library.jobs = []
+            library.may_finish = threading.Event()
+
+    def tearDown(self):
+        for library in self.libraries.values():
+            library.may_finish.set()
+        super().tearDown()
+
+    def work(self, library, handle=lambda _: DONE, url=None, process=None, **options):
+        """Starts a worker, and returns its name. `library.jobs` lists what all its workers have begun."""
+
+        def answer(request):
+            job = types.SimpleNamespace(
+                **json.loads(request[request.index("{") :]), worker=name, began=time.monotonic()
+            )
+            library.jobs.append(job)
+            return handle(job)
+
+        process = process or library
+        name = f"worker-{next(library.numbers)}"
+        client = process.connect(url or library.url, token_url=self.token_url)
+        options = {"group": library.group, "filter": f"{library.topic}/#", "ackWait": ACK_WAIT} | options
+        process.call("work", name=name, client=client.name, url=self.enterContext(website(answer)).url, **options)
+        return name
+
+    def add_jobs(self, library, texts):
+        """They are on several shards."""
+        self.store([{"topic": f"{library.topic}/{text}", "data": text} for text in texts])
+
+    def wait_for_jobs(self, library, count):
+        until(lambda: len(library.jobs) >= count, PATIENCE, f"{count} jobs to begin")
+
+    def until_released(self, library):
+        return lambda _: library.may_finish.wait(PATIENCE) and DONE
+
+    def wait_until_done(self, library, count):
+        """Returns the text and the attempt of each job that has begun, when at least `count` have, and the group has none left."""
+
+        def is_done():
+            (group,) = self.second.json(f"/v1/groups?name={library.group}", ADMIN)["items"]
+            return group.get("lag", {}).get("messages") == 0
+
+        self.wait_for_jobs(library, count)
+        until(is_done, PATIENCE, "all jobs to be done")
+        return [(job.text, job.attempt) for job in library.jobs]
+
+    def dead_letters(self, library):
+        events = self.second.json("/v1/history?topic=$tidings/failures&limit=1000", ADMIN)["events"]
+        return [event["properties"] for event in events if event["properties"]["failed-filter"] == f"{library.topic}/#"]
+
+    @needs("workers")
+    def test_long_job(self):
+        """A job that was published before the first worker, and takes three times ackWait, runs once"""
+
+        def check(library):
+            self.add_jobs(library, ["long"])
+            for _ in range(2):
+                self.work(library, lambda _: time.sleep(3 * ACK_WAIT) or DONE)
+            self.assertEqual(self.wait_until_done(library, 1), [("long", 1)])
+
+        self.each(check)
+
+    @needs("workers")
+    def test_long_job_survives(self):
+        """A job that has just begun runs once, although its connection breaks, or its edge is stopped or killed"""
+
+        def begin(library):
+            library.jobs.clear()
+            library.may_finish.clear()
+            library.workers = [self.work(library, self.until_released(library), ackWait=2 * ACK_WAIT)]
+            self.add_jobs(library, ["long"])
+            self.wait_for_jobs(library, 1)
+            library.workers.append(self.work(library, url=self.second.url))
+
+        def finish(library):
+            library.may_finish.set()
+            self.assertEqual(self.wait_until_done(library, 1), [("long", 1)])
+            for name in library.workers:
+                library.call("stopWork", name=name)
+
+        def cut():
+            self.each(lambda library: library.balancer.cut())
+
+        for trouble in (cut, self.first.terminate, self.first.kill):
+            if not self.first.is_running:
+                self.first.start()
+            self.each(begin)
+            trouble()
+            time.sleep(3 * ACK_WAIT)  # Longer than the group keeps a job that is not extended.
+            self.each(finish)
+
+    @needs("workers")
+    def test_failing_job(self):
+        """It comes back after growing delays, holds up no other job meanwhile, and ends in the dead-letter queue"""
+
+        def check(library):
+            self.add_jobs(library, ["bad"])
+            self.work(
+                library, lambda job: DONE if job.text == "good" else (500, {}, "no paper"), attempts=4, retryDelay=0.5
+            )
+            self.wait_for_jobs(library, 3)
+            self.add_jobs(library, ["good"])
+            self.assertEqual(
+                self.wait_until_done(library, 5), [("bad", 1), ("bad", 2), ("bad", 3), ("good", 1), ("bad", 4)]
+            )
+            times = [job.began for job in library.jobs if job.text == "bad"]
+            for (before, after), delay in zip(itertools.pairwise(times), (0.5, 1, 2)):
+                self.assertGreaterEqual(after - before, delay)
+            (failure,) = self.dead_letters(library)
+            self.assertEqual(failure["failed-attempts"], "4")
+            self.assertIn("no paper", failure["failed-reason"])
+
+        self.each(check)
+
+    @needs("workers")
+    def test_dead_letter(self):
+        def check(library):
+            self.add_jobs(library, ["bad"])
+            self.work(
+                library, lambda job: (500, {}, "") if job.attempt == 1 else (422, {}, "too large"), retryDelay=0.1
+            )
+            self.assertEqual(self.wait_until_done(library, 2), [("bad", 1), ("bad", 2)])
+            failures = [
+                (failure["failed-reason"], failure["failed-attempts"]) for failure in self.dead_letters(library)
+            ]
+            self.assertEqual(failures, [("too large", "2")])
+
+        self.each(check)
+
+    @needs("workers")
+    def test_killed_worker(self):
+        """Another worker gets its jobs, as their second attempt"""
+
+        def check(library):
+            self.add_jobs(library, numbers(3))
+            with Library(library.name, library.process.args) as doomed:
+                self.work(library, self.until_released(library), process=doomed, concurrency=3)
+                self.wait_for_jobs(library, 3)
+                self.work(library)
+            self.assertCountEqual(self.wait_until_done(library, 6), itertools.product(numbers(3), (1, 2)))
+
+        self.each(check)
+
+    @needs("workers")
+    def test_concurrency(self):
+        """Eight handlers run at once, and no more, also when a new stream brings further jobs"""
+
+        def check(library):
+            self.add_jobs(library, numbers(40))
+            self.work(library, self.until_released(library), concurrency=8)
+            self.wait_for_jobs(library, 8)
+            library.balancer.cut()
+            time.sleep(2 * ACK_WAIT)
+            self.assertEqual(len(library.jobs), 8)
+            library.may_finish.set()
+            self.assertCountEqual(self.wait_until_done(library, 40), [(text, 1) for text in numbers(40)])
+
+        self.each(check)
+
+    @needs("workers")
+    def test_stopping_worker(self):
+        """It finishes its running jobs, however long they take. Meanwhile another worker does those that it had not begun"""
+
+        def check(library):
+            self.add_jobs(library, numbers(10))
+            first = self.work(library, self.until_released(library), concurrency=2)
+            self.wait_for_jobs(library, 2)
+            library.balancer.cut()  # The new stream brings two jobs that must wait.
+            time.sleep(ACK_WAIT)
+            stopped = library.send("stopWork", name=first)
+            self.work(library)
+            self.wait_for_jobs(library, 10)
+            time.sleep(2 * ACK_WAIT)
+            self.assertFalse(stopped.done())
+            library.may_finish.set()
+            stopped.result(PATIENCE)
+            self.assertCountEqual(self.wait_until_done(library, 10), [(text, 1) for text in numbers(10)])
+            self.assertEqual(collections.Counter(job.worker for job in library.jobs)[first], 2)
+
+        self.each(check)
+
+    @needs("workers")
+    def test_stopping_busy_workers(self):
+        """The jobs that are on their way to a worker when it stops lose no attempt"""
+
+        def check(library):
+            self.add_jobs(library, numbers(200))
+            while len(library.jobs) < 200:
+                goal = min(200, len(library.jobs) + 20)
+                name = self.work(library, concurrency=4, ackWait=30)
+                self.wait_for_jobs(library, goal)
+                library.call("stopWork", name=name)
+            self.assertCountEqual(self.wait_until_done(library, 200), [(text, 1) for text in numbers(200)])
+
+        self.each(check)
+
+    @needs("workers")
+    def test_closed_and_cleared_topics(self):
+        """The last message of a topic is one job. A notice without a message is none, and does not block the group"""
+
+        def check(library):
+            self.store(
+                [
+                    {"topic": f"{library.topic}/a", "data": "last", "close": True},
+                    {"topic": f"{library.topic}/b", "close": True},
+                    {"topic": f"{library.topic}/c", "data": "value", "retain": True},
+                ]
+            )
+            self.assertEqual(self.second.request("DELETE", f"/v1/topics/{library.topic}/c")[0], 200)
+            self.work(library, ackWait=30)
+            self.assertCountEqual(self.wait_until_done(library, 2), [("last", 1), ("value", 1)])
+
+        self.each(check)
+
+    @needs("workers")
+    def test_refused_worker(self):
+        def check(library):
+            name = self.work(library, filter="private/#")
+            self.fails("ForbiddenError", "private/#", lambda: library.call("awaitWork", name=name))
+            name = self.work(library, since="yesterday")
+            self.fails("InvalidRequestError", "since must be", lambda: library.call("awaitWork", name=name))
+
+        self.each(check)
