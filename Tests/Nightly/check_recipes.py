@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -B
-"""Runs the pages of docs/tutorials/progress.md and docs/guides/html.md in a browser, with Celery, Turbo, htmx and Datastar from PyPI.
+"""Runs the pages of docs/tutorials/progress.md and docs/guides/html.md in a browser, with Turbo, htmx and Datastar from PyPI.
 It takes two minutes.
 usage: Tests/Nightly/check_recipes.py [unittest's options]
 """
@@ -19,11 +19,10 @@ sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[1] / "System"))
 from harness import tools
 from harness.browser import BrowserTestCase
 from harness.documents import Document
-from harness.node import ROOT, free_port, until
+from harness.node import ROOT
 from harness.python_client import serve
 
 PATIENCE = 60  # seconds
-CELERY = ("celery[redis]==5.7.0", "httpx==0.29.0")
 # These packages contain the scripts of htmx, Turbo and Datastar. Their Python code is not used.
 SCRIPTS = (
     "--no-deps",
@@ -88,48 +87,24 @@ class RecipeTests(BrowserTestCase):
         self.assertTrue(10 <= percent < 100, percent)
         self.assertEqual(self.shows(self.open_job(topic), "failed: The producer has disappeared."), percent)
 
-    def test_script(self):
+    def test_jobs(self):
         def start(seconds):
-            process, output = self.guide.start(f"python3 script.py {seconds}")
-            return until(lambda: self.guide.text(output), PATIENCE, "the topic").splitlines()[0], process
+            return self.shell(f"""python3 -c 'import jobs; print(jobs.start_export("ann", {seconds}))'""")
 
         self.start_jobs()
-        complete, _ = start(0.1)
+        complete = start(0.1)
+        self.assertEqual(self.shows(self.open_job(complete), "running"), 0)
+        worker, _ = self.guide.start("python3 jobs.py")
         self.assertEqual(self.shows(self.open_job(complete), "complete"), 100)
-        self.shows(self.open_job(start(601)[0]), "failed: This export is too large.")
-        self.shows(self.open_job(start(-1)[0]), "failed: The producer has failed (ValueError).")
+        self.shows(self.open_job(start(601)), "failed: This export is too large.")
+        self.shows(self.open_job(start(-1)), "failed: The producer has failed (ValueError).")
         self.shows(self.open_job("jobs/ann/old"), "expired: The run has expired, was deleted, or has never started.")
-        topic, process = start(40)
-        page = self.open_running_job(topic)
+        page = self.open_running_job(start(40))
         page.run('document.querySelector("button").click()')
         self.shows(page, "stopped")
-        self.assertEqual(process.wait(10), 0)
-        self.check_death(*start(40))
+        self.check_death(start(40), worker)
         self.sign_in("bob")
         self.open_job(complete).until('document.querySelector("output").value.startsWith("You may not")')
-
-    def test_celery(self):
-        def start(seconds):
-            return self.shell(f"""{programs}/python -c 'import tasks; print(tasks.start_export("ann", {seconds}))'""")
-
-        programs = tools.installed("celery", *CELERY) / "bin"
-        self.start_jobs()
-        port = free_port()
-        self.guide.start(f"redis-server --port {port} --bind 127.0.0.1 --save ''")
-        self.guide.variables["CELERY_BROKER_URL"] = f"redis://127.0.0.1:{port}"
-        topic = start(0.1)
-        queued = self.open_job(topic)
-        self.assertEqual(self.shows(queued, "running"), 0)
-        (command,) = ["\n".join(block.lines) for block in self.guide.blocks if block.kind == "sh"]
-        worker, output = self.guide.start(f"{programs}/{command} --loglevel info")
-        self.assertEqual(self.shows(queued, "complete"), 100)
-        self.shell(f"""{programs}/python -c 'import tasks; tasks.run_export.delay("{topic}", 0.1)'""")
-        until(
-            lambda: "raised expected: RunTakenError" in self.guide.text(output),
-            PATIENCE,
-            "the second delivery to be refused",
-        )
-        self.check_death(start(40), worker)
 
     def test_html(self):
         packages = tools.installed("page-scripts", *SCRIPTS)

@@ -286,7 +286,7 @@ CHECKS = {
         shares=True,
     ),
     "recipes": Step(
-        "the recipes for jobs, Celery, Turbo, htmx and Datastar in a browser",
+        "the recipes for jobs, Turbo, htmx and Datastar in a browser",
         "Tests/Nightly/check_recipes.py",
         nightly="",
         gate="",

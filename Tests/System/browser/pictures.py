@@ -173,6 +173,15 @@ def notification_bell(browser, example):
     return page
 
 
+def unseen_messages(browser, example):
+    for text in ("Lunch at noon?", "I have booked the table by the window.", "Are you coming?"):
+        example.node.publish("inbox/ann", text)
+    page = browser.open(example.serve_page(), size=(760, 400))
+    set_color_scheme(page, "light")
+    page.until('document.querySelectorAll("li").length === 3')
+    return page
+
+
 def private_messages(browser, example):
     for part in ("openssl", "tidings serve", "add ann", "add bob"):
         example.run_command(example.command_with(part))
@@ -214,7 +223,7 @@ def worker_group(browser, example):
         return example.text(workers[name][1])
 
     until(lambda: all("waits" in text(name) for name in workers), 20, "the workers to join")
-    example.run_command(example.command_with("tidings pub"))
+    example.run_command(example.command_with("seq -f"))
     until(lambda: text("bob").count("did") >= 3, 20, "bob's third job")
     os.killpg(workers["bob"][0].pid, signal.SIGKILL)
     until(lambda: len(example.published("results")) == 40, 40, "all results")
@@ -256,6 +265,7 @@ def main(wanted):
             database_chat,
             shared_text,
             notification_bell,
+            unseen_messages,
             private_messages,
             log_tail,
             worker_group,

@@ -1,14 +1,18 @@
 """The examples in docs/examples: each is started with the commands in its README, and survives the failures that the README mentions."""
 
+import contextlib
 import json
 import os
 import re
 import signal
 
+from harness import tools
 from harness.browser import Browser, BrowserTestCase
 from harness.documents import Document
 from harness.examples import Example
 from harness.node import ROOT, until
+from harness.web_push import PushService
+from harness.websocket import WebSocket
 
 LIVE = 'document.getElementById("link").textContent === "live"'
 CARDS = """Object.fromEntries([...document.querySelectorAll("article[id]")].map((card) =>
@@ -443,6 +447,38 @@ class ExampleTests(BrowserTestCase):
             self.assertEqual((job, properties["failed-attempts"]), ("crash", "3"))
             example.run_command("tidings pub jobs 'picture 2'")
             until(lambda: len(example.published("results")) == 2, 25, "the last worker to do the next job")
+
+    def test_unseen_messages(self):
+        """Unseen messages: a reader gets no push, and a silent phone and an absent user each get one that only they can decrypt"""
+        python = tools.installed("pywebpush", "pywebpush==2.5.0", "httpx==0.29.0") / "bin" / "python"
+        with Example("unseen-messages") as example, PushService(python) as service:
+            program = example.directory / "notify.py"
+            program.write_text(
+                re.sub(r"(?m)^PUSH_SERVICES = .*", f"PUSH_SERVICES = '{service.url}/'", program.read_text())
+            )
+            for user in ("ann", "bob", "cid", "gone"):
+                example.node.publish(f"devices/{user}", json.dumps(service.subscribe(user)), method="PUT")
+            _, output = example.start(f"{python} notify.py key.pem 3")
+            until(lambda: "waiting" in example.text(output), 30, "the worker to start")
+            reader = self.browser.open(f"{example.serve_page()}?user=ann")
+            with contextlib.closing(WebSocket(example.node.port)) as phone:
+                phone.send({"op": "presence", "topic": "inbox/bob", "member": {"id": "bob"}})
+                until(lambda: example.node.json("/v1/presence?topic=inbox/bob")["count"] == 1, 10, "bob to be present")
+                for user in ("ann", "bob", "cid", "gone"):
+                    example.node.publish(f"inbox/{user}", f"Hello, {user}")
+                reader.until('document.querySelector("li")?.textContent === "Hello, ann"')
+                until(lambda: len(example.text(output).splitlines()) >= 5, 30, "the worker to decide")
+                self.assertEqual(example.node.json("/v1/presence?topic=inbox/bob")["count"], 1)
+            self.assertCountEqual(
+                example.text(output).splitlines()[1:],
+                ["no push for ann", "pushed to bob", "pushed to cid", "gone wants no more pushes"],
+            )
+            self.assertEqual(
+                service.decrypted(), {user: [{"text": f"Hello, {user}", "unseen": 1}] for user in ("bob", "cid")}
+            )
+            self.assertEqual(service.senders, {example.node.get("/v1/topics/push-key")[2].decode()})
+            self.assertEqual(example.node.get("/v1/topics/devices/gone")[0], 404)
+            self.check(reader)
 
     def test_readme(self):
         """The page in the README shows what its program publishes"""
