@@ -42,7 +42,7 @@ import tidings.*;
 public final class Adapter {
   static final List<String> FEATURES =
       List.of("catch-up", "addresses", "own-ca", "retry-reports", "message-cursors", "newest", "grants",
-          "partial-refusal", "changing-filters", "presence", "connection-check", "signing", "consumers");
+          "partial-refusal", "changing-filters", "presence", "connection-check", "signing", "consumers", "workers");
   static final Gson GSON = new GsonBuilder().serializeNulls().create();
   static final HexFormat HEX = HexFormat.of();
   static final OkHttpClient HTTP = new OkHttpClient.Builder().readTimeout(Duration.ofSeconds(120)).build();
