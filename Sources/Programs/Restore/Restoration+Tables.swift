@@ -168,19 +168,23 @@ extension Restoration {
   private func progress(of session: StoredSession, _ client: Bytes) throws(RestoreError) -> Bytes {
     let stored = session.progress
     let storedSubscriptions = session.subscriptions
-    guard !stored.isEmpty else { return stored }
-    var progress: MQTTSessionProgress
+    guard !stored.isEmpty || session.expiry > 0 else { return stored }
+    var progress = MQTTSessionProgress()
     var filters: [Filter?] = []
+    var receivesExactlyOnce = false
     do {
-      progress = try MQTTSessionProgress(decoding: stored.bytes)
+      if !stored.isEmpty { progress = try MQTTSessionProgress(decoding: stored.bytes) }
       if !storedSubscriptions.isEmpty {
-        filters = try MQTTSessionState.subscriptions(decoding: storedSubscriptions.bytes).map { stored in
+        let subscriptions = try MQTTSessionState.subscriptions(decoding: storedSubscriptions.bytes)
+        receivesExactlyOnce = subscriptions.contains { $0.subscription.qos == .exactlyOnce }
+        filters = try subscriptions.map { stored in
           let bytes = stored.subscription.filter
           return Filter.validationError(bytes.bytes) == nil ? try Filter(bytes) : nil
         }
       }
     } catch { throw RestoreError("the MQTT session of '\(Owner.unqualify(client).text)' cannot be read: \(error)") }
 
+    forgetHandshakes(of: &progress, receivesExactlyOnce: receivesExactlyOnce)
     for index in progress.cursors.indices {
       let own = progress.cursors[index].subscriptions.compactMap { $0 < filters.count ? filters[$0] : nil }
       progress.cursors[index].shardCursors = shardCursors(progress.cursors[index], of: own)
@@ -201,6 +205,15 @@ extension Restoration {
         "the MQTT session of '\(Owner.unqualify(client).text)' would be too large; choose fewer shards")
     }
     return bytes.freeze()
+  }
+
+  /// The client has gone on since the backup, so neither side may take a new QoS 2 message for the repeat of an old one.
+  private func forgetHandshakes(of progress: inout MQTTSessionProgress, receivesExactlyOnce: Bool) {
+    // The client may have released these identifiers, and uses them again for other messages.
+    progress.unreleased = []
+    // The numbers are in idempotency keys, and a shard that was copied later can have higher ones than the session.
+    progress.lastNumber = max(progress.lastNumber, base.value)
+    if receivesExactlyOnce, level >= .fourth { progress.doubtfulIdentifiers = .max }
   }
 
   private func shardCursors(_ old: MQTTSessionProgress.SubscriptionCursor, of filters: [Filter])

@@ -20,6 +20,7 @@ public final class Restoration {
   /// The ID of the new cluster.
   public let cluster: ClusterID
   private let parent: ClusterID?
+  let level: FormatLevel
   var targets: [RestoredState]
   /// The last offset that each new shard has used.
   var ends: [Offset]
@@ -42,6 +43,7 @@ public final class Restoration {
     throws(TopicError)
   {
     self.oldShards = oldShards
+    level = settings.level
     keepsPositions = oldShards.splits.elementsEqual(wanted.splits) { $0.parent == $1.parent && $0.test == $1.test }
     // Other shards get logs of their own, and inherit nothing.
     let splits =

@@ -22,6 +22,7 @@ extension MQTTSessionPersistence {
     }
     var progress = MQTTSessionProgress()
     progress.nextPacketIdentifier = channel.nextPacketIdentifier
+    progress.doubtfulIdentifiers = channel.doubtfulIdentifiers
     progress.lastNumber = lastNumber
     progress.unreleased = unreleased(of: channel)
     progress.inFlight = channel.messagesInFlight
@@ -53,6 +54,7 @@ extension MQTTSessionPersistence {
     }
     if !kept.progress.isEmpty { progress = try MQTTSessionProgress(decoding: kept.progress.bytes) }
     state.nextPacketIdentifier = progress.nextPacketIdentifier
+    state.doubtfulIdentifiers = progress.doubtfulIdentifiers
     // If the last owner failed, it may have accepted more messages than are stored here. They are recognised by their
     // numbers.
     state.unreleased = progress.unreleased.filter(\.isAccepted).map(\.packetIdentifier)

@@ -110,6 +110,7 @@ extension MQTTChannel {
   private mutating func resume(_ session: MQTTSessionState, into output: inout MQTTChannelOutput) {
     active.incoming.resume(session.unreleased)
     active.outgoing.resume(session.inFlight, next: session.nextPacketIdentifier)
+    active.outgoing.doubt(identifiers: session.doubtfulIdentifiers)
     // [MQTT-4.4.0-1]. PUBREL is sent immediately, PUBLISH when the caller has provided the message.
     for index in 0..<active.outgoing.count where active.outgoing[index].currentStage == .received {
       send(.release, active.outgoing[index].identifier, into: &output)

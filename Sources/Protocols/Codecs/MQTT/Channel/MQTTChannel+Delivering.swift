@@ -35,6 +35,7 @@ extension MQTTChannel {
     if delivery.qos != .atMostOnce {
       guard active.outgoing.window > 0 else { return .windowFull }
       head.packetIdentifier = active.outgoing.freeIdentifier()
+      if active.outgoing.doubtfulIdentifiers > 0 { send(.release, head.packetIdentifier, into: &output) }
     }
     guard append(&head, delivery, rendering, of: bytes, into: &output) else { return .tooLarge }
     if delivery.qos != .atMostOnce { active.outgoing.send(delivery.qos, token: delivery.token) }
@@ -129,6 +130,8 @@ extension MQTTChannel {
     let entry = active.outgoing[index]
     switch (ack.step, entry.isExactlyOnce, entry.currentStage) {
     case (.acknowledged, false, _), (.complete, true, .received): finish(index, into: &output)
+    // The answer to the PUBREL that has preceded the message.
+    case (.complete, _, .sent) where active.outgoing.releasesAhead: break
     case (.received, true, .received): send(.release, identifier, into: &output)
     // The client refuses the message and does not store its identifier (section 4.3.3).
     case (.received, true, _) where ack.reasonCode.isFailure: finish(index, into: &output)

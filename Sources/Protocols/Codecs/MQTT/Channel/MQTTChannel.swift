@@ -212,6 +212,8 @@ public struct MQTTChannel: ~Copyable {
 
   public var nextPacketIdentifier: UInt16 { activity?.outgoing.nextIdentifier ?? idleNextIdentifier }
 
+  public var doubtfulIdentifiers: UInt16 { activity?.outgoing.doubtfulIdentifiers ?? 0 }
+
   /// The unacknowledged messages, in the order in which they were sent.
   public var messagesInFlight: [MQTTSessionState.InFlight] {
     guard let outgoing = activity?.outgoing else { return [] }

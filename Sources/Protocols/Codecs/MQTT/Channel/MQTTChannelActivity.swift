@@ -17,7 +17,7 @@ final class MQTTChannelActivity {
   /// Waiting actions count as messages or requests without an answer.
   var isIdle: Bool {
     incoming.unansweredCount == 0 && incoming.unreleased.isEmpty && requests.count == 0 && outgoing.count == 0
-      && incomingAliases.isEmpty && outgoingAliases.isEmpty && closesAt == nil
+      && incomingAliases.isEmpty && outgoingAliases.isEmpty && closesAt == nil && outgoing.doubtfulIdentifiers == 0
   }
 
   /// Whether so much is unanswered that the client must wait.

@@ -38,6 +38,10 @@ struct MQTTOutgoingMessages {
   private var ring = Queue<Entry>()
   private var identifiers = MQTTIdentifierSet()
   private var next: UInt16 = 1
+  /// See `MQTTSessionState.doubtfulIdentifiers`.
+  private(set) var doubtfulIdentifiers: UInt16 = 0
+  /// Whether this connection began with doubtful identifiers, so that a PUBCOMP can answer their PUBREL.
+  private(set) var releasesAhead = false
   private var maximumInFlight = 0
   private var quota = 0
   /// The number of messages to send again. All of them are at or after `resendFrom`, and those before `requestFrom` are
@@ -71,6 +75,11 @@ struct MQTTOutgoingMessages {
     }
   }
 
+  mutating func doubt(identifiers count: UInt16) {
+    doubtfulIdentifiers = count
+    releasesAhead = count > 0
+  }
+
   /// How many more messages can be sent. 0 while old messages have to be sent again, to preserve the order
   /// ([MQTT-4.6.0-1]).
   var window: Int { resendCount > 0 ? 0 : max(0, min(quota, maximumInFlight - ring.count)) }
@@ -81,7 +90,10 @@ struct MQTTOutgoingMessages {
     return next
   }
 
-  private mutating func advance() { next = next == 0xffff ? 1 : next + 1 }
+  private mutating func advance() {
+    next = next == 0xffff ? 1 : next + 1
+    if doubtfulIdentifiers > 0 { doubtfulIdentifiers -= 1 }
+  }
 
   /// Registers a message that was sent with `freeIdentifier`.
   mutating func send(_ qos: MQTTQoS, token: UInt64) {

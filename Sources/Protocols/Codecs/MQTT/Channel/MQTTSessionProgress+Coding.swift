@@ -8,15 +8,19 @@ public import Core
 //   cursors     count and numbers of subscriptions; count of shard cursors, and for each: shard << 1 | needs current values,
 //               start, offset - start, and if it needs current values the offset of the last one that was sent
 //   gaps        only in version 2, which is used only if there are gaps: u8 reason, shard, from, to, 0 or 1 + skipped
+// Version 3 is used only while there are doubtful identifiers. It has the gaps, and then that count as a u16. Only a
+// restore begins it, from `FormatLevel.fourth` on.
 
 private let version: UInt8 = 1
 private let versionWithGaps: UInt8 = 2
+private let versionWithDoubts: UInt8 = 3
 private let exactlyOnce: UInt8 = 1
 private let received: UInt8 = 2
 
 extension MQTTSessionProgress {
   public func encode(into buffer: inout ByteBuffer) {
-    buffer.append(gaps.isEmpty ? version : versionWithGaps)
+    let written = doubtfulIdentifiers > 0 ? versionWithDoubts : gaps.isEmpty ? version : versionWithGaps
+    buffer.append(written)
     buffer.append(littleEndian: nextPacketIdentifier)
     buffer.append(number: lastNumber)
     buffer.append(number: UInt64(unreleased.count))
@@ -45,7 +49,7 @@ extension MQTTSessionProgress {
         if let after = shardCursor.valuesAfter { buffer.append(number: after) }
       }
     }
-    guard !gaps.isEmpty else { return }
+    guard written != version else { return }
     buffer.append(number: UInt64(gaps.count))
     for gap in gaps {
       buffer.append(gap.reason)
@@ -54,13 +58,14 @@ extension MQTTSessionProgress {
       buffer.append(number: gap.to)
       buffer.append(number: gap.skipped.map { $0 &+ 1 } ?? 0)
     }
+    if written == versionWithDoubts { buffer.append(littleEndian: doubtfulIdentifiers) }
   }
 
   /// Decodes the output of `encode`. Rejects everything else, including other encodings of the same values.
   public init(decoding bytes: RawSpan) throws(MQTTSessionDecodeError) {
     var reader = FieldReader<MQTTSessionDecodeError>(bytes)
     let written = try reader.u8()
-    guard written == version || written == versionWithGaps else { throw .unknownVersion }
+    guard (version...versionWithDoubts).contains(written) else { throw .unknownVersion }
     nextPacketIdentifier = try reader.u16()
     guard nextPacketIdentifier != 0 else { throw .invalidValue }
     lastNumber = try reader.number()
@@ -75,9 +80,10 @@ extension MQTTSessionProgress {
     }
     for _ in 0..<(try reader.count(size: 8)) { backlog.append(try reader.u64()) }
     for _ in 0..<(try reader.count(size: 2)) { cursors.append(try reader.subscriptionCursor()) }
-    if written == versionWithGaps {
+    if written != version {
       for _ in 0..<(try reader.count(size: 5)) { gaps.append(try reader.gap()) }
-      guard !gaps.isEmpty else { throw .invalidValue }
+      if written == versionWithDoubts { doubtfulIdentifiers = try reader.u16() }
+      guard written == versionWithDoubts ? doubtfulIdentifiers > 0 : !gaps.isEmpty else { throw .invalidValue }
     }
     guard reader.isAtEnd else { throw .trailingBytes }
   }

@@ -71,6 +71,8 @@ public struct MQTTSessionProgress: Hashable, Sendable {
 
   /// Where the search for a free packet identifier continues.
   public var nextPacketIdentifier: UInt16 = 1
+  /// See `MQTTSessionState.doubtfulIdentifiers`.
+  public var doubtfulIdentifiers: UInt16 = 0
   /// The `number` of the most recent QoS 2 message from the client.
   public var lastNumber: UInt64 = 0
   /// Unreleased messages, in ascending order of packet identifiers.

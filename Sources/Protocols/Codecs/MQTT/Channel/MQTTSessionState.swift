@@ -39,6 +39,10 @@ public struct MQTTSessionState: Hashable, Sendable {
   public var inFlight: [InFlight] = []
   /// Where the search for a free packet identifier continues.
   public var nextPacketIdentifier: UInt16 = 1
+  /// How many packet identifiers, from the next one on, the client may still hold for QoS 2 messages that this state
+  /// does not know, because it is from a backup. The client would take a new message with such an identifier for a
+  /// repeat, so a PUBREL precedes each message.
+  public var doubtfulIdentifiers: UInt16 = 0
 
   public init() {}
 }

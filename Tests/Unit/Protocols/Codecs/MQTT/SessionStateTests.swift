@@ -89,7 +89,10 @@ import Testing
       let subscriptions = try Self.subscriptions($0.array)
       return (subscriptions, Bytes(Self.encoded(subscriptions)))
     }
-    try samples.check("progress", examples: (0..<40).map { _ in Bytes(Self.encoded(Self.progress(&chance))) }) {
+    var restored = MQTTSessionProgress()
+    restored.doubtfulIdentifiers = 513
+    let examples = (0..<40).map { _ in Self.progress(&chance) } + [restored]
+    try samples.check("progress", examples: examples.map { Bytes(Self.encoded($0)) }) {
       let progress = try Self.progress($0.array)
       return (progress, Bytes(Self.encoded(progress)))
     }
@@ -201,7 +204,9 @@ import Testing
     func refusal(_ bytes: [UInt8]) -> MQTTSessionDecodeError? {
       SessionStateTests.decodeError { () throws(MQTTSessionDecodeError) in try SessionStateTests.progress(bytes) }
     }
-    #expect(refusal([3, 1, 0, 0, 0, 0, 0, 0]) == .unknownVersion)
+    #expect(refusal([4, 1, 0, 0, 0, 0, 0, 0]) == .unknownVersion)
+    // Version 3 must contain doubtful identifiers.
+    #expect(refusal([3, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0]) == .invalidValue)
     // Version 2 must contain gaps.
     #expect(refusal([2, 1, 0, 0, 0, 0, 0, 0, 0]) == .invalidValue)
     #expect(refusal([1, 0, 0, 0, 0, 0, 0, 0]) == .invalidValue)
