@@ -342,7 +342,7 @@ class Drill:
         self.store.tidings("backup", f"{PLACE}-full", *url)
         self.store.assert_refuses("has a backup already", "backup", f"{PLACE}-full", *url)
         copy = self.folder / "full"
-        self.store.tidings("restore", "--data", copy, "--hold-webhooks", "--shards", "5", f"{PLACE}-full")
+        self.store.tidings("restore", "--copy", "drill", "--data", copy, "--shards", "5", f"{PLACE}-full")
         assert json.loads(run(BINARY, "export", "--data", copy))["data"] == "message"
 
     def measure_idle_writes(self):
@@ -381,7 +381,7 @@ class Drill:
     def recover(self, disaster):
         """Follows docs/operate/backup.md. This is the real recovery, so it does not hold the webhooks."""
         began = time.monotonic()
-        log(self.store.tidings("restore", "--data", self.cluster.brokers[0].data, PLACE))
+        log(self.store.tidings("restore", "--replace", "--data", self.cluster.brokers[0].data, PLACE))
         restored = time.monotonic()
         self.note("seconds for tidings restore", restored - began)
         for node in (*self.cluster.brokers, self.lost_edge):
@@ -413,7 +413,7 @@ class Drill:
         """The place now has the restored cluster too, with all that the first one has held."""
         log(self.store.tidings("backup", "--verify", PLACE))
         copy = self.folder / "copy"
-        self.store.tidings("restore", "--data", copy, "--hold-webhooks", PLACE)
+        self.store.tidings("restore", "--copy", "drill", "--data", copy, PLACE)
         lines = run(BINARY, "export", "--data", copy, FILTER).splitlines()
         assert {int(json.loads(line)["data"]) for line in lines} == stored, "a second restore has other messages"
         old = run(BINARY, "export", "--data", copy, "old/0").splitlines()

@@ -34,8 +34,10 @@ public struct BackupLogs: Coded {
   public var cluster: ClusterID
   /// Empty if the cluster has no name.
   public var name: String
-  /// The clusters from which this one was restored.
+  /// The clusters that this one replaces: see `ClusterSettings.predecessors`.
   public var ancestors: [ClusterID]
+  /// See `ClusterSettings.restoredAt`.
+  public var restoredAt: WallTime?
   public var level: FormatLevel
   public var shardMap: ShardMap
   /// The node's time before it asked the shards.
@@ -58,7 +60,7 @@ public struct BackupLogs: Coded {
   /// As in `BackupPage`, an offset can be the one that the client has sent.
   public func coded(by c: Coder) -> Self {
     let blank = Log(ShardID(0), entries: Bytes(), end: .zero, hasMore: false, isBehind: false)
-    return Self(
+    var answer = Self(
       cluster: c.value(cluster), name: c.text(name, atMost: 1024), ancestors: c.list(ancestors, atMost: 1024),
       level: c.value(level), shardMap: c.value(shardMap), time: c.value(time),
       logs: c.list(logs, atMost: Self.maximumShards, blank: blank) {
@@ -66,5 +68,7 @@ public struct BackupLogs: Coded {
           ShardID(c.number($0.shard.value)), entries: c.bytes($0.entries, atMost: .max),
           end: Offset(c.number($0.end.value)), hasMore: c.flag($0.hasMore), isBehind: c.flag($0.isBehind))
       })
+    answer.restoredAt = c.added(1, restoredAt, blank: .blank) { c.value($0) }
+    return answer
   }
 }

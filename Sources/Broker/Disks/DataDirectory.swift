@@ -33,6 +33,7 @@ public final class DataDirectory: Sendable {
   static let shardsName = "shards"
   /// A directory is a data directory if it has one of these files.
   public static let stateNames = StateCopies.names
+  public static let lockName = DirectoryLock.name
 
   /// Opens the directory at `path`, or creates it with the state `fresh`. `holder` describes this process for the
   /// error message of a second one: node name, process number and start time.
@@ -144,6 +145,14 @@ public final class DataDirectory: Sendable {
       return true
     }
     return false
+  }
+
+  /// Keeps nodes from using the existing directory at `path`, for the lifetime of the result.
+  public static func lock(at path: String, in files: any FileSystem, holder: String) throws(DataDirectoryError)
+    -> AnyObject
+  {
+    let root = try mappingDiskErrors(path) { () throws(DiskError) in try DirectoryHandle(path: path, in: files) }
+    return try DirectoryLock(in: root, holder: holder)
   }
 
   /// Lets the stopped node of this directory start without access control. Its logs are not touched.

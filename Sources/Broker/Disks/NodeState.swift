@@ -52,7 +52,7 @@ public struct NodeState: Equatable, Sendable {
   public var brokerAddresses: [String] = []
   /// A digest of the node's own address and its `--join`, at the time when it learned these addresses.
   public var placeDigest: UInt64?
-  /// The `--cluster-name` with which the node has entered its cluster.
+  /// The `--cluster-name` with which the node has entered its cluster, or the name that a restore has chosen.
   public var clusterName: String?
   /// Nil if the node has never seen access control.
   public var access: AccessHistory?

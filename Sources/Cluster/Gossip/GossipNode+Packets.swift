@@ -46,7 +46,10 @@ extension GossipNode {
     if header.cluster != 0, header.cluster != cluster {
       if let own = profile.cluster {
         let other = ClusterID(header.cluster)
-        if senderProfile?.ancestors.contains(where: own.continues) == true { throw .restoredCluster(other) }
+        // Only an edge can follow. For a broker, an earlier attempt to restore its cluster is as foreign as any other.
+        if !profile.role.ownsShards, senderProfile?.ancestors.contains(where: own.continues) == true {
+          throw .restoredCluster(other)
+        }
         throw .foreignCluster(other, isKnownBroker: senderProfile?.role.ownsShards == true)
       }
       // A cluster keeps calling the addresses of its dead members, and this node may have got one of them.

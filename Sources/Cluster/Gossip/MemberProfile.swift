@@ -38,7 +38,7 @@ public struct MemberProfile: Hashable, Sendable {
   /// The `--cluster-name` of the node.
   public var clusterName: String?
   public var accessControl: AccessControl?
-  /// The IDs in `ClusterSettings.ancestors`. An edge of one of these clusters may move to this node's cluster.
+  /// See `ClusterSettings.predecessors`. An edge of one of these clusters may move to this node's cluster.
   public var ancestors: [ClusterID] = []
   /// The number of brokers that this node waits for before it forms a cluster.
   public var bootstrapExpect: UInt8 = 0

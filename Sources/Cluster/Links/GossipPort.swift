@@ -220,7 +220,7 @@ public final class GossipPort {
         if node.profile.role.ownsShards {
           "Give each cluster its own secret, and check --join on both nodes."
         } else if refusal == .restoredCluster(other) {
-          "That cluster was restored from this one, so this edge joins it when all addresses in --join lead there."
+          "That cluster replaces this one, so this edge joins it when all addresses in --join lead there."
         } else {
           "This edge does not join it. Check the brokers' volumes and --join. If the new cluster is intended, restart this edge."
         }
@@ -341,7 +341,9 @@ extension GossipPort: GossipRequestHandler {
       }
       guard request.isJoin else { return }
       record(refusal, ofSeed: request.address)
-      guard let (_, text) = explain(refusal) else { return }
+      guard let (kind, text) = explain(refusal) else { return }
+      // A restored broker must stop now. The other broker may call back only with its next regular exchange, or never.
+      if kind == .foreignBroker, node.profile.role.ownsShards { reportOtherCluster(refusal, from: request.address) }
       report(.joinRefused, request.address, nil, "The --join address \(request.address) \(text)")
     case .failure(let problem):
       withNode { node, _, _ in node.streamFailed(token) }

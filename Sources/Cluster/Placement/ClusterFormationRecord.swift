@@ -70,8 +70,8 @@ public enum ClusterFormationStatus: Sendable, Hashable, CustomStringConvertible 
     case .formed(let cluster): "member of cluster \(cluster)"
     case .waitingToJoin(let cluster): "waiting to join cluster \(cluster)"
     case .waitingForInit:
-      "the brokers have empty data directories. If they had a cluster, mount their volumes again, or restore a backup with"
-        + " 'tidings restore --data DIR PLACE'. To create a new, empty cluster on purpose, run 'tidings init --data DIR' on one broker"
+      "the brokers have empty data directories. If they had a cluster, mount their volumes again, or stop one broker and"
+        + " restore a backup with 'tidings restore --data DIR --replace PLACE'. To create a new, empty cluster on purpose, run 'tidings init --data DIR' on one broker"
     case .waitingForBrokers(let seen, let expect, let otherwise):
       "\(seen) of \(expect) brokers found"
         + (otherwise > 0

@@ -252,7 +252,10 @@ struct HealthAssessment {
     let voters = Set(shards.flatMap { byShard[$0].flatMap(\.voters) })
     let brokers = voters.isEmpty ? Set(nodes.filter { $0.isBroker && $0.state != .left }.map(\.id)) : voters
     let missing = brokers.filter { !isResponding($0) }.map { states[$0]?.name ?? "broker \($0)" }.sorted()
-    if !missing.isEmpty { return "too few brokers answer; start \(missing.joined(separator: " or "))" }
+    guard missing.isEmpty else {
+      return "too few brokers answer; start \(missing.joined(separator: " or ")); if the data is gone for good, see"
+        + " 'If most brokers are lost' in docs/operate/backup.md"
+    }
     return "\(shards.count == 1 ? "the shard has" : "the shards have") no leader at the moment"
   }
 

@@ -133,7 +133,7 @@ extension NodeConfiguration {
   /// The maximum length of a node's name, in bytes.
   static let maximumNameBytes = 128
 
-  private static func name(_ text: String, at location: String, longest: Int = maximumNameBytes) throws(UsageError)
+  static func name(_ text: String, at location: String, longest: Int = maximumNameBytes) throws(UsageError)
     -> String
   {
     let isPlain = text.unicodeScalars.allSatisfy { $0.value >= 0x20 && !(0x7f..<0xa0).contains($0.value) }

@@ -46,7 +46,7 @@ extension NodeStartError {
 /// Prepares a node before its reactors start: opens the data directory, reads the identity and binds the addresses.
 /// Creates a `NodePlan` for each run of the reactors.
 final class NodeBootstrap {
-  private let configuration: NodeConfiguration
+  private var configuration: NodeConfiguration
   private let log: Log
   private let store: BrokerStore?
   /// An edge has no disk, but it also runs twice with one identity: before and after it has found its cluster.
@@ -104,6 +104,7 @@ final class NodeBootstrap {
     try NodeBootstrap.checkFirstRules(configuration, access, host)
     store = try NodeBootstrap.open(configuration, stateOfEdge, host, log)
     if state.cluster != nil { compareOptions(with: state.shardMap, of: "data directory") }
+    self.configuration.clusterName = state.clusterName(with: configuration)
     if isAlone, state.cluster == nil {
       throw NodeStartError(
         event: "data-directory",
@@ -133,7 +134,7 @@ final class NodeBootstrap {
       event: "data-directory",
       message:
         "The data directory is empty, and the node has --bootstrap manual. Nothing was changed. If it had data, mount its volume"
-        + " again, or restore a backup with 'tidings restore --data DIR PLACE'. To start empty on purpose, run 'tidings init --data \(path)'.",
+        + " again, or restore a backup with 'tidings restore --data DIR --replace PLACE'. To start empty on purpose, run 'tidings init --data \(path)'.",
       fields: ["path": LogValue(path)], isConfiguration: true)
   }
 
@@ -239,6 +240,13 @@ final class NodeBootstrap {
   /// `mailboxes` are those of the event loops.
   func plan(mailboxes: [Mailbox<ReactorMessage>]) throws(NodeStartError) -> NodePlan {
     try state.check(configuration)
+    if state.origin != .cluster, let name = state.clusterName, name != configuration.clusterName {
+      log.warning(
+        "cluster-name",
+        "The data is from \(ClusterName.describe(name)), and now belongs to"
+          + " \(ClusterName.describe(configuration.clusterName)). To keep the name, give all nodes --cluster-name \(name)."
+      )
+    }
     if access != nil { try changeState { $0.access = .onThisNode } }
     let record = try formationRecord()
     // If the last run ended between these two writes, the cluster was formed, but the node has not joined it yet.
@@ -338,7 +346,7 @@ final class NodeBootstrap {
         message:
           "This data directory belongs to a broker of a cluster, and may lack messages that the other brokers have. Nothing was changed."
           + " Start the node with --cluster or --join as before. If most brokers are lost for good, make a new cluster from this directory:"
-          + " 'tidings restore --data NEW \(configuration.dataDirectory)'.",
+          + " 'tidings restore --data NEW --replace \(configuration.dataDirectory)'.",
         fields: ["path": LogValue(configuration.dataDirectory)], isConfiguration: true)
     }
     broker.journal.allowsNewLog = !state.hasCreatedShards

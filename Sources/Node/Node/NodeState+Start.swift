@@ -32,18 +32,25 @@ extension NodeState {
     return stored.settings.mayKeepLess(than: old) ? (old, stored.settings) : nil
   }
 
+  /// A standalone node needs no option for the name that a restore has given it. In a cluster, all nodes need the same
+  /// option, so a broker that took the stored name would lock the others out.
+  func clusterName(with configuration: NodeConfiguration) -> String? {
+    configuration.clusterName ?? (configuration.isClustered ? nil : clusterName)
+  }
+
   func check(_ configuration: NodeConfiguration) throws(NodeStartError) {
     let path = configuration.dataDirectory
     // A name never changes, because a node cannot tell a cluster that is being renamed from a copy of it. Standalone and
-    // restored directories have no other members yet.
-    if cluster != nil, origin == .cluster, configuration.isClustered, clusterName != configuration.clusterName {
+    // restored directories have no other members yet, but a copy must not start with the options of its original.
+    let isNameFixed = origin == .cluster ? configuration.isClustered : settings?.isCopy == true
+    if cluster != nil, isNameFixed, clusterName != clusterName(with: configuration) {
       throw NodeStartError(
         event: "data-directory",
         message:
           "This data directory belongs to \(ClusterName.describe(clusterName)), but the node was started for"
           + " \(ClusterName.describe(configuration.clusterName)). Nothing was changed. Start it"
           + " \(clusterName.map { "with --cluster-name \($0)" } ?? "without --cluster-name"), or make a separate cluster"
-          + " from its data: 'tidings restore --data NEW --hold-webhooks \(path)'.",
+          + " from its data: 'tidings restore --data NEW --copy NAME \(path)'.",
         fields: ["path": LogValue(path)], isConfiguration: true)
     }
     if access == .onThisNode, configuration.access.isEmpty {

@@ -20,6 +20,8 @@ public final class Restoration {
   /// The ID of the new cluster.
   public let cluster: ClusterID
   private let parent: ClusterID?
+  private let replacesParent: Bool
+  private let restoredAt: WallTime
   let level: FormatLevel
   var targets: [RestoredState]
   /// The last offset that each new shard has used.
@@ -38,7 +40,7 @@ public final class Restoration {
   /// `sources` are all shards of the backup, in order. `parent` is the ID of their cluster, if the backup names it.
   public init(
     _ sources: [ShardBackup], of parent: ClusterID?, from oldShards: ShardMap, to wanted: ShardMap,
-    _ settings: ClusterSettings, at now: WallTime, random: UInt64
+    _ settings: ClusterSettings, replacesParent: Bool, at now: WallTime, random: UInt64
   )
     throws(TopicError)
   {
@@ -56,7 +58,9 @@ public final class Restoration {
     map = OffsetMap(oldShards)
     self.sources = sources
     self.parent = parent ?? sources.lazy.compactMap(\.clusterOfCursors).first
-    if let parent = self.parent, keepsPositions {
+    self.replacesParent = replacesParent
+    restoredAt = now
+    if let parent = self.parent, replacesParent, keepsPositions {
       cluster = ClusterID(restoredFrom: parent, random: random)
     } else {
       cluster = ClusterID(random)
@@ -100,6 +104,7 @@ public final class Restoration {
   public func addParent(to settings: inout ClusterSettings) {
     let ancestor = Ancestor(cluster: parent ?? .blank, end: base, shardCount: parent == nil ? 0 : oldShards.count)
     settings.descend(from: ancestor, keepingPositions: keepsPositions)
+    settings.noteRestore(at: restoredAt, replacingParent: replacesParent)
   }
 
   /// Writes the shards to empty disks, one for each, and returns the number of messages.

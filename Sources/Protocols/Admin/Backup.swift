@@ -95,10 +95,11 @@ enum Backup {
         guard awaited == 0 else { return }
         if logs.isEmpty, let failure { return request.respond(failure) }
         // The map is taken last, so that it has every split that is among the entries.
-        let answer = BackupLogs(
+        var answer = BackupLogs(
           cluster: edge.settings.cluster, name: edge.settings.clusterName ?? "",
-          ancestors: edge.clusterSettings.ancestors.map(\.cluster), level: edge.clusterSettings.level,
+          ancestors: edge.clusterSettings.predecessors, level: edge.clusterSettings.level,
           shardMap: edge.shardMap, time: time, logs: logs)
+        answer.restoredAt = edge.clusterSettings.restoredAt
         request.respond(.ok, type: "application/octet-stream", answer.encodedWithinLimits())
       }
     }

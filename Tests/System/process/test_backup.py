@@ -113,7 +113,7 @@ def grown(tmp_path_factory):
 )
 def test_everything_is_restored(request, tmp_path, history, source, shards):
     original = request.getfixturevalue(history)
-    succeed("restore", "--data", tmp_path, "--shards", shards, getattr(original, source))
+    succeed("restore", "--replace", "--data", tmp_path, "--shards", shards, getattr(original, source))
     port = free_port()
     with Node("--mqtt", f"127.0.0.1:{port}", data=str(tmp_path)) as node:
         assert len(node.json("/v1/cluster")["shards"]) == shards
@@ -187,7 +187,7 @@ def test_what_retention_has_deleted_stays_deleted(tmp_path):
         succeed("backup", tmp_path / "backup", "--url", node.url)
     for source, shards in [("backup", 1), ("backup", 2), ("directory", 1)]:
         data = tmp_path / f"{source}-{shards}"
-        succeed("restore", "--data", data, "--shards", shards, "--yes", tmp_path / source)
+        succeed("restore", "--replace", "--data", data, "--shards", shards, "--yes", tmp_path / source)
         with Node(data=str(data)) as node:
             assert all(node.get(f"/v1/topics/{topic}")[2].decode() == value for topic, value in values.items())
             assert read(node, "values/#") == []
@@ -203,7 +203,7 @@ def test_leases_run_out_and_wills_are_published_after_a_restore(tmp_path):
     ):
         node.publish("run", "first word", {"Tidings-Lease": "5s"})
         succeed("backup", tmp_path / "backup", "--url", node.url)
-    succeed("restore", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
+    succeed("restore", "--replace", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
     with Node(data=str(tmp_path / "data")) as node:
         until(lambda: len(node.json("/v1/history?topic=run")["events"]) > 1, 60, "the topic to end")
         assert node.request("POST", "/v1/topics/run", "more")[0] == 409
@@ -232,7 +232,7 @@ def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
     ]:
         shutil.copytree(original.backup, tmp_path / "copy", dirs_exist_ok=True)
         damage(tmp_path / "copy")
-        refuse(reason, "restore", "--data", tmp_path / "data", tmp_path / "copy")
+        refuse(reason, "restore", "--replace", "--data", tmp_path / "data", tmp_path / "copy")
         assert not (tmp_path / "data").exists()
 
     with Node(data=str(tmp_path / "used")) as node:
@@ -242,7 +242,7 @@ def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
         assert files(original.backup) == before
         refuse("is a data directory", "backup", node.data, "--url", node.url)
     before = files(tmp_path / "used")
-    refuse("is not empty", "restore", "--data", tmp_path / "used", original.backup)
+    refuse("is not empty", "restore", "--replace", "--data", tmp_path / "used", original.backup)
     assert files(tmp_path / "used") == before
 
 
@@ -262,7 +262,7 @@ def test_only_administrators_take_backups(store, tmp_path):
         refuse("403", "backup", tmp_path / "backup", "--url", node.url, "--token", ann)
         assert not (tmp_path / "backup").exists()
         succeed("backup", "s3://bucket/a", "--url", node.url, "--token", root, **store.variables)
-    succeed("restore", "--data", tmp_path / "data", "--shards", 5, "s3://bucket/a", **store.variables)
+    succeed("restore", "--replace", "--data", tmp_path / "data", "--shards", 5, "s3://bucket/a", **store.variables)
     with Node(*options[2:], data=str(tmp_path / "data")) as node:
         assert [event["data"] for event in node.json("/v1/events?consumer=own", signed_in)["events"]] == ["unread"]
 
@@ -290,7 +290,9 @@ def test_a_store_that_stops_answering(store, tmp_path):
         store.before = lambda method, path: False
         succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
     store.before = lambda method, path: "messages" in path
-    refuse("timed out", "restore", "--data", tmp_path, "s3://bucket/a", "--timeout", "2s", **store.variables)
+    refuse(
+        "timed out", "restore", "--replace", "--data", tmp_path, "s3://bucket/a", "--timeout", "2s", **store.variables
+    )
     assert list(tmp_path.iterdir()) == []
 
 
@@ -310,7 +312,7 @@ def test_a_consumer_that_is_ahead_of_the_backup_misses_nothing_new(store, tmp_pa
         store.before = run_ahead
         succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
     store.before = lambda method, path: False
-    succeed("restore", "--data", tmp_path, "s3://bucket/a", **store.variables)
+    succeed("restore", "--replace", "--data", tmp_path, "s3://bucket/a", **store.variables)
     with Node(data=str(tmp_path)) as node:
         restored = [consumer["name"] for consumer in node.json("/v1/consumers")["items"]]
         assert restored and len(saved) < len(read(node, "#")) < 6 * len(saved)
@@ -331,7 +333,7 @@ def test_a_backup_starts_over_when_a_shard_splits_and_a_restore_merges_again(sto
         succeed("backup", "s3://bucket/a", "--url", node.url, **store.variables)
     store.before = lambda method, path: False
     for shards, options, fields in [(2, [], ["data", "position"]), (1, ["--shards", 1], ["data"])]:
-        succeed("restore", "--data", tmp_path / str(shards), *options, "s3://bucket/a", **store.variables)
+        succeed("restore", "--replace", "--data", tmp_path / str(shards), *options, "s3://bucket/a", **store.variables)
         with Node(data=str(tmp_path / str(shards))) as node:
             assert len(node.json("/v1/cluster")["shards"]) == shards
             split(node, to=4)
@@ -353,7 +355,7 @@ def test_a_cluster_is_backed_up_while_a_broker_dies_and_restored_as_a_cluster(st
 
     cluster = Cluster(edges=1, broker_options=("--shards", "3"))
     first, edge = cluster.brokers[0], cluster.edges[0]
-    succeed("restore", "--data", first.data, "s3://bucket/cluster", **store.variables)
+    succeed("restore", "--replace", "--data", first.data, "s3://bucket/cluster", **store.variables)
     with cluster:
         until(
             lambda: is_balanced(edge, [broker.name for broker in cluster.brokers]),
@@ -380,7 +382,7 @@ def test_a_restored_broker_serves_neither_beside_the_old_cluster_nor_alone(tmp_p
         succeed("backup", tmp_path / "backup", "--url", first.url)
         first.kill()
         shutil.rmtree(first.data)
-        succeed("restore", "--data", first.data, tmp_path / "backup")
+        succeed("restore", "--replace", "--data", first.data, tmp_path / "backup")
         for _ in range(2):
             assert first.start(wait=False).process.wait(30) == 1
             assert "Stop all brokers of that cluster first" in first.log()

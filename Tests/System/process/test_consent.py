@@ -44,7 +44,15 @@ def restore(folder):
     with Node(*SMALL) as node:
         fill(node)
         succeed("backup", folder / "backup", "--url", node.url)
-    words = ["restore", "--data", str(folder / "new"), "--topic-retention", "large=1MiB", str(folder / "backup")]
+    words = [
+        "restore",
+        "--replace",
+        "--data",
+        str(folder / "new"),
+        "--topic-retention",
+        "large=1MiB",
+        str(folder / "backup"),
+    ]
     yield words, (folder / "new").exists
 
 

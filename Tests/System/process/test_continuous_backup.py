@@ -83,7 +83,7 @@ def now():
 @contextlib.contextmanager
 def restored(place, *options, **variables):
     with tempfile.TemporaryDirectory() as folder:
-        succeed("restore", "--data", folder, *options, place, **variables)
+        succeed("restore", "--replace", "--data", folder, *options, place, **variables)
         with Node(data=folder) as node:
             yield node
 
@@ -151,7 +151,7 @@ def test_one_base_and_the_log_restore_messages_and_state(history):
 @pytest.mark.parametrize("moment", ["early", "before_deletion"])
 def test_an_earlier_moment_has_the_deleted_topic_and_nothing_later(history, tmp_path, moment):
     time, events = getattr(history, moment)
-    done = run("restore", "--data", tmp_path, "--at", time, history.place)
+    done = run("restore", "--replace", "--data", tmp_path, "--at", time, history.place)
     assert "revocations after" in done.stderr and "the backup reaches from" in done.stderr, done.stderr
     with Node(data=str(tmp_path)) as node:
         assert stored(node) == events and "private/ann" in events
@@ -159,7 +159,7 @@ def test_an_earlier_moment_has_the_deleted_topic_and_nothing_later(history, tmp_
 
 def test_a_time_outside_the_backup_is_refused(history, tmp_path):
     (period,) = periods(history.place)
-    restore = ("restore", "--data", tmp_path / "data", history.place, "--at")
+    restore = ("restore", "--replace", "--data", tmp_path / "data", history.place, "--at")
     assert f"begins at {period['from']}" in refusal(*restore, "2020-01-01T00:00:00Z")
     assert f"possible up to {period['to']}" in refusal(*restore, "2999-01-01T00:00:00Z")
     assert run(*restore, "yesterday").returncode == 2
@@ -178,15 +178,15 @@ def test_a_bad_file_is_named_with_the_last_moment_that_can_be_restored(history, 
         damage(copy / victim)
         assert victim in refusal("backup", "--verify", copy)
         (period,) = periods(copy)
-        error = refusal("restore", "--data", tmp_path / "data", copy)
+        error = refusal("restore", "--replace", "--data", tmp_path / "data", copy)
         assert victim in error and f"--at {period['to']}" in error
         assert not (tmp_path / "data").exists()
-    succeed("restore", "--data", tmp_path / "data", "--at", period["to"], copy)
+    succeed("restore", "--replace", "--data", tmp_path / "data", "--at", period["to"], copy)
 
     part = max(copy.glob("base-*-messages-*"))
     part.write_bytes(part.read_bytes()[1:])
     assert part.name in refusal("backup", "--verify", copy) and periods(copy) == []
-    assert part.name in refusal("restore", "--data", tmp_path / "other", "--at", period["to"], copy)
+    assert part.name in refusal("restore", "--replace", "--data", tmp_path / "other", "--at", period["to"], copy)
 
 
 def test_a_backup_of_a_newer_release_is_refused_with_that_release(history, tmp_path):
@@ -194,7 +194,7 @@ def test_a_backup_of_a_newer_release_is_refused_with_that_release(history, tmp_p
     (manifest,) = place.glob("manifest-*")
     manifest.write_text("tidings backup 99\nrelease 7.1.0\nanything\n")
     before = {path: path.read_bytes() for path in place.iterdir()}
-    assert "needs release 7.1.0 or newer" in refusal("restore", "--data", tmp_path / "data", place)
+    assert "needs release 7.1.0 or newer" in refusal("restore", "--replace", "--data", tmp_path / "data", place)
     assert "needs release 7.1.0 or newer" in refusal("backup", "--verify", place)
     assert list(tmp_path.iterdir()) == [place]
     assert {path: path.read_bytes() for path in place.iterdir()} == before
@@ -206,7 +206,7 @@ def test_only_a_cluster_that_was_restored_from_the_place_continues_it(history, t
     with Node() as stranger:
         assert "was not restored from it" in refusal("backup", "--continuous", place, "--url", stranger.url)
         assert "has a continuous backup" in refusal("backup", place, "--url", stranger.url)
-    succeed("restore", "--data", tmp_path / "staging", place)
+    succeed("restore", "--copy", "staging", "--data", tmp_path / "staging", place)
     options = ("--cluster-name", "staging", "--cluster", f"127.0.0.1:{free_port()}")
     with Node(*options, data=str(tmp_path / "staging")) as staging:
         assert "a copy named 'staging'" in refusal("backup", "--continuous", place, "--url", staging.url)
@@ -244,7 +244,7 @@ def test_a_log_that_has_expired_unread_is_a_reported_hole(tmp_path):
             backup.catch_up()
             assert backup.metric("holes_total") == 1 and "the backup has a hole" in backup.output()
     assert len(periods(place)) == 2
-    assert "has a hole at" in refusal("restore", "--data", tmp_path / "data", "--at", within, place)
+    assert "has a hole at" in refusal("restore", "--replace", "--data", tmp_path / "data", "--at", within, place)
     with restored(place) as node:
         assert read(node, "bulk")[-1]["data"] == "newest"
 
@@ -455,4 +455,25 @@ def test_a_cluster_is_followed_through_an_election(tmp_path):
         backup.kill()
         expected = stored(edge)
     with restored(place) as node:
+        assert stored(node) == expected
+
+
+def test_restoring_again_names_the_cluster_from_before(tmp_path):
+    def restore(name):
+        return run("restore", "--replace", "--data", tmp_path / name, place).stderr
+
+    place = tmp_path / "backup"
+    with Node("--cluster-name", "production") as node, Backup(place, node) as backup:
+        backup.catch_up()
+        node.publish("orders", "saved")
+        backup.catch_up()
+        expected = stored(node)
+    assert "--at" not in restore("first")
+    with Node(data=str(tmp_path / "first")) as node, Backup(place, node) as backup:
+        succeed("topics", "delete", "orders", "--yes", "--url", node.url)
+        backup.catch_up()
+
+    said = restore("second")
+    assert "replaces the cluster 'production'" in said
+    with restored(place, "--at", re.search(r"add --at (\S+)", said)[1]) as node:
         assert stored(node) == expected

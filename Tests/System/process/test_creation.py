@@ -151,7 +151,7 @@ def test_a_running_edge_follows_two_restores_of_one_backup(tmp_path):
         for _ in range(2):
             broker.kill()
             shutil.rmtree(broker.data)
-            succeed("restore", "--data", broker.data, tmp_path / "backup")
+            succeed("restore", "--replace", "--data", broker.data, tmp_path / "backup")
             broker.start(wait=False)
             cluster.wait_healthy(60)
             assert edge.status()["cluster"]["id"] == broker.status()["cluster"]["id"]
@@ -164,8 +164,8 @@ def test_a_running_edge_follows_two_restores_that_it_has_missed(tmp_path):
         edge.publish("kept", "1", method="PUT")
         succeed("backup", tmp_path / "backup", "--url", edge.url)
         unmount(cluster)
-        succeed("restore", "--data", tmp_path / "child", tmp_path / "backup")
-        succeed("restore", "--data", first.data, tmp_path / "child")
+        succeed("restore", "--replace", "--data", tmp_path / "child", tmp_path / "backup")
+        succeed("restore", "--replace", "--data", first.data, tmp_path / "child")
 
         # The old edge calls the restored broker while that waits for the second one.
         first.start(wait=False)

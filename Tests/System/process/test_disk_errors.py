@@ -129,7 +129,7 @@ def test_a_deleted_folder_is_noticed(tmp_path):
         until(lambda: summary(node)["publishing"] == "partial", 20, "the status to notice")
         until(lambda: any("shard 1: entries" in why for why in summary(node)["why"]), 20, "the status to name the loss")
         node.terminate()
-        succeed("restore", "--data", tmp_path / "new", "--accept-loss", node.data)
+        succeed("restore", "--replace", "--data", tmp_path / "new", "--accept-loss", node.data)
     with Node(data=str(tmp_path / "new")) as node:
         assert 0 < len(read(node, "+/orders")) < len(TOPICS)
 

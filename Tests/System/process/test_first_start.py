@@ -14,7 +14,7 @@ from harness.webhook_load import receiver
 
 def restore(folder, *options, source="backup", target="data"):
     """Returns the warnings."""
-    done = run("restore", "--data", folder / target, *options, folder / source)
+    done = run("restore", "--replace", "--data", folder / target, *options, folder / source)
     assert done.returncode == 0, done.stderr
     return done.stderr
 

@@ -91,7 +91,7 @@ class NodeTests(LeaseTestCase):
             upload.piece("a")
             next(self.follow(self.node, "backup"))
             subprocess.run([BINARY, "backup", f"{folder}/backup", "--url", self.node.url], check=True)
-        subprocess.run([BINARY, "restore", f"{folder}/backup", "--data", f"{folder}/data"], check=True)
+        subprocess.run([BINARY, "restore", "--replace", f"{folder}/backup", "--data", f"{folder}/data"], check=True)
         self.node.publish("snapshot", "a", LEASE)
         self.node.terminate()
         self.node.start().publish("log", "a", LEASE)

@@ -39,7 +39,7 @@ def refuse(reason, *words):
 
 def restore(target, *words):
     """Returns what the command says, and the data of the restored messages."""
-    done = run("restore", "--data", target, *words)
+    done = run("restore", "--replace", "--data", target, *words)
     assert done.returncode == 0, done.stderr
     with Node(data=str(target)) as node:
         return done.stderr, sorted(event["data"] for event in read(node, "orders/#"))
@@ -78,7 +78,7 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
         marks = durable_marks(survivor.data)
         unread = publish_round(edge, "unread")
         saved = by_topic(read(edge, "orders/#"), "data", "time", "position")
-        refuse("stop that node first", "restore", "--data", tmp_path / "data", survivor.data)
+        refuse("stop that node first", "restore", "--replace", "--data", tmp_path / "data", survivor.data)
         cursor = edge.publish("state/kitchen", "the last value", method="PUT")["cursor"]
         survivor.kill()
         other.kill()
@@ -91,7 +91,7 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
         new = Cluster(edges=1, shards=2)
         first, edge = new.brokers[0], new.edges[0]
         before = fingerprint(survivor.data)
-        done = run("restore", "--data", first.data, survivor.data)
+        done = run("restore", "--replace", "--data", first.data, survivor.data)
         assert done.returncode == 0, done.stderr
         assert "what only the lost brokers had stored is missing" in done.stderr
         assert fingerprint(survivor.data) == before
@@ -170,7 +170,7 @@ def test_each_shard_comes_from_its_newest_replica(remains, tmp_path):
     assert stored == remains.all
     assert f"{behind}: 0 of 2 shards" in said and f"{current}: 1 of 2 shards" in said
 
-    said = refuse("--accept-loss", "restore", "--data", tmp_path / "c", current)
+    said = refuse("--accept-loss", "restore", "--replace", "--data", tmp_path / "c", current)
     assert "shard 0: no directory has a replica" in said and "revocations" in said
     assert not (tmp_path / "c").exists()
     assert set() < set(restore(tmp_path / "c", "--accept-loss", current)[1]) < set(remains.all)
@@ -180,13 +180,13 @@ def test_a_damaged_group_log_is_reported_unless_another_broker_is_intact(remains
     current, other = remains.copy("current", tmp_path), remains.copy("other", tmp_path)
     GroupLog(current).path.unlink()
     assert f"{current}: group-0.log is damaged" in refuse(
-        "--accept-loss", "restore", "--data", tmp_path / "data", current
+        "--accept-loss", "restore", "--replace", "--data", tmp_path / "data", current
     )
     assert restore(tmp_path / "data", current, other)[1] == remains.all
 
 
 def test_a_read_only_mount_is_enough(remains, tmp_path):
-    script = 'mount --bind "$1" "$1" && mount -o remount,bind,ro "$1" && ! touch "$1/lock" && exec "$0" restore --data "$2" "$1" --json'
+    script = 'mount --bind "$1" "$1" && mount -o remount,bind,ro "$1" && ! touch "$1/lock" && exec "$0" restore --replace --data "$2" "$1" --json'
     words = [
         "unshare",
         "--map-root-user",
@@ -212,7 +212,7 @@ def test_damage_costs_only_what_it_has_hit(tmp_path):
         node.terminate()
     intact = shutil.copytree(data, tmp_path / "intact", ignore=shutil.ignore_patterns("reserve"))
     flip_bit(data, "first orders/3")
-    assert "shard 0: " in refuse("1 of the entries", "restore", "--data", tmp_path / "a", data)
+    assert "shard 0: " in refuse("1 of the entries", "restore", "--replace", "--data", tmp_path / "a", data)
     assert restore(tmp_path / "a", "--accept-loss", data)[1] == [
         text for text in sent + unread if text != "first orders/3"
     ]
@@ -233,15 +233,29 @@ def test_wrong_directories_are_refused(remains, tmp_path):
         succeed("backup", tmp_path / "backup", "--url", stranger.url)
     (tmp_path / "link").symlink_to(current)
     before = fingerprint(current)
-    refuse("different clusters", "restore", "--data", target, current, stranger.data)
-    refuse("either one backup, or only data directories", "restore", "--data", target, current, tmp_path / "backup")
-    refuse("must stay as it is", "restore", "--data", current, current)
-    refuse("must stay as it is", "restore", "--data", tmp_path / "link/new/data", current)
-    refuse(f"tidings restore --data NEW {current}", "restore", "--data", current, tmp_path / "backup")
+    refuse("different clusters", "restore", "--replace", "--data", target, current, stranger.data)
+    refuse(
+        "either one backup, or only data directories",
+        "restore",
+        "--replace",
+        "--data",
+        target,
+        current,
+        tmp_path / "backup",
+    )
+    refuse("must stay as it is", "restore", "--replace", "--data", tmp_path / "link/new/data", current)
+    refuse(
+        f"tidings restore --data NEW --replace {current}",
+        "restore",
+        "--replace",
+        "--data",
+        current,
+        tmp_path / "backup",
+    )
     assert fingerprint(current) == before
     for name in ("state.a", "state.b"):
         (current / name).write_text("damaged")
-    refuse("both missing or damaged", "restore", "--data", target, current)
+    refuse("both missing or damaged", "restore", "--replace", "--data", target, current)
     assert not target.exists()
 
 
@@ -282,5 +296,5 @@ def test_a_shard_without_a_replica_is_taken_from_its_parent(tmp_path):
         until(lambda: list(late.glob("shards/0/*.snapshot")), 30, "the parent's snapshot after the split")
         node.kill()
     shutil.rmtree(max(late.glob("shards/*")))
-    assert "split" in refuse("--accept-loss", "restore", "--data", tmp_path / "refused", early, late)
+    assert "split" in refuse("--accept-loss", "restore", "--replace", "--data", tmp_path / "refused", early, late)
     assert restore(tmp_path / "data", "--accept-loss", early, late)[1] == saved

@@ -280,7 +280,7 @@ def test_removal(own_node, tmp_path):
 
     def check_backup(name):
         succeed("backup", tmp_path / name, "--url", node.url, "--token", ADMIN_TOKEN)
-        succeed("restore", "--data", tmp_path / f"{name}-data", tmp_path / name)
+        succeed("restore", "--replace", "--data", tmp_path / f"{name}-data", tmp_path / name)
         with GuardedNode(tmp_path, rules=RULES, data=str(tmp_path / f"{name}-data")) as restored:
             check(restored, is_restored=True)
 

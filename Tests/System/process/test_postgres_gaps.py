@@ -68,7 +68,7 @@ def test_a_gap_outlasts_a_restart_and_does_not_hinder_a_restore(postgres, tmp_pa
         succeed("backup", tmp_path / "backup", "--url", node.url)
     for shards in ([], ["--shards", "2"]):
         data = tmp_path / f"data{len(shards)}"
-        succeed("restore", tmp_path / "backup", "--data", data, *shards)
+        succeed("restore", "--replace", tmp_path / "backup", "--data", data, *shards)
         with Node(data=str(data)) as node:
             events = node.json("/v1/events?topic=%23&topic=$tidings/gap&since=earliest")["events"]
             assert [event["data"] for event in events] == [1]

@@ -173,7 +173,7 @@ def test_a_restored_cluster_takes_the_database_over(postgres, tmp_path):
         succeed("backup", tmp_path / "backup", "--url", node.url)
         before = cursor(postgres)
     postgres.publish("a", "waited")
-    succeed("restore", tmp_path / "backup", "--data", tmp_path / "data")
+    succeed("restore", "--replace", tmp_path / "backup", "--data", tmp_path / "data")
     with Node(*postgres.options(), data=str(tmp_path / "data")) as node:
         take_over(postgres, node)
         postgres.wait_for_nodes()

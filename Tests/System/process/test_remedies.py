@@ -60,7 +60,7 @@ def test_a_restore_opens_only_after_the_command(tmp_path, source):
     with Node("--access", str(tmp_path / "rules"), data=str(tmp_path / "directory")) as node:
         node.publish("private", "secret", method="PUT")
         succeed("backup", tmp_path / "backup", "--url", node.url)
-    succeed("restore", "--data", tmp_path / "new", tmp_path / source)
+    succeed("restore", "--replace", "--data", tmp_path / "new", tmp_path / source)
     restored = Node(data=str(tmp_path / "new"))
     follow(refusal(restored), "access")
     with restored:
@@ -153,12 +153,12 @@ def test_a_directory_that_belongs_elsewhere(tmp_path):
 
         alone = Node(data=copy.data)
         # Only a separate cluster runs beside production, and must not post to its receivers.
-        *command, directory = advice(refusal(alone), "restore")
-        assert advice(error, "restore") == [*command, "--hold-webhooks", directory]
+        *command, choice, directory = advice(refusal(alone), "restore")
+        assert advice(error, "restore") == [*command, "--copy", "NAME", directory] and choice == "--replace"
         alone.stop()
 
         copy.data = str(tmp_path / "new")
-        follow(error, "restore", NEW=copy.data)
+        follow(error, "restore", NEW=copy.data, NAME="staging")
         assert copy.start().get("/v1/topics/kept")[2] == b"1"
         # Its --join still names production.
         copy.wait_for_event("join", "error", "'production'")

@@ -30,7 +30,7 @@ def restored(tmp_path):
 
     def restored(source="backup", *options, serving=()):
         data = tmp_path / f"restored-{len(list(tmp_path.iterdir()))}"
-        succeed("restore", "--data", data, *options, tmp_path / source)
+        succeed("restore", "--replace", "--data", data, *options, tmp_path / source)
         return Node(*serving, data=str(data))
 
     return restored

@@ -22,7 +22,7 @@ def port():
 @pytest.fixture
 def restored(tmp_path, port):
     def restored(*options):
-        succeed("restore", "--data", tmp_path / "data", *options, tmp_path / "backup")
+        succeed("restore", "--replace", "--data", tmp_path / "data", *options, tmp_path / "backup")
         return Node("--mqtt", f"127.0.0.1:{port}", data=str(tmp_path / "data"))
 
     return restored
@@ -100,6 +100,9 @@ class Subscriber:
                 self.unreleased.discard(packet.mid)
                 client.send(wire.ack(wire.PUBCOMP, packet.mid))
                 continue
+            if packet.qos < 2:  # The gap notice.
+                client.send(wire.ack(wire.PUBACK, packet.mid) * packet.qos)
+                continue
             if packet.mid not in self.unreleased:
                 self.messages.append(packet.payload)
             self.unreleased.add(packet.mid)
@@ -125,7 +128,6 @@ def test_a_subscriber_that_holds_packet_identifiers_of_lost_messages(tmp_path, p
                 node.publish("orders", text)
                 subscriber.receive(client, text.encode())
                 client.send(wire.disconnect())
-                client.read_to_end()
     assert subscriber.messages == [b"lost 1", b"lost 2", b"new 1", b"new 2"]
 
 

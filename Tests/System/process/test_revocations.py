@@ -180,7 +180,8 @@ def test_backup(access, tmp_path):
     )
     for source in ("backup", "directory"):
         subprocess.run(
-            [BINARY, "restore", "--data", tmp_path / f"from-{source}", "--shards", "3", tmp_path / source], check=True
+            [BINARY, "restore", "--replace", "--data", tmp_path / f"from-{source}", "--shards", "3", tmp_path / source],
+            check=True,
         )
         with Node(*access, data=str(tmp_path / f"from-{source}")) as node:
             assert {name: signs_in(node, name, secret) for name, secret in passwords.items()} == {

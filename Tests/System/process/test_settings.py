@@ -549,7 +549,7 @@ def test_a_restore_keeps_the_settings(tmp_path, is_broker):
         expected = settings(node)
         succeed("backup", tmp_path / "backup", "--url", node.url)
     for source in ("backup", "directory"):
-        succeed("restore", "--data", tmp_path / f"from-{source}", tmp_path / source)
+        succeed("restore", "--replace", "--data", tmp_path / f"from-{source}", tmp_path / source)
         with Node("--replace-after", "2h", *cluster_options(), data=str(tmp_path / f"from-{source}")) as node:
             assert settings(node) == expected | {"replace-after": "2h"}, source
             assert [len(event["data"]) for event in read(node, "chat/1")] == [5000]
@@ -563,7 +563,7 @@ def test_outdated_options_do_not_delete_a_restored_history(tmp_path, name, first
         apply(node, {name: raised})
         expected = settings(node)
         succeed("backup", tmp_path / "backup", "--url", node.url)
-    succeed("restore", "--data", tmp_path / "data", tmp_path / "backup")
+    succeed("restore", "--replace", "--data", tmp_path / "data", tmp_path / "backup")
     node = Node(*node.options, data=str(tmp_path / "data"))
     code, error = run_to_exit(node.command(), 30)
     restored, given = re.findall(rf"--{name} '(.*?)'", error)

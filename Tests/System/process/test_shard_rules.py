@@ -103,7 +103,7 @@ def test_a_restore_says_what_it_deletes_and_asks(audited, tmp_path, options):
     succeed("backup", "--url", audited.url, tmp_path / "backup")
     set_rules(audited, "audit/#=1s")
     until(lambda: not read(audited, "audit/1"), 30, "the messages to be a second old")
-    words = "restore", "--data", tmp_path / "data", *options, tmp_path / "backup"
+    words = "restore", "--replace", "--data", tmp_path / "data", *options, tmp_path / "backup"
     refused = run(*words)
     assert (refused.returncode, "--yes" in refused.stderr, (tmp_path / "data").exists()) == (1, True, False)
     succeed(*words, "--yes")
@@ -122,7 +122,7 @@ def test_a_restore_adds_and_keeps_rules(tmp_path):
         succeed("backup", "--url", node.url, tmp_path / "backup-0")
     rules = ("--topic-retention", "chat/#=365d")
     for number, options in enumerate([rules, ()]):
-        succeed("restore", "--data", tmp_path / f"data-{number}", *options, tmp_path / f"backup-{number}")
+        succeed("restore", "--replace", "--data", tmp_path / f"data-{number}", *options, tmp_path / f"backup-{number}")
         with Node(data=str(tmp_path / f"data-{number}")) as node:
             succeed("backup", "--url", node.url, tmp_path / f"backup-{number + 1}")
             assert by_topic(read(node, "#"), "data", "time") == messages

@@ -233,7 +233,7 @@ def test_restore(site, tmp_path):
     """A restored directory gets an index"""
     with site.node as node:
         succeed("backup", tmp_path / "backup", "--url", node.url)
-    succeed("restore", "--data", tmp_path / "restored", tmp_path / "backup")
+    succeed("restore", "--replace", "--data", tmp_path / "restored", tmp_path / "backup")
     site.node = Node(*OPTIONS, data=str(tmp_path / "restored"))
     with site.node:
         site.wait_for_index()

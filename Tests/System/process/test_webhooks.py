@@ -79,7 +79,8 @@ def test_gaps_and_backups(tmp_path, source):
             node.publish("news", "kept", {"Tidings-Close": "true"})
             subprocess.run([BINARY, "backup", tmp_path / "backup", "--url", node.url], check=True)
         subprocess.run(
-            [BINARY, "restore", "--data", tmp_path / "data", "--shards", "2", "--yes", tmp_path / source], check=True
+            [BINARY, "restore", "--replace", "--data", tmp_path / "data", "--shards", "2", "--yes", tmp_path / source],
+            check=True,
         )
         is_up.set()
         with Node(data=str(tmp_path / "data")) as node:

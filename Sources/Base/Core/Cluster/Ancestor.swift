@@ -38,8 +38,8 @@ extension Ancestor: Coded {
 }
 
 /// A cluster does not know the other restores of its ancestors, such as a first attempt that the operator has given up.
-/// So the ID of a restored cluster begins with the second half of its parent's ID: `0123456789ab` has the child
-/// `6789ab……`.
+/// So the ID of a successor begins with the second half of its parent's ID: `0123456789ab` has the child
+/// `6789ab……`. The ID of a copy is random.
 extension ClusterID {
   private static let halfBits: UInt64 = 24
   private static let halfMask: UInt64 = 1 << halfBits - 1
@@ -48,7 +48,7 @@ extension ClusterID {
     self.init(parent.value << Self.halfBits | random & Self.halfMask)
   }
 
-  /// Whether this is `ancestor`, or a direct restore of it that has kept the positions.
+  /// Whether this is `ancestor`, or a direct successor of it that has kept the positions.
   public func continues(_ ancestor: ClusterID) -> Bool {
     self == ancestor || value >> Self.halfBits == ancestor.value & Self.halfMask
   }
@@ -61,8 +61,21 @@ extension ClusterSettings {
     if !keepingPositions { for index in ancestors.indices { ancestors[index].shardCount = 0 } }
   }
 
-  /// Whether this cluster takes the place of `cluster`: an ancestor, or another restore of an ancestor.
-  public func replaces(_ cluster: ClusterID) -> Bool { ancestors.contains { cluster.continues($0.cluster) } }
+  /// Records the operator's answer to whether the restored cluster replaces its parent, or is a copy beside it.
+  public mutating func noteRestore(at time: WallTime, replacingParent: Bool) {
+    restoredAt = time
+    replacedCount = replacingParent ? min(replacedCount + 1, Ancestor.maximumCount) : 0
+  }
+
+  public var isCopy: Bool { restoredAt != nil && replacedCount == 0 }
+
+  /// The ancestors whose edges and whose backup this cluster may take over, the parent first.
+  public var predecessors: [ClusterID] {
+    ancestors.prefix(restoredAt == nil ? ancestors.count : replacedCount).map(\.cluster)
+  }
+
+  /// Whether this cluster takes the place of `cluster`: a predecessor, or another successor of a predecessor.
+  public func replaces(_ cluster: ClusterID) -> Bool { predecessors.contains(where: cluster.continues) }
 
   /// Whether a restore has happened between these two offsets of a shard.
   public func hasRestore(after offset: Offset, upTo later: Offset) -> Bool {

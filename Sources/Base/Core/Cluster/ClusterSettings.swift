@@ -62,6 +62,10 @@ public struct ClusterSettings: Hashable, Sendable {
   public var waitsForDisk = true
   /// The clusters from which this one was restored, the parent first. Only a restore changes the list.
   public var ancestors: [Ancestor] = []
+  /// When `tidings restore` made this cluster. Nil if release 0.5.0 did, which did not tell a successor from a copy.
+  public var restoredAt: WallTime?
+  /// How many of the first `ancestors` this cluster replaces. A copy replaces none, and its successor only the copy.
+  public var replacedCount = 0
   /// The settings of later releases. If this node dropped them when it saves or forwards the others, a newer node could
   /// learn this version without them, and would never ask for it again.
   private var unknownAdditions: [UInt8] = []
@@ -134,6 +138,10 @@ extension ClusterSettings: Coded {
     settings.waitsForDisk = c.flag(waitsForDisk)
     settings.ancestors =
       c.added(1, ancestors.isEmpty ? nil : ancestors, blank: []) { c.list($0, atMost: Ancestor.maximumCount) } ?? []
+    settings.restoredAt = c.added(2, restoredAt, blank: .blank) { c.value($0) }
+    settings.replacedCount =
+      c.added(3, replacedCount == 0 ? nil : replacedCount, blank: 0) { c.number($0, atMost: Ancestor.maximumCount) }
+      ?? 0
     settings.unknownAdditions = c.unknownAdditions(unknownAdditions, atMost: Self.maximumAddedBytes)
     c.require(settings.version < UInt64(Int.max), .outOfBounds)
     c.require(

@@ -159,7 +159,8 @@ final class JoinService {
     case .needsOldData(let shards):
       reportWaiting(
         "This broker has an empty data directory, and \(shards) of \(existing.shards.count) shards have no majority without the old data of \(name)."
-          + " Start it with the old directory, or start the other brokers that are down. Until then, it does not join and changes nothing.",
+          + " Start it with the old directory, or start the other brokers that are down. Until then, it does not join and changes nothing."
+          + " If that data is gone for good, see 'If most brokers are lost' in docs/operate/backup.md.",
         isProblem: true)
     }
   }

@@ -51,7 +51,7 @@ final class Peers {
     profile.cluster = plan.hasCluster ? plan.cluster : nil
     profile.clusterName = plan.configuration.clusterName
     profile.accessControl = plan.accessControl
-    profile.ancestors = plan.settings.current.ancestors.map(\.cluster)
+    profile.ancestors = plan.settings.current.predecessors
     profile.bootstrapExpect = UInt8(clamping: cluster.formationSettings.expectedBrokers)
     if cluster.isBroker, !plan.hasCluster {
       profile.bootstrap = plan.sharedState.hasInit ? .hasInit : plan.configuration.needsInit ? .awaitsInit : nil

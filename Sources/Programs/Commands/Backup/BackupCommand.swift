@@ -114,7 +114,8 @@ final class BackupWriter {
   }
 
   func run() throws -> BackupManifest {
-    let manifest = try copy()
+    var manifest = try copy()
+    manifest.clusterName = try client.clusterName()
     let encoded = manifest.encoded
     // If the answer is lost, the manifest may exist. It is then removed first, so that it never names a missing part.
     written.append(BackupManifest.name)

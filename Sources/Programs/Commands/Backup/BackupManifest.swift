@@ -16,6 +16,7 @@ struct BackupError: Error, Equatable, CustomStringConvertible {
 /// time 2026-01-31T12:00:00.000Z
 /// shards BASE64            the encoded `ShardMap`
 /// cluster ID               from `FormatLevel.third` on, because older releases refuse a new kind of line
+/// name BASE64              the name of the cluster, in a single backup from `FormatLevel.fourth` on
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
 /// state NAME SHA-256       the parts of its snapshot
 /// messages NAME SHA-256    the parts of its records
@@ -45,6 +46,7 @@ struct BackupManifest {
   var time: String
   var shardMap = ShardMap.blank
   var cluster: ClusterID?
+  var clusterName: String?
   var shards: [Shard] = []
 
   var hadAccessControl: Bool { shards.first?.state.contains { $0.name.hasSuffix(Self.securedSuffix) } == true }
@@ -62,6 +64,11 @@ struct BackupManifest {
     var text = "tidings backup \(level.number)\nrelease \(level.release)\ntime \(time)\n"
     text += "shards \(map.freeze().text)\n"
     if let cluster, level >= .third { text += "cluster \(cluster)\n" }
+    if let clusterName, level >= .fourth {
+      var name = ByteBuffer()
+      Base64.append(encoded: Bytes(clusterName).bytes, into: &name)
+      text += "name \(name.freeze().text)\n"
+    }
     for shard in shards {
       text += "shard \(shard.start)\n"
       for part in shard.state { text += "state \(part.name) \(part.checksum)\n" }
@@ -93,6 +100,12 @@ extension BackupManifest {
     for words in lines[4..<lines.count - 1] {
       if words.count == 2, words[0] == "cluster" {
         cluster = ClusterID(words[1])
+        continue
+      }
+      if words.count == 2, words[0] == "name" {
+        var name = ByteBuffer()
+        guard Base64.append(decoded: Bytes(words[1]).bytes, into: &name) else { throw damaged }
+        clusterName = name.freeze().text
         continue
       }
       if words.count == 2, words[0] == "shard", let start = UInt64(words[1]) {

@@ -17,8 +17,16 @@ enum FirstStartNotes {
     if posting > 0 {
       Console.show(
         warning: "\(ValueText.counted(posting, "webhook")) will post as soon as the cluster starts",
-        hint: "for a trial or a copy, restore again with --hold-webhooks")
+        hint: "for a trial, restore again with --copy NAME")
     }
+  }
+
+  /// `old` is nil if the cluster had no name, or the backup lacks it.
+  static func showIdentity(of path: String, copyName: String?, from old: String?) {
+    let original = old.map { "the cluster '\($0)'" } ?? "the old cluster"
+    let role = copyName.map { "is a copy of \(original), named '\($0)'" } ?? "replaces \(original)"
+    let advice = (copyName ?? old).map { "; in a cluster, give all nodes --cluster-name \($0)" } ?? ""
+    Console.printNotice("\(path) \(role)\(advice)")
   }
 
   private static func show(_ expiry: FirstStartExpiry) {

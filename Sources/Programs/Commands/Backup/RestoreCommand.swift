@@ -20,6 +20,8 @@ struct RestoreSource {
   var savedSettings: [ClusterSettings] = []
   /// That of a backup. If an upgrade was finished after shard 0 was copied, its settings have a lower one.
   var level = FormatLevel.first
+  /// Nil if the cluster had no name, or the backup lacks it.
+  var name: String?
 
   /// nil if all copies are lost.
   var settings: ClusterSettings? {
@@ -30,16 +32,17 @@ struct RestoreSource {
 /// `tidings restore`: builds the data directory of a new cluster's first node, from a backup or from the directories of
 /// surviving brokers.
 enum RestoreCommand {
-  /// The data directory is built in this folder within it. It can be a mount point, which cannot be replaced by
-  /// renaming.
-  private static let unfinishedName = "restoring"
-
   static let description = CommandDescription(
-    name: "tidings restore", synopsis: "--data DIR [OPTION…] PLACE…",
+    name: "tidings restore", synopsis: "--data DIR (--replace | --copy NAME) [OPTION…] PLACE…",
     summary:
       "Create the data directory of a new cluster from a backup, or from the data directories of the brokers that are left of a cluster.",
     options: [
-      OptionDescription("data", "DIR", "the data directory to create; it must be empty or new"),
+      OptionDescription(
+        "data", "DIR", "the data directory to create; it must be new, empty, or that of a broker without a cluster"),
+      OptionDescription(
+        switch: "replace",
+        "the new cluster takes over the name, webhooks, edges and backup of the old one, which is lost"),
+      OptionDescription("copy", "NAME", "the new cluster is a separate one with this name, and its webhooks are held"),
       OptionDescription(
         "at", "TIME", default: "the newest",
         "with a continuous backup: the moment to restore, such as 2026-01-31T12:00:00Z"),
@@ -48,20 +51,21 @@ enum RestoreCommand {
         "topic-retention", "FILTER=LIMITS,…", default: "as in the backup", "as for 'tidings serve', or 'none'"),
       OptionDescription(
         switch: "accept-loss", "with data directories: restore the rest if shards are missing or damaged"),
-      OptionDescription(switch: "hold-webhooks", "let no webhook post until you release it; for trials and copies"),
+      OptionDescription(switch: "hold-webhooks", "with --replace: let no webhook post until you release it"),
       Consent.option(before: "--shards or --topic-retention delete messages"),
       Output.option,
     ] + BackupOptions.options, operands: 0...1024,
     notes: [
       BackupOptions.note,
       "If a cluster has lost most of its brokers for good, stop the others and name their data directories instead of a backup. Each shard is "
-        + "taken from its newest replica. The directories are not changed.",
+        + "taken from its newest replica. The directories are not changed, unless --data is one of them: its files then move to "
+        + "the folder '\(RestoreTarget.keptName)' within it.",
       "Start one node with the directory. For a cluster, start the other brokers with empty directories: they copy the data from the first one.",
     ],
     examples: [
-      "tidings restore --data /var/lib/tidings /mnt/backups/monday",
-      "tidings restore --data new --shards 64 s3://backups/tidings/monday",
-      "tidings restore --data new /mnt/broker-1 /mnt/broker-4",
+      "tidings restore --data /var/lib/tidings --replace /mnt/backups/monday",
+      "tidings restore --data new --copy staging --shards 64 s3://backups/tidings/monday",
+      "tidings restore --data new --replace /mnt/broker-1 /mnt/broker-4",
     ])
 
   static func run(_ arguments: Arguments) throws -> Int32 {
@@ -78,19 +82,24 @@ enum RestoreCommand {
       let survivors = isBackup ? nil : try SurvivingDirectories(places, target: path)
       // Their locks keep the brokers from starting until everything is read.
       defer { withExtendedLifetime(survivors) {} }
-      let (messages, shards, time) = try restore(to: path, options, arguments) {
+      let target = try RestoreTarget(path, isSource: survivors?.includesTarget == true)
+      defer { target.removeUnfinished() }
+      let (messages, state, time) = try restore(to: target, options, arguments) {
         if isBackup, let history = try BackupHistory(arguments, in: store) {
           return try history.source(at: moment, spoolingIn: path)
         }
         guard moment == nil else { throw BackupError("\(places[0]) is no continuous backup; leave out --at") }
         return try survivors?.read(acceptingLoss: arguments.has("accept-loss")) ?? backup(in: store, named: places[0])
       }
+      let shards = state.shardMap.count
       return Output.result(
         "\(path): \(messages) messages in \(shards) \(shards == 1 ? "shard" : "shards") as of \(time)\n", arguments
       ) {
         $0.member("messages", Int(clamping: messages))
         $0.member("shards", shards)
         $0.member("time", time)
+        $0.member("name", orNull: state.clusterName)
+        $0.member("copy", options.copyName != nil)
       }
     } catch let error where !(error is Consent.Refused) {
       Console.show(problem: "nothing was restored: \(error)", hint: "")
@@ -107,25 +116,13 @@ enum RestoreCommand {
   }
 
   private static func restore(
-    to path: String, _ options: RestoreOptions, _ arguments: Arguments, from read: () throws -> RestoreSource
-  ) throws
-    -> (
-      messages: UInt64, shards: Int, time: String
-    )
-  {
-    let content = try Folder.list(path)
-    if SurvivingDirectories.isDataDirectory(path) {
-      throw BackupError(
-        "\(path) is not empty, it is a data directory; choose an empty or a new one. To make a new cluster from its data, run "
-          + "'tidings restore --data NEW \(path)'")
-    }
-    if let name = content?.first(where: { $0 != "lost+found" && $0 != InitRequest.fileName }) {
-      let advice =
-        name == unfinishedName
-        ? "if no other restore is running, delete this folder" : "choose an empty or a new directory"
-      throw BackupError("\(path) is not empty, it holds '\(name)'; \(advice)")
-    }
+    to target: RestoreTarget, _ options: RestoreOptions, _ arguments: Arguments, from read: () throws -> RestoreSource
+  ) throws -> (messages: UInt64, state: NodeState, time: String) {
     let source = try read()
+    if let name = options.copyName, name == source.name {
+      throw BackupError(
+        "the backup is of the cluster '\(name)'; give the copy another name, so that their nodes refuse each other")
+    }
     let (restoration, settings) = try plan(from: source, options)
     if settings == nil {
       Console.show(warning: "the settings of the cluster are lost", hint: "give them as options at the first start")
@@ -136,32 +133,14 @@ enum RestoreCommand {
     // Also if only edges had the rules: the first node of the new cluster can serve clients itself.
     if source.hadAccessControl { state.access = .onThisNode }
     state.hasCreatedShards = true
+    state.clusterName = options.copyName ?? source.name
 
-    let unfinished = "\(path)/\(unfinishedName)"
-    try Folder.create(path)
-    guard mkdir(unfinished, 0o700) == 0 else { throw Folder.failure(unfinished, "created") }
-    let messages: UInt64
-    do {
-      messages = try build(state, in: unfinished, with: restoration)
-      try confirm(deleting: restoration.deletedMessages, Consent(arguments, cluster: nil, in: path))
-    } catch {
-      try Folder.remove(unfinished)
-      if content == nil { rmdir(path) }
-      throw error
-    }
-    // Compose prepares a new cluster before the operator restores one in its place.
-    try InitRequest(at: path, in: LinuxFiles()).write(.absent)
-    // Without the state, no node starts with a directory that has other files.
-    let last = DataDirectory.stateNames
-    for name in try (Folder.list(unfinished) ?? []).filter({ !last.contains($0) }) + last {
-      guard rename("\(unfinished)/\(name)", "\(path)/\(name)") == 0 else {
-        throw Folder.failure("\(path)/\(name)", "created")
-      }
-      try Folder.sync(path)
-    }
-    try Folder.remove(unfinished)
+    let messages = try build(state, in: target.unfinished, with: restoration)
+    try confirm(deleting: restoration.deletedMessages, Consent(arguments, cluster: source.name, in: target.path))
+    try target.finish()
     FirstStartNotes.show(for: restoration)
-    return (messages, state.shardMap.count, source.time)
+    FirstStartNotes.showIdentity(of: target.path, copyName: options.copyName, from: source.name)
+    return (messages, state, source.time)
   }
 
   private static func confirm(deleting count: UInt64, _ consent: Consent) throws {
@@ -185,7 +164,8 @@ enum RestoreCommand {
     if options.holdsWebhooks { settings.level = max(settings.level, .third) }
     options.setRules(in: &settings)
     let restoration = try Restoration(
-      source.shards, of: source.cluster, from: old, to: options.map(replacing: old), settings, at: SystemClock.wall(),
+      source.shards, of: source.cluster, from: old, to: options.map(replacing: old), settings,
+      replacesParent: options.copyName == nil, at: SystemClock.wall(),
       random: UInt64.random(in: 1..<1 << 48))
     restoration.addParent(to: &settings)
     restoration.holdsWebhooks = options.holdsWebhooks
@@ -211,7 +191,7 @@ enum RestoreCommand {
     return RestoreSource(
       cluster: manifest.cluster, shards: shards, shardMap: manifest.shardMap, time: manifest.time,
       hadAccessControl: manifest.hadAccessControl,
-      level: manifest.level)
+      level: manifest.level, name: manifest.clusterName)
   }
 
   /// Creates the directory of a standalone node, which can also be the first broker of a cluster. Returns the number of

@@ -10,10 +10,12 @@ import Terminal
 struct SurvivingDirectories {
   /// What the commands that need a majority say when there is none.
   static let hint =
-    "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW DIR…' with their data directories"
+    "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW --replace DIR…' with their data directories"
 
   private let directories: [(files: OfflineDirectory, state: NodeState)]
   private let savedMap: ShardMap
+  /// Whether the target of the restore is one of these directories.
+  private(set) var includesTarget = false
 
   static func isDataDirectory(_ path: String) -> Bool {
     DataDirectory.stateNames.contains { access("\(path)/\($0)", F_OK) == 0 }
@@ -25,7 +27,9 @@ struct SurvivingDirectories {
     var seen: Set<String> = []
     for path in paths {
       let resolved = Self.resolved(path)
-      if let target, Self.resolved(target).hasPrefix(resolved) {
+      if let target, Self.resolved(target) == resolved {
+        includesTarget = true
+      } else if let target, Self.resolved(target).hasPrefix(resolved) {
         throw BackupError("\(target) is within \(path), which must stay as it is; choose another directory for --data")
       }
       guard seen.insert(resolved).inserted else { continue }
@@ -110,7 +114,7 @@ struct SurvivingDirectories {
     return RestoreSource(
       cluster: directories.first?.state.cluster, shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
       hadAccessControl: directories.contains { $0.state.access == .onThisNode || $0.state.access == .onOtherNodes },
-      savedSettings: copies)
+      savedSettings: copies, name: directories.lazy.compactMap(\.state.clusterName).first)
   }
 
   /// Prints each loss once, with all shards that it concerns. Returns whether there are any.

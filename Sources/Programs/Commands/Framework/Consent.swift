@@ -33,10 +33,7 @@ package struct Consent {
   /// For a command that works on a running cluster.
   init(_ arguments: Arguments, clusterOf client: HTTPClient) {
     isGiven = arguments.has("yes")
-    // Unlike the status, this route needs no permission.
-    subject = {
-      Self.describe(try client.send(.get, "/v1/access").document()["clusterName"]?.string, "at \(client.server)")
-    }
+    subject = { Self.describe(try client.clusterName(), "at \(client.server)") }
   }
 
   private static func describe(_ name: String?, _ place: String) -> String {
@@ -57,4 +54,9 @@ package struct Consent {
         problem: "nothing was changed, because the answer was '\(answer)', not 'yes'", hint: hint)
     }
   }
+}
+
+extension HTTPClient {
+  /// Unlike the status, this route needs no permission.
+  func clusterName() throws -> String? { try send(.get, "/v1/access").document()["clusterName"]?.string }
 }

@@ -346,7 +346,7 @@ class Story:
             if message.published_at > self.backup.step:
                 message.endangered_at = min(message.endangered_at, self.step)
         self.shards = self.backup.shards
-        stored.succeed("restore", "--data", self.cluster.brokers[0].data, self.backup.folder)
+        stored.succeed("restore", "--replace", "--data", self.cluster.brokers[0].data, self.backup.folder)
         for broker in self.cluster.brokers:
             broker.start(wait=False)
         self.cluster.wait_healthy(PATIENCE)

@@ -139,7 +139,9 @@ import Testing
     }
     #expect(health.state == .unavailable)
     #expect(health.refusingPublishes == 3)
-    #expect(health.reasons.last == "publishing is stopped: too few brokers answer; start broker-2 or broker-3")
+    #expect(
+      health.reasons.last == "publishing is stopped: too few brokers answer; start broker-2 or broker-3;"
+        + " if the data is gone for good, see 'If most brokers are lost' in docs/operate/backup.md")
   }
 
   @Test("If full disks leave the shards without a leader, the reason names the disks and calls no broker dead")

@@ -16,6 +16,7 @@ struct BackupHistory {
     var defect: RestoreError?
     /// The first file of a later chain, at which the replay has ended.
     var hole: LogFile?
+    var clusterName: String?
   }
 
   /// A request to S3 takes about 30 ms, and a day has up to 86,400 log files.
@@ -67,6 +68,7 @@ struct BackupHistory {
     Console.printNotice(
       "\(place): the backup reaches from \(bases[0].time.timestamp) to \(try end(moment == nil ? reach : nil).timestamp)"
     )
+    try showGenerations(around: index)
     if let moment {
       Console.show(
         warning: "erasures, deletions and revocations after \(moment.timestamp) are undone in the restored data",
@@ -75,7 +77,35 @@ struct BackupHistory {
     return RestoreSource(
       cluster: base.cluster, shards: try replayed.replay.finish(), shardMap: replayed.replay.shardMap,
       time: (moment ?? reach).timestamp, hadAccessControl: replayed.manifest.hadAccessControl,
-      level: replayed.manifest.level)
+      level: replayed.manifest.level, name: replayed.clusterName)
+  }
+
+  /// A successor continues in the place. So after a restore that went wrong, the newest state is that of the mistake.
+  private func showGenerations(around index: Int) throws {
+    let cluster = bases[index].cluster
+    guard let before = bases[..<index].lastIndex(where: { $0.cluster != cluster }) else { return }
+    let (earlier, first) = (bases[before], bases[before + 1])
+    Console.show(
+      warning: "this is the cluster \(cluster), which took over \(place) at \(first.time.timestamp), after a restore",
+      hint:
+        "to get the cluster \(earlier.cluster) as it was before, add --at \(try lastTime(after: earlier, before: first).timestamp)"
+    )
+  }
+
+  /// The time of the last log file of a base's cluster. The files of its successor begin before the successor's base.
+  private func lastTime(after base: BaseName, before successor: BaseName) throws -> WallTime {
+    var number = successor.first
+    while number > base.first {
+      do {
+        let file = try store.logFile(number)
+        if file.cluster == base.cluster { return max(file.time, base.time) }
+        number = min(number, max(1, LogChain(after: file)?.start ?? number))
+      } catch is RestoreError {
+        // A restore cannot pass a damaged file either, and then names the moment before it.
+      }
+      number -= 1
+    }
+    return base.time
   }
 
   /// The time of the newest file. Damage there does not concern the restore of an earlier moment.
@@ -161,6 +191,7 @@ struct BackupHistory {
             return result
           }
           try result.replay.apply(file)
+          if let name = LogChain(after: file)?.clusterName { result.clusterName = name.isEmpty ? nil : name }
           if let moment, file.time >= moment { return result }
         }
       }
