@@ -4,15 +4,6 @@
 #
 # BACKUP_PLACE in .env chooses an S3 bucket. Without it, the backup is in the folder `backups`. That is no volume, so `down -v` keeps it.
 
-x-store: &store
-  BACKUP_PLACE: ${BACKUP_PLACE:-/backups}
-  # Compose takes these from .env or from your shell.
-  AWS_ACCESS_KEY_ID:
-  AWS_SECRET_ACCESS_KEY:
-  AWS_SESSION_TOKEN:
-  AWS_REGION:
-  AWS_ENDPOINT_URL:
-
 x-command: &command
   image: ${TIDINGS_IMAGE:-tidings}
   init: true # As process 1, a restore or a verification would ignore Ctrl-C.
@@ -20,8 +11,7 @@ x-command: &command
   cap_drop: [ALL]
   security_opt: ["no-new-privileges:true"]
   healthcheck: { test: [NONE] }
-  depends_on:
-    setup: { condition: service_completed_successfully }
+  env_file: ${BACKUP_KEYS:-.env} # The variables for S3.
 
 services:
   setup:
@@ -34,16 +24,27 @@ services:
     entrypoint: [sh, -c, 'TIDINGS_PASSWORD="$$(cat /secrets/backup-password)" exec tidings backup "$$@" "$$BACKUP_PLACE"', tidings]
     command: [--continuous, --keep, "${BACKUP_KEEP:-7d}", --metrics, "0.0.0.0:9464"]
     environment:
-      <<: *store
+      BACKUP_PLACE: &place ${BACKUP_PLACE:-/backups}
       TIDINGS_URL: http://edge:8080
       TIDINGS_USER: backup
     volumes: ["${BACKUP_FOLDER:-./backups}:/backups", "secrets:/secrets:ro"]
     restart: unless-stopped
+    depends_on:
+      setup: { condition: service_completed_successfully }
 
-  # Fills the empty volume of the first broker. It takes the options of `tidings restore`: docker compose run --rm restore
+  # Fills the volume of the first broker. It takes the options of `tidings restore`: docker compose run --rm restore --replace
   restore:
     <<: *command
     profiles: [tools]
-    entrypoint: [sh, -c, 'exec tidings restore --data /var/lib/tidings "$$@" "$$BACKUP_PLACE"', tidings]
-    environment: *store
+    entrypoint:
+      - sh
+      - -ec
+      - |
+        # However the command fails, neither `setup` nor the broker may create an empty cluster afterwards.
+        touch /var/lib/tidings/lock
+        rm -f /var/lib/tidings/init
+        exec tidings restore --data /var/lib/tidings "$$@" "$$BACKUP_PLACE"
+      - tidings
+    environment:
+      BACKUP_PLACE: *place
     volumes: ["${BACKUP_FOLDER:-./backups}:/backups:ro", "broker-1:/var/lib/tidings"]

@@ -1,9 +1,10 @@
 #!/usr/bin/python3 -B
-"""Renders the Helm chart, and checks the result without a cluster. It needs helm and promtool, and takes seconds.
+"""Renders the Helm chart, and checks the result without a cluster. It needs helm, kubectl and promtool, and takes seconds.
 
 usage: Tests/Nightly/check_chart.py
 """
 
+import pathlib
 import subprocess
 import tempfile
 
@@ -20,11 +21,15 @@ APPLICATION = {"namespaceSelector": {"matchLabels": {"team": "shop"}}}
 EVERYTHING = {
     "tls": {"secret": "tls"},
     "ingress": {"host": "events.example.com", "tlsSecret": "public"},
-    "restore": {"from": "s3://old/live", "secret": "s3", "at": "2026-01-31T12:00:00Z", "holdWebhooks": True},
+    "image": {"digest": f"sha256:{'3f' * 32}"},
+    "podLabels": {"team": "shop", "app.kubernetes.io/component": "other"},
+    "serviceAccountName": "nodes",
+    "podSecurityContext": {"runAsUser": 1234, "runAsGroup": None},
     "backup": {
         "schedule": "0 3 * * *",
         "to": "s3://backups/nightly",
         "secret": "s3",
+        "serviceAccountName": "backups",
         "continuous": {"to": "s3://backups/live", "keep": "14d"},
     },
     "networkPolicy": {"from": [APPLICATION]},
@@ -39,7 +44,10 @@ MISTAKES = {
     "access.enabled": {"access": {"enabled": False, "applications": True}},
     "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
     "backup.to": {"backup": {"schedule": "@daily"}},
-    "backup.secret": {"backup": {"continuous": {"to": "s3://backups/live"}}},
+    "takes no backup": {"backup": {"secret": "s3"}},
+    "no longer exist": {"restore": {"from": "s3://backups/live"}},
+    "Remove existingCluster": {"existingCluster": True},
+    "the same cluster-name": {"edges": {"options": {"cluster-name": "production"}}},
     "a place of its own": {"backup": EVERYTHING["backup"] | {"to": "s3://backups/live/"}},
     "serviceMonitor.enabled": {"prometheusRule": {"enabled": True}},
     "no alert 'Misspelt'": EVERYTHING | {"prometheusRule": {"enabled": True, "without": ["Misspelt"]}},
@@ -117,7 +125,13 @@ def check_network(objects, peers):
 def check_extras(objects):
     assert len(pods(objects)) == 8
     for pod in pods(objects):
+        labels, user = pod["metadata"]["labels"], pod["spec"]["securityContext"]
+        component = labels["app.kubernetes.io/component"]
+        assert labels["team"] == "shop" and component != "other", labels
+        assert pod["spec"]["serviceAccountName"] == ("backups" if "backup" in component else "nodes"), component
+        assert (user["runAsUser"], user["runAsNonRoot"]) == (1234, True) and "runAsGroup" not in user, user
         for container in pod["spec"]["containers"]:
+            assert container["image"].endswith("@" + EVERYTHING["image"]["digest"])
             assert PROXY in container["env"] and MOUNT in container["volumeMounts"], container["name"]
 
 
@@ -144,7 +158,7 @@ def check_backup(objects):
     assert "http://shop-tidings-backup-source:8080" in container["args"]
     assert (
         only(objects, "Service", "-backup-source")["selector"]
-        == only(objects, "StatefulSet")["selector"]["matchLabels"]
+        == only(objects, "Deployment", "-edge")["selector"]["matchLabels"]
     )
 
     monitor = only(objects, "ServiceMonitor", "-backup")
@@ -164,15 +178,6 @@ def check_backup(objects):
 def backup_alert(objects):
     [group] = only(objects, "PrometheusRule")["groups"]
     return next(rule["expr"] for rule in group["rules"] if rule["alert"] == "TidingsBackupBehind")
-
-
-def check_restore():
-    for restore, options in (
-        (EVERYTHING["restore"], ["--at=2026-01-31T12:00:00Z", "--hold-webhooks"]),
-        ({"from": "s3://old/live", "secret": "s3"}, []),
-    ):
-        steps = only(render({"restore": restore}), "StatefulSet")["template"]["spec"]["initContainers"]
-        assert steps[-1]["command"][4:] == ["s3://old/live", *options]
 
 
 def check_settings():
@@ -228,19 +233,25 @@ def check_opening():
 
 
 def check_creation():
-    """Only an installation names and creates a cluster, and the permission to create one ends with it."""
+    """Nothing in the chart creates a cluster, and all nodes get its name."""
+    for options, name in (
+        ({}, "default/shop"),
+        ({"cluster-name": "production"}, "production"),
+        ({"cluster-name": ""}, ""),
+    ):
+        objects = render({"options": options})
+        for kind in ("StatefulSet", "Deployment"):
+            pod = only(objects, kind)["template"]["spec"]
+            assert "tidings init" not in str(pod) and "--cluster-name" not in str(pod), kind
+            assert {"name": "TIDINGS_CLUSTER_NAME", "value": name} in pod["containers"][0]["env"], kind
 
-    def hooks(values):
-        maps = [each for each in render(values) if each["kind"] == "ConfigMap" and "annotations" in each["metadata"]]
-        return [(each["metadata"]["annotations"]["helm.sh/hook"], each["data"]) for each in maps]
 
-    ending = ("post-install,post-upgrade,post-rollback", {"create": "no"})
-    named = ("pre-install", {"name": "production"})
-    values = {"options": {"cluster-name": "production"}}
-    assert hooks(values) == [named, ("pre-install", {"create": "yes"}), ending]
-    assert hooks(values | {"restore": EVERYTHING["restore"]}) == [named, ending]
-    assert hooks({"existingCluster": True}) == [ending]
-    assert hooks({})[0] == ("pre-install", {"name": "default/shop"})
+def check_kustomize(objects):
+    """Kustomize refuses two objects with one name, of which Argo CD would keep only the last."""
+    with tempfile.TemporaryDirectory() as folder:
+        pathlib.Path(folder, "all.yaml").write_text(yaml.dump_all(objects))
+        pathlib.Path(folder, "kustomization.yaml").write_text("resources: [all.yaml]")
+        assert len(list(yaml.safe_load_all(run("kubectl", "kustomize", folder)))) == len(objects)
 
 
 def main():
@@ -257,11 +268,11 @@ def main():
     check_extras(objects)
     check_alerts(objects)
     check_backup(objects)
-    check_restore()
     check_settings()
     check_applications()
     check_opening()
     check_creation()
+    check_kustomize(objects)
     for advice, values in MISTAKES.items():
         done = helm(values)
         assert done.returncode != 0 and advice in done.stderr, f"{values}: {done.stderr}"

@@ -1,21 +1,24 @@
 #!/usr/bin/python3 -B
 """Runs the Compose commands of README.md and docs/install/docker.md. Then scales, configures, upgrades and breaks a Compose cluster under load.
 
-usage: Tests/Nightly/check_compose.py RELEASE NEXT [readme | page | secured | volumes | scale | settings | upgrade | releases]…
+usage: Tests/Nightly/check_compose.py RELEASE NEXT [readme | page | secured | volumes | drill | scale | settings | upgrade | releases]…
 
 RELEASE and NEXT are folders that cluster/maintainers/release has written. NEXT needs only the image, of a higher version. Only `releases` also takes its
 Compose files and finishes the upgrade, and it runs only if it is named. The check needs Docker,
-Compose, Caddy 2.11, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
+Compose, Caddy 2.11, MinIO, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
 """
 
 import collections
 import contextlib
+import datetime
 import hmac
 import http.client
+import ipaddress
 import itertools
 import json
 import os
 import pathlib
+import re
 import shlex
 import shutil
 import subprocess
@@ -35,6 +38,7 @@ from harness.workload import Workload
 PROJECT = f"tidings-check-{os.getpid()}"
 PROJECT_VARIABLES = {"COMPOSE_PROJECT_NAME": PROJECT, "CLUSTER_NETWORK": f"10.75.{os.getpid() % 256}"}
 COMPOSE = "docker compose" if succeeds("docker", "compose", "version") else "docker-compose"
+GUIDE = ROOT / "docs/install/docker.md"
 UPGRADE = "/v1/cluster/upgrade"
 NEW_FILES = "../tidings-NEW-compose.tar.gz"
 IDLE = 'FROM debian:bookworm-slim\nSTOPSIGNAL SIGKILL\nENTRYPOINT ["sh", "-c", "sleep infinity"]\n'
@@ -251,7 +255,7 @@ def check_backup(page):
 
     began = time.monotonic()
     until(lambda: lag() < time.monotonic() - began, 120, "the backup to reach the present")
-    log("the backup continues for the restored cluster, and signs in when that is secured")
+    log("the backup signs in, and reaches the present")
 
 
 def check_agreement(page):
@@ -265,6 +269,11 @@ def check_agreement(page):
         "all nodes to agree",
     )
     log("five brokers and the edges of the secured cluster do not differ")
+
+
+def heading_of(block):
+    before = GUIDE.read_text().splitlines()[: int(block.location.rpartition(" ")[2])]
+    return next(line.lstrip("# ") for line in reversed(before) if line.startswith("##"))
 
 
 def check_page(release, other):
@@ -297,12 +306,14 @@ def check_page(release, other):
             + " ".join(f"-e 's/127.0.0.1:{written}/127.0.0.1:{port}/'" for written, port in ports.items())
             + " compose*.yaml */env",
         }
-        page = Page(ROOT / "docs/install/docker.md", folder, replacements, variables)
+        page = Page(GUIDE, folder, replacements, variables)
         # The page begins in a clone, as the check of the README does. This check begins with the release.
         page.blocks.sort(key=lambda block: "docker load" not in block.lines[0])
+        # These need a disaster, which check_drill provides.
+        page.blocks = [block for block in page.blocks if not heading_of(block).startswith("Restore ")]
         # Each check follows the block that contains its text.
         checks = {
-            "--cacert ca.pem -d 'a cake'": lambda: check_backup(page),
+            "backup/env": lambda: check_backup(page),
             "cli passwd": lambda: check_addresses(page, ports),
             "shop-key": lambda: check_application(page, ports),
             "COMPOSE_PROFILES": lambda: check_agreement(page),
@@ -477,6 +488,134 @@ def check_empty_volumes(folder):
     do("docker compose down -v")
     assert await_cluster()["name"].startswith(PROJECT)
     log("'tidings init' creates a new cluster, and so does 'up' after 'down -v'")
+
+
+# -- Disasters
+
+
+@contextlib.contextmanager
+def object_store(folder):
+    """Yields the variables for a MinIO that containers can reach. It has the bucket `backups`."""
+    subnet = run("docker", "network", "inspect", "bridge", "--format", "{{(index .IPAM.Config 0).Subnet}}")
+    host = ipaddress.ip_network(subnet.strip())[1]
+    address, keys = f"{host}:{free_port()}", {"MINIO_ROOT_USER": "tidings", "MINIO_ROOT_PASSWORD": "the-right-key"}
+    (folder / "store/backups").mkdir(parents=True)
+    words = ["minio", "server", "--quiet", "--address", address, folder / "store"]
+    with subprocess.Popen(words, env=os.environ | keys | {"MINIO_BROWSER": "off"}, stdout=subprocess.DEVNULL) as store:
+        try:
+            yield f"AWS_ENDPOINT_URL=http://{address}\nAWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=the-right-key\n"
+        finally:
+            store.terminate()
+
+
+class Drill:
+    """A secured cluster with a backup in S3, and a client that keeps its token, its CA and its cursor."""
+
+    def __init__(self, folder, keys):
+        self.folder, self.keys, self.balancer, self.sent = folder, keys, Port(), []
+        variables = PROJECT_VARIABLES | published(self.balancer, Port())
+        self.page = Page(GUIDE, folder, {"docker compose": COMPOSE}, variables)
+        self.do = self.page.output_of
+        (folder / "s3.env").write_text(keys)
+        self.do("sed -i 's/^# BACKUP_/BACKUP_/; s|BUCKET/PATH|backups/live|' backup/env")
+        self.do(compose.additions()["secure"])
+        self.follow("Backup and restore")
+        self.follow("Save the secrets")
+        self.do("docker compose run --rm -T setup cat authority/ca.pem >ca.pem")
+        self.token = self.ask("cli token --secret-file token-secret --user bob --expires 1d").strip()
+        self.name = self.cluster()["name"]
+
+    def blocks(self, heading):
+        found = [block for block in self.page.blocks if heading_of(block) == heading]
+        assert found, heading
+        return found
+
+    def follow(self, heading):
+        for block in self.blocks(heading):
+            self.page.run_console(block)
+
+    def ask(self, words):
+        return self.do(f"docker compose run --rm -T {words} 2>/dev/null")
+
+    def cluster(self):
+        return json.loads(self.ask("cli status --json"))["cluster"]
+
+    def request(self, path, options=""):
+        url = f"https://localhost:{self.balancer.port}{path}"
+        signed_in = f"--cacert ca.pem -H 'Authorization: Bearer {self.token}'"
+        return json.loads(
+            self.do(f"curl -sf --retry 30 --retry-all-errors --retry-delay 1 {signed_in} {options} '{url}'")
+        )
+
+    def publish(self, text):
+        self.sent.append(text)
+        return self.request("/v1/topics/users/bob/inbox", f"-H 'Idempotency-Key: {text}' -d {text}")["cursor"]
+
+    def await_backup(self):
+        """Waits until the backup can restore all that has been published."""
+        now = datetime.datetime.now(datetime.UTC).isoformat()
+
+        def reach():
+            report = self.do("docker compose exec -T backup tidings backup --verify s3://backups/live || true")
+            return max(re.findall(r"a restore is possible .* (\d{4}-\S+Z)", report), default="")
+
+        until(lambda: reach() > now, 180, "the backup to reach the present")
+
+    def lose(self, *brokers):
+        """Afterwards, these brokers run with empty volumes."""
+        self.do("docker compose kill broker-1 broker-2 broker-3")
+        for broker in brokers:
+            self.ask(f"--no-deps --entrypoint sh {broker} -c 'rm -r ./*'")
+        self.do("docker compose start broker-1 broker-2 broker-3")
+
+    def await_advice(self, broker, text):
+        command = f"docker compose exec -T {broker} tidings status --ready || true"
+        until(lambda: text in self.do(command), 120, f"{broker} to say '{text}'")
+
+    def check(self, cursor, disaster):
+        """The client resumes after its first message, and the backup has what it publishes then."""
+        assert self.cluster()["name"] == self.name
+        self.publish(f"after-{disaster}")
+        received, has_gap = [], False
+        while received != self.sent[1:]:
+            page = self.request(f"/v1/events?topic=users/bob/inbox&cursor={cursor}")
+            assert page["events"] or "gap" in page, f"{received} instead of {self.sent[1:]}"
+            received += [event["data"] for event in page["events"]]
+            has_gap, cursor = has_gap or "gap" in page, page["cursor"]
+        assert has_gap
+        self.await_backup()
+        log(f"after the loss of {disaster}, the old token works, the subscriber resumes, and the backup continues")
+
+
+def check_drill(release, _):
+    """Three disasters in a row, each repaired with the commands of the page."""
+    with release_copy(release) as folder, object_store(folder) as keys:
+        unpack(folder)
+        drill = Drill(folder / "tidings-compose", keys)
+        cursor = drill.publish("read")
+        drill.publish("unread")
+        drill.await_backup()
+
+        drill.lose("broker-1", "broker-2", "broker-3")
+        drill.await_advice("broker-1", "tidings restore")
+        (drill.folder / "s3.env").write_text(keys.replace("right", "wrong"))
+        # The operator overlooks the error, and goes on. The load balancer would wait for a healthy edge.
+        stop, restore, up, _ = (command for command, _ in drill.blocks("Restore the backup")[0].steps())
+        assert "nothing was restored" in drill.do(f"{stop}; {restore}; {up} edge")
+        for number in 1, 2, 3:
+            drill.await_advice(f"broker-{number}", "tidings restore")
+        (drill.folder / "s3.env").write_text(keys)
+        drill.follow("Restore the backup")
+        drill.check(cursor, "all-disks")
+
+        drill.do("docker compose kill && docker compose down -v")
+        drill.follow("Restore the secrets")
+        drill.follow("Restore the backup")
+        drill.check(cursor, "the-machine")
+
+        drill.lose("broker-1", "broker-3")
+        drill.follow("Restore from a surviving broker")
+        drill.check(cursor, "two-disks")
 
 
 # -- Under load
@@ -838,6 +977,7 @@ def main():
         "page": check_page,
         "secured": check_secured,
         "volumes": check_volumes,
+        "drill": check_drill,
         "scale": check_scaling,
         "settings": check_settings,
         "upgrade": check_upgrades,

@@ -274,7 +274,7 @@ CHECKS = {
         nightly="",
         gate=None,
         after=("files", "next"),
-        tools="caddy=2.11",
+        tools="caddy=2.11 minio-server",
         shares=True,
     ),
     "runs": Step(
@@ -328,7 +328,7 @@ CHECKS = {
         gate="",
         after=(),
         packages="prometheus python3-pip python3-venv python3-yaml",
-        tools="kubernetes-helm",
+        tools="kubernetes-helm kubernetes-client",
     ),
 }
 STEPS = BUILDS | CHECKS

@@ -1,20 +1,22 @@
 # The chart creates no Secret. Before it changes anything, it checks that the Secrets which nodes read exist, and that nodes
-# accept them. It does not check image.pullSecrets, restore.secret, backup.secret, ingress.tlsSecret and serviceMonitor.tokenSecret.
+# accept them. It does not check image.pullSecrets, backup.secret, ingress.tlsSecret and serviceMonitor.tokenSecret.
 # A random Secret would change whenever a tool renders the chart without asking the cluster, as Argo CD does.
 
 image:
   repository: tidings
   tag: "" # The default is the chart's appVersion.
+  digest: "" # Pins the image. Example: sha256:3f9a…
   pullPolicy: IfNotPresent
   pullSecrets: [] # Names of Secrets.
 
 # The Secret that lets nodes join the cluster. Key: cluster-secret.
 clusterSecret: tidings-cluster
 
-# 'helm install' creates a cluster and names it NAMESPACE/RELEASE, or as options.cluster-name says, unless it finds the volumes of one.
-# A tool that only renders the chart, such as Argo CD, cannot see them, and takes every sync for an installation. With such a tool,
-# set this to true as soon as the cluster exists.
-existingCluster: false
+# These three apply to all pods, including Jobs and backups.
+podLabels: {}
+serviceAccountName: "" # An existing service account. The default is that of the namespace.
+# On OpenShift, which chooses the IDs itself, set each of them to null.
+podSecurityContext: {runAsUser: 7400, runAsGroup: 7400, fsGroup: 7400}
 
 access:
   # If this is false, everybody who can connect may do everything.
@@ -56,6 +58,7 @@ shards:
 
 # Other options of 'tidings serve' for all nodes, without their dashes. A change restarts the nodes, one at a time.
 # Example: {origins: "https://app.example.com"}
+# The default of cluster-name is NAMESPACE/RELEASE, and "" means no name. You cannot change it after 'tidings init'.
 options: {}
 
 # More variables, volumes and mounts, as in a pod's specification. Nodes and the chart's Jobs get them.
@@ -99,18 +102,11 @@ edges:
   podAnnotations: {}
   priorityClassName: ""
 
-# Starts a new installation from a backup. Upgrades ignore these values.
-restore:
-  from: "" # s3://BUCKET/PATH
-  # A Secret with the variables AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, and others that the store needs.
-  secret: ""
-  # With a continuous backup: the moment to restore, by default the newest. Example: "2026-01-31T12:00:00Z"
-  at: ""
-  # Set this for a trial or a staging copy, so that its webhooks post nothing until you release them.
-  holdWebhooks: false
-
 backup:
-  secret: "" # Like restore.secret. Both kinds of backup need it.
+  # A Secret with AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY and the other variables for the store. Both kinds of backup use it.
+  secret: ""
+  # Replaces serviceAccountName for the backups, so that only they get the role that may write to the store.
+  serviceAccountName: ""
   # A Deployment that copies what is new, about once a second.
   continuous:
     to: "" # s3://BUCKET/PATH

@@ -5,9 +5,11 @@ Each step runs the commands of one section of the Kubernetes page and checks the
 """
 
 import collections
+import datetime
 import http.client
 import json
 import os
+import re
 import select
 import socket
 import ssl
@@ -70,11 +72,14 @@ def sections():
     return found
 
 
-def follow(heading):
+def follow(heading, part=slice(None)):
     """Does what a section of the page says. Returns the output, which must contain the output that the page shows."""
     output = ""
-    for block in sections()[heading]:
+    for block in sections()[heading][part]:
         text = "\n".join(block.lines)
+        # The chart of 0.5.0 creates its cluster itself, and is installed for the step `releases`.
+        if (FOLDER / "cluster/chart/templates/creation.yaml").exists():
+            text = re.sub(r".* tidings init\n", "", text)
         if block.kind == "sh":
             output += shell(text)
         elif block.kind == "yaml":
@@ -458,30 +463,6 @@ def empty_volumes(follow_page):
     assert service.request("POST", "/v1/topics/news/a", "x", revoked)[0] == 401
 
 
-@step("Backup and restore", load=False)
-def restore(follow_page):
-    def cluster():
-        return Service().status()["cluster"]["id"]
-
-    before = cluster()
-    (FOLDER / "s3.env").write_text(
-        f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY=a-secret-key\nAWS_ENDPOINT_URL={os.environ['STORE']}\n"
-    )
-    follow_page()
-    Service().await_balance(3)
-    # Helm does not know this Job, so its pod would stay.
-    shell("kubectl -n tidings delete job first-backup --ignore-not-found --cascade foreground")
-    assert cluster() != before
-    until(
-        lambda: "a base of" in shell("kubectl -n tidings logs deploy/tidings-backup -c backup"),
-        "the backup to continue for the restored cluster",
-    )
-    assert (
-        shell("kubectl -n tidings exec deploy/tidings-edge -- tidings sub news/hello --since earliest -n 1 2>/dev/null")
-        == "It works\n"
-    )
-
-
 @step("Monitoring with Prometheus", load=False)
 def prometheus(follow_page):
     """There is no operator here. The step scrapes the addresses that the ServiceMonitor selects, with the token that it names."""
@@ -560,6 +541,116 @@ def outside(follow_page):
     )
 
 
+class Client:
+    """Keeps its CA, its token and its cursor through all disasters. The step `outside` has turned on TLS."""
+
+    def __init__(self):
+        self.file = FOLDER / "client.json"
+        if self.file.exists():
+            self.token, self.cursor, self.unread = json.loads(self.file.read_text())
+            return
+        self.token = shell(
+            "kubectl -n tidings exec deploy/tidings-edge -- "
+            "tidings token --secret-file /run/secrets/access/token-secret --user bob --publish 'news/#' --expires 1d"
+        ).strip()
+        self.cursor, self.unread = self.request("topics/news/drill", "-d read")["cursor"], []
+
+    def request(self, path, options=""):
+        address = f"events.example.com:443:{get('service tidings')['spec']['clusterIP']}"
+        return json.loads(
+            shell(
+                f"curl -sf --retry 60 --retry-all-errors --retry-delay 1 --max-time 20 --cacert tidings-certificates/ca.pem --resolve {address}"
+                f" -H 'Authorization: Bearer {self.token}' {options} 'https://events.example.com/v1/{path}'"
+            )
+        )
+
+    def publish_into_backup(self, text):
+        def reach():
+            report = shell(
+                "kubectl -n tidings exec deploy/tidings-backup -c backup -- tidings backup --verify s3://backups/live || true"
+            )
+            return max(re.findall(r"a restore is possible .* (\d{4}-\S+Z)", report), default="")
+
+        now = datetime.datetime.now(datetime.UTC).isoformat()
+        self.request("topics/news/drill", f"-H 'Idempotency-Key: {text}' -d {text}")
+        self.unread.append(text)
+        self.file.write_text(json.dumps([self.token, self.cursor, self.unread]))
+        until(lambda: reach() > now, "the backup to reach the present")
+
+    def resume(self, text):
+        """Gets a gap and all messages after the first one. The backup must continue too."""
+        self.publish_into_backup(text)
+        cursor, received, has_gap = self.cursor, [], False
+        while received != self.unread:
+            page = self.request(f"events?topic=news/drill&cursor={cursor}")
+            assert page["events"] or "gap" in page, f"{received} instead of {self.unread}"
+            received += [event["data"] for event in page["events"]]
+            has_gap, cursor = has_gap or "gap" in page, page["cursor"]
+        assert has_gap
+
+
+def lose_volumes(*numbers):
+    names = " ".join(f"pvc/data-tidings-broker-{number} pod/tidings-broker-{number}" for number in numbers)
+    shell(f"kubectl -n tidings delete {names} --now")
+
+
+def await_waiting_brokers():
+    def are_waiting():
+        brokers = [Pod(pod) for pod in pods("broker").values()]
+        return len(brokers) == 3 and all(broker.advises("tidings restore") for broker in brokers)
+
+    until(are_waiting, "all brokers to wait")
+
+
+def write_keys(secret="a-secret-key"):
+    (FOLDER / "s3.env").write_text(
+        f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY={secret}\nAWS_ENDPOINT_URL={os.environ['STORE']}\n"
+    )
+
+
+@step("Backup and restore", load=False)
+def backup(follow_page):
+    # There is no load balancer here, for which Helm would wait.
+    shell(f"{UPGRADE} --set service.type=ClusterIP")
+    write_keys()
+    follow_page()
+    # Helm does not know this Job, so its pod would stay.
+    shell("kubectl -n tidings delete job first-backup --cascade=foreground")
+    Client().publish_into_backup("unread")
+
+
+@step("Restore the backup", load=False)
+def restore(_):
+    """The first attempt has a wrong key, and the operator goes on regardless."""
+    heading = "Restore the backup"
+    lose_volumes(0, 1, 2)
+    await_waiting_brokers()
+    write_keys("a-wrong-key")
+    follow(heading, slice(1))
+    attempt, start = ("\n".join(block.lines) for block in sections()[heading][1:])
+    assert "nothing was restored" in shell(f"{attempt} || true")
+    shell(start.replace("--wait", ""))
+    await_waiting_brokers()
+    write_keys()
+    follow(heading)
+    Client().resume("after-all-disks")
+
+
+@step("Restore on a new Kubernetes cluster", load=False)
+def new_kubernetes(follow_page):
+    shell("kubectl delete namespace tidings")
+    follow_page()
+    follow("Restore the backup")
+    Client().resume("after-the-namespace")
+
+
+@step("Restore from a surviving broker", load=False)
+def survivor(follow_page):
+    lose_volumes(0, 1)
+    follow_page()
+    Client().resume("after-two-disks")
+
+
 @step("Uninstall", load=False)
 def uninstall(follow_page):
     """The messages are still there after another installation, here without access control."""
@@ -588,7 +679,7 @@ def uninstall(follow_page):
 
 @step("Settings that delete messages", load=False)
 def deletion(follow_page):
-    """This is the last step, because the others read their first message again. It uses the cluster that `uninstall` leaves."""
+    """This comes late, because the steps before it read their first message again. It uses the cluster that `uninstall` leaves."""
 
     def version():
         return json.loads(shell(f"{tidings} settings --json"))["version"]
@@ -608,6 +699,23 @@ def deletion(follow_page):
         "These settings delete messages" in shell(f"! {UPGRADE} --set settings.retention=10s")
         and version() == before + 2
     )
+
+
+@step("Kustomize and Argo CD", load=False)
+def rendered(follow_page):
+    """Begins in a new namespace, and runs as another user."""
+    shell("kubectl delete namespace tidings --ignore-not-found")
+    follow("Install", slice(2))
+    with open(FOLDER / "my-values.yaml", "a") as file:
+        file.write("podSecurityContext: {runAsUser: 1234, runAsGroup: 1234, fsGroup: 1234}\n")
+    follow_page()
+    await_waiting_brokers()
+    shell("kubectl -n tidings exec tidings-broker-0 -c tidings -- tidings init")
+    shell("kubectl -n tidings rollout status deployment/tidings-edge")
+    assert "It works\n" in follow("Install", slice(3, 4))
+    lose_volumes(0, 1, 2)
+    follow_page()
+    await_waiting_brokers()
 
 
 def save_logs():

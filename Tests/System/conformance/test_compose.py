@@ -160,6 +160,20 @@ def test_only_the_first_setup_creates_and_names_a_cluster(project):
     assert set_up_with_empty_volume() == (False, "")
 
 
+@pytest.mark.parametrize("options", [["--replace"], []], ids=["no backup", "no choice"])
+@pytest.mark.parametrize("is_prepared", [False, True], ids=["new machine", "after setup"])
+def test_a_failed_restore_leads_to_no_empty_cluster(project, tmp_path, options, is_prepared):
+    project.shell(f"{compose.additions()['backup']} && echo BACKUP_PLACE={tmp_path}/mistyped >>.env")
+    restore = project.services()["restore"]
+    assert "depends_on" not in restore
+    project.volume.mkdir()
+    if is_prepared:
+        project.set_up(PROJECT="shop")
+    assert project.start(restore | {"command": options}, f'exec "{BINARY}" "$@"').returncode != 0
+    project.set_up(PROJECT="shop")
+    assert not (project.volume / "init").exists()
+
+
 def test_an_opened_cluster_can_change_its_image(project):
     """`upgrade` runs check-config beside a broker that has locked its directory, and 0.3.0 has no `access open`"""
     (project.secrets / "open-to-everyone").touch()
@@ -193,7 +207,7 @@ def test_backup_and_restore(project, tmp_path):
         node.publish("orders", "saved", admin)
         words, variables = project.command(services["backup"], real)
         assert_backs_up([*words[:-1], f"127.0.0.1:{free_port()}"], variables | {"TIDINGS_URL": node.url}, place)
-    done = project.start(services["restore"] | {"command": ["--hold-webhooks"]}, real)
+    done = project.start(services["restore"] | {"command": ["--replace"]}, real)
     assert done.returncode == 0, done.stderr
     with Node(*access, data=str(project.volume)) as node:
         assert [event["data"] for event in node.json("/v1/history?topic=orders", admin)["events"]] == ["saved"]

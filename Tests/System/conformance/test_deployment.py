@@ -291,6 +291,22 @@ class DeploymentTests(unittest.TestCase):
             self.assertEqual(apply(node.url, "1s", "v2-abc").returncode, 0)
             self.assertEqual(node.json("/v1/settings")["version"], 3)
 
+    def test_chart_returns_without_a_cluster(self):
+        """The Jobs after an installation end while the brokers wait for their cluster, and go on once they have one"""
+        script = (CHART / "scripts" / "needs-cluster.sh").read_text() + "echo changed"
+        cluster = Cluster(brokers=1, edges=0, broker_options=("--bootstrap", "manual"))
+        [broker] = cluster.brokers
+        self.addCleanup(broker.stop)
+        broker.start(wait=False)
+
+        def run_job():
+            variables = {"PATH": f"{BINARY.parent}:{os.defpath}", "URLS": broker.url}
+            return subprocess.check_output(["sh", "-c", script], env=variables, text=True, timeout=60)
+
+        self.assertEqual(run_job(), "The brokers have no cluster yet, so there is nothing to change.\n")
+        subprocess.run([BINARY, "init", "--data", broker.data], check=True, capture_output=True)
+        self.assertEqual(run_job(), "changed\n")
+
     def test_chart_keeps_access(self):
         """A rollback to a revision without access control stops if a broker has access control"""
         down = f"http://127.0.0.1:{free_port()}"

@@ -344,7 +344,7 @@ def test_command_line_backup_and_export(tmp_path):
             [BINARY, "pub", "kept", "-", *options, "--url", node.url], input=b"two\n", check=True, timeout=30
         )
         succeed("backup", tmp_path / "backup", "--url", node.url)
-    succeed("restore", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
+    succeed("restore", "--replace", "--data", tmp_path / "data", "--shards", 2, tmp_path / "backup")
     lines = run("export", "--data", tmp_path / "data").stdout
     with Node(data=str(tmp_path / "data")) as node:
         assert properties(node.json("/v1/events?topic=kept&retained=true")["events"][0]) == expected

@@ -16,6 +16,16 @@ app.kubernetes.io/managed-by: {{ (first .).Release.Service }}
 app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 {{- end }}
 
+{{/* The labels of a pod. Those of the selector win. */}}
+{{- define "tidings.podLabels" -}}
+{{ merge (include "tidings.selector" . | fromYaml) ((first .).Values.podLabels | default dict) | toJson }}
+{{- end }}
+
+{{/* It is empty for a cluster without a name. */}}
+{{- define "tidings.clusterName" -}}
+{{ dig "cluster-name" (printf "%s/%s" .Release.Namespace .Release.Name | trunc 64) .Values.options }}
+{{- end }}
+
 {{/* The options of a role, as YAML. Numbers become text here, because Helm would print a large one as 1e+06. */}}
 {{- define "tidings.options" -}}
 {{- $values := (first .).Values }}
@@ -33,7 +43,7 @@ app.kubernetes.io/version: {{ (first .).Chart.AppVersion | quote }}
 {{- end }}
 
 {{- define "tidings.arguments" -}}
-{{- range $name, $value := include "tidings.options" . | fromYaml }}
+{{- range $name, $value := omit (include "tidings.options" . | fromYaml) "cluster-name" }}
 - {{ printf "--%s=%s" $name $value | quote }}
 {{- end }}
 {{- end }}
@@ -118,7 +128,7 @@ tls:
 - {name: TIDINGS_ROLE, value: {{ $role }}}
 - {name: TIDINGS_HTTP, value: "0.0.0.0:8080"}
 - {name: TIDINGS_CLUSTER, value: "0.0.0.0:7400"}
-- {name: TIDINGS_CLUSTER_NAME, valueFrom: {configMapKeyRef: {name: {{ include "tidings.name" $ }}-name, key: name, optional: true}}}
+- {name: TIDINGS_CLUSTER_NAME, value: {{ include "tidings.clusterName" $ | quote }}}
 - {name: TIDINGS_ADVERTISE, value: "$(POD_IP):7400"}
 - {name: TIDINGS_JOIN, value: "{{ include "tidings.name" $ }}-broker:7400"}
 - {name: TIDINGS_DRAIN_WINDOW, value: "{{ $.Values.drainSeconds }}s"}
@@ -181,7 +191,7 @@ tls:
 {{/* What all containers of a role have in common. */}}
 {{- define "tidings.container" -}}
 {{- $ := first . -}}
-image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}"
+image: "{{ $.Values.image.repository }}:{{ $.Values.image.tag | default $.Chart.AppVersion }}{{ with $.Values.image.digest }}@{{ . }}{{ end }}"
 imagePullPolicy: {{ $.Values.image.pullPolicy }}
 terminationMessagePolicy: FallbackToLogsOnError
 securityContext:
@@ -198,20 +208,19 @@ volumeMounts:
   {{- include "tidings.items" $.Values.extraVolumeMounts | trim | nindent 2 }}
 {{- end }}
 
-{{/* What all pods of a role have in common. */}}
+{{/* What all pods of a role have in common. After 'helm upgrade --reuse-values', newer values lack their defaults. */}}
 {{- define "tidings.pod" -}}
 {{- $ := first . }}
 {{- $own := index $.Values (printf "%ss" (last .)) -}}
 {{- /* The variables that Kubernetes sets for the Service 'tidings' would look like options. */ -}}
 enableServiceLinks: false
 automountServiceAccountToken: false
-securityContext:
-  runAsNonRoot: true
-  runAsUser: 7400
-  runAsGroup: 7400
-  fsGroup: 7400
-  fsGroupChangePolicy: OnRootMismatch
-  seccompProfile: {type: RuntimeDefault}
+{{- with $.Values.serviceAccountName }}
+serviceAccountName: {{ quote . }}
+{{- end }}
+{{- $user := ternary $.Values.podSecurityContext (dict "runAsUser" 7400 "runAsGroup" 7400 "fsGroup" 7400) (hasKey $.Values "podSecurityContext") }}
+{{- $restricted := dict "runAsNonRoot" true "fsGroupChangePolicy" "OnRootMismatch" "seccompProfile" (dict "type" "RuntimeDefault") }}
+securityContext: {{ mergeOverwrite $restricted $user | toJson }}
 {{- with $.Values.image.pullSecrets }}
 imagePullSecrets:
   {{- range . }}
@@ -225,13 +234,20 @@ imagePullSecrets:
 {{- end }}
 {{- end }}
 
+{{/* The same for the pods that take backups, which can have a service account of their own. */}}
+{{- define "tidings.backupPod" -}}
+{{- $pod := include "tidings.pod" (list . "broker") | fromYaml }}
+{{- with .Values.backup.serviceAccountName }}{{ $_ := set $pod "serviceAccountName" . }}{{ end }}
+{{- toYaml $pod }}
+{{- end }}
+
 {{/* The pod template of a role, up to the fields of its container that differ between roles. */}}
 {{- define "tidings.node" -}}
 {{- $ := first . }}
 {{- $own := index $.Values (printf "%ss" (last .)) }}
 {{- $selector := include "tidings.selector" . | fromYaml | toJson -}}
 metadata:
-  labels: {{ $selector }}
+  labels: {{ include "tidings.podLabels" . }}
   {{- with $own.podAnnotations }}
   annotations: {{ toJson . }}
   {{- end }}

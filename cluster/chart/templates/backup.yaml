@@ -18,10 +18,10 @@ spec:
       activeDeadlineSeconds: 21600
       template:
         metadata:
-          labels: {{- include "tidings.selector" $backup | nindent 12 }}
+          labels: {{ include "tidings.podLabels" $backup }}
         spec:
           restartPolicy: Never
-          {{- include "tidings.pod" $brokers | nindent 10 }}
+          {{- include "tidings.backupPod" . | nindent 10 }}
           volumes:
             - {name: data, emptyDir: {}}
             {{- include "tidings.volumes" $brokers | trim | nindent 12 }}
@@ -34,7 +34,9 @@ spec:
                 - {name: URLS, value: {{ include "tidings.brokerURLs" . | quote }}}
                 {{- include "tidings.signIn" . | trim | nindent 16 }}
                 {{- include "tidings.items" .Values.extraEnv | trim | nindent 16 }}
+              {{- with .Values.backup.secret }}
               envFrom:
-                - secretRef: {name: {{ quote .Values.backup.secret }}}
+                - secretRef: {name: {{ quote . }}}
+              {{- end }}
               resources: {requests: {cpu: 100m, memory: 64Mi}, limits: {memory: 1Gi}}
 {{- end }}

@@ -45,36 +45,6 @@ spec:
           env:
             - {name: TIDINGS_DATA, value: /var/lib/tidings}
           resources: {{ toJson .Values.brokers.resources }}
-        - name: init
-          {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [sh, -c, {{ .Files.Get "scripts/init.sh" | toJson }}]
-          env:
-            - {name: TIDINGS_DATA, value: /var/lib/tidings}
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            - {name: CREATE, valueFrom: {configMapKeyRef: {name: {{ include "tidings.name" . }}-init, key: create, optional: true}}}
-          resources: {{ toJson .Values.brokers.resources }}
-        {{- /* Only at the installation: a volume that is lost later must stay empty. */}}
-        {{- if and .Release.IsInstall .Values.restore.from }}
-        - name: restore
-          {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [sh, -c, {{ .Files.Get "scripts/restore.sh" | toJson }}, restore, {{ quote .Values.restore.from }}
-            {{- with .Values.restore.at }}, {{ printf "--at=%s" . | quote }}{{ end }}
-            {{- if .Values.restore.holdWebhooks }}, --hold-webhooks{{ end }}]
-          {{- with pick (merge (include "tidings.options" $brokers | fromYaml) (include "tidings.settings" . | fromJson)) "shards" "topic-retention" }}
-          args:
-            {{- range $name, $value := . }}
-            - {{ printf "--%s=%s" $name $value | quote }}
-            {{- end }}
-          {{- end }}
-          env:
-            - {name: DATA, value: /var/lib/tidings}
-            - {name: POD, valueFrom: {fieldRef: {fieldPath: metadata.name}}}
-            {{- include "tidings.items" .Values.extraEnv | trim | nindent 12 }}
-          envFrom:
-            - secretRef: {name: {{ quote .Values.restore.secret }}}
-          resources: {{ toJson .Values.brokers.resources }}
-        {{- end }}
-        {{- /* After the restore, because a backup remembers access control too. */}}
         {{- if .Values.access.confirmOpening }}
         - name: open
           {{- include "tidings.container" $brokers | nindent 10 }}

@@ -7,14 +7,14 @@
 {{- $brokers := list $ "broker" }}
 {{- $container := include "tidings.container" $brokers | fromYaml }}
 {{- $token := dict "name" "token" "mountPath" "/run/token" -}}
-# Leads to the brokers that are ready. The brokers' own Service includes all others, and that for clients can require TLS.
+# Leads to the edges, because a restarted broker is not ready while another one is missing. The Service for clients can require TLS.
 apiVersion: v1
 kind: Service
 metadata:
   name: {{ $name }}-backup-source
   labels: {{- include "tidings.labels" $backup | nindent 4 }}
 spec:
-  selector: {{- include "tidings.selector" $brokers | nindent 4 }}
+  selector: {{- include "tidings.selector" (list $ "edge") | nindent 4 }}
   ports:
     - {name: http, port: 8080, targetPort: http}
 ---
@@ -31,9 +31,9 @@ spec:
     matchLabels: {{ $selector }}
   template:
     metadata:
-      labels: {{ $selector }}
+      labels: {{ include "tidings.podLabels" $backup }}
     spec:
-      {{- include "tidings.pod" $brokers | nindent 6 }}
+      {{- include "tidings.backupPod" $ | nindent 6 }}
       volumes:
         - {name: token, emptyDir: {medium: Memory}}
         {{- if $.Values.access.enabled }}
@@ -61,8 +61,10 @@ spec:
           env:
             - {name: TOKEN_FILE, value: /run/token/token}
             {{- include "tidings.items" $.Values.extraEnv | trim | nindent 12 }}
+          {{- with $.Values.backup.secret }}
           envFrom:
-            - secretRef: {name: {{ quote $.Values.backup.secret }}}
+            - secretRef: {name: {{ quote . }}}
+          {{- end }}
           ports:
             - {name: metrics, containerPort: 9464}
           resources: {{ .resources | default dict | toJson }}

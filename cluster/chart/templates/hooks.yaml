@@ -17,7 +17,7 @@ spec:
   backoffLimit: 0
   template:
     metadata:
-      labels: {{- include "tidings.selector" $hook | nindent 8 }}
+      labels: {{ include "tidings.podLabels" $hook }}
     spec:
       restartPolicy: Never
       {{- include "tidings.pod" $brokers | nindent 6 }}
@@ -82,7 +82,7 @@ spec:
   backoffLimit: 0
   template:
     metadata:
-      labels: {{- include "tidings.selector" $hook | nindent 8 }}
+      labels: {{ include "tidings.podLabels" $hook }}
     spec:
       restartPolicy: Never
       {{- include "tidings.pod" $brokers | nindent 6 }}
@@ -92,7 +92,8 @@ spec:
       containers:
         - name: {{ $job.name }}
           {{- include "tidings.container" $brokers | nindent 10 }}
-          command: [sh, -c, {{ print ($.Files.Get "scripts/sign-in.sh") ($.Files.Get (printf "scripts/%s.sh" $job.script)) | toJson }}, helm]
+          {{- $needsCluster := ternary ($.Files.Get "scripts/needs-cluster.sh") "" (hasPrefix "post-" $job.events) }}
+          command: [sh, -c, {{ print ($.Files.Get "scripts/sign-in.sh") $needsCluster ($.Files.Get (printf "scripts/%s.sh" $job.script)) | toJson }}, helm]
           env:
             {{- range $variable, $value := $job.env }}
             - {name: {{ $variable }}, value: {{ default "" $value | quote }}}

@@ -4,7 +4,8 @@
 {{- fail (printf "'%s' cannot be the name of a Service. Choose a release name that begins with a letter and has no dot." $name) }}
 {{- end }}
 {{- /* Kubernetes would refuse this only after Helm has changed the edges. */}}
-{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-broker" $name) | dig "metadata" "annotations" "tidings/storage" "" }}
+{{- $brokers := lookup "apps/v1" "StatefulSet" .Release.Namespace (printf "%s-broker" $name) }}
+{{- $installed := $brokers | dig "metadata" "annotations" "tidings/storage" "" }}
 {{- if and $installed (ne $installed (include "tidings.storage" .)) }}
 {{- fail (printf "Kubernetes does not allow changing brokers.storage after the installation. Keep %s." $installed) }}
 {{- end }}
@@ -12,14 +13,22 @@
 {{- if lt (int .Values.brokers.replicas) $perShard }}
 {{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or lower settings.replicas." (int .Values.brokers.replicas) $perShard) }}
 {{- end }}
-{{- if and .Release.IsInstall .Values.restore.from }}
-{{- if not .Values.restore.secret }}
-{{- fail "restore.from needs restore.secret, with the credentials for the store." }}
+{{- /* Values and records of the charts up to 0.5.0. This can go when no release upgrades from them any more. */}}
+{{- if dig "from" "" (.Values.restore | default dict) }}
+{{- fail "The values 'restore' no longer exist. Remove them, and see 'Restore the backup' in docs/install/kubernetes.md." }}
 {{- end }}
-{{- /* More empty brokers would be enough to form a cluster of their own. */}}
-{{- if ne (int .Values.brokers.replicas) $perShard }}
-{{- fail (printf "Restore with brokers.replicas=%d, and add more brokers afterwards." $perShard) }}
+{{- if .Values.existingCluster }}
+{{- fail "Remove existingCluster: the chart no longer creates a cluster. Set options.cluster-name to the name that 'tidings status' shows, or to \"\" if it shows none." }}
 {{- end }}
+{{- $version := $brokers | dig "metadata" "labels" "app.kubernetes.io/version" .Chart.AppVersion }}
+{{- if and (semverCompare "<0.6.0-0" $version) (not (hasKey .Values.options "cluster-name")) }}
+{{- $earlier := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-name" $name) | dig "data" "name" "" }}
+{{- if ne $earlier (include "tidings.clusterName" .) }}
+{{- fail (printf "A cluster keeps its name, or its lack of one. Add --set options.cluster-name=%s to this upgrade." $earlier) }}
+{{- end }}
+{{- end }}
+{{- if or (hasKey .Values.brokers.options "cluster-name") (hasKey .Values.edges.options "cluster-name") }}
+{{- fail "All nodes need the same cluster-name. Set it in options." }}
 {{- end }}
 {{- if and .Values.edges.autoscaling.enabled (gt (int .Values.edges.replicas) (int .Values.edges.autoscaling.maxReplicas)) }}
 {{- fail "edges.replicas is higher than edges.autoscaling.maxReplicas. Raise the maximum." }}
@@ -47,8 +56,8 @@
 {{- if ne (empty .schedule) (empty .to) }}
 {{- fail "Regular backups need backup.schedule and backup.to. Set both, or neither. For a continuous backup, set backup.continuous.to instead." }}
 {{- end }}
-{{- if ne (empty (or .to $continuous)) (empty .secret) }}
-{{- fail "A backup needs backup.secret, with the credentials for the store, and a place in backup.continuous.to or backup.to." }}
+{{- if and .secret (not (or .to $continuous)) }}
+{{- fail "backup.secret alone takes no backup. Set a place in backup.continuous.to or backup.to." }}
 {{- end }}
 {{- if and .to (eq (trimSuffix "/" .to) (trimSuffix "/" $continuous)) }}
 {{- fail "The lifecycle rule for backup.to would damage the continuous backup. Give backup.continuous.to a place of its own." }}
