@@ -396,11 +396,14 @@ class Client(RawConnection):
             raise Malformed(f"{response} instead of UNSUBACK")
         return response.codes
 
-    def message(self):
-        """Returns the next message, without acknowledging it."""
+    def message(self, is_restored=False):
+        """Returns the next message, without acknowledging it. In a restored session, a PUBREL can precede it."""
         if self.buffered:
             return self.buffered.pop(0)
         response = self.packet()
+        if is_restored and response.kind == PUBREL:
+            self.send(ack(PUBCOMP, response.mid))
+            response = self.packet()
         if response.kind != PUBLISH:
             raise Malformed(f"{response} instead of a message")
         return response

@@ -480,7 +480,7 @@ class Sessions(Use):
             assert client.connack.present
             messages = {}
             while len(messages) < 3:
-                message = client.message()
+                message = client.message(self.node.is_restored)
                 if not (self.node.is_restored and message.topic == "$tidings/gap"):
                     messages[message.payload] = message
             assert_equal(
@@ -489,7 +489,8 @@ class Sessions(Use):
             )
             assert_equal((messages[b"in flight"].mid, messages[b"in flight"].dup), (identifier, True))
             self.send_once(client, dup=True)
-        assert_equal(data(read(self.node, f"{self.topic}/sent")), ["once"])
+        # After a restore, the packet identifier can just as well belong to a new message.
+        assert_equal(data(read(self.node, f"{self.topic}/sent")), ["once"] * (2 if self.node.is_restored else 1))
 
 
 class Wills(Use):

@@ -153,7 +153,9 @@ def test_everything_is_restored(request, tmp_path, history, source, shards):
                 assert (gaps > 0, sorted(payloads)) == (True, new + original.unread)
         with wire.Client(port, "interrupted", **PERSISTENT) as client:
             # The redelivery and the gap notice can come in either order.
-            gap, again = sorted((client.message(), client.message()), key=lambda each: each.topic != "$tidings/gap")
+            gap, again = sorted(
+                (client.message(is_restored=True) for _ in range(2)), key=lambda each: each.topic != "$tidings/gap"
+            )
             assert gap.topic == "$tidings/gap"
             assert (again.payload, again.mid, again.dup) == (b"fire", original.unacknowledged.mid, True)
 
