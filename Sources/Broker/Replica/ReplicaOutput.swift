@@ -75,6 +75,27 @@ public struct ReplicaRead: Sendable {
   public var purpose: DiskReadPriority
 }
 
+/// Why a replica cannot continue a log that is not damaged.
+public enum OutdatedReason: Sendable, Equatable, CustomStringConvertible {
+  /// The other replicas have erased this entry. This happens to a replica that was removed from the shard and returns
+  /// later.
+  case erased(Offset)
+  case firstMembersUnknown
+  /// The leader has asked for a new copy, to free the disk.
+  case diskFull
+  /// The old log was deleted for the leader's snapshot, which then did not fit.
+  case noSpaceForSnapshot
+
+  public var description: String {
+    switch self {
+    case .erased(let offset): "the entry at offset \(offset) was erased before this replica had it"
+    case .firstMembersUnknown: "the first members of the shard are unknown"
+    case .diskFull: "the disk is full, and the log of the leader is smaller"
+    case .noSpaceForSnapshot: "the disk has no space for the log from the leader"
+    }
+  }
+}
+
 /// An event that may interest an operator.
 public enum ReplicaFact: Sendable, Equatable {
   /// The log was opened, with this result and these limits.
@@ -90,8 +111,8 @@ public enum ReplicaFact: Sendable, Equatable {
   case snapshotReplaced
   /// The files could not be read when the replica was opened. It refuses every request.
   case unreadable(String)
-  /// This replica was away for so long that its log cannot be continued. It copies the log of the others.
-  case outdated(String)
+  /// The log is not damaged, but cannot be continued. The replica copies the log of the others.
+  case outdated(OutdatedReason)
   case full
   case spaceAvailable
   case snapshotWritten(Offset)

@@ -197,7 +197,7 @@ struct BrokerScenarios {
       let node = cluster.brokers[0]
       try cluster.wait(.milliseconds(milliseconds))
       node.disk.singleFault = DiskFault(operation: .sync, cause: .inputOutput)
-      try cluster.wait(until: "a sync fails") { node.disk.hasReturnedError }
+      try cluster.wait(until: "a sync fails") { !node.disk.returnedErrors.isEmpty }
       cluster.restart(node)
       try cluster.waitForAcknowledgements()
       cluster.restart(node, cuttingPower: true)

@@ -6,9 +6,7 @@ internal import Raft
 enum RepairCause {
   /// The log, or the stored term and vote, cannot be trusted.
   case damaged(String)
-  /// The log cannot be continued, for example because the other replicas have erased an entry that this one has never
-  /// had. This happens to a replica that was removed from the shard and returns later.
-  case outdated(String)
+  case outdated(OutdatedReason)
   /// The disk is not damaged, but the leader lacks entries that are committed here.
   case diverged(Divergence)
 }
@@ -83,7 +81,7 @@ final class ReplicaRepair {
       incident = Incident(reason: reason, number: random.next())
       if !isStored { output.facts.append(.damaged(reason)) }
     case .outdated(let reason):
-      incident = Incident(reason: reason, number: random.next())
+      incident = Incident(reason: reason.description, number: random.next())
       output.facts.append(.outdated(reason))
     case .diverged(let divergence):
       let reason = "its version was discarded in favor of the other replicas"

@@ -85,7 +85,7 @@ final class Replicator {
         // The leader takes this replica for a voter with the whole log, but it knows no members, and could never
         // campaign. The first members are only in the first snapshot. This replica has lost that, or its broker was
         // stopped while the cluster was formed.
-        service.beginRepair(.outdated("the first members of the shard are unknown"), into: &output)
+        service.beginRepair(.outdated(.firstMembersUnknown), into: &output)
         break
       }
       if message.isFromLeader { repair.incarnation = incarnation }
@@ -103,7 +103,7 @@ final class Replicator {
       guard term == role.group.term, role.group.leader == node, store.log.isFull, !splits.isLogNeededForBirth else {
         break
       }
-      service.beginRepair(.outdated("the disk is full, and the log of the leader is smaller"), into: &output)
+      service.beginRepair(.outdated(.diskFull), into: &output)
     case .repair(.request(let incident)):
       health.repairRequested(by: node)
       if role.isServing, !repair.isActive {
@@ -302,7 +302,7 @@ final class Replicator {
   private func logRestartRefused(into output: inout ReplicaOutput) {
     guard let snapshot = transfers.endInstalling() else { return repair.wipeRefused() }
     role.group.snapshotInstallFailed(snapshot.mark)
-    service.beginRepair(.damaged("the disk has no space for the log from the leader"), into: &output)
+    service.beginRepair(.outdated(.noSpaceForSnapshot), into: &output)
   }
 
   func finish(_ transfer: Transfer, with read: FinishedRead, into output: inout ReplicaOutput) {

@@ -98,9 +98,9 @@ final class Committer {
     var appended = appended
     let problem = before < role.settings.inherited ? .erased(before.next) : applyEntries(of: &appended)
     if let problem {
-      if case .erased = problem {
+      if case .erased(let offset) = problem {
         answers.refuse(appended.pendingReplies, .unknownOutcome)
-        service.beginRepair(.outdated("\(problem)"), into: &output)
+        service.beginRepair(.outdated(.erased(offset)), into: &output)
         return false
       }
       answers.refuse(appended.pendingReplies, .journalFailed("\(problem)"))

@@ -209,7 +209,7 @@ final class NodePlan: Sendable {
       log.info(
         "outdated",
         "This broker cannot continue its log of shard \(shard). It copies the whole log from the other brokers.",
-        ["shard": number, "reason": LogValue(reason)])
+        ["shard": number, "reason": LogValue(reason.description)])
     case .full where store?.directory.reserve.lacksInodes == true:
       log.error(
         "disk-full",

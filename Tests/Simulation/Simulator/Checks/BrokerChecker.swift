@@ -21,8 +21,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   /// The highest committed offset of each replica since it was opened. Like the following tables, it is only used for
   /// lookup.
   private var committed: [ShardID: Offset] = [:]
-  /// Replicas that have a reason to be damaged.
-  private var excused: Set<ShardID> = []
+  /// Replicas that have given up their log for a good reason, until they are repaired.
+  private var withoutLog: Set<ShardID> = []
+  private var excuses = DiskExcuses()
   private var reads: [Request: PageCheck] = [:]
   private var backwardReads: [Request: BackwardPageCheck] = [:]
   private var freshness: [Request: FreshnessCheck] = [:]
@@ -72,6 +73,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed offset: Offset) {
     guard process.isAlive else { return }
+    excuses.observe(machine, at: cluster.now)
     if clockConfirmedAt == nil, process.node?.isClockSettled == true {
       clockConfirmedAt = SimulatedMachine.correctTime(cluster.now)
     }
@@ -203,7 +205,23 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     try cluster.retentionCheck.observe(start: first, of: shard, on: machine.name, clock: clock, &cluster.ledger)
   }
 
-  private func mayBeDamaged(_ shard: ShardID) -> Bool { machine.disk.isDamaged || excused.contains(shard) }
+  private func mayBeDamaged(_ shard: ShardID) -> Bool { machine.disk.isDamaged || withoutLog.contains(shard) }
+
+  private var mayDiskFail: Bool { machine.disk.isDamaged || machine.disk.isFull || excuses.holds(.error) }
+
+  private func mayGiveUpLog(of shard: ShardID, because reason: OutdatedReason) -> Bool {
+    switch reason {
+    case .firstMembersUnknown: return true
+    // The replica loses its vote before it deletes its log.
+    case .diskFull: return machine.disk.isFull || excuses.holds(.noSpace)
+    // The journal treats any error of a file that it can do without like a lack of space.
+    case .noSpaceForSnapshot: return machine.disk.isFull || excuses.holds(.noSpace) || excuses.holds(.error)
+    case .erased:
+      // The replica's own log may contain older members.
+      guard let node = machine.disk.nodeID else { return true }
+      return cluster.leader(of: shard.index)?.status.raft.membership.isVoter(node) != true
+    }
+  }
 
   private func check(_ fact: ReplicaFact, of shard: ShardID) throws(CheckError) {
     let name = machine.name
@@ -216,39 +234,27 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       committed[shard] = nil
       if verdict == .fresh { machine.disk.promises.remove(shard) } else { checkPromises(of: shard) }
       if verdict == .fresh { cluster.ambush(machine, percent: cluster.plan.ambushPercent) }
-      if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { excused.insert(shard) }
+      if verdict == .corrupt(.unfinishedReset), machine.disk.resetShards.contains(shard) { withoutLog.insert(shard) }
     case .readFailed(let reason):
-      guard machine.disk.hasReturnedError else {
+      guard excuses.holds(.error) else {
         throw CheckError("\(name) cannot read shard \(shard), but its disk works: \(reason)")
       }
-    // The old log was deleted already.
-    case .damaged(let reason)
-    where reason.contains("no space") && (machine.disk.isFull || machine.disk.hasReturnedError):
-      excused.insert(shard)
     case .damaged(let reason), .snapshotDamaged(let reason):
       guard mayBeDamaged(shard) else {
         throw CheckError("\(name) reports damage to shard \(shard), but no fault has damaged its disk: \(reason)")
       }
       cluster.report.damageFound += 1
-    case .outdated(let reason) where reason.contains("first members"): excused.insert(shard)
-    // The leader has asked for a new copy to free the disk. The replica loses its vote before it deletes its log.
-    case .outdated(let reason) where reason.contains("the disk is full") && machine.disk.hasRunOutOfSpace:
-      excused.insert(shard)
     case .outdated(let reason):
-      // The replica's own log may contain older members.
-      guard let node = machine.disk.nodeID,
-        cluster.leader(of: shard.index)?.status.raft.membership.isVoter(node) == true
-      else {
-        excused.insert(shard)
-        break
+      guard mayGiveUpLog(of: shard, because: reason) else {
+        throw CheckError("\(name) has no reason to give up its log of shard \(shard), but says: \(reason)")
       }
-      throw CheckError("\(name) votes in shard \(shard), but its log cannot be continued: \(reason)")
+      withoutLog.insert(shard)
     case .unreadable(let reason):
-      guard machine.disk.isDamaged || machine.disk.isFull || machine.disk.hasReturnedError else {
+      guard mayDiskFail else {
         throw CheckError("\(name) cannot read shard \(shard), but no fault has damaged its disk: \(reason)")
       }
     case .journalFailed(let reason):
-      guard machine.disk.isFull || machine.disk.hasReturnedError || machine.disk.isDamaged else {
+      guard mayDiskFail else {
         throw CheckError("the journal of shard \(shard) on \(name) has failed: \(reason)")
       }
       if machine.firstFailures[shard] == nil { machine.firstFailures[shard] = cluster.now }
@@ -261,7 +267,9 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       machine.disk.scheduleStop(after: operations, seed: cluster.random.next())
     case .trimmed(let first): try checkStart(first, of: shard)
     case .snapshotInstalled: cluster.report.statesTaken += 1
-    case .repaired: cluster.report.repaired += 1
+    case .repaired:
+      withoutLog.remove(shard)
+      cluster.report.repaired += 1
     case .erased(let bytes): cluster.report.erasedBytes += bytes
     case .diverged(let divergence):
       throw CheckError("\(name) has committed offset \(divergence.offset) of shard \(shard), but its leader lacks it")

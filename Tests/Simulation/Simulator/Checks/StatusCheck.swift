@@ -107,10 +107,9 @@ struct StatusCheck {
         return "says that a broker can stop, but a shard lacks a fit replica"
       }
     } else if truth.unhealthy.isEmpty, !hadTrouble, claims.state != "healthy" {
-      // The leader must first see a quicker write, and then report that.
-      let isTrue = lag.brokers(within: Self.newsTime + Self.newsTime).contains {
-        claims.reasons.contains("\($0) (it is far behind)")
-      }
+      // The status may name a broker that has really lagged. The leader must first see a quicker write, and then report
+      // that.
+      let isTrue = lag.brokers(within: Self.newsTime + Self.newsTime).contains { claims.reasons.contains($0) }
       if !isTrue { return "reports a problem that does not exist" }
     }
     return needed.first { isInformed && !claims.reasons.contains($0.name) }.map { "does not name \($0.name)" }

@@ -27,6 +27,15 @@ struct DiskFault: Sendable, CustomStringConvertible {
     case inputOutput = "an I/O error"
     case noSpace = "no space"
     case noDescriptors = "too many open files"
+
+    /// What an operator must find in the log of a node that this has stopped.
+    var message: String {
+      switch self {
+      case .inputOutput: "input/output error"
+      case .noSpace: "no space left"
+      case .noDescriptors: "too many open files"
+      }
+    }
   }
 
   /// Nil for all that can fail in this way.

@@ -22,10 +22,10 @@ final class SimulatedDisk: @unchecked Sendable {
   /// Learns of each operation before it can fail, with its file and its thread.
   var onOperation: ((FileOperation, _ name: String, _ thread: String) -> Void)?
   var currentThread = ""
-  /// Whether a fault has made an operation of the current process fail.
-  private(set) var hasReturnedError = false
-  /// Whether a write has ever failed for lack of space.
-  fileprivate(set) var hasRunOutOfSpace = false
+  /// How many operations of the current process faults have made fail.
+  private(set) var returnedErrors: [DiskFault.Cause: Int] = [:]
+  /// How many writes of the current process did not fit.
+  fileprivate(set) var refusedWrites = 0
   /// Small files of the data directory as they were at the last start.
   var earlierFiles: [String: DiskContent] = [:]
   /// What the state in the data directory says, once it has a cluster.
@@ -34,6 +34,7 @@ final class SimulatedDisk: @unchecked Sendable {
   /// The shards whose log was deleted before the new one was written. If that is interrupted, the files contain neither
   /// the old log nor the new one.
   var resetShards: Set<ShardID> = []
+  /// It never ends, because a replica can find damage at any later read.
   var isDamaged = false
   var promises = DiskPromises()
   /// The syncs of files and directories so far, without those that overlap. Their thread waits for them.
@@ -77,7 +78,8 @@ final class SimulatedDisk: @unchecked Sendable {
   func restart(afterPowerLoss: Bool, _ random: inout SeededGenerator) {
     operationsLeft = nil
     isOff = false
-    hasReturnedError = false
+    returnedErrors = [:]
+    refusedWrites = 0
     identity = nil
     generation += 1
     guard afterPowerLoss else { return }
@@ -92,7 +94,7 @@ final class SimulatedDisk: @unchecked Sendable {
     guard let fault = single ?? faults.first(where: { $0.affects(operation) && random.below(100) < $0.percent }) else {
       return
     }
-    hasReturnedError = true
+    returnedErrors[fault.cause, default: 0] += 1
     throw fault.error(in: operation, of: name)
   }
 
@@ -246,7 +248,7 @@ private final class OpenFile: File {
 
   private func requireSpace(upTo end: Int) throws(DiskError) {
     guard end > content.size, end - content.size > disk.freeBytes else { return }
-    disk.hasRunOutOfSpace = true
+    disk.refusedWrites += 1
     throw DiskError(.noSpace, operation: "write", file: JournalFileName(replacedBy: name), code: 28)
   }
 

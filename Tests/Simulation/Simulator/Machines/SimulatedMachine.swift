@@ -175,11 +175,12 @@ extension SimulatedCluster {
       machine.refusal = process.lastError
       return end(machine, cuttingPower: false)
     }
-    // A node that cannot read its directory at the start, or cannot save that it has joined, stops and says why.
-    let namesError = ["too many open files", "input/output error", "no space left"].contains(
-      where: process.lastError.contains)
-    let hasReason = machine.disk.hasReturnedError || (machine.disk.isFull && !machine.disk.hasReserve)
-    let isExcused = !process.hasServed && namesError && hasReason
+    // A node that cannot read its directory at the start, or cannot save that it has joined, stops. It must name an
+    // error that its disk has really returned to this process.
+    var causes = Array(machine.disk.returnedErrors.keys)
+    // The reserve helps on a full disk, unless another error keeps the node from releasing it.
+    if machine.disk.isFull, !machine.disk.hasReserve || !causes.isEmpty { causes.append(.noSpace) }
+    let isExcused = !process.hasServed && causes.contains { process.lastError.contains($0.message) }
     // If it was killed just before, it reports an error: it has left, and cannot return.
     if machine.isLeaving, !process.isAskedToStop, !isExcused,
       code == 0 || process.lastError.contains("has left its cluster")
