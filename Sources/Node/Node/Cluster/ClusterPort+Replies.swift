@@ -21,16 +21,11 @@ extension ClusterPort {
 
   func answer(_ replies: [AddressedReply]) {
     var rest = replies[...]
-    while let first = rest.first {
+    while let step = rest.removeFirstStep(), let first = step.first {
       switch first.reply {
-      case .push, .unstored:
-        let step = rest.prefix { $0.pushNumber == first.pushNumber && $0.reply.push?.shard == first.reply.shard }
-        let isUnstored = if case .unstored = first.reply { true } else { false }
-        for link in divideByLink(step) { send(link, isUnstored: isUnstored) }
-        rest.removeFirst(step.count)
-      default:
-        send(first.reply, to: first.edge)
-        rest.removeFirst()
+      case .push: for link in divideByLink(step) { send(link, isUnstored: false) }
+      case .unstored: for link in divideByLink(step) { send(link, isUnstored: true) }
+      default: send(first.reply, to: first.edge)
       }
     }
   }
@@ -78,6 +73,18 @@ extension ClusterPort {
     if isUnstored { return countDropped(unstored: push.pieces) }
     remoteEdges.endFeed(push.shard, of: loop, on: connection)
     links.answer(.reply(edge: loop, .feedEnded(push.shard, .overloaded)), on: connection)
+  }
+}
+
+extension ArraySlice<AddressedReply> {
+  /// Removes what may share a message: the pushes of one step of one shard, or a single other reply.
+  mutating func removeFirstStep() -> Self? {
+    guard let first else { return nil }
+    let step =
+      first.reply.push == nil
+      ? prefix(1) : prefix { $0.pushNumber == first.pushNumber && $0.reply.push?.shard == first.reply.shard }
+    removeFirst(step.count)
+    return step
   }
 }
 

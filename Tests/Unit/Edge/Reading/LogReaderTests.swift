@@ -74,6 +74,34 @@ struct LogReaderTests {
   }
 
   @Test(
+    "A reader that wants only some messages of several shards gets them in order, and its cursors pass all the others",
+    arguments: seedsToRun(1...200 as ClosedRange<UInt64>))
+  func sparseMessages(seed: UInt64) throws {
+    var chance = SeededGenerator(seed: seed)
+    let shards = 2 + chance.below(3)
+    let world = ReadingWorld(shards: shards, cacheBytes: chance.below(4) == 0 ? 400 : 1 << 20)
+    let start = Cursor(cluster: world.cluster, positions: [])
+    let reader = try reader(world, ["+/wanted"], from: .cursor(start), shards: shards)
+    let (filter, all) = (try Filter("+/wanted"), (0..<shards).map { ShardID($0) })
+    var wanted: [Position] = []
+    for _ in 0..<10 {
+      for _ in 0..<chance.below(8) {
+        let topics = (0...chance.below(4)).map { _ in chance.below(2) == 0 ? "t/wanted" : "t/other" }
+        wanted += world.publish(topics, in: chance.below(shards), pushing: filter)
+      }
+      // The client stalls at any message first.
+      world.space = chance.below(6)
+      _ = world.run(reader)
+      world.space = .max
+      #expect(world.run(reader), "seed \(seed)")
+      for shard in all {
+        #expect(world.delivered.filter { $0.shard == shard } == wanted.filter { $0.shard == shard }, "seed \(seed)")
+      }
+      #expect(reader.offsets(of: all) == all.map { world.committed($0.index) }, "seed \(seed)")
+    }
+  }
+
+  @Test(
     "Subscriptions that are each behind another one in some shard all start",
     arguments: [[[1, 3], [3, 1]], [[1, 2, 3], [2, 3, 1], [3, 1, 2]]])
   func crossedStarts(starts: [[UInt64]]) throws {

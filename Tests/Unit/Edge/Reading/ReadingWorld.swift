@@ -62,6 +62,17 @@ final class ReadingWorld: ReaderClient {
     return Position(ShardID(shard), offset)
   }
 
+  /// Commits several messages at once. Like a real shard, it pushes only those that match the filter, and says how far
+  /// it has looked. Returns the positions of the matching messages.
+  func publish(_ topics: [String], in shard: Int, pushing filter: Filter) -> [Position] {
+    let matching = topics.map { ($0, publish($0, in: shard, isPushed: false)) }.filter { topic, _ in
+      Bytes(topic).withUnsafeBytes { filter.matches($0) }
+    }.map(\.1)
+    let pieces = matching.map { logs[shard][Int($0.offset.value) - 1] }
+    feeds.feeds[shard].append(FeedPush(shard: ShardID(shard), pieces: pieces, upTo: committed(shard)))
+    return matching
+  }
+
   func expire(_ count: Int, in shard: Int) { expired[shard] = max(expired[shard], min(count, logs[shard].count)) }
 
   /// Deletes a topic that has only this message.
