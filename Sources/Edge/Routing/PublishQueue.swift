@@ -14,6 +14,8 @@ struct PublishQueue {
   private var lastListed = 0
   /// The size of the records of all batches.
   private(set) var bytes = 0
+  /// When the publish was requested that the shard has accepted last.
+  private(set) var acceptedRequestAt: Instant?
 
   var isEmpty: Bool { batches.isEmpty }
   var indices: Range<Int> { 0..<batches.count }
@@ -54,6 +56,7 @@ struct PublishQueue {
 
   /// Returns the result for the publisher, or nil if the publisher does not wait.
   mutating func complete(_ entry: RoutedBatch.Entry, of batch: Int, _ result: PublishResult) -> PublishResult? {
+    if case .accepted = result.outcome { acceptedRequestAt = batches[batch].requestedAt }
     let answer = batches[batch].complete(entry, result)
     if batches[batch].isAnswered { release(batches.remove(at: batch)) }
     return answer
@@ -65,7 +68,9 @@ struct PublishQueue {
     var count = 0
     while !isEmpty, batches[0].isAccepted(by: results, from: count) {
       count += batches[0].unansweredCount
-      release(batches.removeFirst())
+      let batch = batches.removeFirst()
+      acceptedRequestAt = batch.requestedAt
+      release(batch)
     }
     return count
   }

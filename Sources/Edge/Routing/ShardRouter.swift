@@ -293,6 +293,13 @@ public struct ShardRouter: ~Copyable {
     routes.indices.filter { routes[$0].isStalled(for: span, at: now) }.map { ShardID($0) }
   }
 
+  /// The shards that have accepted a publish which was requested at most this time ago.
+  public func shards(acceptingWithin span: TimeSpan, at now: Instant) -> [ShardID] {
+    routes.indices.filter { routes[$0].publishes.acceptedRequestAt.map { now - $0 <= span } ?? false }.map {
+      ShardID($0)
+    }
+  }
+
   /// How long the oldest read of a reader has been waiting, for its turn or for its shard.
   public func readerWait(at now: Instant) -> TimeSpan {
     routes.compactMap(\.requests.oldestRead).min().map { now - $0 } ?? .zero

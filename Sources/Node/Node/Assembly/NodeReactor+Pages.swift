@@ -17,13 +17,15 @@ extension NodeReactor {
   func report(withGauges: Bool) -> ReactorReport {
     let usedMap = self.edge.shardMap.count < shardMap.count ? self.edge.shardMap : shardMap
     let edge = edge.report()
-    let stalled = routing.shards(stalledFor: PublishingEvidence.timeout, at: loop.now)
+    let publishing = evidence.report(
+      at: loop.now, stalled: routing.shards(stalledFor: PublishingEvidence.timeout, at: loop.now),
+      accepting: routing.shards(acceptingWithin: PublishingEvidence.validityOfPublish, at: loop.now))
     return ReactorReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, readerWait: routing.readerWait(at: loop.now),
       clusterPort: clusterService?.peers.portReport, load: load,
-      mapVersion: usedMap.version, unproven: evidence.unproven(at: loop.now) + stalled, turnTimes: loop.turnTimes)
+      mapVersion: usedMap.version, publishing: publishing, turnTimes: loop.turnTimes)
   }
 
   /// Calls `then` when all reactors have sent their reports.

@@ -23,6 +23,10 @@ final class EdgeRouting {
 
   func shards(stalledFor span: TimeSpan, at now: Instant) -> [ShardID] { router.shards(stalledFor: span, at: now) }
 
+  func shards(acceptingWithin span: TimeSpan, at now: Instant) -> [ShardID] {
+    router.shards(acceptingWithin: span, at: now)
+  }
+
   func readerWait(at now: Instant) -> TimeSpan { router.readerWait(at: now) }
 
   func submit(_ shard: ShardID, _ request: ShardRequest, at now: Instant) {

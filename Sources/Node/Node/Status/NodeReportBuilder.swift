@@ -94,7 +94,7 @@ struct NodeReportBuilder {
         voters: status.raft.membership.voters,
         bytesForSplit: UInt64(min(status.bytes, 2 * segmentBytes) + 2 * status.snapshotBytes))
     }
-    report.unproven = Set(reports.flatMap(\.unproven)).sorted()
+    report.unproven = PublishingEvidence.unproven(in: reports.map(\.publishing))
     report.unreachable = reports.compactMap(\.clusterPort).flatMap(\.unreachable)
     report.unsteady = reports.compactMap(\.clusterPort).flatMap(\.unsteady)
     return report

@@ -8,9 +8,21 @@ internal import ShardAPI
 /// that publishing works. The status therefore makes that claim only with end-to-end evidence, which takes the same
 /// path as a publish: through a router and a link to the shard's leader. See `CommitProof`.
 ///
-/// A congested link can let a small request through now and then while publishes time out. So each event loop also
-/// reports a shard as unproven if a publish has waited for it longer than `timeout`.
+/// Real publishes overrule the requests in both directions. A congested link can let a small request through now and
+/// then while publishes time out, so a shard is unproven if a publish has waited for it longer than `timeout`. On a very
+/// slow disk, a request can wait longer than the publishes that follow it, so an accepted publish replaces a late answer.
 struct PublishingEvidence {
+  /// What one event loop knows. Only the first loop sends requests, but every loop publishes.
+  struct Report: Sendable {
+    /// A publish has waited too long, or the last request was refused and no confirmation is left.
+    fileprivate var failing: [ShardID] = []
+    /// The confirmation is late.
+    fileprivate var overdue: [ShardID] = []
+    fileprivate var accepting: [ShardID] = []
+
+    init() {}
+  }
+
   private struct Shard {
     /// When the last confirmation expires, which is `timeout` after the next request is due.
     var provenUntil = Instant.zero
@@ -19,10 +31,14 @@ struct PublishingEvidence {
     /// publish would time out.
     var askAt: Instant? = .zero
     var hasAnswered = false
+    var hasRefused = false
   }
 
   /// How long an answer may take. An election ends sooner.
   static let timeout = TimeSpan.seconds(5)
+  /// For how long after its arrival an accepted publish counts. A publish that took almost `timeout` still covers the
+  /// second in which its client may look at the status.
+  static let validityOfPublish = TimeSpan(nanoseconds: timeout.nanoseconds + TimeSpan.seconds(1).nanoseconds)
   private static let owner = Ticket.Owner.feature(ProofRequest.feature)
 
   /// How long a starting node waits for the first answers before it is ready without them.
@@ -63,6 +79,7 @@ struct PublishingEvidence {
       shards[index] = Shard(provenUntil: nextAt + Self.timeout, askAt: nextAt)
     } else {
       shards[index].askAt = now + TimeSpan(nanoseconds: interval.nanoseconds / 10)
+      shards[index].hasRefused = true
     }
     shards[index].hasAnswered = true
     return true
@@ -74,7 +91,19 @@ struct PublishingEvidence {
     uptime < Self.timeoutAtStart && (shards.isEmpty || !shards.allSatisfy(\.hasAnswered))
   }
 
-  func unproven(at now: Instant) -> [ShardID] {
-    shards.indices.filter { now >= shards[$0].provenUntil }.map { ShardID($0) }
+  func report(at now: Instant, stalled: [ShardID], accepting: [ShardID]) -> Report {
+    var report = Report()
+    report.failing = stalled
+    report.accepting = accepting
+    for (index, shard) in shards.enumerated() where now >= shard.provenUntil {
+      if shard.hasRefused { report.failing.append(ShardID(index)) } else { report.overdue.append(ShardID(index)) }
+    }
+    return report
+  }
+
+  /// The shards for which the event loops of a node have no evidence.
+  static func unproven(in reports: [Report]) -> [ShardID] {
+    let late = Set(reports.flatMap(\.overdue)).subtracting(reports.flatMap(\.accepting))
+    return late.union(reports.flatMap(\.failing)).sorted()
   }
 }

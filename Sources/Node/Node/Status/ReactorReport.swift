@@ -27,8 +27,7 @@ struct ReactorReport: Sendable {
   var load: LoopLoad?
   /// The version of the newest shard map that this event loop's clients can use.
   var mapVersion = 0
-  /// See `PublishingEvidence`.
-  var unproven: [ShardID] = []
+  var publishing = PublishingEvidence.Report()
   var turnTimes = LatencyHistogram()
 }
 

@@ -45,6 +45,21 @@ import Testing
     #expect(stalled == (isAnswered ? [5, 6] : [5, 6, 7, 8]))
   }
 
+  @Test("A shard counts as accepting for a time after the publish was requested, not after its answer")
+  func accepting() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    fixture.publish(1)
+    fixture.flush()
+    var seconds: [Int] = []
+    for second in 1...8 {
+      fixture.advance(.seconds(1))
+      if second == 3 { fixture.answer(Self.a, 1, .accepted(Offset(1), WallTime(milliseconds: 0))) }
+      let shards = fixture.router.shards(acceptingWithin: .milliseconds(5500), at: fixture.now)
+      if shards == [ShardID(0)] { seconds.append(second) }
+    }
+    #expect(seconds == [3, 4, 5])
+  }
+
   @Test("While a new leader waits for the feeds, only unstored messages wait, and the requests that must follow them")
   func afterUnstored() {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
