@@ -6,7 +6,7 @@ description: >-
 topics: [pubsub, realtime, sse]
 
 environment:
-  sdk: ^3.7.0
+  sdk: ^3.8.0
 
 platforms:
   android:

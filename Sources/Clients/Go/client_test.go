@@ -275,3 +275,31 @@ func TestASignerDoesNotPrintItsSecret(t *testing.T) {
 		t.Errorf("printed %s", printed)
 	}
 }
+
+func TestAWorkerSurvivesAPanicFinishesItsJobAndLeavesNoGoroutine(t *testing.T) {
+	type key struct{}
+	before := runtime.NumGoroutine()
+	client := connect(t, Config{})
+	must(client.Publish(t.Context(), t.Name(), []byte("job"), nil))
+	ctx, stop := context.WithTimeout(context.WithValue(t.Context(), key{}, "value"), patience)
+	defer stop()
+
+	var seen string
+	err := client.Work(ctx, "a group", t.Name(), func(ctx context.Context, job Job) error {
+		if job.Attempt == 1 {
+			panic("oops")
+		}
+		stop()
+		seen = fmt.Sprintf("%s %d %v %v", job.Data, job.Attempt, ctx.Value(key{}), ctx.Err())
+		return nil
+	}, &WorkOptions{RetryDelay: time.Millisecond})
+	if want := "job 2 value <nil>"; err != nil || seen != want {
+		t.Errorf("got %q and the error %v, want %q", seen, err, want)
+	}
+
+	ended := make(chan error)
+	go func() { ended <- client.Work(t.Context(), "a group", t.Name(), nil, nil) }()
+	client.Close()
+	expectError(t, <-ended, ErrClosed)
+	eventually(t, "the goroutines to end", func() bool { return runtime.NumGoroutine() <= before })
+}

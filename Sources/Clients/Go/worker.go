@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	mathrand "math/rand/v2"
 	"net/http"
@@ -24,6 +25,9 @@ const (
 	longestRetryDelay = 5 * time.Minute // unless RetryDelay itself is longer
 	leavingTime       = 5 * time.Second
 )
+
+// errTokenExpired ends a stream, but is no failure: the next stream has a new token.
+var errTokenExpired = errors.New("the token has expired")
 
 // A Job is one delivery of a message to a worker.
 type Job struct {
@@ -153,7 +157,7 @@ func (w *worker) run() error {
 		if time.Since(s.began) > longestBackoff {
 			failures = 0
 		}
-		if failures++; w.accepting.Err() == nil {
+		if failures++; w.accepting.Err() == nil && err != errTokenExpired {
 			w.client.recoverFrom(w.accepting, s, err, failures)
 		}
 	}
@@ -200,11 +204,15 @@ func (w *worker) receive(ctx context.Context, s *stream, id string) error {
 		s.cancel(ctx.Err())
 	})
 
+	tokenExpires := false
 	for {
 		e, err := s.next()
-		if err != nil {
+		if err == io.EOF && tokenExpires {
+			return errTokenExpired
+		} else if err != nil {
 			return err
 		}
+		tokenExpires = tokenExpires || e.name == "tidings.auth-expires"
 		if e.name == "tidings.gap" {
 			gap := new(GapError)
 			if err := json.Unmarshal(e.data, gap); err != nil {

@@ -147,15 +147,15 @@ interface class TidingsClient {
             String() => 'text/plain; charset=utf-8',
             _ => 'application/json',
           },
-      if (type != null) 'type': type,
+      'type': ?type,
       if (timeToLive != null)
         'ttl': '${(timeToLive.inMicroseconds / 1000).ceil()}ms',
       if (retain) 'retain': true,
-      if (ifMatch != null) 'ifMatch': ifMatch,
+      'ifMatch': ?ifMatch,
       if (closeTopic) 'close': true,
       if (!stored) 'stored': false,
       if (properties.isNotEmpty) 'properties': properties,
-      if (responseTopic != null) 'responseTopic': responseTopic,
+      'responseTopic': ?responseTopic,
       if (correlationData != null)
         'correlationData_base64': base64.encode(correlationData),
     };
@@ -205,10 +205,7 @@ interface class TidingsClient {
       final query = {
         'topic': topic,
         'limit': '${limit - messages.length}',
-        if (before != null)
-          'before': before
-        else if (upTo != null)
-          'upTo': upTo,
+        if (before != null) 'before': before else 'upTo': ?upTo,
       }.entries.map((each) => '${each.key}=${Uri.encodeComponent(each.value)}');
       try {
         before = await _transport.send(

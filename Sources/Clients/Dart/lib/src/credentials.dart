@@ -51,10 +51,8 @@ final class Credentials {
 
   /// Returns the token, and the grants for the filters that it does not allow.
   Future<Proof> get(List<String> filters, {required bool toPublish}) async {
-    final token =
-        _token =
-            _token?.ifFresh ??
-            _Cached(_call('token', () => _fetchToken?.call()));
+    final token = _token =
+        _token?.ifFresh ?? _Cached(_call('token', () => _fetchToken?.call()));
     final text = await token.text;
     final allowed = [
       if (_claims(text)['tidings'] case final Map<String, Object?> permissions)

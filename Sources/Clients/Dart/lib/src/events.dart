@@ -102,10 +102,9 @@ final class TidingsMessage extends TidingsEvent {
   Uint8List get bytes => _data is Uint8List ? _data : utf8.encode(text);
 
   /// The payload as a JSON value. Throws a [FormatException] if it is not JSON.
-  Object? get json =>
-      _data is Uint8List || _data is String && !_isJson
-          ? jsonDecode(text)
-          : _data;
+  Object? get json => _data is Uint8List || _data is String && !_isJson
+      ? jsonDecode(text)
+      : _data;
 
   /// Converts a JSON object to your class, as in `decode(Order.fromJson)`.
   ///
@@ -162,10 +161,9 @@ TidingsMessage parseMessage(Object? json, [String? cursor]) {
         (name, values) => MapEntry(name, strings(values)),
       ),
       responseTopic: json.optional('responseTopic'),
-      correlationData:
-          correlation == null
-              ? json.bytes('correlationData_base64')
-              : utf8.encode(correlation),
+      correlationData: correlation == null
+          ? json.bytes('correlationData_base64')
+          : utf8.encode(correlation),
       cursor: cursor,
     );
   }

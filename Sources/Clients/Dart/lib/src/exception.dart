@@ -134,7 +134,7 @@ TidingsException refusal(
     statusCode: status,
     topics: strings(problem['topics']),
     retryAfter: switch (problem['retryAfter'] ?? retryAfter) {
-      final int seconds when seconds > 0 => Duration(seconds: seconds),
+      final int seconds && > 0 && < 1 << 32 => Duration(seconds: seconds),
       _ => null,
     },
     maybeStored: status >= 500 && problem['outcome'] != 'refused',

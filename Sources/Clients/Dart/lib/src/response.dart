@@ -17,9 +17,8 @@ final class Response {
   /// Takes over a response, and closes its connection when [_scope] ends.
   Response(this.node, this._http, this._scope, this._silence)
     : _chunks = StreamIterator(_http) {
-    _next =
-        _chunks.moveNext()
-          ..ignore(); // Only a body with a listener can be cancelled.
+    _next = _chunks.moveNext()
+      ..ignore(); // Only a body with a listener can be cancelled.
     _scope.onCancel((_) => _chunks.cancel().ignore());
   }
 
@@ -86,7 +85,7 @@ final class Response {
         case 'data':
           data = data == null ? value : '$data\n$value';
         case 'retry':
-          if (int.tryParse(value) case final delay?) {
+          if (int.tryParse(value) case final delay? && >= 0 && < 1 << 32) {
             retryDelay = Duration(milliseconds: delay);
           }
       }

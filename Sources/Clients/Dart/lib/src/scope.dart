@@ -53,15 +53,14 @@ final class Scope {
       if (!result.isCompleted) result.complete(value);
     }, onError: fail).ignore();
     final forget = onCancel(fail);
-    final timer =
-        timeout == null
-            ? null
-            : Timer(
-              timeout,
-              () => fail(
-                TimeoutException('no answer within ${timeout.inSeconds} s'),
-              ),
-            );
+    final timer = timeout == null
+        ? null
+        : Timer(
+            timeout,
+            () => fail(
+              TimeoutException('no answer within ${timeout.inSeconds} s'),
+            ),
+          );
     try {
       final value = await result.future;
       check(); // The scope may have ended while the value was on its way.

@@ -125,8 +125,12 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
   /// has started and has delivered its retained messages.
   String? get cursor => _inbox.cursor;
 
-  /// The filters that [cursor] is made for.
-  Set<String> get filters => Set.unmodifiable(_covered);
+  /// The filters that [cursor] is made for. They differ from [filters] while a
+  /// change is on its way.
+  Set<String> get cursorFilters => Set.unmodifiable(_covered);
+
+  /// The filters, including the changes that no node has accepted yet.
+  Set<String> get filters => Set.unmodifiable(_wanted.filters);
 
   /// The state of a topic after each change, if the subscription has
   /// [PresenceOptions]. An error says that the user could not enter or watch a
@@ -185,8 +189,8 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
     _read(scope)
         .then(
           (_) => _finish(scope),
-          onError:
-              (Object error, StackTrace stack) => _finish(scope, error, stack),
+          onError: (Object error, StackTrace stack) =>
+              _finish(scope, error, stack),
         )
         .ignore();
     return change.future;
@@ -253,8 +257,9 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
     while (true) {
       scope.check();
       final (:filters, :presence) = _wanted;
-      final added =
-          _received == null ? const <String>{} : filters.difference(_covered);
+      final added = _received == null
+          ? const <String>{}
+          : filters.difference(_covered);
       final rooms = [
         if (presence != null)
           ...filters.where(
@@ -273,8 +278,8 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
         if (rooms.isNotEmpty) 'presence': rooms,
         if (presence != null && presence.enter && rooms.isNotEmpty) ...{
           'enter': rooms,
-          if (presence.member != null) 'member': presence.member,
-          if (presence.data != null) 'memberData': presence.data,
+          'member': ?presence.member,
+          'memberData': ?presence.data,
         },
       };
       try {
@@ -328,12 +333,9 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
     );
     for (final filter in refused) {
       // The node's text is only about the first filter.
-      final own =
-          error.topics.length == 1
-              ? error
-              : error.copyWith(
-                message: "The user may not subscribe to '$filter'.",
-              );
+      final own = error.topics.length == 1
+          ? error
+          : error.copyWith(message: "The user may not subscribe to '$filter'.");
       Zone.current.runBinaryGuarded(onRefused, filter, own);
     }
     return refused.isNotEmpty;

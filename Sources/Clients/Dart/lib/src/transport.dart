@@ -154,8 +154,8 @@ final class Transport {
     _http = null;
   }
 
-  /// Returns what [read] makes of a successful response, which it must close. An
-  /// error of [read] is handled like one of the request.
+  /// Returns what [read] makes of a successful response, which it must close.
+  /// An error of [read] is handled like one of the request.
   Future<T> send<T>(Request request, Future<T> Function(Response) read) async {
     final scope = request.stream ?? this.scope;
     // Only the wall clock counts the time for which a device sleeps.
@@ -171,10 +171,9 @@ final class Transport {
       var isSent = false;
       try {
         exchange.check();
-        final signedIn =
-            proof = await exchange.wait<Proof>(
-              _credentials.get(request.topics, toPublish: request.isPublish),
-            );
+        final signedIn = proof = await exchange.wait<Proof>(
+          _credentials.get(request.topics, toPublish: request.isPublish),
+        );
         if (maybeStored && DateTime.now().difference(began) > _keyLifetime) {
           throw _tooLate;
         }
@@ -242,11 +241,9 @@ final class Transport {
     Proof proof,
     Scope exchange,
   ) {
-    final client =
-        _http ??=
-            _createHttpClient()
-              ..autoUncompress = true
-              ..connectionTimeout ??= _requestTimeout;
+    final client = _http ??= _createHttpClient()
+      ..autoUncompress = true
+      ..connectionTimeout ??= _requestTimeout;
     final url = Uri.parse('$node${request.path}');
     final opening = client.openUrl(request.method, url).then((http) {
       http.done.ignore();
@@ -273,10 +270,9 @@ final class Transport {
     );
     if (response.statusCode < HttpStatus.multipleChoices) return response;
     const type = 'application/problem+json';
-    final problem =
-        response.hasType(type)
-            ? await response.readJson(type)
-            : const <String, Object?>{};
+    final problem = response.hasType(type)
+        ? await response.readJson(type)
+        : const <String, Object?>{};
     throw refusal(
       response.statusCode,
       problem,

@@ -8,7 +8,7 @@ from ...documents import TIMEOUT
 from ...node import ROOT
 
 LIBRARY = ROOT / "Sources/Clients/Dart"
-PUBSPEC = "name: app\nenvironment: {sdk: ^3.7.0}\ndependencies: {tidings: {path: tidings}}\n"
+PUBSPEC = "name: app\nenvironment: {sdk: ^3.8.0}\ndependencies: {tidings: {path: tidings}}\n"
 
 
 def variables():

@@ -61,16 +61,14 @@ Future<Object?> run(Command command) async {
       return {'duplicate': (await publish(client, command)).isDuplicate};
     case 'subscribe':
       final lost = reported[name] = [];
-      final started =
-          subscriptions[name] = client.subscribe(
-            strings(command['filters']),
-            from: start(command),
-            newest: command['newest'] == true,
-            onRefused:
-                command['continues'] == true
-                    ? (filter, _) => lost.add(filter)
-                    : null,
-          );
+      final started = subscriptions[name] = client.subscribe(
+        strings(command['filters']),
+        from: start(command),
+        newest: command['newest'] == true,
+        onRefused: command['continues'] == true
+            ? (filter, _) => lost.add(filter)
+            : null,
+      );
       readers[name] = StreamIterator(started);
       await started.ready;
     case 'take':
@@ -103,8 +101,9 @@ Future<Object?> run(Command command) async {
         data: command['data'],
       );
       final room = rooms[name] = command['topic'];
-      await (subscriptions[name] = client.subscribe([room], presence: options))
-          .ready;
+      await (subscriptions[name] = client.subscribe([
+        room,
+      ], presence: options)).ready;
     case 'members':
       final members = subscription.presenceOf(rooms[name]!)?.members ?? [];
       return [
@@ -121,20 +120,17 @@ Future<Object?> run(Command command) async {
 TidingsClient connect(Command command, List<String> retries) {
   final [address, ...fallbacks] = strings(command['urls']);
   final (tokenUrl, grantUrl) = (command['tokenUrl'], command['grantUrl']);
-  final context =
-      command['caFile'] == null
-          ? null
-          : (SecurityContext()..setTrustedCertificates(command['caFile']));
+  final context = command['caFile'] == null
+      ? null
+      : (SecurityContext()..setTrustedCertificates(command['caFile']));
   return TidingsClient(
     address,
     fallbacks: fallbacks,
     retryFor: const Duration(seconds: 1) * command['retryFor'],
     token: tokenUrl == null ? null : () => fetch(tokenUrl),
-    grants:
-        grantUrl == null
-            ? null
-            : (topics) async =>
-                Map.from(jsonDecode(await fetch(grantUrl, topics))),
+    grants: grantUrl == null
+        ? null
+        : (topics) async => Map.from(jsonDecode(await fetch(grantUrl, topics))),
     createHttpClient: () => HttpClient(context: context),
     onRetry: (error, _) => retries.add('$error'),
   );
@@ -211,13 +207,12 @@ Future<String> fetch(String url, [Object? json]) async {
 
 List<String> strings(List<dynamic>? list) => [...?list?.cast()];
 
-Uint8List? fromHex(String? hex) =>
-    hex == null
-        ? null
-        : Uint8List.fromList([
-          for (var i = 0; i < hex.length; i += 2)
-            int.parse(hex.substring(i, i + 2), radix: 16),
-        ]);
+Uint8List? fromHex(String? hex) => hex == null
+    ? null
+    : Uint8List.fromList([
+        for (var i = 0; i < hex.length; i += 2)
+          int.parse(hex.substring(i, i + 2), radix: 16),
+      ]);
 
 String? toHex(List<int>? bytes) =>
     bytes?.map((byte) => byte.toRadixString(16).padLeft(2, '0')).join();

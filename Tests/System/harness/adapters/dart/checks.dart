@@ -96,12 +96,10 @@ final checks = <String, Future<void> Function()>{
     );
     final signedOut = TidingsClient(
       address,
-      token:
-          () =>
-              throw const TidingsException(
-                TidingsErrorKind.authentication,
-                'signed out',
-              ),
+      token: () => throw const TidingsException(
+        TidingsErrorKind.authentication,
+        'signed out',
+      ),
     );
     await fails(
       signedOut.subscribe([topic]).first,
@@ -155,7 +153,7 @@ final checks = <String, Future<void> Function()>{
     await [
       subscription.ready,
       subscription.setFilters(['$topic/a']),
-      subscription.setFilters(['$topic/a', '$topic/b']),
+      subscription.setFilters([...subscription.filters, '$topic/b']),
     ].wait;
     await client.publish('$topic/b', 'kept');
     await fails(
@@ -173,9 +171,8 @@ final checks = <String, Future<void> Function()>{
       createHttpClient: () {
         created++;
         return HttpClient()
-          ..connectionFactory =
-              (_, _, _) =>
-                  Socket.startConnect('127.0.0.1', Uri.parse(address).port);
+          ..connectionFactory = (_, _, _) =>
+              Socket.startConnect('127.0.0.1', Uri.parse(address).port);
       },
     );
     await proxied.publish(topic, '');

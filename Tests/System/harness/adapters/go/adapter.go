@@ -220,7 +220,10 @@ func start(c command) tidings.Start {
 	case c.Since == "latest":
 		return tidings.Latest()
 	case c.Since != "":
-		return tidings.Since(time.Now().Add(-must(time.ParseDuration(c.Since))))
+		if age, err := time.ParseDuration(c.Since); err == nil {
+			return tidings.Since(time.Now().Add(-age))
+		}
+		return tidings.Since(time.Time{}.AddDate(-5, 0, 0)) // A node refuses this too.
 	}
 	return tidings.Start{}
 }
