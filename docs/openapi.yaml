@@ -1492,6 +1492,7 @@ paths:
       description: "Only for `tidings backup --continuous`: the answer is no public interface. It is 409 until the upgrade to 0.5.0 is finished."
       parameters:
         - {name: after, in: query, required: true, description: "Up to 64 shards, separated by commas. `0:17` reads shard 0 after offset 17, and `0:end` only finds its end.", schema: {type: string}, example: "0:end"}
+        - {name: failing, in: query, description: "The backup has stopped or is far behind. The status then has a notice for 10 minutes.", schema: {type: boolean}}
       responses:
         "200":
           description: "The entries."
@@ -2942,7 +2943,8 @@ components:
           required: [entries, bytes]
           additionalProperties: false
           properties:
-            entries: {type: integer, minimum: 0, description: Log entries of its shards that the client has not reached. A shard counts as 4294967295 until the client has passed the last restore.}
+            entries: {type: integer, minimum: 0, description: Log entries of its shards that the client has not reached.}
+            beforeRestore: {const: true, description: "The client has not reached the last restore yet. `entries` counts only the entries since then."}
             bytes: {type: integer, minimum: 0, description: What waits for the client in the node.}
     Disconnected:
       type: object
@@ -3183,7 +3185,7 @@ components:
       additionalProperties: false
       description: Messages after the cursor may be gone. It comes before all events of its answer.
       properties:
-        reason: {enum: [expired, deleted, future, foreign, truncated]}
+        reason: {enum: [expired, deleted, restored, future, foreign, truncated]}
         from: {$ref: "#/components/schemas/Cursor"}
         to: {$ref: "#/components/schemas/Cursor"}
         skipped: {type: integer, minimum: 0}
@@ -3490,7 +3492,8 @@ components:
               node: {$ref: "#/components/schemas/Identity"}
               role: {enum: [voter, learner]}
               match: {type: integer}
-              lag: {type: integer, description: "`committed` minus `match`. That includes the offsets that a restore has skipped."}
+              lag: {type: integer, description: "The number of committed entries after `match`."}
+              beforeRestore: {const: true, description: "The replica has not reached the last restore yet. `lag` counts only the entries since then."}
         first: {type: integer}
         committed: {type: integer}
         bytes: {type: integer}

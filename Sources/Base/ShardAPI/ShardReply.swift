@@ -207,6 +207,8 @@ public struct ReadGap: Sendable, Equatable {
     case future
     /// A client has deleted their topic.
     case deleted
+    /// The cluster was restored from a backup, which can lack the newest messages.
+    case restored
   }
 
   public var reason: Reason
@@ -246,12 +248,16 @@ extension ReadGap: Coded {
   public static let blanks = [ReadGap(reason: .expired, from: .zero, to: .zero)]
 
   public func coded(by c: Coder) -> ReadGap {
-    let reasons = Reason.allCases
+    // Release 0.5.0 would end the link at a fifth reason. It skips the addition, and reports `deleted` as it always has.
+    let reasons: [Reason] = [.expired, .foreign, .future, .deleted]
     var gap = ReadGap(
-      reason: reasons[c.number(reasons.prefix { $0 != reason }.count, atMost: reasons.count - 1)],
+      reason: reasons[c.number(reasons.firstIndex(of: reason) ?? reasons.count - 1, atMost: reasons.count - 1)],
       from: Offset(c.number(from.value)), to: c.value(to),
       skipped: c.optional(skipped, blank: 0, c.number), filters: c.list(filters, atMost: Self.longestShortList))
     gap.manyFilters = c.added(1, manyFilters, blank: []) { c.list($0, atMost: Self.mostBytesOfFilters) }
+    if gap.reason == .deleted, c.added(2, reason == .restored ? true : nil, blank: true, c.flag) == true {
+      gap.reason = .restored
+    }
     return gap
   }
 }

@@ -17,6 +17,8 @@ public struct ShardContext<Table: FeatureTable> {
   /// The offsets between which the log has committed entries. Messages up to `expired` may be gone.
   public var log: (trimmed: Offset, expired: Offset, committed: Offset) { host.log }
 
+  public func distance(from start: Offset, to end: Offset) -> LogDistance { host.distance(from: start, to: end) }
+
   /// The memory limits for state that only the leader keeps. A table gets its limit with `limit(to:)`.
   public var memory: ShardMemory { host.memory }
 
@@ -177,6 +179,7 @@ package protocol FeatureHost: ShardContents {
   var memory: ShardMemory { get }
   var mayPropose: Bool { get }
 
+  func distance(from start: Offset, to end: Offset) -> LogDistance
   func refusal(unless requirement: ShardRequirement) -> ShardError?
   func refusal(below level: FormatLevel) -> ShardError?
   func observeTurns(_ isOn: Bool, for feature: FeatureTag)

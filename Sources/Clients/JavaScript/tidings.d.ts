@@ -169,7 +169,7 @@ export interface RemovedEvent extends TidingsEvent {
 
 /** Some messages after the cursor may be gone. The same gap can be reported again. */
 export interface Gap {
-  reason: "expired" | "deleted" | "foreign" | "future" | "truncated";
+  reason: "expired" | "deleted" | "restored" | "foreign" | "future" | "truncated";
   from: string;
   to: string;
   skipped?: number;

@@ -2558,7 +2558,7 @@ async function* iterateEvents(client, filters, options) {
   const waiting = [];
   let wake = () => {};
   let failure;
-  let isPaused = false;
+  let resumeAt; // is set while the loop is paused
   let pauseTimer;
   const fail = (error) => {
     failure = error;
@@ -2567,7 +2567,7 @@ async function* iterateEvents(client, filters, options) {
   const pauseIfSlow = () => {
     pauseTimer = undefined;
     if (waiting.length < maximumWaitingEvents || !subscription.reader?.cursor) return;
-    isPaused = true;
+    resumeAt = subscription.cursor + subscription.reader.notes.text;
     subscription.unsubscribe();
   };
   const keep = (event) => {
@@ -2593,9 +2593,9 @@ async function* iterateEvents(client, filters, options) {
         throw failure;
       } else if (subscription.ended) {
         return;
-      } else if (isPaused) {
-        isPaused = false;
-        subscription = subscribe({ cursor: subscription.cursor, added: undefined });
+      } else if (resumeAt) {
+        subscription = subscribe({ cursor: resumeAt, added: undefined });
+        resumeAt = undefined;
       } else {
         const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
         await new Promise((resolve) => {
@@ -2877,8 +2877,15 @@ async function* iterateRun(client, http, topic, options) {
   const onClose = (_, { closing }) => {
     needsStart = closing?.properties?.[firstEventProperty] === "started";
   };
+  let firstCluster;
+  const onStart = ({ cursor }) => {
+    firstCluster ??= cursor && new Cursor(cursor).cluster;
+  };
+  const onGap = ({ reason, to }) => {
+    if (reason !== "restored" || new Cursor(to).cluster !== firstCluster) expire();
+  };
   try {
-    const reading = { since: "earliest", timeout, signal: scope.signal, onClose, onGap: expire };
+    const reading = { since: "earliest", timeout, signal: scope.signal, onClose, onStart, onGap };
     for await (const event of client.events(topic, reading)) {
       hasStarted ||= event.type === "started";
       run = runAfter(run ?? emptyRun, event);

@@ -4,7 +4,7 @@ public import ShardAPI
 /// Some messages after the cursor of a subscription may be gone, or its cursor is not valid here.
 public struct SubscriptionGap {
   public enum Reason: String, Sendable {
-    case expired, foreign, future, deleted
+    case expired, foreign, future, deleted, restored
     /// The subscription asked for more last messages than it can get, and starts with the newest of them.
     case truncated
   }
@@ -39,6 +39,11 @@ public struct SubscriptionGap {
 extension SubscriptionGap.Reason {
   /// `foreign` is missing here because the reader detects cursors of another cluster itself.
   public init(_ reason: ReadGap.Reason) {
-    self = reason == .future ? .future : reason == .deleted ? .deleted : .expired
+    switch reason {
+    case .expired, .foreign: self = .expired
+    case .future: self = .future
+    case .deleted: self = .deleted
+    case .restored: self = .restored
+    }
   }
 }

@@ -30,8 +30,6 @@ public struct Lag: Coded, Equatable {
 struct LagMeasurement {
   /// With more topics that have waiting messages, only the log is used.
   private static let mostTopics = 1024
-  /// A restore skips more offsets than this. An estimate across them would count billions of messages.
-  private static let shortestLeap: UInt64 = 1 << 32
 
   private let filters: [Filter]
   private let group: GroupProgress?
@@ -79,8 +77,7 @@ struct LagMeasurement {
   /// How many offsets the page covers, without those that a restore has skipped.
   private func usedOffsets(in page: LogPage, after start: Offset) -> UInt64 {
     let offsets = page.pieces.flatMap { $0.withUnsafeBytes { RecordSequence(trusting: $0).map(\.offset) } }
-    let steps = zip([start] + offsets, offsets + [page.upTo]).map { $1.value - $0.value }
-    return steps.reduce(0) { $0 + ($1 < Self.shortestLeap ? $1 : 1) }
+    return zip([start] + offsets, offsets + [page.upTo]).reduce(0) { $0 + shard.distance(from: $1.0, to: $1.1).entries }
   }
 
   /// Estimates how many offsets are in use. Without a restore in the range, that needs no read.
@@ -92,14 +89,14 @@ struct LagMeasurement {
   ) {
     let rest = end.value - min(start, end).value
     let step = used / 2 + 1
-    guard rest >= Self.shortestLeap, rest > step else { return found(used + rest) }
+    guard shard.distance(from: start, to: end).crossesRestore, rest > step else { return found(used + rest) }
     let probe = Offset(start.value + step)
     shard.read(filters, after: probe, maximumBytes: 1) { result in
       switch result {
       case .failure(let error): then(.failure(error))
       case .success(let page):
         let next = max(probe, page.pieces.offsetBeforeFirstRecord ?? page.upTo)
-        let passed = next.value - probe.value < Self.shortestLeap ? next.value - start.value : step / 2
+        let passed = shard.distance(from: start, to: next).crossesRestore ? step / 2 : next.value - start.value
         estimateUsedOffsets(after: next, upTo: end, adding: used + passed, found: found)
       }
     }

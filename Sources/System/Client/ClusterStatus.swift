@@ -104,8 +104,7 @@ public enum ClusterStatus {
         return "\(name(id)) (\(state))"
       }
       let lag = replica["lag"]?.integer ?? 0
-      // Such a lag consists of the offsets that a restore has skipped.
-      if lag >= UInt32.max { return "\(name(id)) (catching up)" }
+      if replica["beforeRestore"]?.boolean == true { return "\(name(id)) (catching up)" }
       return lag > 0 ? "\(name(id)) (\(lag) \(lag == 1 ? "entry" : "entries") behind)" : name(id)
     }
     var table = TextTable(["shard", "state", "leader", "term", "first", "committed", "size", "replicas"])

@@ -4,13 +4,15 @@ import contextlib
 import itertools
 import json
 import re
+import tempfile
 import unittest
 
 from harness import javascript
 from harness.javascript import NodeJS
-from harness.node import until
+from harness.node import Node, until
 from harness.node_test import NodeTest
 from harness.python_client import PATIENCE, data, tidings
+from harness.stored import succeed
 from harness.websocket import WebSocket
 
 CALL = {"name": "multiply", "arguments": {"a": 6, "b": 7}}
@@ -56,6 +58,33 @@ class RunTests(LibraryTest):
             f"await client.relay('{name}/js', {json.dumps(pieces)}.map((piece) => (Array.isArray(piece) ? new Piece(...piece) : piece)))"
         )
         return f"{name}/python", f"{name}/js"
+
+    def test_a_long_run_is_complete_after_a_restore(self):
+        """A slow reader subscribes again on its way, before it has passed the restore"""
+        folder = self.enterContext(tempfile.TemporaryDirectory())
+        with Node() as node:
+            # This is more than one poll returns. The end of the body closes the topic.
+            lines = (json.dumps(["x" * 500]) + "\n") * 3000
+            headers = {"Tidings-Split": "lines", "Content-Type": "application/x-ndjson"}
+            self.assertEqual(node.request("POST", "/v1/topics/run", lines, headers)[0], 200)
+            succeed("backup", f"{folder}/backup", "--url", node.url)
+        succeed("restore", "--replace", "--data", f"{folder}/data", f"{folder}/backup")
+        with Node(data=f"{folder}/data") as node, tidings.Client(node.url) as client:
+            *_, run = client.read_run("run")
+            self.assertEqual((run.state, len(run.pieces)), ("complete", 3000))
+            self.js.run(f"""
+              const restored = connect("{node.url}", {{ WebSocket: Socket }});
+              const slowly = async (items) => {{
+                let last;
+                for await (last of items) await new Promise((resolve) => setImmediate(resolve));
+                return last;
+              }};
+              globalThis.gaps = [];
+              await slowly(restored.events("run", {{ since: "earliest", onGap: (gap) => gaps.push(gap) }}));
+              globalThis.run = await slowly(restored.readRun("run"));
+              restored.close();
+            """)
+            self.assertEqual(self.js.evaluate("[run.state, run.pieces.length, gaps]"), ["complete", 3000, []])
 
     def test_pieces(self):
         """Text and reasoning are joined, each by itself, and other pieces stay apart and in order"""

@@ -317,7 +317,7 @@ class Cursors(Use):
             page = self.poll(f"cursor={cursor}")
             assert_equal(
                 (page.get("gap", {}).get("reason"), data(page["events"])),
-                ("deleted" if self.node.is_restored else None, ["unread"]),
+                ("restored" if self.node.is_restored else None, ["unread"]),
             )
         if not self.node.is_restored:
             for cursor in notes["filter"].values():

@@ -142,7 +142,7 @@ def test_everything_is_restored(request, tmp_path, history, source, shards):
         node.start()
         new = publish_round(node, "new")
         page = node.json(f"/v1/events?topic=orders/3&cursor={original.cursor}")
-        assert (page["gap"]["reason"], len(page["events"])) == (("deleted", 1) if shards == 4 else ("foreign", 3))
+        assert (page["gap"]["reason"], len(page["events"])) == (("restored", 1) if shards == 4 else ("foreign", 3))
         assert consume(node, "current", has_gap=True) == new
         assert consume(node, "behind", has_gap=True) == new + original.unread
         assert consume(node, "single", "orders/3", has_gap=True) == ["new orders/3", "unread orders/3"]

@@ -117,7 +117,7 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
             assert by_topic(read(edge, "orders/#"), "data", "time", "position") == saved
             assert edge.get("/v1/topics/state/kitchen")[2] == b"the last value"
             page = edge.json(f"/v1/events?topic=state/kitchen&cursor={cursor}")
-            assert (page["gap"]["reason"], page["events"]) == ("deleted", [])
+            assert (page["gap"]["reason"], page["events"]) == ("restored", [])
 
             # An old broker returns, and finds the new cluster at the addresses that it knows.
             other.join = new.join

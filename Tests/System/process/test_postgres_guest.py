@@ -178,7 +178,7 @@ def test_a_restored_cluster_takes_the_database_over(postgres, tmp_path):
         take_over(postgres, node)
         postgres.wait_for_nodes()
         assert data(node, "a") == ["saved", "waited"]
-        assert node.json(f"/v1/events?topic=a&cursor={before}")["gap"]["reason"] == "deleted"
+        assert node.json(f"/v1/events?topic=a&cursor={before}")["gap"]["reason"] == "restored"
         loaded = cursor(postgres)
         postgres.publish("a", "new")
         postgres.wait_for_nodes()

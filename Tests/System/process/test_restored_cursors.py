@@ -9,7 +9,7 @@ import pytest
 from harness import mercure
 from harness.node import Node, until
 from harness.splitting import applications, split
-from harness.sse import SSEStream
+from harness.sse import LINES, HTTPStream, SSEStream, merge_cursors
 from harness.stored import JSON, run, succeed
 from harness.websocket import WebSocket
 
@@ -61,10 +61,10 @@ def test_a_cursor_continues_after_a_gap(back_up, restored):
     with restored() as node:
         # More messages than the old cluster had, so that a reused offset would hide some.
         new = list(publish(node, *(f"new {number}" for number in range(8))))
-        assert resume(node, cursors["read"], "a") == ["deleted", "unread", *new]
-        assert resume(node, cursors["unread"], "a") == resume(node, cursors["lost"], "a") == ["deleted", *new]
-        assert resume(node, cursors["lost"], "never/used") == ["deleted"]
-        assert resume(node, cursors["lost"], "$tidings/failures") == ["deleted"]
+        assert resume(node, cursors["read"], "a") == ["restored", "unread", *new]
+        assert resume(node, cursors["unread"], "a") == resume(node, cursors["lost"], "a") == ["restored", *new]
+        assert resume(node, cursors["lost"], "never/used") == ["restored"]
+        assert resume(node, cursors["lost"], "$tidings/failures") == ["restored"]
         assert "gap" not in node.json("/v1/events?topic=a&since=earliest")
         assert resume(node, "v1~0123456789ab~0.1", "a") == ["foreign", "read", "unread", *new]
 
@@ -74,10 +74,39 @@ def test_a_cursor_continues_after_a_gap(back_up, restored):
             assert stream.kind_and_data() == ("message", "unread")
         with contextlib.closing(WebSocket(node.port)) as socket:
             socket.subscribe("a", cursor=cursors["read"])
-            assert socket.message("gap")["reason"] == "deleted"
+            assert socket.message("gap")["reason"] == "restored"
             assert socket.message("event")["data"] == "unread"
         done = run("sub", "a", "--cursor", cursors["lost"], "-n", 1, "--url", node.url)
         assert (done.stdout, "gap" in done.stderr) == ("new 0\n", True)
+
+
+def test_a_topic_that_is_deleted_after_the_restore_has_its_own_reason(back_up, restored):
+    with Node() as node:
+        publish(node, "old")
+        back_up(node)
+    with restored() as node:
+        publish(node, "new")
+        cursor = node.json("/v1/events?topic=a&since=earliest&limit=1")["cursor"]
+        succeed("topics", "delete", "a", "--yes", "--url", node.url)
+        assert resume(node, cursor, "a") == ["deleted"]
+
+
+def test_the_recipe_for_ndjson_repeats_nothing_at_a_reconnect(back_up, restored):
+    with Node() as node:
+        cursor = publish(node, "old")["old"]
+        back_up(node)
+    with restored() as node:
+        received = []
+        for _ in publish(node, "1", "2", "3"):
+            with HTTPStream(node.port, {"topic": "a", "cursor": cursor}, LINES) as stream:
+                for item in map(json.loads, filter(None, stream.lines())):
+                    if "gap" in item:
+                        cursor = item["gap"]["to"]
+                    elif "position" in item:
+                        cursor = merge_cursors(cursor, f"{cursor.rsplit('~', 1)[0]}~{item['position']}")
+                        received.append(item["data"])
+                        break
+        assert received == ["1", "2", "3"]
 
 
 def test_cursors_cross_several_restores_and_no_position_is_used_twice(back_up, restored, tmp_path):
@@ -91,16 +120,16 @@ def test_cursors_cross_several_restores_and_no_position_is_used_twice(back_up, r
         cursors |= publish(child, "child")
     with restored(child.data) as node:
         cursors |= publish(node, "grandchild")
-        assert resume(node, cursors["1"], "a") == ["deleted", "2", "child", "grandchild"]
-        assert resume(node, cursors["lost"], "a") == ["deleted", "child", "grandchild"]
-        assert resume(node, cursors["child"], "a") == ["deleted", "grandchild"]
+        assert resume(node, cursors["1"], "a") == ["restored", "2", "child", "grandchild"]
+        assert resume(node, cursors["lost"], "a") == ["restored", "child", "grandchild"]
+        assert resume(node, cursors["child"], "a") == ["restored", "grandchild"]
     with restored("newer") as twin, restored("older") as earlier:
         cursors |= publish(twin, "twin") | publish(earlier, "earlier")
         for name in ("2", "lost", "child"):
-            assert resume(twin, cursors[name], "a") == ["deleted", "twin"]
-            assert resume(earlier, cursors[name], "a") == ["deleted", "earlier"]
+            assert resume(twin, cursors[name], "a") == ["restored", "twin"]
+            assert resume(earlier, cursors[name], "a") == ["restored", "earlier"]
         # This cursor is beyond the end of the log.
-        assert resume(twin, cursors["earlier"], "a") == ["deleted", "twin"]
+        assert resume(twin, cursors["earlier"], "a") == ["restored", "twin"]
     assert len({cursor.split("~")[2] for cursor in cursors.values()}) == len(cursors)
 
 
@@ -128,7 +157,7 @@ def test_a_cursor_names_shards_that_the_backup_lacks(back_up, restored):
                 count = len(TOPICS) if filters == ["orders/#"] else len(filters)
                 # Each shard has its own gap, and they can come in different responses.
                 first, *rest = resume(node, cursor, *filters)
-                assert (first, [each for each in rest if each != first]) == ("deleted", ["new"] * count), cursor
+                assert (first, [each for each in rest if each != first]) == ("restored", ["new"] * count), cursor
 
 
 def test_a_filter_is_added_to_a_cursor_whose_split_was_lost(back_up, restored):
@@ -246,7 +275,7 @@ def test_a_consumer_acknowledges_what_it_got_before_the_restore(back_up, restore
     with restored() as node:
         assert node.request("POST", "/v1/consumers/c/ack", json.dumps({"cursor": cursor}))[0] == 200
         page = node.json("/v1/events?consumer=c")
-        assert (page["gap"]["reason"], page["events"]) == ("deleted", [])
+        assert (page["gap"]["reason"], page["events"]) == ("restored", [])
 
 
 @pytest.mark.parametrize("before, after", [(60, 1), (1, 60), (60, 60)])

@@ -114,6 +114,10 @@ struct ReplicaFeatureHost: FeatureHost {
   private var store: ReplicaStore { features.role.store }
   private var writer: LogWriter { features.writer }
 
+  func distance(from start: Offset, to end: Offset) -> LogDistance {
+    LogDistance(from: start, to: end, in: store.cluster)
+  }
+
   var shard: ShardID { store.shard }
   var moment: (now: Instant, time: WallTime, term: UInt64) {
     (role.now, role.time, role.group.term)

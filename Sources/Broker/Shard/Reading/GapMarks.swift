@@ -19,6 +19,9 @@ struct GapMarks {
 
   var newest: Offset { entries.last?.offset ?? forgottenUpTo }
 
+  /// Where the cluster was restored, or 0. The list never shrinks, so no mark has been forgotten while it has room.
+  var restore: Offset { entries.count < Self.maximumCount ? forgottenUpTo : .zero }
+
   mutating func add(_ entry: Entry) {
     entries.removeAll { $0.disguisedFilter == entry.disguisedFilter }
     entries.append(entry)

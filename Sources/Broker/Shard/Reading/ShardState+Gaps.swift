@@ -39,7 +39,7 @@ extension ShardState {
     guard page.cursor < max(newestLoss, trimmed) else { return nil }
     var search = LossSearch(page, in: self)
     let (deleted, marked) = (search.lastDeleted(), search.lastMarked())
-    var reason = ReadGap.Reason.deleted
+    var reason: ReadGap.Reason = search.hasRestore ? .restored : .deleted
     var named: [Filter] = []
     var lastLost = page.cursor
     for (index, filter) in page.filters.enumerated() {
@@ -104,6 +104,8 @@ private struct LossSearch {
     var stepsLeft = Self.mostSteps
     return page.filters.map { deleted.lastMessage(matching: $0, after: page.cursor, known: known, steps: &stepsLeft) }
   }
+
+  var hasRestore: Bool { state.gapMarks.restore > max(page.cursor, known) }
 
   func lastMarked() -> [Offset] { state.gapMarks.newest(for: page.filters, after: max(page.cursor, known)) }
 

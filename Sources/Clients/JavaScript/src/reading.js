@@ -11,7 +11,7 @@ export async function* iterateEvents(client, filters, options) {
   const waiting = [];
   let wake = () => {};
   let failure;
-  let isPaused = false;
+  let resumeAt; // is set while the loop is paused
   let pauseTimer;
   const fail = (error) => {
     failure = error;
@@ -21,7 +21,8 @@ export async function* iterateEvents(client, filters, options) {
     pauseTimer = undefined;
     // The log keeps the rest for a slow loop. There is no cursor among the current values.
     if (waiting.length < maximumWaitingEvents || !subscription.reader?.cursor) return;
-    isPaused = true;
+    // Without its notes, the node would report gaps that lie before the start of the loop, such as a restore.
+    resumeAt = subscription.cursor + subscription.reader.notes.text;
     subscription.unsubscribe();
   };
   const keep = (event) => {
@@ -48,9 +49,9 @@ export async function* iterateEvents(client, filters, options) {
         throw failure;
       } else if (subscription.ended) {
         return;
-      } else if (isPaused) {
-        isPaused = false;
-        subscription = subscribe({ cursor: subscription.cursor, added: undefined });
+      } else if (resumeAt) {
+        subscription = subscribe({ cursor: resumeAt, added: undefined });
+        resumeAt = undefined;
       } else {
         const timer = timeout <= longestTimer ? setTimeout(late, timeout) : undefined;
         await new Promise((resolve) => {

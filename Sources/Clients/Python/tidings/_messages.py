@@ -46,7 +46,7 @@ class Gap:
     """Messages may be missing. The subscription continues with the next available one. A gap can be repeated."""
 
     reason: str
-    """`expired`, `deleted`, `foreign`, `future`, or `truncated` if there are more last messages than a subscription can get."""
+    """`expired`, `deleted`, `restored`, `foreign`, `future`, or `truncated` if there are more last messages than a subscription can get."""
     skipped: int | None
     """The number of missing messages, if the node knows it."""
     cursor: str

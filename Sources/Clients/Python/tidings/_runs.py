@@ -9,7 +9,7 @@ from typing import Any, Literal
 import httpx
 
 from ._errors import UnavailableError
-from ._messages import CLOSED, Gap, Message, decode_json
+from ._messages import CLOSED, Gap, Message, decode_json, parse_cursor
 from ._subscription import AsyncSubscription
 from ._transport import Transport
 
@@ -89,6 +89,7 @@ async def read_run(
 ) -> AsyncGenerator[Run, None]:
     run = None
     has_started = False
+    first_cluster = None
     patience = start_within
     while True:
         try:
@@ -102,6 +103,11 @@ async def read_run(
         if item is None and run:
             yield Run("complete", run.pieces)
             return
+        cluster = parse_cursor(subscription.cursor)[0]
+        first_cluster = first_cluster or cluster
+        # A reader that has started in the restored cluster has lost nothing, although a shared poll can bring it that gap.
+        if isinstance(item, Gap) and item.reason == "restored" and cluster == first_cluster:
+            continue
         # A writer begins with a message, so a topic that is closed and empty has lost them.
         if item is None or isinstance(item, Gap):
             break

@@ -53,17 +53,17 @@ struct Administration: AdministrationCommands {
 
   func sentPositions(of client: Client) -> [Position] { client.connection.sentPositions }
 
-  func lag(of client: Client) -> (entries: Int, bytes: Int) {
+  func lag(of client: Client) -> (entries: Int, bytes: Int, isBeforeRestore: Bool) {
     let connection = client.connection
     let unsent = connection.output.pendingBytes
     if let audience = connection.audience {
-      return (0, unsent + Int(clamping: audience.stream.end - audience.members[connection.memberIndex].position))
+      return (0, unsent + Int(clamping: audience.stream.end - audience.members[connection.memberIndex].position), false)
     }
-    guard let reader = connection.reader, !reader.isParked else { return (0, unsent) }
-    let entries = connection.positions(onlyKnown: true).reduce(0) { sum, position in
-      let end = max(connection.feeds[position.shard].upTo, position.offset)
-      return sum + Int(UInt32(clamping: end.value - position.offset.value))
+    guard let reader = connection.reader, !reader.isParked else { return (0, unsent, false) }
+    let distances = connection.positions(onlyKnown: true).map {
+      LogDistance(from: $0.offset, to: connection.feeds[$0.shard].upTo, in: client.context.clusterSettings)
     }
-    return (entries, unsent + reader.heldBytes)
+    let entries = distances.reduce(0) { $0 + Int(UInt32(clamping: $1.entries)) }
+    return (entries, unsent + reader.heldBytes, distances.contains(where: \.crossesRestore))
   }
 }

@@ -7,7 +7,8 @@ public protocol AdministrationCommands {
   func filters(of client: Client, atMost limit: Int) -> (count: Int, filters: [Filter])
   func isSubscribed(_ client: Client, to topic: Topic) -> Bool
   /// How many log entries of its shards the client has not reached, and how many bytes wait for it in the node.
-  func lag(of client: Client) -> (entries: Int, bytes: Int)
+  /// Entries from before a restore cannot be counted; see `LogDistance`.
+  func lag(of client: Client) -> (entries: Int, bytes: Int, isBeforeRestore: Bool)
   /// For each shard of the client's subscriptions, the position up to which all their messages are in its output.
   func sentPositions(of client: Client) -> [Position]
   /// Ends the connection. The protocol gets the event `accessEnded`, to tell the client.

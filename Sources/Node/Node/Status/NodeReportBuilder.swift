@@ -329,7 +329,9 @@ struct NodeReportBuilder {
             json.member("role", replica.isVoter ? "voter" : "learner")
             if let match = replica.match {
               json.member("match", match)
-              json.member("lag", status.committed.value > match ? status.committed.value - match : 0)
+              let lag = LogDistance(from: Offset(match), to: status.committed, in: plan.settings.current)
+              json.member("lag", lag.entries)
+              if lag.crossesRestore { json.member("beforeRestore", true) }
             }
           }
         }

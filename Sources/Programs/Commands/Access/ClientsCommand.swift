@@ -42,8 +42,8 @@ enum ClientsCommand {
   private static func behind(_ value: JSONValue?) -> String {
     let entries = value?["entries"]?.integer ?? 0
     let bytes = value?["bytes"]?.integer ?? 0
-    // Such a number consists of the offsets that a restore has skipped.
-    let messages = entries >= UInt32.max ? "catching up" : "up to \(ValueText.counted(entries, "message"))"
+    let isCatchingUp = value?["beforeRestore"]?.boolean == true
+    let messages = isCatchingUp ? "catching up" : "up to \(ValueText.counted(entries, "message"))"
     let parts = [entries > 0 ? messages : nil, bytes > 0 ? ByteSize.rounded(bytes) : nil]
     return parts.compactMap(\.self).joined(separator: ", ")
   }

@@ -77,6 +77,7 @@ final class ClientDirectory {
         json.object("behind") { json in
           json.member("entries", lag.entries)
           json.member("bytes", lag.bytes)
+          if lag.isBeforeRestore { json.member("beforeRestore", true) }
         }
       }
       answer.objects.append(object)

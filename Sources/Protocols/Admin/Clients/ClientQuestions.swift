@@ -57,7 +57,7 @@ struct ClientSelection: Coded {
     if let clientID, client.name != clientID { return false }
     if let name, client.name != name, Bytes(client.access.identity.user ?? "") != name { return false }
     if let transport, Bytes(client.session.profile.transport.name) != transport { return false }
-    if let isBehind, (client.context.administration.lag(of: client) != (0, 0)) != isBehind { return false }
+    if let isBehind, (client.context.administration.lag(of: client) != (0, 0, false)) != isBehind { return false }
     if let topic, !client.context.administration.isSubscribed(client, to: topic) { return false }
     if let managed, client.isServer || !client.uses(topicsOf: managed) { return false }
     return search.isEmpty || isFound(in: client.name) || isFound(in: Bytes(client.access.identity.user ?? ""))

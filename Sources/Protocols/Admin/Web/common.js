@@ -164,7 +164,4 @@ export function bytes(value) {
   return `${power && value < 10 ? value.toFixed(1) : Math.round(value)} ${units[power]}`;
 }
 
-/** Whether a distance in the log is a number of entries. A restore skips more offsets than this. */
-export const isCountable = (entries) => entries < 2 ** 32 - 1;
-
 export const many = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;

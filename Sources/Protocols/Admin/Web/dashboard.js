@@ -10,7 +10,6 @@ import {
   count,
   each,
   element,
-  isCountable,
   many,
   mark,
   now,
@@ -402,7 +401,11 @@ function makeShard() {
 /** Names the states in which a node may still work, because it can be down in several ways. */
 const isDown = (node) => node && !["alive", "draining", "suspect"].includes(node.state);
 
-const describeLag = (lag, format) => (isCountable(lag) ? `lag ${format(lag)}` : "catching up");
+/** The largest lag among these replicas. Entries from before a restore cannot be counted. */
+function describeLag(replicas, format) {
+  if (replicas.some((replica) => replica.lag && replica.beforeRestore)) return "catching up";
+  return `lag ${format(Math.max(...replicas.map((replica) => replica.lag ?? 0)))}`;
+}
 
 /** The state of a replica. Without a leader its lag is unknown. */
 function conditionOf(replica, nodes) {
@@ -441,11 +444,15 @@ function showShards(reported, nodes, hues) {
       mark(cell, "leader", isLed(shard) ? leader : "");
       mark(cell, "hue", isLed(shard) ? hues.get(shard.leader) : undefined);
       const replicas = shard.replicas ?? [];
-      const lag = Math.max(0, ...replicas.map((replica) => replica.lag ?? 0));
+      const isBehind = replicas.some((replica) => replica.lag > 0);
       say(cell.querySelector(".leader"), leader);
       say(cell.querySelector(".id"), String(shard.id));
       const words =
-        cell.dataset.state === "ok" ? (lag > 0 ? describeLag(lag, count) : `term ${shard.term}`) : cell.dataset.state;
+        cell.dataset.state === "ok"
+          ? isBehind
+            ? describeLag(replicas, count)
+            : `term ${shard.term}`
+          : cell.dataset.state;
       say(cell.querySelector(".status"), words);
       each(
         cell.querySelector(".pips"),
@@ -460,7 +467,7 @@ function showShards(reported, nodes, hues) {
       );
       const list = replicas.map(
         (replica) =>
-          `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, ${describeLag(replica.lag, whole.format)}`}`,
+          `${nameOf(replica.node)}${replica.role === "learner" ? " (learner)" : ""}${replica.lag === undefined ? "" : `, ${describeLag([replica], whole.format)}`}`,
       );
       const text = `term ${shard.term}, ${shard.state}, committed ${whole.format(shard.committed)}, replicas: ${list.join("; ")}`;
       say(cell.querySelector(".unseen"), text);
@@ -491,7 +498,7 @@ const COLUMNS = [
     "",
     (shard, nameOf) =>
       (shard.replicas ?? [])
-        .map(({ node, lag }) => nameOf(node) + (lag > 0 ? ` (${whole.format(lag)} behind)` : ""))
+        .map((replica) => nameOf(replica.node) + (replica.lag > 0 ? ` (${describeLag([replica], whole.format)})` : ""))
         .join(", "),
   ],
 ];

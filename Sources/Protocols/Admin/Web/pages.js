@@ -1,20 +1,6 @@
 // The pages for administrators. The address of a page is `#/NAME?PARAMETERS`, so that it can be bookmarked and passed on.
 
-import {
-  NONE,
-  age,
-  byId,
-  bytes,
-  count,
-  element,
-  isCountable,
-  many,
-  payload,
-  rate,
-  request,
-  send,
-  signedIn,
-} from "/common.js";
+import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send, signedIn } from "/common.js";
 import { connect } from "/tidings.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
@@ -67,7 +53,7 @@ const nameOf = (client) => client.clientId || client.user || client.address || c
 
 function behindOf({ behind }) {
   const parts = [
-    behind.entries > 0 && (isCountable(behind.entries) ? `up to ${many(behind.entries, "message")}` : "catching up"),
+    behind.entries > 0 && (behind.beforeRestore ? "catching up" : `up to ${many(behind.entries, "message")}`),
     behind.bytes > 0 && bytes(behind.bytes),
   ].filter(Boolean);
   return parts.length > 0 ? badge(parts.join(", "), "wait") : "no";

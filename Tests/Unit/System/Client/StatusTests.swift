@@ -56,7 +56,7 @@ struct StatusTests {
       of: response(
         """
         {"cluster":{"id":"0123456789ab","state":"healthy","shards":1,"replicas":3},"nodes":[],"totals":{},
-         "shards":[{"id":0,"state":"ok","replicas":[{"node":"bb","match":0,"lag":90543184010}]}]}
+         "shards":[{"id":0,"state":"ok","replicas":[{"node":"bb","match":0,"lag":7,"beforeRestore":true}]}]}
         """))
     #expect(text.plain.hasSuffix("bb (catching up)\n"))
   }
