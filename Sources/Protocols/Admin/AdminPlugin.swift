@@ -43,7 +43,10 @@ public struct AdminPlugin: Plugin {
     http.add([.post], "/v1/devices/*/secret", for: .admin, DeviceRoutes.rotate)
     http.add([.put], "/v1/devices/*/permissions", for: .admin, DeviceRoutes.setPermissions)
     http.add([.get, .head], "/v1/backup", for: .backup, Backup.readPage)
-    http.add([.get, .head], "/v1/backup/log", for: .backup, Backup.readLogs)
+    let backups = BackupWatch(registry)
+    http.add([.get, .head], "/v1/backup/log", for: .backup) { request throws(Problem) in
+      try Backup.readLogs(request, backups)
+    }
     let inspection = InspectionRoutes(inspector: registry.service())
     http.add([.get, .head], "/v1/cluster/history", .needsNoCluster, for: .status, status.showHistory)
     http.add([.get, .head], "/v1/cluster/topics", for: .admin, inspection.listTopics)

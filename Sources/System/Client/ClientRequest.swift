@@ -10,6 +10,10 @@ public struct ClientRequest: Sendable {
   public var body: Bytes?
   /// Whether the request has the same effect if it is sent twice.
   public var isRepeatable: Bool
+  /// The request times out early if no byte is sent or received for this long.
+  public var maximumSilence: TimeSpan?
+  /// False for an address that only this machine can reach.
+  public var usesProxy = true
 
   public init(_ method: HTTPMethod, _ target: String) {
     self.method = method

@@ -21,6 +21,8 @@ final class CurlTransfer {
   private let maximumResponse: Int
   private let stream: Stream?
   private var deadline: Instant
+  /// The number of bytes sent and received, and when it last changed.
+  private var activity = (bytes: 0, at: ClientClock.now)
   private var response = ClientResponse(status: 0, contentType: "", body: Bytes())
   private var body = ByteBuffer()
   private var isSent = false
@@ -99,7 +101,7 @@ final class CurlTransfer {
     try check(tidings_curl_set_number(handle, CURLOPT_CONNECTTIMEOUT_MS, timeout.milliseconds))
     if stream == nil { try check(tidings_curl_set_number(handle, CURLOPT_TIMEOUT_MS, timeout.milliseconds)) }
     // A proxy would connect to its own loopback, and would see passwords that are not meant to leave this machine.
-    if server.isLoopback { try check(tidings_curl_set_text(handle, CURLOPT_PROXY, "")) }
+    if server.isLoopback || !request.usesProxy { try check(tidings_curl_set_text(handle, CURLOPT_PROXY, "")) }
     if let authorities = server.trustedAuthorities {
       return try check(tidings_curl_trust(handle, authorities.readPointer, authorities.count))
     }
@@ -129,7 +131,7 @@ final class CurlTransfer {
       },
       { start, _, count, context in
         CurlTransfer.of(context).receiveBody(UnsafeRawBufferPointer(start: start, count: count)) ? count : 0
-      }, { context, _, _, _, _ in CurlTransfer.of(context).isInTime() ? 0 : 1 })
+      }, { context, _, received, _, sent in CurlTransfer.of(context).isInTime(after: Int(received + sent)) ? 0 : 1 })
     try check(code)
   }
 
@@ -149,7 +151,12 @@ final class CurlTransfer {
   private var isStreaming: Bool { stream != nil && response.isEventStream }
 
   /// The deadline of a stream moves with each event. libcurl asks at least once per second.
-  private func isInTime() -> Bool { ClientClock.now < deadline || stop(.failure(timeoutError)) }
+  private func isInTime(after bytes: Int) -> Bool {
+    let now = ClientClock.now
+    if bytes != activity.bytes { activity = (bytes, now) }
+    let isSilent = request.maximumSilence.map { now - activity.at >= $0 } ?? false
+    return (now < deadline && !isSilent) || stop(.failure(timeoutError))
+  }
 
   private var timeoutError: ClientError {
     let awaited =

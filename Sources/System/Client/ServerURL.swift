@@ -85,7 +85,7 @@ public struct ServerURL: Hashable, Sendable {
   /// Host and port, as in the `Host` header and in messages.
   public var authority: String { host.contains(":") ? "[\(host)]:\(port)" : "\(host):\(port)" }
 
-  var isLoopback: Bool {
+  public var isLoopback: Bool {
     let name = host.lowercased()
     return name == "localhost" || name.hasSuffix(".localhost") || name == "::1"
       || (name.hasPrefix("127.") && name.allSatisfy { $0 == "." || $0.isNumber })

@@ -3,67 +3,25 @@
 import contextlib
 import datetime
 import json
-import os
 import re
 import secrets
 import shutil
+import socket
 import subprocess
 import tempfile
-import time
-import urllib.request
 
 import pytest
 
 from harness import releases
 from harness.access import create_token
 from harness.cluster import Cluster
-from harness.node import BINARY, Node, free_port, until
+from harness.continuous_backup import Backup
+from harness.node import Node, free_port, until
 from harness.object_store import Store
 from harness.splitting import split
 from harness.stored import by_topic, consume, read, run, succeed
 
 TOPICS = [f"orders/{number}" for number in range(12)]
-
-
-class Backup(contextlib.AbstractContextManager):
-    """A running command. At the end of the `with` block, it must stop with success unless it has ended before."""
-
-    def __init__(self, place, node, *options, **variables):
-        self.port, self.errors = free_port(), tempfile.TemporaryFile("w+")
-        words = ["backup", "--continuous", place, "--url", node.url, "--metrics", f"127.0.0.1:{self.port}", *options]
-        self.process = subprocess.Popen([BINARY, *map(str, words)], env=os.environ | variables, stderr=self.errors)
-
-    def __exit__(self, kind, *_):
-        is_running = self.process.poll() is None
-        self.process.terminate()
-        code = self.process.wait(30)
-        print(self.output())
-        self.errors.close()
-        assert kind or not is_running or code == 0
-
-    def output(self):
-        return os.pread(self.errors.fileno(), 1 << 20, 0).decode()
-
-    def metric(self, name):
-        def page():
-            with (
-                contextlib.suppress(OSError),
-                urllib.request.urlopen(f"http://127.0.0.1:{self.port}/metrics") as answer,
-            ):
-                return answer.read().decode()
-            assert self.process.poll() is None, self.output()
-
-        return float(re.search(rf"^tidings_backup_{name} (.*)", until(page, 30, "the metrics"), re.MULTILINE)[1])
-
-    def catch_up(self):
-        """Returns when everything that was acknowledged before the call can be restored."""
-        self.metric("lag_seconds")
-        called = time.monotonic()
-        until(lambda: time.monotonic() - self.metric("lag_seconds") > called, 60, "the backup to catch up")
-
-    def kill(self):
-        self.process.kill()
-        self.process.wait()
 
 
 def publish_round(node, name):
@@ -204,12 +162,12 @@ def test_only_a_cluster_that_was_restored_from_the_place_continues_it(history, t
     place = shutil.copytree(history.place, tmp_path / "backup")
     before = sorted(place.iterdir())
     with Node() as stranger:
-        assert "was not restored from it" in refusal("backup", "--continuous", place, "--url", stranger.url)
+        assert "does not replace it" in refusal("backup", "--continuous", place, "--url", stranger.url)
         assert "has a continuous backup" in refusal("backup", place, "--url", stranger.url)
     succeed("restore", "--copy", "staging", "--data", tmp_path / "staging", place)
     options = ("--cluster-name", "staging", "--cluster", f"127.0.0.1:{free_port()}")
     with Node(*options, data=str(tmp_path / "staging")) as staging:
-        assert "a copy named 'staging'" in refusal("backup", "--continuous", place, "--url", staging.url)
+        assert "does not replace it" in refusal("backup", "--continuous", place, "--url", staging.url)
     assert sorted(place.iterdir()) == before
 
     with restored(place, "--at", history.early[0]) as successor, Backup(place, successor) as backup:
@@ -275,26 +233,27 @@ def test_erased_data_and_leftovers_go_after_the_period(tmp_path):
 def test_the_permission_backup_reads_everything_and_changes_nothing(tmp_path):
     secret = secrets.token_hex(32).encode()
     (tmp_path / "secret").write_bytes(secret)
-    (tmp_path / "rules").write_text("user ann status, publish #, subscribe #\nuser keeper backup\n")
-    ann, keeper = (create_token(secret, user, 600) for user in ("ann", "keeper"))
+    (tmp_path / "rules").write_text("user ann status, publish #, subscribe #\nuser keeper backup\nuser boss admin\n")
+    ann, keeper, boss = (create_token(secret, user, 600) for user in ("ann", "keeper", "boss"))
     with Node("--access", f"{tmp_path}/rules", "--jwt-secret-file", f"{tmp_path}/secret") as node:
         assert "403" in refusal("backup", "--continuous", tmp_path / "refused", "--url", node.url, "--token", ann)
         succeed("backup", tmp_path / "plain", "--url", node.url, "--token", keeper)
         succeed("backup", "--verify", tmp_path / "plain")
         with Backup(tmp_path / "backup", node, "--token", keeper) as backup:
             backup.catch_up()
+            backup.catch_up()
+        audit = node.request("GET", "/v1/history?topic=$tidings/access", None, {"Authorization": f"Bearer {boss}"})[2]
+        commands = [event["data"] for event in json.loads(audit)["events"]]
+        assert [each["user"] for each in commands if "continuous" in each["detail"]] == ["keeper"]
         for method, path in [("POST", "/v1/topics/a"), ("DELETE", "/v1/topics/a"), ("POST", "/v1/settings")]:
             assert node.request(method, path, "{}", {"Authorization": f"Bearer {keeper}"})[0] == 403
 
 
 def test_it_waits_for_the_end_of_an_upgrade(tmp_path):
-    subprocess.run(
-        ["tar", "-xf", releases.FOLDER / f"0.4.0{releases.SUFFIX}", "--no-same-owner"], cwd=tmp_path, check=True
-    )
+    options = unpack("0.4.0", tmp_path)
     succeed("backup", "--verify", tmp_path / "backup")
-    (tmp_path / "rules").write_text("anyone admin\n")
     with (
-        Node("--access", f"{tmp_path}/rules", data=str(tmp_path / "alone")) as node,
+        Node(*options, data=str(tmp_path / "alone")) as node,
         Backup(tmp_path / "continuous", node) as backup,
     ):
         until(lambda: "tidings upgrade finish" in backup.output(), 30, "the advice")
@@ -344,14 +303,118 @@ def test_a_second_command_gives_up_although_each_of_its_passes_has_new_entries(s
         store.after = lambda method, path: False
 
 
-def test_a_copy_with_the_same_name_leaves_the_backup_of_an_idle_original_whole(store):
+def test_a_successor_takes_over_from_a_running_backup_whose_cluster_then_warns(store):
+    with Node() as old, Backup("s3://bucket", old, **store.variables) as first:
+        first.catch_up()
+        with restored("s3://bucket", **store.variables) as abandoned, restored("s3://bucket", **store.variables) as new:
+            with Backup("s3://bucket", new, **store.variables) as second:
+                publish_round(new, "after the disaster")
+                second.catch_up()
+                assert first.process.wait(30) == 1 and "has been taken over" in first.output()
+            before = dict(store.objects)
+            for node in (old, abandoned):
+                error = refusal("backup", "--continuous", "s3://bucket", "--url", node.url, **store.variables)
+                assert "has been taken over" in error
+                until(lambda node=node: "backup has stopped" in run("status", "--url", node.url).stdout, 30, "a notice")
+            assert store.objects == before and "backup has stopped" not in run("status", "--url", new.url).stdout
+            expected = stored(new)
+    with restored("s3://bucket", **store.variables) as node:
+        assert stored(node) == expected
+
+
+def test_no_damage_lets_a_copy_in_and_a_damaged_record_stops_everybody(history, tmp_path):
+    place = shutil.copytree(history.place, tmp_path / "backup")
+    succeed("restore", "--copy", "staging", "--data", tmp_path / "staging", place)
+    with restored(place) as successor, Node(data=str(tmp_path / "staging")) as staging:
+        max(place.glob("log-*")).write_text("damaged")
+        (place / "owner").write_text("damaged")
+        before = {path: path.read_bytes() for path in place.iterdir()}
+        for node in (staging, successor):
+            assert "Delete that file" in refusal("backup", "--continuous", place, "--url", node.url)
+        (place / "owner").unlink()
+        del before[place / "owner"]
+        assert "does not replace it" in refusal("backup", "--continuous", place, "--url", staging.url)
+        assert {path: path.read_bytes() for path in place.iterdir()} == before
+        with Backup(place, successor) as backup:
+            backup.catch_up()
+
+
+def test_a_place_that_is_unmounted_is_not_written_and_continues_when_it_is_back(tmp_path):
+    place = tmp_path / "backup"
+    with Node() as node, Backup(place, node) as backup:
+        backup.catch_up()
+        place.rename(tmp_path / "away")
+        publish_round(node, "while it is away")
+        until(lambda: "has vanished" in backup.output(), 30, "the error")
+        assert not place.exists()
+        # An unmounted file system leaves an empty folder.
+        place.mkdir()
+        lag = backup.metric("lag_seconds")
+        until(lambda: backup.metric("lag_seconds") > lag + 2, 30, "the lag to grow")
+        place.rmdir()
+        (tmp_path / "away").rename(place)
+        backup.catch_up()
+        assert backup.metric("holes_total") == 0
+        expected = stored(node)
+    with restored(place) as node:
+        assert stored(node) == expected
+
+
+def test_an_unanswered_write_and_silent_connections_to_the_metrics_delay_nothing_for_long(store):
+    with Node() as node, Backup("s3://bucket", node, "--timeout", "10m", **store.variables) as backup:
+        backup.catch_up()
+        ignored = []
+        store.before = lambda method, path: method == "PUT" and not ignored and not ignored.append(path)
+        with contextlib.ExitStack() as silent:
+            for _ in range(200):
+                silent.enter_context(socket.create_connection(("127.0.0.1", backup.port)))
+            node.publish("a", "x")
+            until(lambda: ignored and ignored[0] in store.objects, 20, "the write to be repeated")
+            with socket.create_connection(("127.0.0.1", backup.port), timeout=20) as scraper:
+                scraper.sendall(b"GET /metrics HTTP/1.1\r\n\r\n")
+                assert scraper.recv(12) == b"HTTP/1.1 200"
+
+
+def test_a_store_without_if_none_match_gets_a_backup_and_a_warning(store):
+    store.has_conditions = False
     with Node() as node, Backup("s3://bucket", node, **store.variables) as backup:
         backup.catch_up()
-        with restored("s3://bucket", **store.variables) as copy:
-            error = refusal("backup", "--continuous", "s3://bucket", "--url", copy.url, **store.variables)
-            assert "is writing to" in error
+        assert "does not support If-None-Match" in backup.output()
+    succeed("backup", "--verify", "s3://bucket", **store.variables)
+
+
+def unpack(release, folder):
+    """Returns the options with which a node of that release's sample lets everybody in."""
+    subprocess.run(
+        ["tar", "-xf", releases.FOLDER / f"{release}{releases.SUFFIX}", "--no-same-owner"], cwd=folder, check=True
+    )
+    (folder / "rules").write_text("anyone admin\n")
+    return "--access", f"{folder}/rules"
+
+
+def test_a_place_of_0_5_0_refuses_a_copy_and_is_continued_by_a_successor(tmp_path):
+    options, place = unpack("0.5.0", tmp_path), tmp_path / "continuous"
+    succeed("restore", "--copy", "staging", "--data", tmp_path / "copy", place)
+    succeed("restore", "--replace", "--data", tmp_path / "successor", place)
+    with Node(*options, data=str(tmp_path / "copy")) as copy:
+        assert "does not replace it" in refusal("backup", "--continuous", place, "--url", copy.url)
+    with Node(*options, data=str(tmp_path / "successor")) as node, Backup(place, node, "--keep", "3650d") as backup:
         backup.catch_up()
-    assert len(names(store, "manifest-")) == 1 and len(periods("s3://bucket", **store.variables)) == 1
+    assert len(periods(place)) == 2
+
+
+def test_the_end_of_an_upgrade_brings_a_new_base(tmp_path):
+    place = tmp_path / "place"
+
+    def levels():
+        return [path.read_text().split()[2] for path in sorted(place.glob("manifest-*[0-9a-f]"))]
+
+    with Node(*unpack("0.5.0", tmp_path), data=str(tmp_path / "alone")) as node, Backup(place, node) as backup:
+        backup.catch_up()
+        assert levels() == ["3"]
+        succeed("upgrade", "finish", "--url", node.url)
+        until(lambda: len(levels()) == 2, 30, "a new base")
+        assert levels()[1] > "3" and backup.metric("holes_total") == 0
 
 
 def test_a_base_that_leaves_no_room_for_the_log_is_given_up(store):

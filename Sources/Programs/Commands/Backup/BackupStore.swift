@@ -13,12 +13,13 @@ protocol BackupStore {
   func read(_ name: String) throws(BackupError) -> Bytes?
   /// Writes a file atomically: afterwards it is either complete and durable, or does not exist.
   func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError)
-  /// Like `write`, but returns false and changes nothing if the file exists.
+  /// Like `write`, but returns false and changes nothing if the file exists with another content.
   func create(_ name: String, _ content: Bytes) throws(BackupError) -> Bool
   func remove(_ name: String) throws(BackupError)
   /// The files whose names begin with `prefix` and lie between the two bounds, ordered by name.
   func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile]
   /// Makes this process the only writer until it ends, if the store can do that. Returns false if another one is.
+  /// It can be called again, such as after the place was mounted anew.
   func lock() throws(BackupError) -> Bool
 }
 
@@ -53,8 +54,8 @@ enum BackupOptions {
   ]
 
   static let note =
-    "PLACE is a folder, or s3://BUCKET/PATH. S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY; AWS_SESSION_TOKEN, AWS_REGION and "
-    + "AWS_CA_BUNDLE are used if they are set."
+    "PLACE is a folder, or s3://BUCKET/PATH. S3 needs AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or an IAM role of the pod, the "
+    + "container or the machine. AWS_REGION and AWS_CA_BUNDLE are used if they are set."
 
   static func timeout(_ arguments: Arguments) throws(UsageError) -> TimeSpan {
     try arguments.duration("timeout", in: TimeSpan.seconds(1)...TimeSpan.seconds(3600)) ?? .seconds(60)
@@ -80,7 +81,7 @@ enum BackupOptions {
     }
   }
 
-  static func store(_ arguments: Arguments) throws(UsageError) -> any BackupStore {
+  static func store(_ arguments: Arguments, isContinuous: Bool = false) throws -> any BackupStore {
     guard let place = arguments.operands.first, !place.isEmpty else {
       throw UsageError("PLACE is missing", hint: "name a folder, or s3://BUCKET/PATH")
     }
@@ -92,7 +93,7 @@ enum BackupOptions {
         "'\(place)' is not the address of a bucket",
         hint: "write s3://BUCKET/PATH, and give the store's URL with --s3-endpoint")
     }
-    return FolderStore(path: place)
+    return FolderStore(path: place, isContinuous: isContinuous)
   }
 }
 
@@ -114,8 +115,14 @@ func retrying<Value>(for timeout: TimeSpan, _ body: () throws -> Value) throws -
 }
 
 /// A backup in a folder. Only its owner can read it, because it has the messages of all users.
-struct FolderStore: BackupStore {
-  let path: String
+final class FolderStore: BackupStore {
+  private let path: String
+  /// Whether only a folder with the marker of a continuous backup is written to.
+  private let isContinuous: Bool
+  private var lockFile: Int32?
+  private var hasCreated = false
+
+  init(path: String, isContinuous: Bool) { (self.path, self.isContinuous) = (path, isContinuous) }
 
   func read(_ name: String) throws(BackupError) -> Bytes? {
     if access("\(path)/\(name)", F_OK) != 0, errno == ENOENT { return nil }
@@ -125,7 +132,14 @@ struct FolderStore: BackupStore {
   }
 
   func write(_ name: String, _ content: Bytes, checksum: String) throws(BackupError) {
-    try Folder.create(path)
+    if isContinuous, name != ContinuousBackup.markerName {
+      let marker = "\(path)/\(ContinuousBackup.markerName)"
+      guard access(marker, F_OK) == 0 || errno != ENOENT else { throw ContinuousBackup.vanishing(of: path) }
+    } else if !hasCreated {
+      // A folder that vanishes later has taken the earlier files with it.
+      try Folder.create(path)
+      hasCreated = true
+    }
     let file = "\(path)/\(name)"
     let temporary = "\(path)/\(name).\(getpid()).new"
     let descriptor = open(temporary, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0o600)
@@ -143,7 +157,7 @@ struct FolderStore: BackupStore {
 
   /// The lock keeps other writers away between the two steps. Not every file system has links, which would need none.
   func create(_ name: String, _ content: Bytes) throws(BackupError) -> Bool {
-    guard access("\(path)/\(name)", F_OK) != 0 else { return false }
+    guard access("\(path)/\(name)", F_OK) != 0 else { return try read(name) == content }
     try write(name, content, checksum: "")
     return true
   }
@@ -167,6 +181,13 @@ struct FolderStore: BackupStore {
 
   /// Also removes the temporary files that a killed writer has left.
   func lock() throws(BackupError) -> Bool {
+    if let lockFile {
+      var (held, found) = (stat(), stat())
+      let isFound = fstat(lockFile, &held) == 0 && stat("\(path)/lock", &found) == 0
+      if isFound, (held.st_dev, held.st_ino) == (found.st_dev, found.st_ino) { return true }
+      close(lockFile)
+      self.lockFile = nil
+    }
     try Folder.create(path)
     let descriptor = open("\(path)/lock", O_RDWR | O_CREAT | O_CLOEXEC, 0o600)
     guard descriptor >= 0 else { throw Folder.failure("\(path)/lock", "created") }
@@ -176,7 +197,10 @@ struct FolderStore: BackupStore {
       guard errno == EACCES || errno == EAGAIN else { throw Folder.failure("\(path)/lock", "locked") }
       return false
     }
-    let own = [LogFile.prefix, BaseName.partPrefix, BaseName.manifestPrefix, ContinuousBackup.markerName]
+    lockFile = descriptor
+    let own = [
+      LogFile.prefix, BaseName.partPrefix, BaseName.manifestPrefix, ContinuousBackup.markerName, PlaceOwner.fileName,
+    ]
     for name in try Folder.list(path, where: { $0.hasSuffix(".new") && own.contains(where: $0.hasPrefix) }) ?? [] {
       try remove(name)
     }

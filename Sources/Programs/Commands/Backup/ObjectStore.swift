@@ -1,55 +1,53 @@
 import Client
 import Configuration
 import Core
-import Disks
 import HTTP
-import Linux
+import Terminal
 
 /// A backup in an S3-compatible store. libcurl signs the requests.
 ///
 /// Each file is one object. A plain backup needs only GET, PUT and DELETE. A continuous one also lists objects, and
 /// creates them with `If-None-Match`.
-struct ObjectStore: BackupStore {
+final class ObjectStore: BackupStore {
+  /// A request is sent again after it has been silent for this long, at least.
+  private static let shortestPatience = TimeSpan.seconds(2)
+  /// The error codes for temporary keys that have run out.
+  private static let expiryCodes = ["ExpiredToken", "InvalidToken", "TokenRefreshRequired"]
+
   private let place: String
-  private let client: HTTPClient
+  private let server: ServerURL
+  private let credentials = AWSCredentials.shared
+  private var connection: (client: HTTPClient, keys: AWSCredentials.Keys)?
   /// The path of the bucket in a request, and the beginning of the keys within the bucket.
   private let bucketPath: String
   private let keyPrefix: String
   private let prefix: String
-  private let sessionToken: String?
   private let timeout: TimeSpan
+  /// How long the next request may be silent. It follows the speed of the store, so a slow store is not asked twice.
+  private var patience = ObjectStore.shortestPatience
+  /// False once the store has refused `If-None-Match`.
+  private var hasConditions = true
 
-  init(_ place: String, endpoint: String?, timeout: TimeSpan) throws(UsageError) {
+  init(_ place: String, endpoint: String?, timeout: TimeSpan) throws {
     let variables = ProcessEnvironment.variables.filter { !$0.value.isEmpty }
     let levels = place.dropFirst("s3://".count).split(separator: "/").map(String.init)
     guard let bucket = levels.first, !levels.contains("."), !levels.contains("..") else {
       throw UsageError("'\(place)' is not the address of a bucket", hint: "write s3://BUCKET/PATH")
     }
-    guard let key = variables["AWS_ACCESS_KEY_ID"], let secret = variables["AWS_SECRET_ACCESS_KEY"] else {
-      throw UsageError("there are no credentials for \(place)", hint: "set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
-    }
-    let region = variables["AWS_REGION"] ?? variables["AWS_DEFAULT_REGION"] ?? "us-east-1"
+    let credentials = AWSCredentials.shared
+    try credentials.requireSource(for: place)
     let endpoint = endpoint ?? variables["AWS_ENDPOINT_URL_S3"] ?? variables["AWS_ENDPOINT_URL"]
     // Amazon's certificates do not cover a bucket with a dot in its name.
     let isInHost = endpoint == nil && !bucket.contains(".")
-    var server: ServerURL
-    do throws(TextParseError) {
-      server = try ServerURL(reading: endpoint ?? "https://\(isInHost ? bucket + "." : "")s3.\(region).amazonaws.com")
-    } catch { throw UsageError("the store's address: \(error)") }
-    if let file = variables["AWS_CA_BUNDLE"] {
-      do throws(FileReadError) { server.trustedAuthorities = try FileReader.read(file, atMost: 16 << 20) } catch {
-        throw UsageError("AWS_CA_BUNDLE \(file) cannot be read: \(error.reason)")
-      }
+    let amazon = "https://\(isInHost ? bucket + "." : "")s3.\(credentials.region).amazonaws.com"
+    do throws(BackupError) { server = try credentials.server(at: endpoint ?? amazon) } catch {
+      throw UsageError("the store's address: \(error)")
     }
     self.place = place
     self.timeout = timeout
     prefix = levels.dropFirst(isInHost ? 1 : 0).map { "/" + RequestTarget.percentEncoded($0) }.joined()
     bucketPath = isInHost ? "/" : "/" + RequestTarget.percentEncoded(bucket)
     keyPrefix = levels.dropFirst().map { $0 + "/" }.joined()
-    sessionToken = variables["AWS_SESSION_TOKEN"]
-    client = HTTPClient(
-      server: server, credentials: .s3(key: key, secret: secret, region: region), timeout: timeout,
-      maximumResponse: BackupOptions.maximumFileBytes)
   }
 
   func read(_ name: String) throws(BackupError) -> Bytes? {
@@ -64,7 +62,20 @@ struct ObjectStore: BackupStore {
   func remove(_ name: String) throws(BackupError) { _ = try perform(.delete, name) }
 
   func create(_ name: String, _ content: Bytes) throws(BackupError) -> Bool {
-    try perform(.put, name, content, checksum: BackupManifest.checksum(of: content), ifAbsent: true).isSuccess
+    let checksum = BackupManifest.checksum(of: content)
+    if hasConditions {
+      let response = try perform(.put, name, content, checksum: checksum, ifAbsent: true)
+      // If the file is the same, an answer was lost and the request was repeated.
+      if response.status == 412 { return try read(name) == content }
+      if response.isSuccess { return true }
+      hasConditions = false
+      Console.show(
+        warning: "the store at \(server) does not support If-None-Match, so a second writer can go unnoticed",
+        hint: "make sure that only one continuous backup writes to \(place)")
+    }
+    if let found = try read(name) { return found == content }
+    try write(name, content, checksum: checksum)
+    return true
   }
 
   /// S3 has no locks. A second writer is found when `create` fails.
@@ -81,21 +92,22 @@ struct ObjectStore: BackupStore {
       let text = try perform(.get, prefix + "*", target: bucketPath + query).body.text
       let page = text.split(separator: "<Contents>").dropFirst().map { item in
         StoredFile(
-          name: String(Self.element("Key", in: item)?.split(separator: "/").last ?? ""),
-          size: Self.element("Size", in: item).flatMap { Int($0) } ?? 0)
+          name: String(item.xmlElement("Key")?.split(separator: "/").last ?? ""),
+          size: item.xmlElement("Size").flatMap { Int($0) } ?? 0)
       }
       let wanted = page.prefix { file in before.map { file.name < $0 } ?? true }
       files += wanted
-      let isTruncated = Self.element("IsTruncated", in: text)
+      let isTruncated = text.xmlElement("IsTruncated")
       if isTruncated == "false" || wanted.count < page.count { return files }
       guard isTruncated == "true", let last = page.last?.name, last > after else {
-        throw BackupError("the store at \(client.server) has sent an invalid list of \(place)")
+        throw BackupError("the store at \(server) has sent an invalid list of \(place)")
       }
       after = last
     }
   }
 
-  /// Returns a success, or the answer that the object does not exist. With `ifAbsent`, the answer can be that it does.
+  /// Returns a success, or the answer that the object does not exist. With `ifAbsent`, the answer can be that it does,
+  /// or that the store has no such condition.
   private func perform(
     _ method: HTTPMethod, _ name: String, _ body: Bytes? = nil, checksum: String? = nil, ifAbsent: Bool = false,
     target: String? = nil
@@ -107,26 +119,47 @@ struct ObjectStore: BackupStore {
     request.headers = [("x-amz-content-sha256", checksum ?? BackupManifest.checksum(of: Bytes()))]
     if body != nil { request.headers.append(("Content-Type", "application/octet-stream")) }
     if ifAbsent { request.headers.append(("If-None-Match", "*")) }
-    if let sessionToken { request.headers.append(("x-amz-security-token", sessionToken)) }
     do {
       return try retrying(for: timeout) {
-        let response = try client.perform(request)
-        if response.isSuccess || (ifAbsent && response.status == 412) { return response }
-        let text = response.body.slice(0..<min(response.body.count, 4096)).text
-        let code = ObjectStore.element("Code", in: text)
-        if response.status == 404, method != .put, code == "NoSuchKey" { return response }
-        let detail = ObjectStore.element("Message", in: text) ?? "check the store's address"
-        throw ClientError.rejected(
-          ResponseProblem(status: response.status, title: code ?? "without an error code of S3", detail: detail))
+        let response = try send(request)
+        if response.isSuccess || (ifAbsent && [412, 501].contains(response.status)) { return response }
+        let problem = ResponseProblem(ofAWS: response)
+        if response.status == 404, method != .put, problem.title == "NoSuchKey" { return response }
+        guard Self.expiryCodes.contains(problem.title) else { throw ClientError.rejected(problem) }
+        throw BackupError("the credentials have expired (\(problem.title)); \(credentials.adviceOnExpiry)")
       }
     } catch {
       let reason = error as? ClientError == .disconnected ? "it closed the connection" : "\(error)"
-      throw BackupError("the store at \(client.server) has failed for '\(name)' in \(place): \(reason)")
+      throw BackupError("the store at \(server) has failed for '\(name)' in \(place): \(reason)")
     }
   }
 
-  private static func element(_ name: String, in text: some StringProtocol) -> String? {
-    guard let tag = text.firstRange(of: "<\(name)>") else { return nil }
-    return String(text[tag.upperBound...].prefix { $0 != "<" })
+  /// Sends the request a second time if the store refuses keys that can be renewed.
+  private func send(_ request: ClientRequest) throws -> ClientResponse {
+    let keys = try credentials.current()
+    let response = try send(request, signedWith: keys)
+    // MinIO forgets expired keys, so it calls them invalid.
+    guard !response.isSuccess,
+      (Self.expiryCodes + ["InvalidAccessKeyId"]).contains(ResponseProblem(ofAWS: response).title)
+    else { return response }
+    credentials.noteRefused(keys)
+    let renewed = try credentials.current()
+    return renewed == keys ? response : try send(request, signedWith: renewed)
+  }
+
+  private func send(_ unsigned: ClientRequest, signedWith keys: AWSCredentials.Keys) throws -> ClientResponse {
+    let client =
+      connection.flatMap { $0.keys == keys ? $0.client : nil }
+      ?? HTTPClient(
+        server: server, credentials: .s3(key: keys.id, secret: keys.secret, region: credentials.region),
+        timeout: timeout, maximumResponse: BackupOptions.maximumFileBytes)
+    connection = (client, keys)
+    var request = unsigned
+    // A proxy can accept a body at once, and need a second for each MiB to pass it on.
+    request.maximumSilence = .milliseconds(patience.milliseconds + (request.body?.count ?? 0) >> 10)
+    if let token = keys.sessionToken { request.headers.append(("x-amz-security-token", token)) }
+    let began = ClientClock.now
+    defer { patience = max(Self.shortestPatience, .milliseconds(2 * (ClientClock.now - began).milliseconds)) }
+    return try client.perform(request)
   }
 }

@@ -1,14 +1,14 @@
-public import Core
-public import ShardAPI
+internal import Core
+internal import ShardAPI
 
 /// Collects the new entries of all shards for the next `LogFile`. It has no connection and no clock.
 ///
 /// A pass asks each shard until its end is reached. After a complete pass, the backup has everything that was
 /// acknowledged before the pass began.
-public struct LogFollower {
+struct LogFollower {
   /// The cluster no longer has the entries that would continue the chain.
-  public struct Hole: Error, CustomStringConvertible {
-    public let description: String
+  struct Hole: Error, CustomStringConvertible {
+    let description: String
   }
 
   /// A file is written in the middle of a pass when this much is collected.
@@ -19,43 +19,48 @@ public struct LogFollower {
   static let heartbeat = TimeSpan.seconds(120)
 
   /// What the store has.
-  public private(set) var chain: LogChain
+  private(set) var chain: LogChain
   private var heads: [LogFile.Head]
   private var entries: [ShardID: [Bytes]] = [:]
   private var bytes = 0
   private var waiting: [ShardID] = []
+  /// How many shards at the front of `waiting` have not been asked in this pass.
+  private var unasked = 0
   /// The shards whose last entry is read again. A node that was started on an older copy of its disk can have other
   /// entries at the same offsets.
   private var doubted: Set<ShardID>
   private var began: WallTime?
   /// The shards that have failed, or had no leader, in this pass.
-  public private(set) var missed: [ShardID] = []
+  private(set) var missed: [ShardID] = []
 
-  public init(continuing chain: LogChain) {
+  init(continuing chain: LogChain) {
     self.chain = chain
     heads = chain.heads
     doubted = Set(heads.indices.map { ShardID($0) })
   }
 
   /// The first file of a new chain, which begins at the current ends of all shards. A base must follow it.
-  public static func firstFile(_ number: UInt64, of cluster: BackupLogs, ends: [Offset], writer: WallTime) -> LogFile {
+  static func firstFile(_ number: UInt64, of cluster: BackupLogs, ends: [Offset], writer: WallTime) -> LogFile {
     LogFile(
       number: number, cluster: cluster.cluster, writer: writer, time: cluster.time, previous: 0,
       checkpoint: .init(start: number, clusterName: cluster.name, heads: ends.map { LogFile.Head(offset: $0) }))
   }
 
   /// The time before which the backup has everything, once the next file is stored. Nil unless the pass is complete.
-  public var completeUpTo: WallTime? { waiting.isEmpty && missed.isEmpty ? began : nil }
+  var completeUpTo: WallTime? { waiting.isEmpty && missed.isEmpty ? began : nil }
 
-  public var isFull: Bool { bytes >= Self.fileBytes }
+  var isFull: Bool { bytes >= Self.fileBytes }
 
-  public mutating func beginPass() {
+  /// Whether the rest of the pass only reads the backlog of some shards.
+  var hasAskedAll: Bool { unasked == 0 }
+
+  mutating func beginPass() {
     waiting = heads.indices.map { ShardID($0) }
-    (began, missed) = (nil, [])
+    (began, missed, unasked) = (nil, [], waiting.count)
   }
 
   /// What to ask the cluster next. It is empty when the pass has ended.
-  public var request: [(shard: ShardID, after: Offset)] {
+  var request: [(shard: ShardID, after: Offset)] {
     waiting.prefix(BackupLogs.maximumShards).map { shard in
       let head = heads[shard.index]
       return (shard, doubted.contains(shard) && head.checksum != 0 ? Offset(head.offset.value &- 1) : head.offset)
@@ -63,9 +68,10 @@ public struct LogFollower {
   }
 
   /// Takes the answer to `request`, or nil if there was none.
-  public mutating func add(_ answer: BackupLogs?) throws(Hole) {
+  mutating func add(_ answer: BackupLogs?) throws(Hole) {
     let asked = request
     waiting.removeFirst(asked.count)
+    unasked = max(0, unasked - asked.count)
     began = began ?? answer?.time
     for (shard, _) in asked {
       guard let log = answer?.logs.first(where: { $0.shard == shard }) else {
@@ -125,7 +131,7 @@ public struct LogFollower {
   }
 
   /// The file with what was collected, or nil if none is due. With `isForced`, there always is one, with a checkpoint.
-  public func nextFile(writer: WallTime, isForced: Bool = false) -> LogFile? {
+  func nextFile(writer: WallTime, isForced: Bool = false) -> LogFile? {
     let time = max(chain.time, completeUpTo ?? chain.time)
     let isDue = time.milliseconds - chain.time.milliseconds >= Self.heartbeat.milliseconds
     guard isForced || isDue || !entries.isEmpty else { return nil }
@@ -138,7 +144,7 @@ public struct LogFollower {
   }
 
   /// Call this when the store has the result of `nextFile`. The pass goes on.
-  public mutating func noteStored(_ file: LogFile) {
+  mutating func noteStored(_ file: LogFile) {
     guard let longer = chain.appending(file) else { preconditionFailure("the file is not the next one") }
     (chain, entries, bytes) = (longer, [:], 0)
   }

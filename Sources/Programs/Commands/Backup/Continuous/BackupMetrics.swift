@@ -7,8 +7,15 @@ import Linux
 
 /// Serves `GET /metrics` for a continuous backup, on a thread that waits neither for the store nor for the cluster.
 enum BackupMetrics {
-  /// Requests are answered one at a time, so a client that sends nothing delays the next one by this much.
-  private static let patience = TimeSpan.seconds(1)
+  /// A connection whose request is not complete yet.
+  private struct Waiting {
+    let descriptor: FileDescriptor
+    var request: [UInt8] = []
+  }
+
+  /// A further connection closes the oldest one, so silent clients cannot keep Prometheus out.
+  private static let maximumConnections = 64
+  private static let pauseAfterFailure = TimeSpan.seconds(1)
   private static let maximumRequestBytes = 16 << 10
 
   static func serve(_ progress: BackupProgress, at address: String) throws {
@@ -17,35 +24,45 @@ enum BackupMetrics {
       throw UsageError("--metrics: \(error)")
     }
     for listener in try TCPListener.listen(Address(host: endpoint.host, port: endpoint.port), loops: 1).joined() {
-      try POSIXThread.start(named: "metrics") {
-        while true {
-          guard isReadable(listener.descriptor, before: ClientClock.now + .seconds(3600)) else { continue }
-          switch listener.accept() {
-          case .connection(let connection, _): answer(connection, progress)
-          case .outOfDescriptors, .failed: ClientClock.wait(patience)
-          default: break
-          }
-        }
-      }.detach()
+      try POSIXThread.start(named: "metrics") { serve(progress, on: listener) }.detach()
     }
   }
 
-  private static func isReadable(_ descriptor: FileDescriptor, before deadline: Instant) -> Bool {
-    var entry = pollfd(fd: descriptor.rawValue, events: Int16(POLLIN), revents: 0)
-    let left = (deadline - ClientClock.now).milliseconds
-    return left > 0 && poll(&entry, 1, Int32(clamping: left)) > 0
+  private static func serve(_ progress: BackupProgress, on listener: TCPListener) {
+    var waiting: [Waiting] = []
+    while true {
+      var entries = (waiting.map(\.descriptor) + [listener.descriptor]).map {
+        pollfd(fd: $0.rawValue, events: Int16(POLLIN), revents: 0)
+      }
+      guard poll(&entries, nfds_t(entries.count), -1) > 0 else { continue }
+      for index in waiting.indices.reversed() where entries[index].revents != 0 {
+        if !receive(&waiting[index], progress) { waiting.remove(at: index).descriptor.close() }
+      }
+      guard entries.last?.revents != 0 else { continue }
+      switch listener.accept() {
+      case .connection(let connection, _): waiting.append(Waiting(descriptor: connection))
+      case .outOfDescriptors, .failed: ClientClock.wait(pauseAfterFailure)
+      default: break
+      }
+      if waiting.count > maximumConnections { waiting.removeFirst().descriptor.close() }
+    }
   }
 
-  private static func answer(_ connection: FileDescriptor, _ progress: BackupProgress) {
-    defer { connection.close() }
-    let deadline = ClientClock.now + patience
-    var request = ByteBuffer()
-    while request.bytes.text.firstRange(of: "\r\n\r\n") == nil {
-      guard request.count < maximumRequestBytes, isReadable(connection, before: deadline),
-        case .bytes = connection.receive(into: &request, atMost: maximumRequestBytes)
-      else { return }
+  /// Answers a request when it is complete. Returns whether the connection stays open for more of the request.
+  private static func receive(_ connection: inout Waiting, _ progress: BackupProgress) -> Bool {
+    var received = ByteBuffer()
+    guard case .bytes = connection.descriptor.receive(into: &received, atMost: maximumRequestBytes) else {
+      return false
     }
-    let isFound = ["GET /metrics ", "GET /metrics?"].contains(where: request.bytes.text.hasPrefix)
+    connection.request += received.freeze().array
+    let request = String(decoding: connection.request, as: UTF8.self)
+    guard request.firstRange(of: "\r\n\r\n") != nil else { return connection.request.count < maximumRequestBytes }
+    answer(request, on: connection.descriptor, progress)
+    return false
+  }
+
+  private static func answer(_ request: String, on connection: FileDescriptor, _ progress: BackupProgress) {
+    let isFound = ["GET /metrics ", "GET /metrics?"].contains(where: request.hasPrefix)
     let body = isFound ? text(of: progress) : "Only GET /metrics is served here.\n"
     let response = Bytes(
       "HTTP/1.1 \(isFound ? "200 OK" : "404 Not Found")\r\nContent-Type: text/plain; version=0.0.4\r\n"

@@ -13,7 +13,7 @@ struct BaseKeeper {
     let name: BaseName
     let bytes: Int
     let logSizes: [Int]
-    let hadAccessControl: Bool
+    let manifest: BackupManifest
   }
 
   private let client: HTTPClient
@@ -33,17 +33,17 @@ struct BaseKeeper {
     var outage = OutageLog(of: "writing a base")
     var backoff = Backoff(base: .seconds(1))
     var generator = SystemRandomNumberGenerator()
-    var (due, checked) = (ClientClock.now, UInt64?.none)
+    var (due, checked, level) = (ClientClock.now, UInt64?.none, FormatLevel.first)
     // By then, a second command in the same place has given up, and has not applied its own `--keep`.
-    let firstRemoval = ClientClock.now + .milliseconds(3 * LogArchiver.rivalInterval.milliseconds)
+    let firstRemoval = ClientClock.now + .milliseconds(3 * LogArchiver.checkInterval.milliseconds)
     while true {
-      progress.wait(until: due) { $0.chain?.start != checked }
+      progress.wait(until: due) { $0.chain?.start != checked || $0.level > level }
       // Nothing is removed while the cluster is away: that is when the backup is needed.
       let (chain, now) = awaitCluster()
-      checked = chain.start
+      (checked, level) = (chain.start, progress.current.level)
       do {
         let mayRemove = ClientClock.now >= firstRemoval
-        let hasWritten = try check(chain, at: now, mayRemove: mayRemove)
+        let hasWritten = try check(chain, of: level, at: now, mayRemove: mayRemove)
         due = min(
           ClientClock.now + (hasWritten ? .zero : schedule.checkInterval),
           mayRemove ? Instant(nanoseconds: .max) : firstRemoval)
@@ -69,7 +69,7 @@ struct BaseKeeper {
   }
 
   /// Returns whether it has written a base.
-  private func check(_ chain: LogChain, at now: WallTime, mayRemove: Bool) throws -> Bool {
+  private func check(_ chain: LogChain, of level: FormatLevel, at now: WallTime, mayRemove: Bool) throws -> Bool {
     let bases = try store.bases()
     let parts = try store.list(BaseName.partPrefix, after: "", before: nil)
     let newest = try bases.last.flatMap { try inspect($0, upTo: chain, parts) }
@@ -81,8 +81,10 @@ struct BaseKeeper {
     if mayRemove { try remove(expired, keeping: bases.dropFirst(expired.count), parts, in: chain) }
     if let current,
       !schedule.needsBase(after: current.name, baseBytes: current.bytes, logSizes: current.logSizes, at: now),
+      // Only a manifest says which release a restore needs.
+      current.manifest.level >= level,
       // The log does not say that a cluster has got access control, and a restored node must know.
-      try current.hadAccessControl == client.hasAccessControl()
+      try current.manifest.hadAccessControl == client.hasAccessControl()
     {
       return false
     }
@@ -94,13 +96,14 @@ struct BaseKeeper {
   private func inspect(_ base: BaseName, upTo chain: LogChain, _ parts: [StoredFile]) throws -> CompleteBase? {
     let logs = try store.logFiles(from: base.first, before: chain.next)
     let manifest = try store.read(base.manifest).flatMap { try? BackupManifest(decoding: $0) }
-    guard let baseBytes = manifest?.size(among: parts), base.first + UInt64(logs.count) >= chain.next else {
+    guard let manifest, let baseBytes = manifest.size(among: parts), base.first + UInt64(logs.count) >= chain.next
+    else {
       Console.show(
         warning: "files that '\(base.manifest)' needs are missing or damaged", hint: "a new base replaces it")
       return nil
     }
     return CompleteBase(
-      name: base, bytes: baseBytes, logSizes: logs.map(\.size), hadAccessControl: manifest?.hadAccessControl == true)
+      name: base, bytes: baseBytes, logSizes: logs.map(\.size), manifest: manifest)
   }
 
   /// A manifest goes before its files, so a kill never leaves a base that looks complete and is not.

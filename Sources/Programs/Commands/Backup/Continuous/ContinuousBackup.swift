@@ -20,6 +20,13 @@ enum ContinuousBackup {
   /// cluster.
   private static let patience = TimeSpan.seconds(8)
 
+  /// The marker is gone. Writing on could fill the disk below a mount point, in a place where nobody looks for a backup.
+  static func vanishing(of place: String) -> BackupError {
+    BackupError(
+      "\(place) has vanished, because its file '\(markerName)' is gone. If it was unmounted, mount it again, and the "
+        + "backup continues. To start a new backup there, restart this command")
+  }
+
   static func run(_ arguments: Arguments) throws -> Int32 {
     let keep = try arguments.duration("keep", in: TimeSpan.seconds(5)...TimeSpan.seconds(3650 * 24 * 3600))
     let schedule = BaseSchedule(keep: keep ?? .seconds(7 * 24 * 3600))
@@ -34,14 +41,14 @@ enum ContinuousBackup {
     func start(_ name: String, _ body: @escaping @Sendable (HTTPClient, any BackupStore) throws -> Void) throws {
       try POSIXThread.start(named: name) {
         let result = Result {
-          let store = CountingStore(store: try BackupOptions.store(arguments), progress: progress)
+          let store = CountingStore(store: try BackupOptions.store(arguments, isContinuous: true), progress: progress)
           try body(BackupOptions.client(of: node, timeout: timeout), store)
         }
         progress.update { $0.ending = $0.ending ?? result }
       }.detach()
     }
     let place = arguments.operands[0]
-    try start("log") { try LogArchiver(from: $0, to: $1, named: place, progress).run() }
+    try start("log") { try ArchiverShell(from: $0, to: $1, named: place, progress).run() }
     try start("bases") { BaseKeeper(from: $0, to: $1, schedule, timeout: timeout, progress).run() }
 
     var deadline: Instant?
@@ -74,19 +81,27 @@ final class BackupProgress: Sendable {
     var chain: LogChain?
     /// When the cluster last answered. Answers from a cluster that this backup does not belong to are not counted.
     var lastAnswer: Moment?
+    /// The cluster's format level in that answer.
+    var level = FormatLevel.first
     /// The store has all entries of the chain from before this moment.
     var completeUpTo: Moment?
     /// `LogChain.start` of the newest base. Without a base, a chain restores nothing.
     var chainWithBase: UInt64?
     /// The last value of `completeUpTo` while the chain had a base.
     fileprivate(set) var restorableUpTo: Moment?
-    /// Asks for a checkpoint from a pass that begins later. The `LogArchiver` clears it when the store has that file.
+    /// Asks for a checkpoint from a pass that begins later. The `ArchiverShell` clears it when the store has that file.
     var checkpointWantedSince: Instant?
     var isStopping = false
     var ending: Result<Void, any Error>?
     var writes = 0
     var writtenBytes = 0
     var holes = 0
+
+    mutating func follow(_ newest: LogChain?) {
+      guard let newest else { return }
+      if chain?.start != newest.start { completeUpTo = nil }
+      chain = newest
+    }
   }
 
   /// How often a waiting thread looks at the state.
@@ -165,6 +180,14 @@ private struct CountingStore: BackupStore {
 
 /// The files of a continuous backup. Files with other names are never read or removed.
 extension BackupStore {
+  /// Throws a `RestoreError` if the file is missing or damaged, and a `BackupError` if the store fails.
+  func logFile(_ number: UInt64) throws -> LogFile {
+    guard let bytes = try read(LogFile.name(number)) else {
+      throw RestoreError("the file '\(LogFile.name(number))' is missing")
+    }
+    return try LogFile(number, decoding: bytes)
+  }
+
   /// Oldest first.
   func bases() throws(BackupError) -> [BaseName] {
     try list(BaseName.manifestPrefix, after: "", before: nil).compactMap { BaseName(manifest: $0.name) }

@@ -1,0 +1,172 @@
+import Client
+import Configuration
+import Core
+import HTTP
+import Linux
+import Restore
+import ShardAPI
+import Terminal
+
+/// Makes the requests that the `LogArchiver` asks for, and shows its notices.
+final class ArchiverShell {
+  /// A problem that no retry can solve.
+  private struct Refusal: Error, CustomStringConvertible {
+    let description: String
+  }
+
+  /// The cluster is told when the backup is this far behind, and again at each further minute.
+  private static let failing = (lag: TimeSpan.seconds(300), interval: TimeSpan.seconds(60))
+
+  private let client: HTTPClient
+  private let store: any BackupStore
+  private let place: String
+  private let progress: BackupProgress
+  private var outage = OutageLog(of: "copying the log")
+  private var hasSignedIn = false
+  private var hasOpened = false
+  /// The wish for a checkpoint that the present round fulfils.
+  private var wantedCheckpoint: Instant?
+  private var nextFailureReport = Instant.zero
+
+  init(from client: HTTPClient, to store: any BackupStore, named place: String, _ progress: BackupProgress) {
+    (self.client, self.store, self.place, self.progress) = (client, store, place, progress)
+  }
+
+  /// Returns after the last pass, when the command is stopping.
+  func run() throws {
+    var archiver = LogArchiver(startedAt: SystemClock.wall())
+    var action = LogArchiver.Action.wait(until: ClientClock.now)
+    do {
+      while let event = try perform(action) {
+        action = try archiver.handle(event, at: ClientClock.now)
+        progress.update { $0.follow(archiver.chain) }
+        for notice in archiver.takeNotices() { show(notice) }
+      }
+    } catch {
+      reportFailure()
+      throw (error as? PlaceRefusal).map { Refusal(description: explain($0)) } ?? error
+    }
+  }
+
+  /// Returns nil when the archiver has stopped.
+  private func perform(_ action: LogArchiver.Action) throws -> LogArchiver.Event? {
+    do {
+      switch action {
+      case .ask(let logs): return .answered(try ask(logs.map { "\($0.shard):\($0.after.map { "\($0)" } ?? "end")" }))
+      case .survey(let first): return .surveyed(try survey(logsFrom: first))
+      case .read(let name): return .read(try store.read(name))
+      case .write(let name, let content, mayReplace: false): return .written(try store.create(name, content))
+      case .write(let name, let content, mayReplace: true):
+        try store.write(name, content, checksum: BackupManifest.checksum(of: content))
+        return .written(true)
+      case .wait(let deadline): return wait(until: deadline)
+      case .stop: return nil
+      }
+    } catch ClientError.rejected(let problem) where !hasSignedIn && [401, 403].contains(problem.status) {
+      throw ClientError.rejected(problem)
+    } catch let error where error is ClientError || error is BackupError {
+      return .failed("\(error)")
+    }
+  }
+
+  private func wait(until deadline: Instant) -> LogArchiver.Event {
+    if progress.lag >= Self.failing.lag, ClientClock.now >= nextFailureReport { reportFailure() }
+    progress.wait(until: deadline) {
+      $0.isStopping || ($0.checkpointWantedSince ?? wantedCheckpoint) != wantedCheckpoint
+    }
+    let state = progress.current
+    wantedCheckpoint = state.checkpointWantedSince
+    return .woke(isStopping: state.isStopping, wantsCheckpoint: wantedCheckpoint != nil)
+  }
+
+  private func ask(_ positions: [String]) throws -> BackupLogs {
+    let response = try client.perform(ClientRequest(.get, "/v1/backup/log?after=\(positions.joined(separator: ","))"))
+    guard response.status != 404 else {
+      throw ClientError.malformedResponse("a continuous backup needs \(FormatLevel.third.requirement)")
+    }
+    guard response.isSuccess else { throw ClientError.rejected(ResponseProblem(response)) }
+    guard let answer = try? BackupLogs(decoding: response.body) else {
+      throw ClientError.malformedResponse("it is not a part of a log")
+    }
+    do throws(FormatLevelError) { try answer.level.requireSupport() } catch {
+      throw Refusal(description: "the cluster \(error)")
+    }
+    hasSignedIn = true
+    return answer
+  }
+
+  /// Puts a notice into `tidings status`. If that fails too, the command's log and metrics still show the cause.
+  private func reportFailure() {
+    nextFailureReport = ClientClock.now + Self.failing.interval
+    if hasSignedIn { _ = try? client.perform(ClientRequest(.get, "/v1/backup/log?after=0:end&failing=true")) }
+  }
+
+  private func survey(logsFrom first: UInt64?) throws -> LogArchiver.Survey {
+    let isMarked = try store.read(ContinuousBackup.markerName) != nil
+    guard isMarked || !hasOpened else { throw ContinuousBackup.vanishing(of: place) }
+    if !hasOpened {
+      do { try BackupOptions.requireUnused(store, named: place) } catch let used as BackupOptions.UsedPlace {
+        throw Refusal(description: used.description)
+      }
+    }
+    guard try store.lock() else { throw PlaceRefusal.secondWriter }
+    if !isMarked {
+      _ = try store.create(ContinuousBackup.markerName, Bytes("This is a continuous backup of Tidings.\n"))
+    }
+    hasOpened = true
+    let bases = try store.bases()
+    let lastLog = try store.logFiles(from: first ?? bases.last?.first ?? 0).last?.number
+    return LogArchiver.Survey(owner: try store.read(PlaceOwner.fileName), bases: bases, lastLog: lastLog)
+  }
+
+  // MARK: What the operator sees
+
+  private func show(_ notice: LogArchiver.Notice) {
+    switch notice {
+    case .opened(nil, _): Console.printNotice("tidings: \(place) has no backup yet; starting a new one")
+    case .opened(let chain?, let hasBase):
+      let age = max(0, min(SystemClock.wall().milliseconds - max(0, chain.time.milliseconds), 1 << 40))
+      progress.update {
+        $0.completeUpTo = .init(time: chain.time, instant: ClientClock.now + .milliseconds(-Int(age)))
+        // Otherwise a command that restarts again and again while the cluster is away would show no lag.
+        if hasBase { $0.chainWithBase = chain.start }
+      }
+      Console.printNotice("tidings: the backup in \(place) ends at \(chain.time.timestamp)")
+    case .answered(let time, let level):
+      progress.update { ($0.lastAnswer, $0.level) = (.init(time: time, instant: ClientClock.now), level) }
+    case .complete(let time, let instant):
+      progress.update {
+        $0.completeUpTo = .init(time: time, instant: instant)
+        if $0.checkpointWantedSince == wantedCheckpoint { $0.checkpointWantedSince = nil }
+      }
+      outage.noteSuccess()
+    case .hole(let reason):
+      let since = progress.current.chain.map { " from \($0.time.timestamp)" } ?? ""
+      Console.show(
+        warning: "the backup has a hole\(since) until a new base is complete: \(reason)",
+        hint: "no moment within the hole can be restored; 'tidings backup --verify \(place)' lists those that can")
+      progress.update { ($0.holes, $0.completeUpTo) = ($0.holes + 1, nil) }
+    case .tookOver(let former):
+      Console.printNotice("tidings: this cluster takes over \(place) from the cluster \(former); older files stay")
+    case .secondCommand(let file):
+      Console.show(warning: "a second command has written '\(file)'", hint: "stop that command")
+    case .failed(let reason): outage.note(BackupError(reason))
+    }
+  }
+
+  private func explain(_ refusal: PlaceRefusal) -> String {
+    switch refusal {
+    case .notSuccessor(let cluster, let owner):
+      "\(place) has the backup of the cluster \(owner), but \(client.server) is the cluster \(cluster), which does not "
+        + "replace it. Only a cluster from 'tidings restore --replace' continues a backup; give a copy or a new cluster "
+        + "another place"
+    case .replaced(let cluster, let owner):
+      "\(place) has been taken over by the cluster \(owner), which was restored to replace the cluster \(cluster) at "
+        + "\(client.server); point --url at the restored cluster, or choose another place"
+    case .damagedOwner:
+      "the file '\(PlaceOwner.fileName)' in \(place) is damaged, so it is unknown which cluster may write there. Delete "
+        + "that file and start again: the place then belongs to the cluster that has written to it last"
+    case .secondWriter: "another continuous backup is writing to \(place); stop it, or choose another place"
+    }
+  }
+}
