@@ -135,9 +135,10 @@ class ServerTests(ServerTestCase):
             self.js.run("""return Promise.all([
           createToken(undefined, "ann"), createToken("\\n", "ann"), createToken(secret, undefined), createToken(secret, { id: 7 }),
           createToken(secret, "ann", { expiresInSeconds: "1h" }), createGrants(secret, "ann", { subscribe: "rooms/#" }),
+          createToken(secret, "app", { server: true, claims: { sub: undefined } }), server.work("g", "jobs"),
           server.removeFromRoom("ann"), server.disconnect(), server.signOut(""), server.removeMessage(), server.deleteTopic(),
         ].map(failure))"""),
-            ["TypeError"] * 11,
+            ["TypeError"] * 13,
         )
 
     def test_users(self):

@@ -434,6 +434,7 @@ class AccessTests(ClientTest):
         for missing in (None, ""):
             for call, *arguments in [
                 (tidings.create_token, self.SECRET, missing),
+                (lambda sub: self.token("server", server=True, claims={"sub": sub}), missing),
                 (tidings.create_grant, self.SECRET, missing, "a"),
                 (server.sign_out, missing),
                 (server.disconnect, missing),

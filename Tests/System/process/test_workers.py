@@ -13,7 +13,7 @@ import pytest
 from harness.cluster import Cluster
 from harness.documents import PYTHON_CLIENT
 from harness.guarded import ADMIN, GuardedNode, bearer
-from harness.node import BINARY, Node, until
+from harness.node import BINARY, ROOT, Node, until
 from harness.splitting import split
 from harness.websocket import WebSocket
 
@@ -155,7 +155,7 @@ def test_server_without_a_name(tmp_path, owned, method, path):
     """Its token works, and the status warns when it owns something"""
 
     def warnings():
-        return [notice for notice in node.json("/v1/cluster", ADMIN).get("notices", []) if "'sub'" in notice]
+        return [notice for notice in node.notices() if "'sub'" in notice]
 
     named, nameless = (bearer(user, server=True, publish=["#"], subscribe=["#"]) for user in ("backend", None))
     key = {"Idempotency-Key": "k"}
@@ -166,6 +166,54 @@ def test_server_without_a_name(tmp_path, owned, method, path):
         assert warnings() == []
         assert node.request(method, path, headers=nameless | key)[0] < 300
         assert f"owns {owned}," in until(warnings, 10, "the warning")[0]
+
+
+PYTHON_BLOCKS = """
+import asyncio, signal, sys, tidings, time
+async def do(job):
+    print("begun", flush=True)
+    time.sleep(6)
+async def main():
+    asyncio.get_running_loop().add_signal_handler(signal.SIGTERM, asyncio.current_task().cancel)
+    await tidings.AsyncClient(sys.argv[1]).work("g", "jobs/#", do, ack_wait=2)
+asyncio.run(main())
+"""
+PYTHON_SLEEPS = """
+import signal, sys, tidings, time
+signal.signal(signal.SIGTERM, signal.default_int_handler)
+tidings.Client(sys.argv[1]).work("g", "jobs/#", lambda _: print("begun", flush=True) or time.sleep(6), ack_wait=2)
+"""
+NODE_BLOCKS = f"""
+import {{ connect }} from "{ROOT}/Sources/Clients/JavaScript/server.js";
+const client = connect(process.argv[1]);
+process.once("SIGTERM", () => client.close());
+const block = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 6_000);
+await client.work("g", "jobs/#", () => (console.log("begun"), block()), {{ ackWait: 2_000 }});
+"""
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        [sys.executable, "-Bc", PYTHON_BLOCKS],
+        [sys.executable, "-Bc", PYTHON_SLEEPS],
+        ["node", "--input-type=module", "-e", NODE_BLOCKS],
+    ],
+    ids=["asyncio", "plain", "node"],
+)
+def test_handler_that_blocks(command):
+    """It keeps its job although it blocks its event loop, and finishes the job after SIGTERM"""
+    environment = os.environ | {"PYTHONPATH": str(PYTHON_CLIENT)}
+    with Node() as node:
+        node.publish("jobs/1", "job")
+        with subprocess.Popen([*command, node.url], env=environment, stdout=subprocess.PIPE) as worker:
+            try:
+                assert worker.stdout.readline() == b"begun\n"
+                worker.terminate()
+                assert poll(node, "wait=10") == []
+                worker.wait(PATIENCE)
+            finally:
+                worker.kill()
 
 
 def test_owners_of_groups(tmp_path):

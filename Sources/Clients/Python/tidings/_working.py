@@ -28,6 +28,8 @@ LONGEST_BACKOFF = 300  # seconds, unless the first delay is longer
 LONGEST_WAIT = 43_200  # seconds; a node's limit for `ack_wait` and for a delay
 MOST_JOBS = 256  # that a node gives to one worker
 MOST_ATTEMPTS = 1_000
+MOST_POSITIONS = 1_024  # in one acknowledgement
+MOST_ACKS = 8  # requests in flight. The time that httpx needs for a request grows with the square of its connections
 LONGEST_REASON = 500  # characters
 SILENCE = 35  # seconds that a stream may be silent beyond the client's timeout. A heartbeat comes every 25 s
 HEALTHY_STREAM = 10  # seconds after which the end of a stream no longer adds to the backoff
@@ -103,6 +105,8 @@ class Worker:
         self._held: dict[str, _Held] = {}  # by position
         self._waiting: collections.deque[_Held] = collections.deque()
         self._running = 0
+        self._finished: list[str] = []  # the positions that wait to be acknowledged
+        self._ack_turns = asyncio.Semaphore(MOST_ACKS)
         self._tasks: set[asyncio.Task[object]] = set()  # the handlers, and the requests with their outcomes
         self._stream_id: str | None = None  # from the request of a stream to its end
         self._stopping = asyncio.Event()
@@ -215,7 +219,7 @@ class Worker:
         message = decode_message(event, "")
         job = Job(*(getattr(message, field.name) for field in dataclasses.fields(message)), attempt=event["attempt"])
         if job.type in NOT_JOBS:
-            self._spawn(self._tell("ack", job))
+            self._spawn(self._acknowledge(job))
         elif held := self._held.get(job.position):
             held.job = job  # The group has given this worker a job that it has already.
         else:
@@ -258,7 +262,7 @@ class Worker:
         self._running -= 1
         self._start_handlers()
         if failure is None:
-            await self._tell("ack", job)
+            await self._acknowledge(job)
         elif isinstance(failure, DeadLetter):
             await self._tell("fail", job, topic=job.topic, reason=_reason(str(failure)))
         else:
@@ -287,17 +291,25 @@ class Worker:
                 if not await self._tell("extend", job, ackWait=self._ack_wait):
                     held.lost = job
 
+    async def _acknowledge(self, job: Job) -> None:
+        """Jobs that finish while all turns are taken share one request."""
+        self._finished.append(job.position)
+        async with self._ack_turns:
+            positions, self._finished = self._finished[:MOST_POSITIONS], self._finished[MOST_POSITIONS:]
+            if positions:
+                await self._send("ack", {"positions": positions}, ", ".join(positions))
+
     async def _tell(self, action: str, job: Job, **members: object) -> bool:
+        return await self._send(action, {"position": job.position, "attempt": job.attempt, **members}, job.position)
+
+    async def _send(self, action: str, body: dict[str, object], positions: str) -> bool:
         """Returns False if the job is no longer this worker's. After any other failure, the job comes back by itself."""
-        names = {"positions": [job.position]} if action == "ack" else {"position": job.position, "attempt": job.attempt}
         try:
-            await self._post(action, {**names, **members})
+            await self._post(action, body)
         except Exception as error:  # The function for tokens can raise anything.
             if isinstance(error, ConflictError) or (isinstance(error, TidingsError) and error.status == 404):
                 return False
-            log.error(
-                "The request '%s' for the job %s has failed, so the job may run again: %r", action, job.position, error
-            )
+            log.error("The request '%s' has failed, so these jobs may run again: %s. %r", action, positions, error)
         return True
 
     async def _post(self, action: str, body: dict[str, object]) -> None:

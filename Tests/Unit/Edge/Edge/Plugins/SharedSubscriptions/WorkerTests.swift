@@ -113,6 +113,7 @@ import Testing
     let client = try connect(transport)
     let offsets = ["job1", "job2"].map { harness.publish("orders/1", $0, settling: false).offset }
     shard.push(.assigned(group, gap: nil, failures: [offsets[1]: 4]), offsets)
+    harness.settle()
     harness.advance(by: .milliseconds(100))
     let text = String(decoding: client.received, as: UTF8.self)
     #expect(text.split(separator: #""attempt":"#).dropFirst().map(\.first) == ["1", "5"])
