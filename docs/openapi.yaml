@@ -921,7 +921,7 @@ paths:
       operationId: listRefusals
       tags: [operate]
       summary: List what clients were refused, newest first
-      description: "`search` looks at the client identifier, the user, the address, the topic, the detail and the node."
+      description: "`search` looks at the client identifier, the user, the address, the topic and the node, and finds whole words in the detail."
       parameters:
         - $ref: "#/components/parameters/pageSearch"
         - $ref: "#/components/parameters/pageLimit"

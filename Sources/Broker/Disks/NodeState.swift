@@ -56,6 +56,8 @@ public struct NodeState: Equatable, Sendable {
   public var clusterName: String?
   /// Nil if the node has never seen access control.
   public var access: AccessHistory?
+  /// With `onOtherNodes`: the name of the node that had the rules, if this node has learned it.
+  public var rulesFrom: String?
   /// The names of the brokers, as the node encodes them.
   public var brokerNames: Bytes?
   /// The `incarnation` of the first start after `tidings access open`.
@@ -117,6 +119,7 @@ extension NodeState: Coded {
     state.access = c.added(3, access, blank: .onThisNode) { c.choice($0) }
     state.brokerNames = c.added(4, brokerNames, blank: Bytes()) { c.bytes($0, atMost: StateCopies.maximumBytes) }
     state.openedSince = c.added(5, openedSince, blank: 0) { c.number($0) }
+    state.rulesFrom = c.added(6, rulesFrom, blank: "") { c.text($0, atMost: Int(UInt8.max)) }
     return state
   }
 }

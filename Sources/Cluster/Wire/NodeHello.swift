@@ -25,6 +25,8 @@ public struct NodeHello: Hashable, Sendable {
   public var brokers: BrokerNames?
   /// As in the node's profile. Here it arrives before any message of the link.
   public var accessControl: MemberProfile.AccessControl?
+  /// With `onOtherNodes`: the name of the node that had the rules, if the sender knows it.
+  public var rulesFrom: String?
 
   public init(
     levels: ClosedRange<FormatLevel> = FormatLevel.supported, cluster: ClusterID?, node: NodeID, incarnation: UInt64,
@@ -122,6 +124,7 @@ extension NodeHello: Coded {
     hello.clusterName = c.added(1, clusterName, blank: "") { c.text($0, atMost: WireLimits.nodeName) }
     hello.brokers = c.added(2, brokers)
     hello.accessControl = c.added(3, accessControl, blank: .onThisNode) { c.choice($0) }
+    hello.rulesFrom = c.added(4, rulesFrom, blank: "") { c.text($0, atMost: WireLimits.nodeName) }
     c.require(NodeRoles.all.isSuperset(of: hello.roles), .unknownKind(hello.roles.rawValue))
     return hello
   }

@@ -207,7 +207,9 @@ final class NodeBootstrap {
     } catch {
       throw NodeStartError(event: "join", message: "The node does not join, because the cluster \(error).")
     }
-    if let broker = cluster.securedBroker, access == nil { throw NodeStartError(lacksAccessControlOf: broker) }
+    if let broker = cluster.securedBroker, access == nil {
+      throw NodeStartError(lacksAccessControlOf: broker, rulesFrom: cluster.rulesFrom)
+    }
     if store != nil { compareOptions(with: cluster.shards, of: "cluster") }
     settings = StoredSettings(cluster.settings)
     // A broker that joins an existing cluster stores no shards until it is assigned some.

@@ -74,12 +74,13 @@ extension NodeState {
 }
 
 extension NodeStartError {
-  init(lacksAccessControlOf broker: MemberProfile) {
+  init(lacksAccessControlOf broker: MemberProfile, rulesFrom source: String?) {
     self.init(
       event: "access",
       message:
         "The cluster of \(broker.name) has access control, but this node was started without it, so it does not join."
-        + " Give it --access or the keys for tokens, like the others. To let everyone read and change everything, stop"
+        + (source.map { " The node '\($0)' has brought the access rules into the cluster." } ?? "")
+        + " Give this node --access or the keys for tokens, like the others. To let everyone read and change everything, stop"
         + " each broker, run 'tidings access open --data DIR' there, and start it without them.", isConfiguration: true)
   }
 }

@@ -91,7 +91,8 @@ private struct RefusalQuestion: ClusterQuestion {
       let key = EventKey(time: entry.time, loop: edge.loopID, number: entry.number)
       let refusal = entry.refusal
       guard reason ?? refusal.reason == refusal.reason, before.map({ key < $0 }) ?? true,
-        search.occurs(in: refusal.client, [refusal.topic, refusal.detail, edge.settings.nodeName])
+        search.occurs(in: refusal.client, [refusal.topic, edge.settings.nodeName])
+          || search.isPhrase(in: refusal.detail)
       else { return nil }
       return RefusalItem(key: key, refusal: refusal, count: entry.count, firstTime: entry.firstTime)
     }
@@ -149,5 +150,17 @@ extension Bytes {
       || (others() + [client.name, client.user, client.address.text ?? ""]).contains {
         Bytes($0).withUnsafeBytes { occurs(in: $0) }
       }
+  }
+
+  /// Whether this search text occurs in a sentence as whole words. A search for the user `ann` must not find "cannot".
+  fileprivate func isPhrase(in sentence: String) -> Bool {
+    let phrase = withUnsafeBytes { Array($0) }
+    let letters = Array(sentence.utf8)
+    func isLetter(at index: Int) -> Bool {
+      letters.indices.contains(index) && (UInt8(ascii: "a")...UInt8(ascii: "z")).contains(letters[index] | 0x20)
+    }
+    return letters.indices.contains {
+      letters[$0...].starts(with: phrase) && !isLetter(at: $0 - 1) && !isLetter(at: $0 + phrase.count)
+    }
   }
 }

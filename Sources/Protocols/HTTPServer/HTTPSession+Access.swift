@@ -137,8 +137,15 @@ extension HTTPSession {
     // With TLS, the browser has checked the name against the certificate.
     if isAllowed || edge.socketFacts.isEncrypted(client) || route.traits.contains(.acceptsAnyHost) { return }
     throw Problem(
-      .forbidden, "This node does not answer to the name in the header Host. To allow the name, add it to --hosts.")
+      .forbidden,
+      "This node does not answer to the Host \(quoted(headSpan.text(name))). To allow the name, add it to --hosts.")
   }
+
+  /// Room for the longest name in DNS, with a scheme and a port.
+  private static let maximumQuoteBytes = 270
+
+  /// Puts a host or an origin into the text of a refusal, which the node keeps.
+  func quoted(_ name: String) -> String { "'\(String(Bytes(name), cutAt: Self.maximumQuoteBytes))'" }
 
   var isFromBrowser: Bool {
     let span = headSpan

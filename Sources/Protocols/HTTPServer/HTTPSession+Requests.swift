@@ -182,11 +182,11 @@ extension HTTPSession {
     let span = headSpan
     let traits = route.traits
     try checkHost(client)
-    var isRefusedOrigin = false
+    var refusedOrigin: String?
     switch decideOrigin(head: span) {
     case .noOrigin: break
     case .allowed(let value): options.origin = Bytes(value)
-    case .refused: isRefusedOrigin = !traits.contains(.acceptsAnyOrigin)
+    case .refused: if !traits.contains(.acceptsAnyOrigin) { refusedOrigin = head.first(.origin).map { span.text($0) } }
     }
     if edge.isDraining, traits.contains(.isLongLived) {
       throw Problem(.unavailable, "This node is draining and accepts no new subscribers. Connect to another node.")
@@ -200,10 +200,11 @@ extension HTTPSession {
       if head.method != .get, head.method != .head { problem.outcome = .refused }
       throw problem
     }
-    if isRefusedOrigin {
+    if let refusedOrigin {
       throw Problem(
         .forbidden,
-        "This node does not accept requests from web pages of this origin. To allow it, add the origin to --origins.")
+        "This node does not accept requests from web pages of the origin \(quoted(refusedOrigin)) (CORS). To allow them, add the origin to --origins."
+      )
     }
     try requireAccessToRoute(client)
   }

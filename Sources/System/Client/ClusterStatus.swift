@@ -75,7 +75,13 @@ public enum ClusterStatus {
     return table
   }
 
-  private static func load(_ loop: JSONValue) -> String { "at \(text(loop, "percent")) %: \(text(loop, "work"))" }
+  /// Below this load, an event loop does only housekeeping, and naming its work would be a false clue. As in the dashboard.
+  private static let notableLoadPercent = 10
+
+  private static func load(_ loop: JSONValue) -> String {
+    guard let percent = loop["percent"]?.integer, percent >= notableLoadPercent else { return "" }
+    return "at \(percent) %: \(text(loop, "work"))"
+  }
 
   /// Clients use a broker through the edges. A zero would make the busiest broker look idle.
   private static func clientRate(of node: JSONValue, _ name: String) -> String {

@@ -136,13 +136,18 @@ class DashboardTests(BrowserTestCase):
             self.assertRegex(" ".join(dashboard.texts(".scale .top")), r"^([125]0* ){4}m?s$")
 
     def test_busiest_loop(self):
-        """Each node shows how busy its busiest event loop is, and its largest work"""
+        """Each node shows how busy its busiest event loop is, and its largest work, unless it is idle"""
         with Node() as node:
             status = node.json("/v1/cluster")
             status["nodes"][0]["busiestLoop"] = {"index": 1, "percent": 83, "work": "the links to other nodes"}
             page = self.open_with_status(node, status)
             Dashboard(page).wait_for("%, mostly for the links to other nodes", "#nodes .load")
             self.assertRegex(Dashboard(page).texts("#nodes .load")[0], r"^Busiest loop: 83\s%")
+
+            status["nodes"][0]["busiestLoop"]["percent"] = 1
+            idle = Dashboard(self.open_with_status(node, status))
+            idle.wait_for("alive", "#nodes")
+            self.assertNotIn("Busiest loop", idle.texts("#nodes")[0])
 
     def open_with_status(self, node, status):
         event = json.dumps(f"data: {json.dumps(status)}\n\n")

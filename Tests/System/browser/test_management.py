@@ -1,6 +1,7 @@
 """The dashboard's pages for administrators."""
 
 import http.client
+import contextlib
 import json
 
 from harness.browser import BrowserTestCase
@@ -9,6 +10,7 @@ from harness.dashboard import CONTRAST, Dashboard
 from harness.mqtt import wire
 from harness.node import free_port, until
 from harness.users import TestWithUsers, basic
+from harness.websocket import WebSocket
 
 RULES = "user ann admin, subscribe #\nuser bob manage plant/#, subscribe plant/#\n"
 # Markup, and a character that would reverse the text after it.
@@ -25,6 +27,21 @@ LINES_OF_EACH_TEXT = """
 
 
 class ManagementTests(BrowserTestCase, TestWithUsers):
+    def test_clues_for_an_empty_page(self):
+        """A client's page has only its own refusals, and points at a filter with the wildcard of another broker"""
+        node = self.start(RULES)
+        self.assertEqual(node.request("POST", "/v1/topics/ann/inbox", "x", basic("bob"))[0], 403)
+        self.assertEqual(node.request("POST", "/v1/topics/own", "x", basic("ann"))[0], 403)
+        socket = WebSocket(node.port, headers=[f"Authorization: {basic('ann')['Authorization']}"])
+        self.enterContext(contextlib.closing(socket)).subscribe("orders/*")
+
+        dashboard = Dashboard(self.browser.open(node.url + "/#/clients"))
+        dashboard.sign_in("ann", "secret")
+        dashboard.wait_for("no wildcards", "#page tr")
+        dashboard.click("ann", row="orders/*")
+        self.assertNotIn("ann/inbox", dashboard.wait_for("forbidden"))
+        dashboard.wait_for("no wildcards")
+
     def test_daily_tasks(self):
         """An administrator signs in on a phone, finds a device, sees why it was refused, reads its message and disconnects it. Names stay text"""
         node = self.start(RULES)

@@ -5,10 +5,11 @@ import contextlib
 import pytest
 
 from harness import mqtt_packets
+from harness.advice import follow
 from harness.cluster import Cluster
 from harness.node import until
 from harness.resp import RedisConnection
-from harness.stored import succeed
+from harness.stored import run, succeed
 from harness.websocket import WebSocket, WebSocketClosed
 
 SMALL = ("--event-loops", "2", "--drain-window", "0s")
@@ -134,6 +135,35 @@ def test_one_edge_with_rules_secures_the_others_and_the_brokers(rules):
         secured.publish("private", "secret", method="PUT")
         for node in cluster.nodes:
             assert_refuses(node)
+
+
+def test_a_stray_node_is_named_with_the_way_back(rules):
+    """Every node names the stray one, also after a restart or if it has never met it, and its advice opens the cluster"""
+    with Cluster(edges=1, options=SMALL) as cluster:
+        absent, [edge] = cluster.brokers[0], cluster.edges
+        absent.kill()
+        stray = cluster.add("laptop-7", "edge", None, *SMALL, *rules).start()
+        until(lambda: "'laptop-7' has brought" in str(stray.status()["cluster"]["why"]), 30, "its own name")
+        stray.kill()
+        absent.start(wait=False)
+        for node in cluster.nodes:
+            node.wait_for_event("access", "error", naming="'laptop-7'", seconds=60)
+
+        for node in cluster.brokers:
+            node.kill()
+        for node in cluster.brokers:
+            node.start(wait=False)
+            until(lambda: "'laptop-7'" in readiness(node), 60, f"{node.name} to name the stray node")
+        cluster.add("late", "edge").start(wait=False).wait_for_event("access", "error", naming="'laptop-7'")
+        status = run("status", "--url", edge.url)
+        assert "'laptop-7'" in status.stdout + status.stderr
+
+        for broker in cluster.brokers:
+            broker.kill()
+            follow(status.stdout + status.stderr, "access open", DIR=broker.data)
+            broker.start()
+        cluster.wait_healthy(60)
+        edge.publish("public", "again")
 
 
 def open_one_by_one(cluster, rules):

@@ -75,7 +75,9 @@ final class NodePlan: Sendable {
     self.log = log
     self.httpAddress = httpAddress
     self.started = started
-    sharedState.setLacksRules(access == nil && store?.directory.state.access == .onOtherNodes)
+    if access == nil, let state = store?.directory.state, state.access == .onOtherNodes {
+      sharedState.setLacksRules(true, from: state.rulesFrom)
+    }
   }
 
   /// Makes all event loops use these settings, unless the node knows newer ones.
@@ -342,6 +344,7 @@ final class NodeSharedState: Sendable {
     var awaitsEvidence = true
     var clockProblem: String?
     var isClockSettled = false
+    var rulesFrom: String?
     var history = StatusHistory()
     var health = OwnHealth()
   }
@@ -440,7 +443,12 @@ final class NodeSharedState: Sendable {
 
   /// See `AccessGuard`.
   var lacksRules: Bool { rulesMissing.load(ordering: .relaxed) }
-  func setLacksRules(_ lacksRules: Bool) { rulesMissing.store(lacksRules, ordering: .relaxed) }
+  /// The name of the node whose rules this node lacks, if it is known.
+  var rulesFrom: String? { state.withLock { $0.rulesFrom } }
+  func setLacksRules(_ lacksRules: Bool, from source: String?) {
+    state.withLock { $0.rulesFrom = source }
+    rulesMissing.store(lacksRules, ordering: .relaxed)
+  }
 
   /// Whether the process is stopping.
   var isStopping: Bool { stopping.load(ordering: .relaxed) }

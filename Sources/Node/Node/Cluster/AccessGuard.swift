@@ -19,6 +19,9 @@ internal import Wire
 ///
 /// Such a node keeps running, and a broker keeps its replicas. Otherwise adding rules to one broker after the other
 /// would stop the cluster.
+///
+/// The node with the rules may have run for only a second. So brokers also store its name and pass it on in the hello,
+/// and each node that refuses clients names it. The profile has no room for a second name.
 final class AccessGuard {
   /// What one run of another node has said.
   private struct Announcement {
@@ -26,6 +29,8 @@ final class AccessGuard {
     let boot: UInt64
     let isBroker: Bool
     let control: MemberProfile.AccessControl?
+    /// The name of the node that has or had the rules, if the announcement says it.
+    let rulesFrom: String?
   }
 
   private let peers: Peers
@@ -47,7 +52,10 @@ final class AccessGuard {
     if hello.accessControl == nil { openLinks.append(connection) }
     guard hello.cluster == plan.cluster else { return }
     let isBroker = hello.roles.contains(.broker)
-    hear(Announcement(node: hello.node, boot: hello.incarnation, isBroker: isBroker, control: hello.accessControl))
+    hear(
+      Announcement(
+        node: hello.node, boot: hello.incarnation, isBroker: isBroker, control: hello.accessControl,
+        rulesFrom: hello.accessControl == .onThisNode ? hello.name : hello.rulesFrom))
   }
 
   func unlinked(_ connection: ConnectionID) { openLinks.removeAll { $0 == connection } }
@@ -57,7 +65,8 @@ final class AccessGuard {
     guard plan.hasCluster, plan.access == nil, profile.cluster == plan.cluster else { return }
     hear(
       Announcement(
-        node: member.id, boot: profile.boot, isBroker: profile.role.ownsShards, control: profile.accessControl))
+        node: member.id, boot: profile.boot, isBroker: profile.role.ownsShards, control: profile.accessControl,
+        rulesFrom: profile.accessControl == .onThisNode ? profile.name : nil))
   }
 
   private func hear(_ other: Announcement) {
@@ -68,28 +77,33 @@ final class AccessGuard {
     if known.map({ other.boot > $0.boot || (other.boot == $0.boot && !$0.isSecured) }) ?? true {
       brokers[other.node] = (other.boot, other.control != nil)
     }
-    followBrokers()
+    followBrokers(rulesFrom: other.rulesFrom)
   }
 
   /// A broker that has ended no longer counts. But an edge admits clients again only when another broker reports that
   /// the cluster is open.
   func forget(_ node: NodeID) {
     guard brokers.removeValue(forKey: node) != nil, !brokers.isEmpty else { return }
-    followBrokers()
+    followBrokers(rulesFrom: nil)
   }
 
-  private func followBrokers() { setRefusing(brokers.values.contains { $0.isSecured }) }
+  private func followBrokers(rulesFrom source: String?) {
+    let isSecured = brokers.values.contains { $0.isSecured }
+    setRefusing(isSecured, rulesFrom: isSecured ? plan.sharedState.rulesFrom ?? source : nil)
+  }
 
   private func remember(_ other: Announcement, in directory: DataDirectory) {
     if other.isBroker, other.control == nil { openRuns[other.node] = max(other.boot, openRuns[other.node] ?? 0) }
-    guard !plan.sharedState.lacksRules, secures(other, directory.state) else { return }
-    let finding = other.control == .onThisNode ? "runs with access rules" : "has seen a node with access rules"
-    plan.log.warning(
-      "access", "\(plan.sharedState.name(of: other.node)) \(finding), so the cluster has access control from now on.",
-      ["node": LogValue(other.node)])
-    setRefusing(true)
-    // This waits for the disk, once. After a crash, the broker must not have private messages without the mark.
-    do throws(DataDirectoryError) { try directory.change { $0.access = .onOtherNodes } } catch {
+    let bringsMissingName = plan.sharedState.rulesFrom == nil && other.rulesFrom != nil
+    guard !plan.sharedState.lacksRules || bringsMissingName, secures(other, directory.state) else { return }
+    setRefusing(true, rulesFrom: other.rulesFrom)
+    // This waits for the disk, at most twice. After a crash, the broker must not have private messages without the mark.
+    do throws(DataDirectoryError) {
+      try directory.change {
+        $0.access = .onOtherNodes
+        $0.rulesFrom = other.rulesFrom
+      }
+    } catch {
       plan.sharedState.failed("The node stops, because it cannot write to its data directory: \(error)")
     }
     peers.announceProfile()
@@ -114,9 +128,9 @@ final class AccessGuard {
     }
   }
 
-  private func setRefusing(_ isRefusing: Bool) {
-    guard isRefusing != plan.sharedState.lacksRules else { return }
-    plan.sharedState.setLacksRules(isRefusing)
+  private func setRefusing(_ isRefusing: Bool, rulesFrom source: String?) {
+    guard isRefusing != plan.sharedState.lacksRules || source != plan.sharedState.rulesFrom else { return }
+    plan.sharedState.setLacksRules(isRefusing, from: source)
     peers.postToAll(.rulesDemandChanged)
     plan.sharedState.statusChanged()
     guard let reason = plan.missingRules else {
@@ -133,10 +147,14 @@ extension NodePlan {
   }
 
   /// Why the node refuses all clients, or nil.
-  var missingRules: String? { sharedState.lacksRules ? Self.describeMissingRules(of: configuration.name) + "." : nil }
+  var missingRules: String? {
+    sharedState.lacksRules ? Self.describeMissingRules(of: configuration.name, from: sharedState.rulesFrom) + "." : nil
+  }
 
-  static func describeMissingRules(of name: String) -> String {
-    "\(name) refuses all clients, because its cluster has access control and it was started without rules: restart it with"
-      + " --access or the keys for tokens, like the other nodes; to let everyone in, see 'Without rules' in docs/operate/access.md"
+  static func describeMissingRules(of name: String, from source: String?) -> String {
+    "\(name) refuses all clients, because it was started without rules, and \(source.map { "the node '\($0)'" } ?? "another node")"
+      + " has brought access rules into the cluster. To keep access control, restart \(name) with --access or the keys for"
+      + " tokens. To let everyone in again, stop the nodes that have rules; then, one broker at a time, stop the broker, run"
+      + " 'tidings access open --data DIR', and start the broker. Edges without rules need no restart"
   }
 }

@@ -63,6 +63,8 @@ struct ClusterDescription: Sendable {
   let settings: ClusterSettings
   /// A broker that demands access control of this node.
   var securedBroker: MemberProfile?
+  /// See `NodeHello.rulesFrom`.
+  var rulesFrom: String?
   /// Whether this broker has formed the cluster together with a broker that has access control. Unlike a joining
   /// broker, it cannot back out.
   var hasSecuredFounder = false

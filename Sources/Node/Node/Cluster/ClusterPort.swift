@@ -63,6 +63,7 @@ final class ClusterPort {
     hello.clusterName = node.configuration.clusterName
     hello.brokers = plan.brokerNames
     hello.accessControl = node.accessControl
+    hello.rulesFrom = node.sharedState.rulesFrom
     var settings = node.configuration.links
     settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
     settings.budgetBytes = node.configuration.memory.links(atMost: settings.budgetBytes)

@@ -49,7 +49,7 @@ final class JoinService {
     if let served = cluster.servedCluster, found != served, !settings.replaces(served) { return }
     let secured = peers.members.first { ($0.status.isLive || $0.id == hello.node) && demandsAccessControl($0.profile) }
     let existing = ClusterDescription(
-      cluster: found, shards: shards, settings: settings, securedBroker: secured?.profile)
+      cluster: found, shards: shards, settings: settings, securedBroker: secured?.profile, rulesFrom: hello.rulesFrom)
     // A broker may be about to form this cluster itself. The formation decides when it can join.
     if cluster.isBroker { existingCluster = existing } else { plan.sharedState.setJoinedCluster(existing) }
   }

@@ -62,6 +62,7 @@ final class Peers {
 
   func announceProfile() {
     port?.links.own.accessControl = plan.accessControl
+    port?.links.own.rulesFrom = plan.sharedState.rulesFrom
     port?.gossip?.update(profile: profile)
   }
 

@@ -78,6 +78,8 @@ struct NodeReport: Sendable {
   var lacksRules = false
   /// Nil on an edge, and from a release before 0.5.0.
   var erasure: ErasureReport?
+  /// The name of the node whose rules this node lacks, if it is known.
+  var rulesFrom: String?
 
   /// The brokers that this node's report may not reach directly.
   var hardToReach: [NodeID] { unreachable + unsteady }
@@ -95,7 +97,7 @@ struct NodeReport: Sendable {
   func hasSameStatus(as other: NodeReport) -> Bool {
     problems == other.problems && unreachable == other.unreachable && unsteady == other.unsteady
       && health.impairment == other.health.impairment && shards.count == other.shards.count
-      && mapVersion == other.mapVersion && lacksRules == other.lacksRules
+      && mapVersion == other.mapVersion && lacksRules == other.lacksRules && rulesFrom == other.rulesFrom
       && zip(shards, other.shards).allSatisfy {
         $0.id == $1.id && $0.isLeader == $1.isLeader && $0.condition == $1.condition
           && $0.lacksReplica == $1.lacksReplica && $0.voters == $1.voters

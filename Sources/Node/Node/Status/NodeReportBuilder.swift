@@ -62,6 +62,7 @@ struct NodeReportBuilder {
     report.problems = problems
     report.newestLevel = plan.configuration.levels.upperBound
     report.lacksRules = plan.sharedState.lacksRules
+    report.rulesFrom = plan.sharedState.rulesFrom
     report.erasure = plan.hasShards ? ErasureReport(shards, at: clock) : nil
     report.fingerprints = plan.fingerprints
     report.ignoredOptions = plan.settings.ignoredOptions

@@ -71,8 +71,10 @@ struct StatusPage {
 
   /// The state of the cluster, as seen from this node.
   var health: ClusterHealth {
-    let refusing = reports.filter(\.lacksRules).map { $0.description?.name ?? $0.node.description }
-    return assess(adding: refusing.sorted().map(NodePlan.describeMissingRules))
+    let refusing = reports.filter(\.lacksRules).map {
+      NodePlan.describeMissingRules(of: $0.description?.name ?? $0.node.description, from: $0.rulesFrom)
+    }
+    return assess(adding: refusing.sorted())
   }
 
   /// Decides whether a broker may be stopped. Nodes that lack rules do not count, because their remedy is a restart.

@@ -44,6 +44,12 @@ enum SubCommand {
       } catch {
         throw UsageError("'\(filter)': \(error)")
       }
+      // The wildcards of other brokers are valid in a topic, so such a subscription would wait in silence.
+      if filter.contains("*") || filter.hasSuffix(">") {
+        Console.printNotice(
+          "tidings: '*' and '>' are no wildcards in '\(filter)': use '+' for one level, or '#' for all remaining levels"
+        )
+      }
     }
     var request = EventsQuery(
       filters: arguments.operands, start: try start(arguments), retained: arguments.has("retained"))

@@ -165,3 +165,9 @@ export function bytes(value) {
 }
 
 export const many = (number, word) => `${count(number)} ${word}${number === 1 ? "" : "s"}`;
+
+/** The wildcards of other brokers are valid in a topic, so a subscription with one of them waits in silence. */
+export const wildcardHint = (filters) =>
+  filters.some((filter) => /\*|>$/.test(filter))
+    ? "* and > are no wildcards. Use + for one level, or # for all remaining levels."
+    : "";

@@ -322,10 +322,15 @@ const FIGURES = [
   ["Connections", (node) => count(node.connections?.total)],
 ];
 
+/** Below this load in percent, an event loop does only housekeeping, and naming its work would be a false clue. */
+const NOTABLE_LOAD = 10;
+
 /** A node measures this for ten seconds first. What a dead one has reported last says nothing. */
 function loadOf(node) {
   const loop = node.busiestLoop;
-  return loop && !isDown(node) ? `Busiest loop: ${loop.percent}\u00a0%, mostly for ${loop.work}` : "";
+  return loop?.percent >= NOTABLE_LOAD && !isDown(node)
+    ? `Busiest loop: ${loop.percent}\u00a0%, mostly for ${loop.work}`
+    : "";
 }
 
 function makeNode() {

@@ -1,7 +1,7 @@
 // The playground, which publishes and subscribes. It does not subscribe automatically, because a busy cluster
 // has more messages than a browser can handle.
 
-import { byId, element, payload, say, signedIn } from "/common.js";
+import { byId, element, payload, say, signedIn, wildcardHint } from "/common.js";
 import { connect } from "/tidings.js";
 
 const SHOWN = 300; // maximum number of messages on the page
@@ -48,6 +48,7 @@ function begin(cursor) {
   const mine = client;
   // A topic that was selected may contain spaces or commas.
   const filters = filter.value === chosen ? [chosen] : filter.value.split(/[\s,]+/).filter(Boolean);
+  if (wildcardHint(filters)) report("followed", wildcardHint(filters), "bad");
   const onGap = (gap) => mine === client && add({ gap });
   subscription = client.subscribe(filters, (event) => mine === client && add(event), { ...options, onGap });
 }

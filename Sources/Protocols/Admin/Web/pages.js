@@ -1,6 +1,20 @@
 // The pages for administrators. The address of a page is `#/NAME?PARAMETERS`, so that it can be bookmarked and passed on.
 
-import { NONE, age, byId, bytes, count, element, many, payload, rate, request, send, signedIn } from "/common.js";
+import {
+  NONE,
+  age,
+  byId,
+  bytes,
+  count,
+  element,
+  many,
+  payload,
+  rate,
+  request,
+  send,
+  signedIn,
+  wildcardHint,
+} from "/common.js";
 import { connect } from "/tidings.js";
 import { actions, address, ask, badge, button, clock, facts, field, link, list, small, title, when } from "/widgets.js";
 
@@ -29,15 +43,22 @@ const found = (words) => words && link(words, "find", { search: words });
 const hostOf = (address) => address?.replace(/^\[(.*)\]:\d+$|^([^:]*):\d+$/, "$1$2");
 const transportOf = ({ transport, protocolVersion }) =>
   [TRANSPORTS[transport] ?? transport, protocolVersion].filter(Boolean).join(" ");
-const someFilters = ({ filters, subscriptions }) =>
-  filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : "");
-const allFilters = (filters) =>
-  filters.length > 0 &&
-  element(
-    "ul",
-    "",
-    filters.map((filter) => element("li", "", filter)),
-  );
+// Redis and Mercure do have patterns with a star.
+const hintOf = ({ filters, transport }) =>
+  !["redis", "mercure"].includes(transport) && wildcardHint(filters) && small(wildcardHint(filters));
+const someFilters = ({ filters, subscriptions, transport }) => [
+  filters.join(", ") + (subscriptions > filters.length ? ` and ${count(subscriptions - filters.length)} more` : ""),
+  hintOf({ filters, transport }),
+];
+const allFilters = (client) =>
+  client.filters.length > 0 && [
+    element(
+      "ul",
+      "",
+      client.filters.map((filter) => element("li", "", filter)),
+    ),
+    hintOf(client),
+  ];
 const remove = (what, explanation, path, parameters, next) =>
   ask(`Delete ${what}?`, explanation, {
     verb: "Delete",
@@ -134,10 +155,13 @@ async function client({ id }) {
         Node: client.node,
         Connected: when(client.since),
         Behind: behindOf(client),
-        Subscriptions: allFilters(client.filters) || "none",
+        Subscriptions: allFilters(client) || "none",
       };
     }),
-    list(REFUSALS, { search }, { heading: "Refusals", more: link("All", "refusals", { search }) }),
+    refusalsOf(search, (refusal) => {
+      if (clientId) return refusal.client === clientId;
+      return user ? refusal.user === user : !refusal.user && hostOf(refusal.address) === search;
+    }),
   ];
 }
 
@@ -165,6 +189,15 @@ const REFUSALS = {
     ],
   ],
 };
+
+/** A search also finds longer names and topics, which belong to others. So `isOwn` chooses among its results. */
+function refusalsOf(search, isOwn) {
+  const load = async ({ limit }, signal) => {
+    const { items, missing } = await request("GET", REFUSALS.path, { search }, { signal });
+    return { items: items.filter(isOwn).slice(0, limit), missing };
+  };
+  return list({ ...REFUSALS, load }, {}, { heading: "Refusals", more: link("All", "refusals", { search }) });
+}
 
 const refusals = (parameters) => [
   title("Refusals", "What the nodes have refused and why, newest first."),
@@ -995,7 +1028,7 @@ function device({ name, owner }) {
     );
   const waitingOf = ({ waiting }) =>
     waiting && `${waiting.more ? "over " : ""}${many(waiting.messages, "message")}, ${bytes(waiting.bytes)}`;
-  const filters = ["Subscriptions", ({ filters }) => allFilters(filters) || "none", "long"];
+  const filters = ["Subscriptions", (client) => allFilters(client) || "none", "long"];
   const parts = [
     part(
       "clients",
@@ -1094,20 +1127,7 @@ function device({ name, owner }) {
       Permissions: payload(latest.permissions),
     };
   });
-  // A search also finds longer names, which are other devices.
-  const refused = async (parameters, signal) => {
-    const { items, missing } = await request("GET", REFUSALS.path, { search: name }, { signal });
-    return {
-      items: items.filter(({ client, user }) => client === name || user === name).slice(0, parameters.limit),
-      missing,
-    };
-  };
-  return [
-    heading,
-    status,
-    ...parts,
-    list({ ...REFUSALS, load: refused }, {}, { heading: "Refusals", more: link("All", "refusals", { search: name }) }),
-  ];
+  return [heading, status, ...parts, refusalsOf(name, ({ client, user }) => client === name || user === name)];
 }
 
 const revoke = (user = "", next = () => address("revocations")) =>
