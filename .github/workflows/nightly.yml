@@ -13,7 +13,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        steps: [seeds, checked swift-test, oracle postgres rules, bugs, mutants coverage, threads, fuzz bounds, costs sizing crowd returning bad-device attacks chat-users, system scenarios runs recipes dashboard databases drill chart, packages install rehearsal compose kubernetes, upgrade used old-compose old-chart]
+        steps: [seeds, checked swift-test, oracle postgres rules, bugs, arm64, mutants coverage, threads, fuzz bounds, costs sizing crowd returning bad-device attacks chat-users, system scenarios runs recipes dashboard databases drill chart, packages install rehearsal compose kubernetes, upgrade used old-compose old-chart]
     runs-on: ubuntu-24.04
     timeout-minutes: 360
     steps:

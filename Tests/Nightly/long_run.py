@@ -12,8 +12,11 @@ from long_steps import BUILDS, CHECKS, STEPS
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SIDE_BY_SIDE = 2
+# A step exits with this code if the machine cannot have what it needs. The last line of its log says what that is.
+LEFT_OUT = 77
 HELP = """
 It needs root on Debian 12 with Swift, micromamba, and Docker with Compose and BuildKit. A step that fails stops only those that need it.
+A step for which the machine lacks something, such as the emulator for arm64, says so and is left out.
 A step that has passed on this commit is not run again, so the same command resumes a run. The logs and the summary are in .build/{mode}.
 """
 
@@ -41,7 +44,7 @@ class Run:
         self.out = ROOT / ".build" / mode
         self.out.mkdir(parents=True, exist_ok=True)
         self.commit = clean_commit()
-        self.failed, self.resumed, self.lines = set(), set(), {}
+        self.failed, self.left_out, self.resumed, self.lines = set(), set(), set(), {}
         # The harness gives each worker of pytest its own ports. Steps that run side by side need that too.
         self.workers = queue.SimpleQueue()
         for number in range(SIDE_BY_SIDE):
@@ -72,7 +75,7 @@ class Run:
         return "\n".join([*lines, "exec 9>&-", f"{step.script} {getattr(step, self.mode)}"])
 
     def execute(self, name):
-        """Returns whether the step has passed."""
+        """Returns the result of the step, for the summary."""
         # These would select another build.
         variables = {key: value for key, value in os.environ.items() if key not in ("TIDINGS_MODULE", "TIDINGS_BUILD")}
         worker, log = self.workers.get(), self.out / f"{name}.log"
@@ -88,9 +91,13 @@ class Run:
                 stderr=output,
             )
         self.workers.put(worker)
-        if done.returncode:
-            print(*log.read_text(errors="replace").splitlines()[-20:], sep="\n")
-        return done.returncode == 0
+        if done.returncode == 0:
+            return "passed"
+        last_lines = log.read_text(errors="replace").splitlines()[-20:]
+        if done.returncode == LEFT_OUT and STEPS[name].is_optional:
+            return f"left out: {last_lines[-1]}"
+        print(*last_lines, sep="\n")
+        return f"FAILED: see .build/{self.mode}/{name}.log"
 
     def outcome(self, name):
         """Returns the seconds and the result of a step, which it runs if necessary."""
@@ -99,22 +106,26 @@ class Run:
             return seconds, "passed in an earlier run"
         if missing := self.failed.intersection(STEPS[name].after):
             return 0, f"FAILED: it needs the step {min(missing)}"
+        if missing := self.left_out.intersection(STEPS[name].after):
+            return 0, f"left out: it needs the step {min(missing)}"
         # What was checked with an earlier build says nothing about the new one.
         for stale in (other for other in STEPS if name in with_builds([other])):
             self.record(stale).unlink(missing_ok=True)
         began = time.monotonic()
-        has_passed = self.execute(name)
+        result = self.execute(name)
         seconds = time.monotonic() - began
         if clean_commit() != self.commit:
             self.commit = None
-        if has_passed and self.commit:
+        if result == "passed" and self.commit:
             self.record(name).write_text(f"{self.commit} {seconds:.0f}\n")
-        return seconds, "passed" if has_passed else f"FAILED: see .build/{self.mode}/{name}.log"
+        return seconds, result
 
     def step(self, name):
         seconds, result = self.outcome(name)
         if result.startswith("FAILED"):
             self.failed.add(name)
+        elif result.startswith("left out"):
+            self.left_out.add(name)
         self.lines[name] = f"  {name:12}{seconds:6.0f} s  {result}"
         print(self.lines[name], flush=True)
 
@@ -136,8 +147,8 @@ class Run:
         lines = self.phase("builds", BUILDS) + self.phase("checks", CHECKS)
         subject = f"commit {self.commit}" if self.commit else "no commit, because files have changed"
         counts = (
-            f"{len(self.wanted - self.failed)} passed ({len(self.resumed)} in earlier runs), {len(self.failed)} failed, "
-            f"{len(steps_of(self.mode) - self.wanted)} left out"
+            f"{len(self.wanted - self.failed - self.left_out)} passed ({len(self.resumed)} in earlier runs), {len(self.failed)} failed, "
+            f"{len(steps_of(self.mode) - self.wanted | self.left_out)} left out"
         )
         return "\n".join([f"The {self.mode} of {subject}", *lines, counts]) + "\n"
 

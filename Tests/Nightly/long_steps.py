@@ -17,13 +17,14 @@ class Step:
     after: tuple = ("files",)  # The builds that it uses.
     packages: str = "$(grep -v '^#' Tests/System/packages)"  # From Debian.
     tools: str = ""  # From conda-forge.
+    is_optional: bool = False  # It can report that the machine lacks something, and is then left out.
     shares: bool = (
         False  # It often leaves a processor idle. Such steps run side by side, after the others of their phase.
     )
 
 
-def build(about, script, *, gate="", after=(), packages="", shares=True):
-    return Step(about, script, nightly="", gate=gate, after=after, packages=packages, shares=shares)
+def build(about, script, *, gate="", after=(), packages="", shares=True, **more):
+    return Step(about, script, nightly="", gate=gate, after=after, packages=packages, shares=shares, **more)
 
 
 FILES = """
@@ -67,6 +68,7 @@ BUILDS = {
         "the simulator with the known bugs", "Tests/Nightly/bugs/run --build", gate=None, packages="patch rsync"
     ),
     "fuzzers": build("the targets for libFuzzer", "Tests/Nightly/fuzz/run --build", gate=SMALL_FUZZERS),
+    "for-arm64": build("the program for arm64", "Tests/Nightly/arm64/build", is_optional=True),
 }
 
 CHECKS = {
@@ -100,6 +102,13 @@ CHECKS = {
         # and the limits on every operation.
         gate="process/test_{allocations,backup,http2,link_tls,mqtt,postgres,pusher,releases,simulation,stored_bytes}.py "
         "conformance/test_{durable_streams,mercure,redis,resuming,websocket_deflate}.py",
+    ),
+    "arm64": Step(
+        "runs the program for arm64 under QEMU: each protocol with TLS, kills, and data and clusters of both processors",
+        "Tests/Nightly/arm64/run",
+        nightly="--all",
+        gate="",
+        after=("files", "for-arm64"),
     ),
     "checked": Step(
         "the unit tests and scenarios, optimised and with checks of exclusive access in all modules",

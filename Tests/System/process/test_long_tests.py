@@ -116,6 +116,25 @@ def test_failed_step(shell):
     assert "4 passed (2 in earlier runs)" in shell("Tests/Nightly/gate seeds fuzz")
 
 
+@pytest.mark.parametrize(
+    ("machine", "need"),
+    [
+        ("command() { return 1; }", "the emulator of the package qemu-user-static"),
+        ("command() { :; }; apt-get() { [ $1 = indextargets ] && echo mirror; }", "the packages swiftlang and gcc"),
+    ],
+)
+def test_left_out(shell, tmp_path, machine, need):
+    """On a machine that lacks something for arm64, the gate says what, and counts the steps as left out"""
+    with open(tmp_path / "cluster/lib.sh", "a") as library:
+        library.write(f"\nneed_swift() {{ :; }}; uname() {{ echo x86_64; }}; {machine}")
+    for _ in range(2):
+        output = shell("commit; Tests/Nightly/gate --alone for-arm64 arm64")
+        assert re.search(
+            rf"for-arm64 .* left out: it needs {need}.*\n.*\n  arm64 .* left out: it needs the step", output
+        )
+        assert f"0 passed (0 in earlier runs), 0 failed, {len(steps_of('gate'))} left out\nexit 0" in output
+
+
 def test_resuming(shell):
     """A step is skipped only if it has passed at the same depth, on the same commit and with the same builds"""
     for script, skipped in (
