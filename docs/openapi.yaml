@@ -1489,7 +1489,7 @@ paths:
       operationId: readBackupLog
       tags: [operate]
       summary: Read the new log entries of some shards
-      description: "Only for `tidings backup --continuous`: the answer is no public interface. It is 409 until the upgrade to 0.5.0 is finished."
+      description: "Only for `tidings backup --continuous`: the answer is no public interface.  It is 409 while the format level of the cluster is too low for it."
       parameters:
         - {name: after, in: query, required: true, description: "Up to 64 shards, separated by commas. `0:17` reads shard 0 after offset 17, and `0:end` only finds its end.", schema: {type: string}, example: "0:end"}
         - {name: failing, in: query, description: "The backup has stopped or is far behind. The status then has a notice for 10 minutes.", schema: {type: boolean}}
