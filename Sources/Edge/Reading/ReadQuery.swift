@@ -6,8 +6,6 @@ public struct ReadQuery {
   public var start: Start
   /// Whether the client wants only the newest message of each topic while it is behind.
   public var wantsNewest: Bool
-  /// Whether the cursor is not the client's own, but was extended for filters that the client has added.
-  public var hasAddedFilters = false
 
   public enum Start: Equatable {
     case latest

@@ -63,7 +63,6 @@ public struct AddedFilters {
 
   private func query(from cursor: Cursor) -> ReadQuery {
     var placed = query
-    placed.hasAddedFilters = true
     if case .remainingValues(_, let last) = query.start, cursor.cluster == self.cursor.cluster {
       placed.start = .remainingValues(cursor, after: last)
     } else if case .remainingValues = query.start {

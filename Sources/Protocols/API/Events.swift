@@ -119,6 +119,11 @@ final class Events {
       stream.session.begin(request)
       applyPresence()
     }
+    if parameters.addedFilters != nil, case .cursor(let extended) = query.start {
+      // The client needs this cursor for the history of its new topics, also if they are closed.
+      starting.begin()
+      return stream.session.announce(extended, to: request.client)
+    }
     if query.filters.contains(where: \.hasWildcard) { starting.begin() } else { starting.wait() }
   }
 }

@@ -171,13 +171,15 @@ final class TopicReads {
     // With the cursor of another cluster, a subscription delivers all messages.
     let lastOffset = upTo.map { _ in ownCursor.map { edge.shardMap.offset(of: shard, in: $0) } ?? .zero }
     let end = parameters.before?.offset ?? lastOffset.map { min($0, Offset(.max - 1)).next }
-    let isFirstPage = parameters.before == nil
+    let endsAtCursor = parameters.before == nil && upTo != nil
     let limit = min(parameters.limit, RequestLimits.history)
     let respond = request.onSuccess { [encoder] (reply: ShardReply) throws(Problem) in
       guard case .history(let reply) = reply else { throw Problem(.unknownOutcome) }
+      // Nothing would ever deliver the messages that this broker lacks before the cursor.
+      if reply.isBehind, endsAtCursor { throw Problem(.electing) }
       // If all messages up to the cursor have expired, there is no history.
       let records = try reply.result.flatMapError {
-        $0 == .positionGone && isFirstPage ? .success([]) : .failure(Problem($0))
+        $0 == .positionGone && endsAtCursor ? .success([]) : .failure(Problem($0))
       }.get()
       let shard = reply.shard
       var events = ByteBuffer(capacity: 4096)

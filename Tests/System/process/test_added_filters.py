@@ -10,7 +10,7 @@ import pytest
 from harness import downloads
 from harness.node import Node
 from harness.splitting import split
-from harness.sse import SSEStream
+from harness.sse import LINES, HTTPStream, SSEStream
 from harness.websocket import WebSocket
 
 
@@ -42,7 +42,7 @@ def history(node, topic, cursor):
     texts, start = [], {"upTo": cursor}
     while start:
         page = node.json(f"/v1/history?{query(topic=topic, limit=7, **start)}")
-        texts += [event["data"] for event in page["events"]]
+        texts += [event["data"] for event in page["events"] if "data" in event]
         start = {"before": page["before"]} if "before" in page else None
     return texts[::-1]
 
@@ -100,6 +100,25 @@ def test_a_slow_reader_changes_its_rooms_while_the_log_is_split(seed):
             assert all(texts == published[room][: len(texts)] for room, texts in seen.items())
         cursor = read(1000)
         assert seen == {room: published[room] for room in seen}
+
+
+def test_rooms_that_are_closed_have_their_whole_history(node):
+    cursor = node.publish("hall", "seen")["cursor"]
+    for room in (f"finished/{number}" for number in range(8)):
+        downloads.publish(node, [{"topic": room, "data": "last", "close": True}])
+        # A second client finds the edge knowing that the topic is closed.
+        for _ in range(2):
+            assert "last" in history(node, room, first_cursor(node, topics=[room], added=[room], cursor=cursor))
+
+
+def test_ndjson_begins_with_the_cursor_too(node):
+    rooms = [f"lines/{number}" for number in range(8)]
+    downloads.publish(node, [{"topic": room, "data": "old"} for room in rooms])
+    target = query(topic=["hall", *rooms], added=rooms, cursor=node.publish("hall", "seen")["cursor"])
+    with HTTPStream(node.port, target, LINES) as stream:
+        cursor = json.loads(stream.read_line())["started"]["cursor"]
+    downloads.publish(node, [{"topic": room, "data": "new"} for room in rooms])
+    assert [event["data"] for event in poll(node, 100, topic=["hall", *rooms], cursor=cursor)[0]] == ["new"] * 8
 
 
 def test_an_event_source_repeats_its_url_and_misses_nothing(node):

@@ -102,6 +102,12 @@ public final class EventStreamProtocol: ClientProtocol {
     }
   }
 
+  /// Tells the client a cursor that it cannot know. In NDJSON, which has no IDs, that takes a notice.
+  func announce(_ cursor: Cursor, to client: Client) {
+    if isLines { return send(Notice("started") { $0.member("cursor", cursor.description) }, client) }
+    client.write(asChunk: isChunked) { $0.append(text: "id: \(cursor)\n\n") }
+  }
+
   /// Sends the delay after which an SSE client should reconnect when the stream ends.
   private func sendRetryDelay(_ client: Client) {
     guard !isLines else { return }

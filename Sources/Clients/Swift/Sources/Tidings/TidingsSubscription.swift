@@ -240,7 +240,8 @@ public actor TidingsSubscription: AsyncSequence {
     try await transport.pathWatch.pause(for: reconnectDelay)
     do {
       try await connect(retriesForever: true)
-    } catch let error as TidingsError where [.forbidden, .invalidRequest].contains(error.kind) && !addedFilters.isEmpty
+    } catch let error as TidingsError
+      where [.forbidden, .invalidRequest, .limit].contains(error.kind) && !addedFilters.isEmpty
     {
       try Task.checkCancellation()
       guard !covered.isEmpty else { throw error }
@@ -321,6 +322,7 @@ public actor TidingsSubscription: AsyncSequence {
       path: "v1/events", body: try JSONEncoder().encode(query), topics: query.topics, isStream: true,
       retriesForever: retriesForever)
     request.hasCaughtUp = hasCaughtUp
+    request.addsFilters = query.added != nil
     hasCaughtUp = false
     let stream = try await transport.openStream(request) { !awaitsCursor || $0.id != nil }
     try Task.checkCancellation()

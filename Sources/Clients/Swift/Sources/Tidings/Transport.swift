@@ -12,6 +12,8 @@ actor Transport {
   static let longestBackoff = Duration.seconds(10)
   /// A node forgets an idempotency key after ten minutes.
   static let longestRetry = Duration.seconds(540)
+  /// A node may still count the stream that a subscription has just closed.
+  static let retriesAtLimit = 2
   /// The seconds of silence after which a node counts as failed. A stream has a heartbeat every 25 s.
   static let requestTimeout: TimeInterval = 10
   static let streamTimeout: TimeInterval = 45
@@ -35,6 +37,8 @@ actor Transport {
     var renews = true
     /// The previous stream has just caught up. If this one were compressed too, a busy topic might never become live.
     var hasCaughtUp = false
+    /// The request asks for more than its user had before. If a limit refuses that again and again, it fails.
+    var addsFilters = false
 
     var isPublish: Bool { path == "v1/publish" }
   }
@@ -136,6 +140,7 @@ actor Transport {
         if wrongAddresses.count == nodes.count, !hasReachedNode { throw failure }
       case .unavailable:
         if let wait = failure.retryAfter, !request.retriesForever, .now + wait > deadline { throw failure.asLimit }
+        if request.addsFilters, failure.status == 429, failures >= Transport.retriesAtLimit { throw failure.asLimit }
       case .limit, .invalidRequest, .positionGone, .topicClosed, .conflict: throw failure
       }
 

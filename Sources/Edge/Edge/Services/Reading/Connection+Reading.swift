@@ -17,8 +17,8 @@ extension Connection {
     try checkShapes(of: query.filters)
     try edge.check(query.start)
     let reader = Reader(goal: .subscribe(format), cursors: [edge.makeCursor(for: query)])
-    // A client that resumes with a cursor knows its start, unless the node has extended that cursor.
-    if case .cursor = query.start, !query.hasAddedFilters { reader.hasAnnouncedStart = true }
+    // A client that resumes with a cursor knows its start.
+    if case .cursor = query.start { reader.hasAnnouncedStart = true }
     reader.hasUnreportedStart = edge.registry.subscriptionChanged != nil
     reader.storedCursor = cursor
     wantsNewest = query.wantsNewest
