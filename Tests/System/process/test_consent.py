@@ -90,7 +90,7 @@ def test_each_command_with_the_option_has_a_case():
 def test_only_yes_is_consent(command, tmp_path):
     # A node that does not start exits with 2, so that systemd does not try again. A restore creates a cluster, which has no name yet.
     refused = 2 if command == "serve" else 1
-    cluster = f"Cluster in {tmp_path}" if command == "restore" else "Cluster 'production'"
+    cluster = "Cluster 'production'"
     with CASES[command](tmp_path) as (words, observe):
         before = observe()
 
