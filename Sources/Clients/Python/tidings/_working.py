@@ -217,7 +217,8 @@ class Worker:
         if "attempt" not in event:
             return
         message = decode_message(event, "")
-        job = Job(*(getattr(message, field.name) for field in dataclasses.fields(message)), attempt=event["attempt"])
+        fields = {field.name: getattr(message, field.name) for field in dataclasses.fields(message)}
+        job = Job(**fields, attempt=event["attempt"])
         if job.type in NOT_JOBS:
             self._spawn(self._acknowledge(job))
         elif held := self._held.get(job.position):
