@@ -453,9 +453,7 @@ class ExampleTests(BrowserTestCase):
         python = tools.installed("pywebpush", "pywebpush==2.5.0", "httpx==0.29.0") / "bin" / "python"
         with Example("unseen-messages") as example, PushService(python) as service:
             program = example.directory / "notify.py"
-            program.write_text(
-                re.sub(r"(?m)^PUSH_SERVICES = .*", f"PUSH_SERVICES = '{service.url}/'", program.read_text())
-            )
+            program.write_text(re.sub(r'r"https://.*"', f'"{service.url}/"', program.read_text()))
             for user in ("ann", "bob", "cid", "gone"):
                 example.node.publish(f"devices/{user}", json.dumps(service.subscribe(user)), method="PUT")
             _, output = example.start(f"{python} notify.py key.pem 3")
