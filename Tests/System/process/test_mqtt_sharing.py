@@ -119,7 +119,7 @@ class ClusterTests(GroupTestCase):
         [polled] = first.json(f"/v1/events?{query}&wait=9&ackWait=1")["events"]
         self.assertEqual(sorted([of_socket["data"], of_stream["data"], of_device, polled["data"]]), list("abcd"))
         self.assertEqual(acknowledge(of_stream), 204)
-        self.assertEqual(streamed(), polled)
+        self.assertEqual(streamed(), polled | {"attempt": 2})
         device.close()
         socket.send({"op": "ack", "id": "s1", "position": of_socket["position"]})
         of_socket = socket.message("event")
