@@ -243,7 +243,7 @@ class WorkerTests(clients_cluster.LibrariesTestCase):
         def check(library):
             name = self.work(library, filter="private/#")
             self.fails("ForbiddenError", "private/#", lambda: library.call("awaitWork", name=name))
-            name = self.work(library, since="yesterday")
-            self.fails("InvalidRequestError", "since must be", lambda: library.call("awaitWork", name=name))
+            name = self.work(library, filter="open/#/b")
+            self.fails("InvalidRequestError", "#", lambda: library.call("awaitWork", name=name))
 
         self.each(check)
