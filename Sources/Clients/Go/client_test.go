@@ -7,6 +7,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"log/slog"
 	"net/http"
 	"os"
@@ -227,6 +228,35 @@ func TestARefusedChangeKeepsTheFilters(t *testing.T) {
 	expectNext(t, s, "kept")
 }
 
+func TestAChangeThatALimitRefusesFailsAndKeepsTheFilters(t *testing.T) {
+	atLimit := &http.Client{Transport: roundTripper(func(r *http.Request) (*http.Response, error) {
+		if bytes.Contains(must(io.ReadAll(must(r.GetBody()))), []byte(`"added"`)) {
+			return &http.Response{StatusCode: http.StatusTooManyRequests, Body: http.NoBody}, nil
+		}
+		return http.DefaultTransport.RoundTrip(r)
+	})}
+	client := connect(t, Config{HTTPClient: atLimit})
+	s := must(client.Subscribe(t.Context(), []string{t.Name()}, nil))
+	must(client.Publish(t.Context(), t.Name(), []byte("kept"), nil))
+	_, err := s.SetFilters(t.Context(), []string{"other"})
+	expectError(t, err, ErrLimit)
+	expectNext(t, s, "kept")
+}
+
+func TestAChangeKeepsTheGapWithWhichASubscriptionHasStarted(t *testing.T) {
+	text := func(n int) string { return strings.Repeat(fmt.Sprint(n), 900_000) }
+	client := connect(t, Config{})
+	for n := range 5 { // Only four fit into the 4 MiB of Last.
+		must(client.Publish(t.Context(), t.Name(), []byte(text(n)), nil))
+	}
+	s := must(client.Subscribe(t.Context(), []string{t.Name()}, &SubscribeOptions{Start: Last(5)}))
+	must(s.SetFilters(t.Context(), []string{t.Name(), "other"}))
+	if _, err := s.Next(t.Context()); !errors.As(err, new(*GapError)) {
+		t.Fatalf("got the error %v, want a gap", err)
+	}
+	expectNext(t, s, text(1))
+}
+
 func TestGoroutinesShareASubscriptionWhileItsFiltersChange(t *testing.T) {
 	const count = 60
 	client := connect(t, Config{})
@@ -271,7 +301,8 @@ func TestTimesReachTheNode(t *testing.T) {
 func TestASignerDoesNotPrintItsSecret(t *testing.T) {
 	secret := []byte("a secret")
 	signer := must(NewSigner(secret))
-	if printed := fmt.Appendf(nil, "%s %s", signer, *signer); bytes.Contains(printed, secret) {
+	printed := fmt.Appendf(nil, "%s %s %#v", signer, *signer, signer)
+	if bytes.Contains(printed, secret) || bytes.Contains(printed, fmt.Appendf(nil, "%#x", secret[0])) {
 		t.Errorf("printed %s", printed)
 	}
 }

@@ -12,7 +12,8 @@ import (
 var (
 	// ErrUnavailable means that no node has accepted the request within [Config.RetryFor]. It can succeed later.
 	ErrUnavailable = errors.New("tidings: unavailable")
-	// ErrLimit means that the user has reached a rate limit, and must wait for [Error.RetryAfter].
+	// ErrLimit means that the user has reached a rate limit, and must wait for [Error.RetryAfter], or that a limit
+	// leaves no room for the new filters of [Subscription.SetFilters].
 	ErrLimit = errors.New("tidings: limit reached")
 	// ErrAddress means that the address is not that of a Tidings node, or that its certificate is not trusted.
 	ErrAddress = errors.New("tidings: wrong address")

@@ -24,6 +24,7 @@ type item struct {
 type inbox struct {
 	mu     sync.Mutex
 	items  []item
+	kept   int // the number of items at the front that rewind leaves
 	bytes  int
 	cursor string // after the last item that was taken
 	end    error  // follows the items
@@ -72,11 +73,19 @@ func (b *inbox) finish(err error) {
 	b.filled.send()
 }
 
-// rewind forgets all that a node can send again, and returns the cursor from which it does. Retained messages stay.
+// keep protects the present items from rewind. No cursor leads back to the retained messages or the gap with which a
+// stream has started.
+func (b *inbox) keep() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.kept = len(b.items)
+}
+
+// rewind forgets all that a node can send again, and returns the cursor from which it does.
 func (b *inbox) rewind() string {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	b.items = slices.DeleteFunc(b.items, func(it item) bool { return it.message == nil || !it.message.Retained })
+	b.items = slices.Delete(b.items, b.kept, len(b.items))
 	b.bytes, b.end = 0, nil
 	cursor := b.cursor
 	for _, it := range b.items {
@@ -98,6 +107,7 @@ func (b *inbox) take() (item, error) {
 	it := b.items[0]
 	b.items[0] = item{}
 	b.items, b.bytes, b.cursor = b.items[1:], b.bytes-it.size, it.cursor
+	b.kept = max(b.kept-1, 0)
 	b.drained.send()
 	return it, nil
 }

@@ -51,6 +51,7 @@ type reader struct {
 	query  query   // continues after the last event in the inbox
 	stream *stream // nil between two connections
 
+	isChange   bool // SetFilters waits for this reader, and can return to the previous one.
 	allClosed  bool
 	caughtUp   bool // The next stream must not be compressed, or a busy topic would never become live.
 	expectsEnd bool // The node ends this stream for a reason that only concerns this client.
@@ -93,10 +94,11 @@ func (r *reader) connect(ctx context.Context, forever bool) error {
 	q := r.query
 	q.Format = "json"
 	req := request{path: "/v1/events", body: q, accept: eventStream, silence: streamTimeout, forever: forever}
+	req.grows = r.isChange && len(q.Added) > 0
 	if !r.caughtUp {
 		req.accept += "; catch-up=gzip"
 	}
-	r.caughtUp, r.expectsEnd = false, false
+	r.isChange, r.caughtUp, r.expectsEnd = false, false, false
 
 	return r.client.do(ctx, req, func(res *response) error {
 		if res.StatusCode == http.StatusNoContent {
@@ -136,6 +138,7 @@ func (r *reader) awaitStart(s *stream) error {
 		if e.id != "" {
 			r.inbox.put(items...)
 			r.inbox.advance(e.id)
+			r.inbox.keep()
 			r.moveTo(e.id)
 			return nil
 		}

@@ -26,6 +26,7 @@ const (
 	streamTimeout  = 45 * time.Second // A stream has a heartbeat every 25 s.
 	slowestUpload  = 16 << 10         // in bytes per second; a large body extends the timeout
 	largestProblem = 1 << 20
+	retriesAtLimit = 2 // A node may still count the stream that a subscription has just closed.
 )
 
 var errSilent = errors.New("the connection has gone silent")
@@ -38,6 +39,7 @@ type request struct {
 	accept  string        // JSON by default
 	silence time.Duration // after which the node counts as failed; requestTimeout by default
 	forever bool          // retry beyond RetryFor
+	grows   bool          // adds filters to a subscription, which is interrupted until the request ends
 }
 
 // do sends a request until it succeeds, or until it is clear that it cannot. It passes a successful response to read,
@@ -53,6 +55,7 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 	var (
 		began       = time.Now()
 		failures    int
+		atLimit     int
 		wrongNodes  = map[string]bool{}
 		renewed     bool
 		maybeStored bool
@@ -94,7 +97,10 @@ func (c *Client) do(ctx context.Context, r request, read func(*response) error) 
 				return failure
 			}
 		case ErrUnavailable:
-			if failure.limited && !r.forever && failure.RetryAfter > left {
+			if r.grows && failure.Status == http.StatusTooManyRequests {
+				atLimit++
+			}
+			if atLimit > retriesAtLimit || failure.limited && !r.forever && failure.RetryAfter > left {
 				failure.Kind = ErrLimit
 				return failure
 			}

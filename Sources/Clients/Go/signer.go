@@ -38,6 +38,9 @@ func NewSigner(secret []byte) (*Signer, error) {
 // String keeps the secret out of logs.
 func (Signer) String() string { return "tidings.Signer" }
 
+// GoString keeps the secret out of the format %#v.
+func (s Signer) GoString() string { return s.String() }
+
 // TokenOptions says what a token allows, in addition to the nodes' rules. The lists contain topics or filters.
 type TokenOptions struct {
 	// Subscribe allows reading.

@@ -161,8 +161,9 @@ func (s *Subscription) Cursor() string { return s.inbox.position() }
 // SetFilters replaces the filters. Those that stay miss no stored message, and new ones start at about the place that the
 // subscription has reached. It returns that place, as a cursor for [HistoryOptions.UpTo].
 //
-// After an error, the previous filters stay in effect. A subscription that has ended with [ErrForbidden] continues if you
-// leave out the filters in [Error.Topics]. Each call reconnects, which can lose unstored messages.
+// After an error, such as [ErrLimit] for more filters than the user may have, the previous filters stay in effect. A
+// subscription that has ended with [ErrForbidden] continues if you leave out the filters in [Error.Topics]. Each call
+// reconnects, which can lose unstored messages.
 func (s *Subscription) SetFilters(ctx context.Context, filters []string) (cursor string, err error) {
 	if s.consumer != "" {
 		return "", errorf(ErrInvalidRequest, "The filters of a consumer cannot change. Use a consumer with another name.")
@@ -175,7 +176,7 @@ func (s *Subscription) SetFilters(ctx context.Context, filters []string) (cursor
 	defer s.startReading()
 
 	s.reader.moveTo(s.inbox.rewind())
-	changed := &reader{client: s.client, inbox: s.inbox, query: s.reader.query.withFilters(filters)}
+	changed := &reader{client: s.client, inbox: s.inbox, query: s.reader.query.withFilters(filters), isChange: true}
 	if err := changed.connect(ctx, false); err != nil {
 		return "", err
 	}

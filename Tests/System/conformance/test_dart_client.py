@@ -18,11 +18,13 @@ APP = """
 import 'dart:convert';
 import 'dart:io';
 
+import 'package:tidings/tidings.dart';
+
 import 'lib/chat.dart';
 import 'lib/rooms.dart';
 
 Future<void> main(List<String> arguments) async {
-  final [token, grants] = arguments;
+  final [address, token, grants] = arguments;
   for (final count in [1, 2]) {
     final chat = Chat(() async => token, File('chat.json'));
     await chat.client.publish('rooms/7', 'line $count');
@@ -30,6 +32,14 @@ Future<void> main(List<String> arguments) async {
     chat.client.close();
   }
   await visitRooms(() => token, (_) => Map.from(jsonDecode(grants)));
+
+  final invalid = {for (var n = 0; n < 20; n++) 'rooms/$n': 'not.valid.$n'};
+  final client = TidingsClient(address, token: () => token, grants: (_) => invalid);
+  final refused = <String>{};
+  final rooms = client.subscribe(invalid.keys, onRefused: (room, _) => refused.add(room));
+  await rooms.ready;
+  print('${refused.length} invalid grants leave ${rooms.filters}');
+  client.close();
 }
 """
 
@@ -61,7 +71,8 @@ def test_package(project):
 
 
 def test_app_of_the_guide(project):
-    """The chat signs in and continues at its stored cursor. The user joins a room with a grant, and is online there"""
+    """The chat signs in and continues at its stored cursor. The user joins a room with a grant, and is online there.
+    A subscription also finds its refused rooms if the node does not list them, because so many grants are invalid"""
     secret = secrets.token_hex(32).encode()
     (project / "secret").write_bytes(secret)
     token = create_token(secret, "ann", 600, tidings={"publish": ["rooms/7"], "subscribe": ["rooms/7"]})
@@ -72,11 +83,12 @@ def test_app_of_the_guide(project):
         for block in blocks(ROOT / "docs/guides/dart.md"):
             if block.words and block.words[0].startswith("lib/"):
                 (project / block.words[0]).write_text("\n".join(block.lines).replace(ADDRESS, node.address))
-        assert dart("app.dart", token, grants, cwd=project).splitlines() == [
+        assert dart("app.dart", node.url, token, grants, cwd=project).splitlines() == [
             "[line 1]",
             "[line 1, line 2]",
             "Not a member of rooms/2",
             "Earlier: line 1",
             "Earlier: line 2",
             "Online: ann",
+            "19 invalid grants leave {rooms/7}",
         ]

@@ -95,7 +95,7 @@ final class TidingsMessage extends TidingsEvent {
   String get text => switch (_data) {
     final Uint8List bytes => utf8.decode(bytes, allowMalformed: true),
     final String text when !_isJson => text,
-    final value => jsonEncode(value),
+    final value => jsonEncode(value, toEncodable: _largestFinite),
   };
 
   /// The payload as bytes.
@@ -125,6 +125,11 @@ final class TidingsMessage extends TidingsEvent {
   @override
   String toString() => 'TidingsMessage($topic, $position)';
 }
+
+/// Any publisher can send a number such as 1e999, which Dart reads as infinite
+/// and refuses to write.
+double _largestFinite(Object? number) =>
+    (number as double).sign * double.maxFinite;
 
 final _jsonType = RegExp(
   r'^(application/|[^;]*\+)json\s*(;|$)',

@@ -4,7 +4,8 @@ enum TidingsErrorKind {
   unavailable,
 
   /// The user has reached a rate limit, and must wait for
-  /// [TidingsException.retryAfter].
+  /// [TidingsException.retryAfter], or a limit leaves no room for the new
+  /// filters of a subscription.
   limit,
 
   /// The address is not that of a Tidings node, or its certificate is not

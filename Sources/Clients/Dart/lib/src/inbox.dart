@@ -29,6 +29,7 @@ final class Inbox {
   final _controller = StreamController<TidingsEvent>(sync: true);
   final _waiting = Queue<Delivery>();
   var _size = 0;
+  var _kept = 0;
   var _isScheduled = false;
   Completer<void>? _progress;
   void Function()? _end;
@@ -59,15 +60,16 @@ final class Inbox {
     }
   }
 
+  /// Protects the events that wait from [rewind]. No cursor leads back to the
+  /// retained messages or the gap with which a stream has started.
+  void keep() => _kept = _waiting.length;
+
   /// Forgets all that a node can send again, and returns the cursor from which
-  /// it does. Retained messages stay.
+  /// it does.
   String? rewind() {
-    _waiting.retainWhere(
-      (each) => switch (each.event) {
-        TidingsMessage(:final isRetained) => isRetained,
-        TidingsGap() => false,
-      },
-    );
+    while (_waiting.length > _kept) {
+      _waiting.removeLast();
+    }
     _size = _waiting.fold(0, (sum, each) => sum + each.size);
     return isEmpty ? cursor : _waiting.last.cursor;
   }
@@ -96,6 +98,7 @@ final class Inbox {
       while (!isEmpty && _controller.hasListener && !_controller.isPaused) {
         final next = _waiting.removeFirst();
         _size -= next.size;
+        if (_kept > 0) _kept--;
         cursor = next.cursor;
         _progress?.complete();
         _progress = null;

@@ -13,6 +13,9 @@ import 'transport.dart';
 
 /// How long a full inbox keeps its connection, if the listener takes nothing.
 const _stallTimeout = Duration(seconds: 2);
+
+/// With more invalid grants than this, a node does not list the refused filters.
+const _mostListedGrants = 15;
 const _closed = TidingsException(
   TidingsErrorKind.closed,
   'The subscription has ended.',
@@ -85,9 +88,11 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
       _received = _start._cursor,
       _scope = Scope([_transport.scope]) {
     _covered = _wanted.filters.difference({..._start._added});
-    _ready = _restart()..ignore();
+    _accepted = _wanted;
+    _ready.future.ignore();
+    _restart();
     _scope.onCancel((reason) {
-      _answerChanges(reason);
+      _answerAll(reason);
       _presence.close().ignore();
       if (!_hasFinished) _inbox.close(discard: true);
     });
@@ -102,14 +107,15 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
   final _rooms = <String, RoomPresence>{};
   final _changes = <Completer<String?>>[];
   late final _inbox = Inbox(_start._cursor, onCancel: close);
-  late final Future<String?> _ready;
+  final _ready = Completer<String?>();
 
   /// Ends when the selection changes, and with it the loop that reads.
   Scope? _reading;
   _Selection _wanted;
 
-  /// The last selection that a node has accepted.
-  _Selection? _accepted;
+  /// What a refused change returns to: the last selection that a node has
+  /// accepted, or else the first one.
+  late _Selection _accepted;
 
   /// The cursor after all that is in the inbox, and the filters that it covers.
   String? _received;
@@ -118,7 +124,7 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
 
   /// Completes when the subscription has started, with the cursor for the
   /// `upTo` of a history. That is null if all topics were closed already.
-  Future<String?> get ready => _ready;
+  Future<String?> get ready => _ready.future;
 
   /// The place after the last event that the listener has got. Store it, and
   /// continue there with [StartAt.cursor]. It is null until the subscription
@@ -178,14 +184,15 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
     _scope.check();
     _wanted = selection;
     _received = _inbox.rewind();
-    return _restart();
-  }
-
-  Future<String?> _restart() {
-    _reading?.cancel(_closed);
-    final scope = _reading = Scope([_scope]);
     final change = Completer<String?>();
     _changes.add(change);
+    _restart();
+    return change.future;
+  }
+
+  void _restart() {
+    _reading?.cancel(_closed);
+    final scope = _reading = Scope([_scope]);
     _read(scope)
         .then(
           (_) => _finish(scope),
@@ -193,15 +200,19 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
               _finish(scope, error, stack),
         )
         .ignore();
-    return change.future;
   }
 
   void _finish(Scope scope, [Object? error, StackTrace? stack]) {
     if (scope.isCancelled) return;
     _hasFinished = true;
-    _answerChanges(error);
+    _answerAll(error);
     _inbox.close(error: error, stack: stack);
     _scope.cancel(_closed);
+  }
+
+  void _answerAll([Object? error]) {
+    if (!_ready.isCompleted) _changes.insert(0, _ready);
+    _answerChanges(error);
   }
 
   void _answerChanges([Object? error]) {
@@ -284,7 +295,14 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
       };
       try {
         return await _transport.send(
-          Request.stream(body, [...filters], scope, compressed: compressed),
+          Request.stream(
+            body,
+            [...filters],
+            scope,
+            compressed: compressed,
+            addsFilters:
+                _changes.isNotEmpty && !_accepted.filters.containsAll(filters),
+          ),
           (response) async {
             if (response.statusCode == HttpStatus.noContent) {
               response.close();
@@ -300,16 +318,16 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
             _accepted = _wanted;
             _covered = filters;
             _rooms.removeWhere((topic, _) => !rooms.contains(topic));
-            _answerChanges();
+            _answerAll();
             return response;
           },
         );
       } on TidingsException catch (error) {
         scope.check();
-        if (_dropRefused(error)) continue;
-        final previous = _accepted;
-        if (previous == null || _changes.isEmpty) rethrow;
-        _wanted = previous;
+        if (await _dropRefused(error, scope)) continue;
+        scope.check();
+        if (_changes.isEmpty) rethrow;
+        _wanted = _accepted;
         _answerChanges(error);
       }
     }
@@ -317,13 +335,17 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
 
   /// Removes the refused filters, but not the last one. Returns whether there
   /// were any.
-  bool _dropRefused(TidingsException error) {
+  Future<bool> _dropRefused(TidingsException error, Scope scope) async {
     final onRefused = _onRefused;
     if (onRefused == null || error.kind != TidingsErrorKind.forbidden) {
       return false;
     }
+    final listed = error.topics.isEmpty
+        ? await _findRefused(scope)
+        : error.topics;
+    scope.check();
     final refused = [
-      ...error.topics
+      ...listed
           .where(_wanted.filters.contains)
           .take(_wanted.filters.length - 1),
     ];
@@ -341,6 +363,26 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
     return refused.isNotEmpty;
   }
 
+  /// Asks for so few filters at a time that the node lists the refused ones.
+  Future<List<String>> _findRefused(Scope scope) async {
+    final (filters, refused) = ([..._wanted.filters], <String>[]);
+    if (filters.length <= _mostListedGrants) return refused;
+    for (var first = 0; first < filters.length; first += _mostListedGrants) {
+      final some = [...filters.skip(first).take(_mostListedGrants)];
+      try {
+        await _transport.send(
+          Request.stream({'topics': some}, some, scope, compressed: false),
+          (response) async => response.close(),
+        );
+      } on TidingsException catch (error) {
+        // Without a list, the cause is not a grant, and the caller reports it.
+        if (error.topics.isEmpty) break;
+        refused.addAll(error.topics);
+      }
+    }
+    return refused;
+  }
+
   /// Holds back the retained messages until the first cursor, because a stream
   /// that breaks before that cursor sends all of them again.
   Future<void> _awaitStart(Response response, Scope scope) async {
@@ -356,6 +398,7 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
       if (_interpret(event) case final delivery?) deliveries.add(delivery);
       if (event.id case final id?) {
         deliveries.forEach(_inbox.add);
+        _inbox.keep();
         return _inbox.advance(_received = id);
       }
     }

@@ -31,6 +31,9 @@ const _streamTimeout = Duration(seconds: 45);
 /// In bytes per second. A large body extends the timeout.
 const _slowestUpload = 16 * 1024;
 
+/// A node may still count the stream that a subscription has just closed.
+const _retriesAtLimit = 2;
+
 /// The application has reported that its connections may be dead.
 final class NetworkChanged implements Exception {
   @override
@@ -39,11 +42,14 @@ final class NetworkChanged implements Exception {
 
 /// A request that is safe to repeat.
 final class Request {
-  /// Publishes an event.
-  Request.publish(this._body, String topic)
+  /// Publishes an event as it is now, even if the application changes its data.
+  Request.publish(Map<String, Object?> event, String topic)
     : path = '/v1/publish',
       topics = [topic],
       stream = null,
+      addsFilters = false,
+      _body = null,
+      _event = _encode(event),
       _accept = 'application/json';
 
   /// Reads a page of a history.
@@ -51,7 +57,9 @@ final class Request {
     : path = '/v1/history?$query',
       topics = [topic],
       stream = null,
+      addsFilters = false,
       _body = null,
+      _event = null,
       _accept = 'application/json';
 
   /// Opens an event stream.
@@ -60,7 +68,9 @@ final class Request {
     this.topics,
     this.stream, {
     required bool compressed,
+    this.addsFilters = false,
   }) : path = '/v1/events',
+       _event = null,
        _accept = 'text/event-stream${compressed ? '; catch-up=gzip' : ''}';
 
   /// The path and the query.
@@ -72,14 +82,19 @@ final class Request {
   /// A stream is retried for as long as this scope lasts.
   final Scope? stream;
 
+  /// Whether the subscription can return to fewer filters. If a limit refuses
+  /// such a request again and again, it fails.
+  final bool addsFilters;
+
   final Map<String, Object?>? _body;
+  final List<int>? _event;
   final String _accept;
 
   /// The HTTP method.
-  String get method => _body == null ? 'GET' : 'POST';
+  String get method => isPublish || stream != null ? 'POST' : 'GET';
 
   /// Whether the request stores a message.
-  bool get isPublish => _body != null && stream == null;
+  bool get isPublish => _event != null;
 
   /// The time without a byte after which the node counts as failed.
   Duration get silence => stream == null ? _requestTimeout : _streamTimeout;
@@ -95,13 +110,16 @@ final class Request {
   };
 
   /// Returns the body.
-  List<int> encode(Proof proof) {
-    if (_body == null) return const [];
+  List<int> encode(Proof proof) => _body == null
+      ? _event ?? const []
+      : _encode({
+          ..._body,
+          if (proof.grants.isNotEmpty) 'grants': proof.grants,
+        });
+
+  static List<int> _encode(Map<String, Object?> body) {
     try {
-      return JsonUtf8Encoder().convert({
-        ..._body,
-        if (proof.grants.isNotEmpty && stream != null) 'grants': proof.grants,
-      });
+      return JsonUtf8Encoder().convert(body);
     } on JsonUnsupportedObjectError catch (error) {
       throw TidingsException(
         TidingsErrorKind.invalidRequest,
@@ -162,6 +180,7 @@ final class Transport {
     final (began, awake) = (DateTime.now(), Stopwatch()..start());
     final wrongNodes = <String>{};
     var (failures, hasRenewed, maybeStored) = (0, false, false);
+    var atLimit = 0;
 
     while (true) {
       final node = _nodes[_current];
@@ -196,6 +215,11 @@ final class Transport {
         if (error == _tooLate) rethrow;
       }
       final left = request.stream == null ? _retryFor - awake.elapsed : null;
+      if (request.addsFilters &&
+          failure.statusCode == HttpStatus.tooManyRequests &&
+          ++atLimit > _retriesAtLimit) {
+        throw failure.copyWith(kind: TidingsErrorKind.limit);
+      }
 
       switch (failure.kind) {
         case TidingsErrorKind.authentication || TidingsErrorKind.forbidden:

@@ -137,6 +137,7 @@ final checks = <String, Future<void> Function()>{
       } on FormatException {
         cups = null;
       }
+      expect((reader.current as TidingsMessage).text.isNotEmpty, true);
       expect(cups, payload == '{"cups":2}' ? 2 : null);
     }
     await fails(
@@ -163,6 +164,64 @@ final checks = <String, Future<void> Function()>{
     expect([...subscription.filters], ['$topic/a', '$topic/b']);
     expect((await subscription.first as TidingsMessage).text, 'kept');
     await fails(subscription.setFilters([topic]), TidingsErrorKind.closed);
+  },
+  'a refused change before the start keeps the filters': () async {
+    final subscription = client.subscribe([topic], from: StartAt.earliest);
+    await fails(
+      subscription.setFilters(['a/#/b']),
+      TidingsErrorKind.invalidRequest,
+    );
+    await subscription.ready;
+    await client.publish(topic, 'kept');
+    expect((await subscription.first as TidingsMessage).text, 'kept');
+  },
+  'a change that a limit refuses keeps the filters': () async {
+    final node = await HttpServer.bind('127.0.0.1', 0);
+    node.listen((request) async {
+      final {'topics': topics, 'cursor': cursor} =
+          jsonDecode(await utf8.decodeStream(request)) as Map;
+      final response = request.response;
+      if (topics.length > 1) {
+        response.statusCode = HttpStatus.tooManyRequests;
+      } else {
+        response.headers.contentType = ContentType('text', 'event-stream');
+        final message = {
+          'topic': topics.single,
+          'time': '2030-01-01T00:00:00Z',
+          'data': 'after $cursor',
+        };
+        response.write('id: next\ndata: ${jsonEncode(message)}\n\n');
+      }
+      await response.close();
+    });
+    final limited = TidingsClient('http://127.0.0.1:${node.port}');
+    final subscription = limited.subscribe([
+      'a',
+    ], from: const StartAt.cursor('stored'));
+    await subscription.ready;
+    await fails(subscription.setFilters(['a', 'b']), TidingsErrorKind.limit);
+    expect((await subscription.first as TidingsMessage).text, 'after stored');
+    limited.close();
+    await node.close(force: true);
+  },
+  'a change keeps the retained messages': () async {
+    await client.publish(topic, 'retained', retain: true);
+    final subscription = client.subscribe([topic], from: StartAt.retained);
+    await subscription.ready;
+    await client.publish(topic, 'live');
+    await subscription.setFilters([topic, 'other']);
+    final messages = subscription.cast<TidingsMessage>().take(2);
+    expect(await messages.map((each) => each.text).toList(), [
+      'retained',
+      'live',
+    ]);
+  },
+  'a publish sends its data as it was at the call': () async {
+    final draft = {'text': 'Hello'};
+    final published = client.publish(topic, draft);
+    draft.clear();
+    await published;
+    expect((await client.history(topic)).single.json, {'text': 'Hello'});
   },
   'the http client of the application is used and replaced': () async {
     var created = 0;

@@ -15,7 +15,12 @@ import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.stream.Stream;
+import okhttp3.Interceptor;
 import okhttp3.OkHttpClient;
+import okhttp3.Protocol;
+import okhttp3.Response;
+import okhttp3.ResponseBody;
+import okio.Buffer;
 import tidings.*;
 import tidings.TidingsException.Kind;
 
@@ -243,6 +248,7 @@ public final class Checks {
       Subscription subscription = client.subscribe(topic, listener);
       equal(failure(subscription.addFilters("a/#/b")).getKind(), Kind.INVALID_REQUEST);
       equal(failure(subscription.addFilters("private")).getTopics(), List.of("private"));
+      equal(failure(subscription.setFilters(List.of("private"))).getKind(), Kind.FORBIDDEN);
       client.publish(topic, "kept");
       listener.expect("kept");
       equal(subscription.getFilters(), Set.of(topic));
@@ -252,6 +258,26 @@ public final class Checks {
       subscription.addFilters(topic).join();
       client.publish(topic, "back");
       listener.expect("back");
+    }
+  }
+
+  static void aChangeThatALimitRefusesKeepsTheFilters() throws Exception {
+    Interceptor atLimit = chain -> {
+      Buffer body = new Buffer();
+      chain.request().body().writeTo(body);
+      if (!body.readUtf8().contains("\"added\"")) return chain.proceed(chain.request());
+      Response.Builder refusal = new Response.Builder().request(chain.request()).protocol(Protocol.HTTP_1_1);
+      return refusal.code(429).message("").body(ResponseBody.create(null, "")).build();
+    };
+    OkHttpClient http = new OkHttpClient.Builder().addInterceptor(atLimit).build();
+    Recorder listener = new Recorder();
+    try (TidingsClient client = TidingsClient.builder(url).httpClient(http).build()) {
+      Subscription subscription = client.subscribe(topic, listener);
+      subscription.started().join();
+      CompletableFuture<String> change = subscription.setFilters(List.of("other"));
+      client.publish(topic, "kept");
+      equal(failure(change).getKind(), Kind.LIMIT);
+      listener.expect("kept");
     }
   }
 

@@ -3,6 +3,7 @@ package tidings;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
+import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
@@ -40,6 +41,8 @@ final class Filters {
   private static final class Change {
     final CompletableFuture<String> future = new CompletableFuture<>();
     Set<String> added;
+    /** The filters that return if the change fails. The cursor has not passed any of their messages. */
+    Set<String> removed;
   }
 
   private final Task task;
@@ -71,6 +74,13 @@ final class Filters {
       Set<String> after = new LinkedHashSet<>(before);
       edit.accept(after);
       change.added = select(after, filter -> !before.contains(filter));
+      change.removed = select(state.covered, filter -> !after.contains(filter));
+      // A filter that this change would remove too does not return with an earlier one.
+      for (Change earlier : changes) {
+        Set<String> staying = new HashSet<>(earlier.removed);
+        edit.accept(staying);
+        earlier.removed.retainAll(staying);
+      }
       changes.add(change);
       if (endedWith == null && !after.equals(before)) {
         wanted = after;
@@ -93,18 +103,24 @@ final class Filters {
       }
       update(cursor, request.topics);
       settled = request;
+      for (Change change : changes) change.removed.retainAll(request.topics);
       if (!state.topics.equals(request.topics)) task.wake();
     }
     completeChanges();
   }
 
-  /** Removes filters. With an error, the changes that have added them fail. */
+  /** Removes filters. With an error, the changes that have added them fail, and give back what they have removed. */
   void drop(Set<String> refused, TidingsException error) {
     List<Change> failed;
     synchronized (this) {
-      wanted = select(wanted, filter -> !refused.contains(filter));
-      update(state.cursor, state.covered);
       failed = takeChanges(change -> error != null && !Collections.disjoint(change.added, refused));
+      wanted = select(wanted, filter -> !refused.contains(filter));
+      Set<String> covered = new HashSet<>(state.covered);
+      for (Change change : failed) {
+        wanted.addAll(change.removed);
+        covered.addAll(change.removed);
+      }
+      update(state.cursor, covered);
     }
     for (Change change : failed) change.future.completeExceptionally(error);
     completeChanges();

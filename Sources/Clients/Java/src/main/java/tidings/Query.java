@@ -31,6 +31,8 @@ final class Query {
   final Map<String, String> parameters = new LinkedHashMap<>();
   /** Without a body, the method is GET. */
   JsonElement body;
+  /** A subscription can do without some of these filters. If a limit refuses them again and again, it fails. */
+  boolean addsFilters;
 
   Query(Type type, Collection<String> topics, String... path) {
     this.type = type;

@@ -131,7 +131,7 @@ public final class Subscription implements AutoCloseable {
    * this when its listener has returned, so do not wait for the result inside the listener.
    *
    * @return the cursor for {@link TidingsClient#historyUpTo}, when the new filters are in effect. If one of them is not
-   *     valid or not allowed, the future fails, but the filters that worked before continue
+   *     valid, not allowed or beyond a limit, the future fails, but the filters that worked before continue
    * @throws IllegalStateException for a consumer
    */
   @NotNull
@@ -270,7 +270,14 @@ public final class Subscription implements AutoCloseable {
     }
     Query.Type type = isCurrent ? Query.Type.STREAM : Query.Type.CATCH_UP;
     isCurrent = false;
-    return new Query(type, requested.topics, "events").posting(body);
+    Query query = new Query(type, requested.topics, "events").posting(body);
+    query.addsFilters = !optionalFilters().isEmpty();
+    return query;
+  }
+
+  /** A bad filter that is being added must not cost the filters that work. */
+  private Set<String> optionalFilters() {
+    return started.isDone() ? requested.added : Collections.emptySet();
   }
 
   /** Returns the pause before the next request, which must not begin while the connection is open. */
@@ -402,9 +409,8 @@ public final class Subscription implements AutoCloseable {
 
   /** Removes the filters that have caused a refusal, if the subscription may continue without them. */
   private boolean dropRefused(TidingsException error) {
-    // A bad filter that is being added must not cost the filters that work.
-    Set<String> optional = started.isDone() ? requested.added : Collections.emptySet();
-    if (error.getKind() == Kind.INVALID_REQUEST && !optional.isEmpty()) {
+    Set<String> optional = optionalFilters();
+    if ((error.getKind() == Kind.INVALID_REQUEST || error.getKind() == Kind.LIMIT) && !optional.isEmpty()) {
       filters.drop(optional, error);
       return true;
     }

@@ -16,7 +16,7 @@ public final class TidingsException extends RuntimeException {
   public enum Kind {
     /** No node has accepted the request in time, or the client was closed first. It can succeed later. */
     UNAVAILABLE,
-    /** The account has reached a limit, for longer than the client retries. */
+    /** The account has reached a limit, for longer than the client retries, or has no room for added filters. */
     LIMIT,
     /** The address is not that of a Tidings node, or its certificate is not trusted. */
     ADDRESS,

@@ -56,6 +56,8 @@ final class Transport {
   /** The silence after which a node counts as failed. A stream has a heartbeat every 25 s. */
   private static final int REQUEST_TIMEOUT_SECONDS = 10;
   private static final int STREAM_TIMEOUT_SECONDS = 45;
+  /** A node may still count the stream that a subscription has just closed. */
+  private static final int RETRIES_AT_LIMIT = 2;
   private static final long MAX_ERROR_BYTES = 1 << 20;
   private static final Pattern NOT_TLS = Pattern.compile("nrecognized SSL|parse TLS packet|WRONG_VERSION_NUMBER");
   private static final List<Protocol> HTTP_1_1 = Collections.singletonList(Protocol.HTTP_1_1);
@@ -113,6 +115,7 @@ final class Transport {
     private final long deadline;
     private final Set<Integer> wrongAddresses = new HashSet<>();
     private int failures;
+    private int refusalsAtLimit;
     private boolean mayRenew = true;
     private Outcome outcome = Outcome.REFUSED;
     /** By the wall clock, which also runs while a phone sleeps. */
@@ -169,7 +172,8 @@ final class Transport {
         throw failure;
       }
       long left = deadline == FOREVER ? FOREVER : deadline - now();
-      if (failure.retryAfter != null && failure.retryAfter.toMillis() > left) {
+      boolean hasNoRoom = attempt.query.addsFilters && failure.status == 429 && ++refusalsAtLimit > RETRIES_AT_LIMIT;
+      if (hasNoRoom || failure.retryAfter != null && failure.retryAfter.toMillis() > left) {
         throw failure.as(Kind.LIMIT, failure.getMessage());
       }
       mayRenew = true;
