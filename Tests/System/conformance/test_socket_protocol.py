@@ -395,7 +395,7 @@ class Protocol(NodeTest):
         late.subscribe("bytes/#", since="earliest")
         for client in (*live, late):
             self.assertEqual(client.events(4), expected)
-        self.assertEqual(worker.events(3), [{**event, "id": [1, 2]} for event in expected[:3]])
+        self.assertEqual(worker.events(3), [{**event, "id": [1, 2], "attempt": 1} for event in expected[:3]])
         upgrade = {
             "Connection": "Upgrade",
             "Upgrade": "websocket",

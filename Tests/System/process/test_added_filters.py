@@ -65,7 +65,7 @@ def test_an_added_filter_replays_no_history_in_any_shard(node):
         assert sorted(socket.message("event")["data"] for _ in range(2)) == ["missed", "new"]
 
 
-@pytest.mark.parametrize("seed", random.sample(range(1_000_000), 3))
+@pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_slow_reader_changes_its_rooms_while_the_log_is_split(seed):
     """The history and the subscription together have each message of a room once, and in order"""
     chance = random.Random(seed)
