@@ -30,6 +30,6 @@ final class BackupWatch {
   private func report(to report: inout PluginReport) {
     guard let failedAt, edge.now - failedAt < PluginReport.noticeTime else { return }
     report.notices.append(
-      "a continuous backup has stopped or fallen behind in the last 10 minutes; the log of 'tidings backup' says why")
+      "a continuous backup has stopped or fallen behind in the last 10 minutes; the log of the backup command says why")
   }
 }

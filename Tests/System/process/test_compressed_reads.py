@@ -85,7 +85,7 @@ def middles_of_pages(received):
 
 
 def test_javascript_resumes_after_a_break_within_a_page(node, events, project):
-    """The first connection ends in the middle of its second page"""
+    """After an outage, the new connection ends in the middle of its second page"""
     breaks = []
     # The balancer has a thread for each connection.
     connection = threading.local()
@@ -106,10 +106,19 @@ def test_javascript_resumes_after_a_break_within_a_page(node, events, project):
         js.run(f"""
           globalThis.got = [];
           globalThis.client = connect("{link.url}", {{ WebSocket: Socket, transports: ["websocket"] }});
-          client.subscribe("answer", ({{ data }}) => got.push(data), {{ since: "earliest" }});
+          client.subscribe("interrupted", ({{ data }}) => got.push(data), {{ since: "earliest" }});
         """)
-        js.until(f"got.length >= {len(events['answer'])}", 60)
-        assert js.evaluate("got") == [event["data"] for event in events["answer"]]
+        # A new subscription gets its messages from a poll, so this one has started before it falls behind.
+        node.publish("interrupted", "first")
+        js.until("got.length === 1", 60)
+        node.publish("interrupted", "live")
+        js.until("got.length === 2", 60)
+        link.ports = []
+        link.cut()
+        downloads.publish(node, downloads.answer("interrupted"), 100)
+        link.ports = [node.port]
+        js.until(f"got.length >= {2 + len(events['answer'])}", 60)
+        assert js.evaluate("got") == ["first", "live", *(event["data"] for event in events["answer"])]
         js.run("await client.close()")
     assert len(breaks) == 1
 
