@@ -101,4 +101,4 @@ def test_a_restore_says_what_retention_will_delete_and_how_to_keep_it(tmp_path, 
         node.options = ()
         node.start()
         assert sum(counts(node).values()) == 40
-    assert restore(tmp_path, source="later", target="again") == ""
+    assert restore(tmp_path, source="later", target="again") == f"{tmp_path}/again replaces the old cluster\n"
