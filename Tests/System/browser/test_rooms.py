@@ -29,7 +29,9 @@ window.requests = [];
 const send = fetch;
 window.fetch = (url, init) => {
   const { topics, format, wait } = JSON.parse(init.body ?? "{}");
-  if (format || wait === 0) requests.push(topics[0]);
+  // A stream that has caught up compressed continues with a request that does not ask for compression.
+  const isNewStream = format && new Headers(init.headers).get("Accept").includes("catch-up");
+  if (isNewStream || wait === 0) requests.push(topics[0]);
   return send(url, init);
 };
 window.client = connect(undefined, {
