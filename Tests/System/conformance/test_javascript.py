@@ -138,7 +138,7 @@ class ClientTests(JavaScriptTestCase):
             exported, declared = (
                 set(
                     re.findall(
-                        r"^export (?:class|function|async function) (\w+)", (package / (name + end)).read_text(), re.M
+                        r"^export (?:class|function|async function|{) (\w+)", (package / (name + end)).read_text(), re.M
                     )
                 )
                 for end in (".js", ".d.ts")

@@ -44,7 +44,7 @@ actor Worker {
   private var held: [String: HeldJob] = [:]
   private var waiting: [String] = []
   private var runningCount = 0
-  /// Each runs a handler, and then sends its result.
+  /// Each runs a handler and sends its result, or gives a job back.
   private var tasks: [UUID: Task<Void, Never>] = [:]
   private var membership = Membership.outside
   private var leaving: Task<Void, any Error>?
@@ -83,9 +83,7 @@ actor Worker {
     isStopping = true
     leaving?.cancel()
     // Only now can the jobs not come back to this worker.
-    await withTaskGroup(of: Void.self) { releases in
-      for job in waiting.compactMap(forget) { releases.addTask { await self.report("release", of: job) } }
-    }
+    for job in waiting.compactMap(forget) { track { await self.report("release", of: job) } }
     while let task = tasks.values.first { await task.value }
     if !reading.isCancelled { try result.get() }
   }
@@ -166,12 +164,17 @@ actor Worker {
   private func startJobs() {
     while !isStopping, runningCount < options.concurrency, !waiting.isEmpty {
       guard let job = held[waiting.removeFirst()]?.job else { continue }
-      let id = UUID()
       runningCount += 1
-      tasks[id] = Task {
-        await perform(job)
-        tasks[id] = nil
-      }
+      track { await self.perform(job) }
+    }
+  }
+
+  /// Runs work that `run` waits for, and that its cancellation does not reach.
+  private func track(_ work: @escaping @Sendable () async -> Void) {
+    let id = UUID()
+    tasks[id] = Task {
+      await work()
+      tasks[id] = nil
     }
   }
 
