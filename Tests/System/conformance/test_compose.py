@@ -116,7 +116,8 @@ def test_additions(project, names):
     services = project.services()
     for name in names:
         added = yaml.safe_load((compose.DOCKER / f"compose.{name}.yaml").read_text())["services"]
-        assert set(settings_of(added)) <= set(settings_of(services)), name
+        # Compose reads an `env_file` into `environment`.
+        assert {place for place in settings_of(added) if "env_file" not in place} <= set(settings_of(services)), name
     # Caddy is made for a public name, so it never comes without access rules.
     if {"secure", "caddy"} & set(names):
         assert_secured(services)
