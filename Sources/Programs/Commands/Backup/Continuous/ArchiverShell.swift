@@ -158,7 +158,7 @@ final class ArchiverShell {
     switch refusal {
     case .notSuccessor(let cluster, let owner):
       "\(place) has the backup of the cluster \(owner), but \(client.server) is the cluster \(cluster), which does not "
-        + "replace it. Only a cluster from 'tidings restore --replace' continues a backup; give a copy or a new cluster "
+        + "replace it. Only a cluster that was restored with --replace continues a backup; give a copy or a new cluster "
         + "another place"
     case .replaced(let cluster, let owner):
       "\(place) has been taken over by the cluster \(owner), which was restored to replace the cluster \(cluster) at "
