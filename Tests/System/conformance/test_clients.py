@@ -790,7 +790,8 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             deleted, kept = f"{library.topic}/deleted", f"{library.topic}/kept"
             client = library.connect(library.url)
             client.publish(deleted, "seen")
-            cursor = client.subscribe(deleted, kept, since=None).call("cursor")
+            # An edge with a subscriber could still have the message in its cache, until it hears of the deletion.
+            cursor = self.second.json(f"/v1/events?topic={deleted}&topic={kept}")["cursor"]
             client.publish(deleted, "gone")
             self.assertEqual(self.second.request("DELETE", f"/v1/streams/{deleted}")[0], 204)
             self.assertEqual(client.subscribe(deleted, kept, cursor=cursor).take(1)[0]["topics"], [deleted])

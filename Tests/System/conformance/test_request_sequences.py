@@ -1,7 +1,11 @@
 """Random sequences of requests must do the same whether a client sends them one by one or all at once.
 
 The test knows no expected status. It sends each sequence twice, to two sets of topics, and compares the statuses and what
-was stored. TIDINGS_SEQUENCE_SEED repeats a run, and TIDINGS_SEQUENCES sets its length.
+was stored. TIDINGS_SEQUENCES sets the length of a run.
+
+The seed is fixed, like those of the simulator: a new one can find something that has nothing to do with the change under
+test. TIDINGS_SEQUENCE_SEED tries another. 615721022 fails twice, also with 0.5.0. One case is the expected failure below.
+In the other, which begins with /readyz/cluster, the h2 library regards the connection as closed before the last response.
 """
 
 import dataclasses
@@ -14,13 +18,14 @@ import socket
 import threading
 import time
 
+import pytest
 import yaml
 
 from harness import http2
 from harness.users import TestWithUsers, basic
 from harness.wire import ConnectionEnded, Wire, fetch, request
 
-SEED = int(os.environ.get("TIDINGS_SEQUENCE_SEED", random.randrange(1 << 32)))
+SEED = int(os.environ.get("TIDINGS_SEQUENCE_SEED", 2042025684))
 SEQUENCES = int(os.environ.get("TIDINGS_SEQUENCES", 150))
 OPENAPI = yaml.load((pathlib.Path(__file__).parents[3] / "docs/openapi.yaml").read_text(), yaml.CSafeLoader)
 # Writes to these paths would change the node for all later sequences.
@@ -248,3 +253,10 @@ class RequestSequences(TestWithUsers):
     def test_overlapping_streams_change_nothing(self):
         """Independent requests that overlap on an HTTP/2 connection get the same statuses, and store the same, as single ones"""
         self.compare([streams_one_by_one, streams_overlapping], SEQUENCES // 2)
+
+    @pytest.mark.xfail(reason="the size limit of a public route depends on the connection's earlier requests")
+    def test_a_refused_token_does_not_affect_a_later_public_request(self):
+        """A proxy sends the requests of many users over one connection"""
+        large = Call("a", "POST", "/v1/echo", self.root, "x" * 20_000, "plain")
+        allowed, refused = (Call("a", "POST", "/v1/topics/a", sender, "x", "plain") for sender in self.senders[::3])
+        self.assertEqual(*(one_by_one(self.node.port, [first, large], None)[-1] for first in (allowed, refused)))
