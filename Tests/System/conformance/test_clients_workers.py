@@ -7,6 +7,8 @@ import threading
 import time
 import types
 
+import pytest
+
 from harness import clients_cluster
 from harness.access import create_token
 from harness.clients import PATIENCE, Library, website
@@ -18,6 +20,8 @@ DONE = 200, {}, ""
 ADMIN = {"Authorization": f"Bearer {create_token(SECRET.encode(), 'root', 3600)}"}
 
 
+# Each library must extend its jobs within ACK_WAIT, which is a bound on wall time.
+@pytest.mark.alone
 class WorkerTests(clients_cluster.LibrariesTestCase):
     def setUp(self):
         super().setUp()
