@@ -1,5 +1,6 @@
 """What the kernel knows about the threads of a process."""
 
+import collections
 import contextlib
 import os
 import pathlib
@@ -13,3 +14,11 @@ def thread_files(pid, name):
         with contextlib.suppress(FileNotFoundError, ProcessLookupError):
             texts[path] = path.read_text()
     return texts
+
+
+def thread_times(pid):
+    """The CPU time of each thread so far, in microseconds, by the thread's name. Threads of the same name are added up."""
+    names, times = thread_files(pid, "comm"), collections.Counter()
+    for path, text in thread_files(pid, "schedstat").items():
+        times[names.get(path.with_name("comm"), "new").strip()] += int(text.split()[0]) / 1000
+    return times
