@@ -1,5 +1,7 @@
 import com.google.gson.JsonParseException;
+import com.sun.net.httpserver.HttpServer;
 import java.io.IOException;
+import java.net.InetSocketAddress;
 import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
@@ -14,6 +16,7 @@ import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.function.Supplier;
 import java.util.stream.Stream;
 import okhttp3.Interceptor;
 import okhttp3.OkHttpClient;
@@ -50,6 +53,35 @@ public final class Checks {
 
     void expect(Object... expected) throws InterruptedException {
       for (Object call : expected) equal(calls.take(), call);
+    }
+  }
+
+  /** A server whose streams break or end after their first event, and a client that lists its delays. */
+  static class ShortStreams implements AutoCloseable {
+    final BlockingQueue<Long> delays = new LinkedBlockingQueue<>();
+    final HttpServer server = HttpServer.create(new InetSocketAddress("127.0.0.1", 0), 0);
+    final TidingsClient client;
+
+    ShortStreams(boolean breaks, Supplier<String> cursors, String... moreAddresses) throws IOException {
+      server.createContext("/", exchange -> {
+        exchange.getRequestBody().readAllBytes();
+        exchange.getResponseHeaders().add("Content-Type", "text/event-stream");
+        exchange.sendResponseHeaders(200, 0);
+        exchange.getResponseBody().write(("retry: 321\nid: " + cursors.get() + "\n\n").getBytes());
+        exchange.getResponseBody().flush();
+        if (breaks) throw new IOException("The server closes the connection without the last chunk.");
+        exchange.close();
+      });
+      server.start();
+      Stream<String> own = Stream.of("http://127.0.0.1:" + server.getAddress().getPort());
+      String[] addresses = Stream.concat(own, Stream.of(moreAddresses)).toArray(String[] ::new);
+      client = TidingsClient.builder(addresses).onRetry((error, delay) -> delays.add(delay.toMillis())).build();
+    }
+
+    @Override
+    public void close() {
+      client.close();
+      server.stop(0);
     }
   }
 
@@ -278,6 +310,55 @@ public final class Checks {
       client.publish(topic, "kept");
       equal(failure(change).getKind(), Kind.LIMIT);
       listener.expect("kept");
+    }
+  }
+
+  static void streamsThatBreakAreReportedAndBackOff() throws Exception {
+    for (boolean isWorker : List.of(false, true)) {
+      try (ShortStreams streams = new ShortStreams(true, () -> "same")) {
+        if (isWorker) streams.client.work("group", topic, job -> {});
+        if (!isWorker) streams.client.subscribe(topic, new Recorder());
+        equal(streams.delays.take() < 250, true);
+        until(() -> streams.delays.take() > 500);
+      }
+    }
+  }
+
+  static void aStreamThatMovesTheCursorResetsTheBackoff() throws Exception {
+    AtomicInteger cursors = new AtomicInteger();
+    try (ShortStreams streams = new ShortStreams(true, () -> "cursor" + cursors.incrementAndGet())) {
+      streams.client.subscribe(topic, new Recorder());
+      for (int i = 0; i < 6; i++) equal(streams.delays.take() < 250, true);
+    }
+  }
+
+  static void aStreamThatEndsContinuesOnTheNextNodeAfterItsRetry() throws Exception {
+    try (TidingsClient client = TidingsClient.builder(url).build()) {
+      String cursor = client.subscribe(topic, new Recorder()).started().join();
+      client.publish(topic, "from the next node").join();
+      try (ShortStreams streams = new ShortStreams(false, () -> cursor, url)) {
+        Recorder listener = new Recorder();
+        streams.client.subscribe(topic, listener);
+        listener.expect("from the next node");
+        equal(List.copyOf(streams.delays), List.of(321L));
+      }
+    }
+  }
+
+  static void whatIsChainedToASubscriptionCanWaitForIt() throws Exception {
+    // The first request waits, so that no future is complete before something is chained to it.
+    CountDownLatch isChained = new CountDownLatch(1);
+    TokenProvider afterChaining = () -> {
+      isChained.await();
+      return System.getenv("TOKEN");
+    };
+    try (TidingsClient client = TidingsClient.builder(url).token(afterChaining).build()) {
+      Subscription subscription = client.subscribe(topic, new Recorder());
+      Runnable waitForChange = () -> failure(subscription.addFilters("private"));
+      List<CompletableFuture<?>> chained = List.of(subscription.started().thenRun(waitForChange),
+          subscription.addFilters("messages/ann").thenRun(waitForChange));
+      isChained.countDown();
+      chained.forEach(CompletableFuture::join);
     }
   }
 

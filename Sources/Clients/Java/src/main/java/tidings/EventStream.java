@@ -24,7 +24,9 @@ final class EventStream {
     }
   }
 
+  final long began = Transport.now();
   private final BufferedSource source;
+  private boolean hasEnded;
   /** The node chooses this delay at random, so that its clients do not reconnect together. */
   private long retryMillis = 500 + Transport.random(1_000);
 
@@ -36,6 +38,11 @@ final class EventStream {
   static boolean isStream(Response response) {
     MediaType type = response.body().contentType();
     return type != null && type.type().equals("text") && type.subtype().equals("event-stream");
+  }
+
+  /** Whether the node has ended the stream. A stream that breaks has not ended. */
+  boolean hasEnded() {
+    return hasEnded;
   }
 
   /** How long to wait after the stream has ended. */
@@ -51,6 +58,7 @@ final class EventStream {
   Event next() throws IOException {
     Event event = new Event();
     while (true) {
+      hasEnded = source.exhausted();
       // The strict variant does not take the rest of a stream that was cut for a line.
       String line = source.readUtf8LineStrict();
       if (line.isEmpty()) {

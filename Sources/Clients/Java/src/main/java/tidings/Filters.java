@@ -149,7 +149,6 @@ final class Filters {
     }
   }
 
-  /** Futures run the application's code, so they are completed outside the lock. */
   private void completeChanges() {
     List<Change> done;
     String cursor;

@@ -13,6 +13,7 @@ import java.util.HashSet;
 import java.util.LinkedHashMap;
 import java.util.List;
 import java.util.Map;
+import java.util.Objects;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
@@ -52,6 +53,7 @@ public final class Subscription implements AutoCloseable {
   private final Executor executor;
   private final SubscriptionListener listener;
   private final Task task = new Task();
+  private final Transport.Streams streams;
   private final Filters filters;
   private final CompletableFuture<String> started = new CompletableFuture<>();
   private final AsyncTimeout stall = task.watchdog(STALL_SECONDS);
@@ -71,7 +73,6 @@ public final class Subscription implements AutoCloseable {
   /** The stream will end for a reason that the next request settles, so that one need not wait long. */
   private boolean expectsEnd;
   private boolean areTopicsClosed;
-  private int malformedEvents;
   /** Completes when the newest call of the listener has ended, with what it has thrown. */
   private CompletableFuture<Throwable> delivery = CompletableFuture.completedFuture(null);
 
@@ -81,6 +82,7 @@ public final class Subscription implements AutoCloseable {
       throw new IllegalArgumentException("A consumer cannot skip refused filters, because its filters are fixed.");
     }
     transport = client.transport;
+    streams = transport.new Streams(task);
     gson = client.gson;
     executor = client.callbackExecutor;
     this.listener = listener;
@@ -105,7 +107,7 @@ public final class Subscription implements AutoCloseable {
    */
   @NotNull
   public CompletableFuture<String> started() {
-    return started.thenApply(cursor -> cursor); // A copy, because the caller may cancel it.
+    return transport.handOver(started);
   }
 
   /**
@@ -156,7 +158,7 @@ public final class Subscription implements AutoCloseable {
 
   private CompletableFuture<String> change(Consumer<Set<String>> edit) {
     if (consumer != null) throw new IllegalStateException("The filters of a consumer are fixed.");
-    return filters.change(edit);
+    return transport.handOver(filters.change(edit));
   }
 
   /**
@@ -229,7 +231,7 @@ public final class Subscription implements AutoCloseable {
   /** Reads one stream to its end, and waits until the next one is due. */
   private void connect() {
     try {
-      retries().send(this::query, this::read).run();
+      streams.open(this::query, this::read).run();
     } catch (Filters.NoneException e) {
       // The last filter was removed between two attempts.
     } catch (TidingsException e) {
@@ -297,14 +299,13 @@ public final class Subscription implements AutoCloseable {
       return () -> {};
     } catch (IOException e) {
       transport.dropConnectionsAfter(e);
-      Transport.LOG.log(Level.FINE, "The stream of a subscription has ended: {0}", e.toString());
-      return () -> task.pause(expectsEnd ? Transport.random(250) : stream.retryMillis());
+      if (expectsEnd || task.isWoken()) return () -> task.pause(Transport.random(250));
+      return streams.recover(stream, e);
     } catch (JsonParseException e) {
       // The cursor of the next event would pass the malformed one, so the subscription resumes before it.
-      String text = "The stream has a malformed event. Check the proxies in front of the node.";
-      TidingsException failure = new TidingsException(Kind.UNAVAILABLE, text, e);
-      return () -> transport.backOff(task, failure, ++malformedEvents, Transport.FOREVER);
+      return streams.recover(stream, e);
     } finally {
+      if (!Objects.equals(getCursor(), requested.cursor)) streams.resetBackoff();
       // Only a stream that is ending anyway leaves a connection that is worth keeping.
       if (!isCurrent) task.hangUp();
     }
@@ -337,7 +338,6 @@ public final class Subscription implements AutoCloseable {
       call.run();
       advance.run();
     });
-    malformedEvents = 0;
   }
 
   /** Acts on a notice, and returns what the listener should get of the event, or null. */

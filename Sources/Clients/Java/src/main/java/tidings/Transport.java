@@ -20,6 +20,7 @@ import java.util.Map;
 import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.Executor;
 import java.util.concurrent.ThreadLocalRandom;
 import java.util.concurrent.atomic.AtomicInteger;
 import java.util.function.BiConsumer;
@@ -116,6 +117,7 @@ final class Transport {
     private final Set<Integer> wrongAddresses = new HashSet<>();
     private int failures;
     private int refusalsAtLimit;
+    private Attempt attempt;
     private boolean mayRenew = true;
     private Outcome outcome = Outcome.REFUSED;
     /** By the wall clock, which also runs while a phone sleeps. */
@@ -137,11 +139,11 @@ final class Transport {
       return this;
     }
 
-    /** Each attempt gets its query anew. */
+    /** Asks for the query before each attempt, because the cursor and the filters can change in between. */
     <T> T send(Supplier<Query> queries, Reader<T> reader) {
       while (true) {
         task.prepare();
-        Attempt attempt = new Attempt(queries.get(), task);
+        attempt = new Attempt(queries.get(), task);
         try {
           T result = attempt.run(reader);
           hasReachedNode = true;
@@ -151,13 +153,13 @@ final class Transport {
           if (failure.outcome == Outcome.UNKNOWN || attempt.transmissions > 1) outcome = Outcome.UNKNOWN;
           failure.outcome = outcome;
           task.check();
-          recover(attempt, failure);
+          recover(failure);
         }
       }
     }
 
     /** Prepares the next attempt, or throws if there should be none. */
-    private void recover(Attempt attempt, TidingsException failure) {
+    private void recover(TidingsException failure) {
       if (failure.isRefusal()) {
         if (!mayRenew || !attempt.discardCredentials()) throw failure;
         mayRenew = false;
@@ -178,7 +180,7 @@ final class Transport {
       }
       mayRenew = true;
       if (!task.isWoken()) {
-        currentNode.compareAndSet(attempt.index, (attempt.index + 1) % nodes.size());
+        attempt.failOver();
         if (++failures >= nodes.size() && left <= 0) {
           throw giveUp(failure, "after " + retryFor.toMillis() / 1000.0 + " s. Check the address and the cluster.");
         }
@@ -196,13 +198,51 @@ final class Transport {
     }
   }
 
+  /** Opens the streams of one subscription or worker, and backs off while they break without doing any good. */
+  final class Streams {
+    private final Task task;
+    private Retries retries;
+    private int failures;
+
+    Streams(Task task) {
+      this.task = task;
+    }
+
+    <T> T open(Supplier<Query> queries, Reader<T> reader) {
+      retries = new Retries(task, FOREVER);
+      return retries.send(queries, reader);
+    }
+
+    void resetBackoff() {
+      failures = 0;
+    }
+
+    /** Moves to the next node at once. The result reports why, and waits until the next stream is due. */
+    Runnable recover(EventStream stream, Exception cause) {
+      retries.attempt.failOver();
+      if (now() - stream.began > LONGEST_BACKOFF_MILLIS) resetBackoff();
+      String text = "The stream from " + retries.attempt.node;
+      if (stream.hasEnded()) {
+        TidingsException end = new TidingsException(Kind.UNAVAILABLE, text + " has ended.");
+        return () -> pause(task, end, stream.retryMillis());
+      }
+      text += cause instanceof JsonParseException ? " has a malformed event. Check the proxies in front of the node."
+                                                  : " has broken: " + cause + ".";
+      TidingsException failure = new TidingsException(Kind.UNAVAILABLE, text, cause);
+      return () -> backOff(task, failure, ++failures, FOREVER);
+    }
+  }
+
   /** Reports a failure, and waits for a random time, so that clients that fail together do not retry together. */
-  void backOff(Task task, TidingsException failure, int failures, long atMost) {
+  private void backOff(Task task, TidingsException failure, int failures, long atMost) {
     long advised = failure.retryAfter == null ? failure.advisedMillis : failure.retryAfter.toMillis();
     long limit = Math.min(LONGEST_BACKOFF_MILLIS, FIRST_BACKOFF_MILLIS << Math.min((failures - 1) / nodes.size(), 16));
     // Retry-After says nothing about the other nodes, so they are tried first.
     boolean obeys = advised > 0 && failures % nodes.size() == 0;
-    long delay = Math.min(atMost, obeys ? advised + random(advised) : random(limit));
+    pause(task, failure, Math.min(atMost, obeys ? advised + random(advised) : random(limit)));
+  }
+
+  private void pause(Task task, TidingsException failure, long delay) {
     LOG.log(Level.FINE, "{0} Retrying in {1} ms.", new Object[] {failure.getMessage(), delay});
     try {
       onRetry.accept(failure, Duration.ofMillis(delay));
@@ -249,6 +289,11 @@ final class Transport {
       } finally {
         if (closed || client != http) client.connectionPool().evictAll();
       }
+    }
+
+    /** Makes the next node the current one, unless another request has done so. */
+    void failOver() {
+      currentNode.compareAndSet(index, (index + 1) % nodes.size());
     }
 
     private Response execute(OkHttpClient client, Request request) throws IOException {
@@ -373,6 +418,18 @@ final class Transport {
       }
     });
     return future;
+  }
+
+  /**
+   * Returns a copy for the application, which may cancel it. The copy completes on a thread that nothing waits for, so
+   * the code that is chained to it may block.
+   */
+  <T> CompletableFuture<T> handOver(CompletableFuture<T> future) {
+    CompletableFuture<T> copy = new CompletableFuture<>();
+    Executor executor = future.isDone() ? Runnable::run : threads.pool();
+    future.handleAsync(
+        (value, error) -> error == null ? copy.complete(value) : copy.completeExceptionally(error), executor);
+    return copy;
   }
 
   static TidingsException closed() {

@@ -51,6 +51,7 @@ public final class Worker implements AutoCloseable {
   private final Start start;
 
   private final Task reader = new Task();
+  private final Transport.Streams streams;
   private final Task keeper = new Task();
   private final CompletableFuture<Void> left = new CompletableFuture<>();
   private final CompletableFuture<Void> finished = new CompletableFuture<>();
@@ -66,6 +67,7 @@ public final class Worker implements AutoCloseable {
 
   Worker(TidingsClient client, String group, String filter, WorkerOptions options, JobHandler handler) {
     transport = client.transport;
+    streams = transport.new Streams(reader);
     gson = client.gson;
     this.group = requireNonNull(group, "group");
     this.filter = requireNonNull(filter, "filter");
@@ -89,7 +91,7 @@ public final class Worker implements AutoCloseable {
    */
   @NotNull
   public CompletableFuture<Void> finished() {
-    return finished.thenApply(nothing -> nothing); // A copy, because the caller may cancel it.
+    return transport.handOver(finished);
   }
 
   /**
@@ -120,11 +122,11 @@ public final class Worker implements AutoCloseable {
   private void takeJobs() {
     try {
       while (true) {
-        long delay = transport.new Retries(reader, Transport.FOREVER).send(this::join, this::read);
+        Runnable pause = streams.open(this::join, this::read);
         // The node gives the jobs of a broken stream to other workers, unless they are extended now.
         reader.await(extendJobs(true), extensionMillis);
         checkNotStopping();
-        reader.pause(delay);
+        pause.run();
       }
     } catch (CancellationException e) {
       // The worker was stopped, or its client was closed.
@@ -138,8 +140,12 @@ public final class Worker implements AutoCloseable {
     }
   }
 
-  private synchronized void checkNotStopping() {
-    if (isStopping) throw new CancellationException();
+  private synchronized boolean isStopping() {
+    return isStopping;
+  }
+
+  private void checkNotStopping() {
+    if (isStopping()) throw new CancellationException();
   }
 
   private synchronized Query join() {
@@ -151,13 +157,15 @@ public final class Worker implements AutoCloseable {
     return query.with("group", group).with("topic", filter).with("worker", streamId).with("format", "json");
   }
 
-  /** Returns how long to wait before the next stream. */
-  private long read(Response response) {
+  /** Returns the pause before the next stream. */
+  private Runnable read(Response response) {
     EventStream stream = new EventStream(response);
+    boolean expectsEnd = false;
     setMember(true);
     try {
       while (true) {
         EventStream.Event event = stream.next();
+        expectsEnd |= event.type.equals("tidings.auth-expires");
         if (event.type.equals("tidings.gap")) {
           Transport.LOG.warning("The group '" + group + "' has missed jobs: " + event.data);
         }
@@ -166,13 +174,15 @@ public final class Worker implements AutoCloseable {
       }
     } catch (IOException e) {
       transport.dropConnectionsAfter(e);
+      if (expectsEnd || isStopping() || reader.isWoken()) return () -> reader.pause(Transport.random(250));
+      return streams.recover(stream, e);
     } catch (JsonParseException e) {
       Transport.LOG.log(Level.WARNING, "The group '" + group + "' has sent a malformed job, which will come again.", e);
+      return streams.recover(stream, e);
     } finally {
       setMember(false);
       reader.hangUp();
     }
-    return stream.retryMillis();
   }
 
   private synchronized void setMember(boolean value) {
