@@ -4,13 +4,12 @@
 usage: Tests/Nightly/check_compose.py RELEASE NEXT [readme | page | secured | volumes | drill | scale | settings | upgrade | releases]…
 
 RELEASE and NEXT are folders that cluster/maintainers/release has written. NEXT needs only the image, of a higher version. Only `releases` also takes its
-Compose files and finishes the upgrade, and it runs only if it is named. The check needs Docker,
+Compose files and its program, and finishes the upgrade, and it runs only if it is named. The check needs Docker,
 Compose, Caddy 2.11, MinIO, curl, mosquitto-clients and python3-websockets. It uses its own project name and free ports, and leaves only images behind.
 """
 
 import collections
 import contextlib
-import datetime
 import hmac
 import http.client
 import ipaddress
@@ -18,7 +17,6 @@ import itertools
 import json
 import os
 import pathlib
-import re
 import shlex
 import shutil
 import subprocess
@@ -30,6 +28,7 @@ import time
 from release_checks import Page, log, run, succeeds
 
 from harness import compose, documents
+from harness.continuous_backup import Moments, newest_moment, now
 from harness.mqtt_publisher import MQTTPublisher
 from harness.node import ROOT, Node, free_port, until
 from harness.tools import installed
@@ -553,13 +552,8 @@ class Drill:
 
     def await_backup(self):
         """Waits until the backup can restore all that has been published."""
-        now = datetime.datetime.now(datetime.UTC).isoformat()
-
-        def reach():
-            report = self.do("docker compose exec -T backup tidings backup --verify s3://backups/live || true")
-            return max(re.findall(r"a restore is possible .* (\d{4}-\S+Z)", report), default="")
-
-        until(lambda: reach() > now, 180, "the backup to reach the present")
+        moment, verify = now(), "docker compose exec -T backup tidings backup --verify s3://backups/live || true"
+        until(lambda: newest_moment(self.do(verify)) > moment, 180, "the backup to reach the present")
 
     def lose(self, *brokers):
         """Afterwards, these brokers run with empty volumes."""
@@ -759,11 +753,13 @@ def check_bad_images(containers, own):
 
 
 @contextlib.contextmanager
-def under_load(release, edges, afterwards=lambda containers: None):
+def under_load(release, edges, additions=(), afterwards=lambda containers: None):
     """Yields a cluster and its workload. At the end, every subscriber must have every message once."""
     with release_copy(release) as folder:
         containers = Containers(folder / "tidings-compose", unpack(folder))
         balancer = containers.balancer
+        for name in additions:
+            run("sh", "-c", compose.additions()[name], cwd=containers.folder)
         containers.up(edges)
         addresses = {node["http"] for node in containers.nodes()}
         assert len(addresses) == 3 + edges, f"the nodes do not show their own addresses: {addresses}"
@@ -868,12 +864,16 @@ def replace_files(containers, archive):
 
 
 def check_releases(release, other):
-    """The new files run both images, because whoever goes back has replaced the old ones."""
-    with under_load(release, 2) as (containers, workload):
-        own = containers.image
-        replace_files(containers, next(pathlib.Path(sys.argv[2]).resolve().glob("tidings-*-compose.tar.gz")))
-        for image in (other, own, other):
+    """The new files run both images, because whoever goes back has replaced the old ones. A continuous backup runs throughout."""
+    with under_load(release, 2, additions=["backup"]) as (containers, workload):
+        own, files, folder = containers.image, pathlib.Path(sys.argv[2]).resolve(), containers.folder.parent
+        run("tar", "-xzf", next(files.glob("tidings-*-linux-*.tar.gz")), "-C", folder, "--strip-components=1")
+        moments = Moments(workload, containers.folder / "backups", folder / "bin/tidings")
+        moments.note("before the upgrade")
+        replace_files(containers, next(files.glob("tidings-*-compose.tar.gz")))
+        for image, stage in ((other, "before going back"), (own, "after going back"), (other, "before finishing")):
             upgrade(containers, workload, image, 2)
+            moments.note(stage)
         with no_request_fails(containers.balancer, workload, "finishing"):
             until(lambda: not containers.balancer.json(UPGRADE)["obstacles"], 60, "the reports of all nodes")
             containers.compose("run", "--rm", "-T", "cli", "upgrade", "finish")
@@ -885,6 +885,8 @@ def check_releases(release, other):
         assert done.returncode == 1 and needed in done.stdout, done.stdout
         assert containers.of("broker-2", "broker-3", "edge") == others
         upgrade(containers, workload, other, 2)
+        moments.note("after the upgrade")
+        moments.check()
 
 
 def apply(containers, *words):

@@ -5,7 +5,6 @@ Each step runs the commands of one section of the Kubernetes page and checks the
 """
 
 import collections
-import datetime
 import http.client
 import json
 import os
@@ -18,6 +17,7 @@ import sys
 import time
 
 from harness.cluster import replica_counts
+from harness.continuous_backup import Moments, newest_moment, now
 from harness.documents import blocks
 from harness.node import BINARY, ROOT, Node
 from harness.workload import RESPONSE_TIMEOUT, Publisher, Workload
@@ -106,6 +106,7 @@ class Service:
     """The Service for clients, with the methods of a node that the harness needs."""
 
     port = 80
+    workload = None  # that of the running step
     address, request, get, json = Node.address, Node.request, Node.get, Node.json
 
     def __init__(self):
@@ -207,6 +208,7 @@ def step(heading, load=True, may_refuse=False):
             workload.publishers = [
                 SignedInPublisher([service], f"{topic}/{time.time_ns()}", RATE, 0) for topic in TOPICS
             ]
+            service.workload = workload
             with workload:
                 workload.wait_for_publishes()
                 began = time.monotonic()
@@ -368,21 +370,30 @@ def upgrade(follow_page, service):
 
 @step("Upgrade")
 def releases(follow_page, service):
-    """Runs only if it is named, because the other steps could not start their release afterwards."""
+    """Runs only if it is named, because the other steps could not start their release afterwards. A continuous backup runs throughout."""
 
     def state():
         return service.json("/v1/cluster/upgrade", service.credentials)
 
     (old,) = images()
+    write_keys()
+    follow("Backup and restore", slice(1))
+    shell('mkdir -p next && tar -xzf "$NEXT"/tidings-*-linux-*.tar.gz -C next --strip-components=1')
+    moments = Moments(service.workload, "s3://backups/live", FOLDER / "next/bin/tidings", **store_keys())
+    moments.note("before the upgrade")
     shell('rm -r cluster/chart/*\ntar -xzf "$NEXT"/tidings-*-chart.tgz -C cluster/chart --strip-components=1')
     replace_nodes(follow_page, "tidings:next", service)
+    moments.note("before going back")
     replace_nodes(lambda: shell("helm rollback tidings -n tidings --wait --timeout 10m"), old, service)
+    moments.note("after going back")
     replace_nodes(follow_page, "tidings:next", service)
     until(lambda: not state()["obstacles"], "the reports of all nodes")
     token = service.credentials["Authorization"].removeprefix("Bearer ")
     shell(f"kubectl -n tidings exec deploy/tidings-edge -- tidings upgrade finish --token {token}")
     until(lambda: state()["finished"], "the upgrade to finish")
     assert service.request("POST", "/v1/topics/news/a", "anonymous")[0] == 401
+    moments.note("after the upgrade")
+    moments.check()
 
 
 @step(None)
@@ -565,17 +576,12 @@ class Client:
         )
 
     def publish_into_backup(self, text):
-        def reach():
-            report = shell(
-                "kubectl -n tidings exec deploy/tidings-backup -c backup -- tidings backup --verify s3://backups/live || true"
-            )
-            return max(re.findall(r"a restore is possible .* (\d{4}-\S+Z)", report), default="")
-
-        now = datetime.datetime.now(datetime.UTC).isoformat()
+        verify = "kubectl -n tidings exec deploy/tidings-backup -c backup -- tidings backup --verify s3://backups/live || true"
+        moment = now()
         self.request("topics/news/drill", f"-H 'Idempotency-Key: {text}' -d {text}")
         self.unread.append(text)
         self.file.write_text(json.dumps([self.token, self.cursor, self.unread]))
-        until(lambda: reach() > now, "the backup to reach the present")
+        until(lambda: newest_moment(shell(verify)) > moment, "the backup to reach the present")
 
     def resume(self, text):
         """Gets a gap and all messages after the first one. The backup must continue too."""
@@ -602,10 +608,16 @@ def await_waiting_brokers():
     until(are_waiting, "all brokers to wait")
 
 
-def write_keys(secret="a-secret-key"):
-    (FOLDER / "s3.env").write_text(
-        f"AWS_ACCESS_KEY_ID=tidings\nAWS_SECRET_ACCESS_KEY={secret}\nAWS_ENDPOINT_URL={os.environ['STORE']}\n"
-    )
+def store_keys():
+    return {
+        "AWS_ACCESS_KEY_ID": "tidings",
+        "AWS_SECRET_ACCESS_KEY": "a-secret-key",
+        "AWS_ENDPOINT_URL": os.environ["STORE"],
+    }
+
+
+def write_keys(**changes):
+    (FOLDER / "s3.env").write_text("".join(f"{name}={value}\n" for name, value in (store_keys() | changes).items()))
 
 
 @step("Backup and restore", load=False)
@@ -625,7 +637,7 @@ def restore(_):
     heading = "Restore the backup"
     lose_volumes(0, 1, 2)
     await_waiting_brokers()
-    write_keys("a-wrong-key")
+    write_keys(AWS_SECRET_ACCESS_KEY="a-wrong-key")
     follow(heading, slice(1))
     attempt, start = ("\n".join(block.lines) for block in sections()[heading][1:])
     assert "nothing was restored" in shell(f"{attempt} || true")
