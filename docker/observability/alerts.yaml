@@ -168,15 +168,6 @@ groups:
           summary: "The limit '{{ $labels.limit }}' refuses or throttles {{ $labels.account }}: look at that client, or raise the setting that `tidings status` names"
           description: A device that publishes with QoS 0 is not told, and loses the messages that are refused.
 
-      # Deprecated. It fires together with TidingsAccountRefused, so delete it once no route or silence names it.
-      - alert: TidingsPayerRefused
-        expr: sum by (job, limit, payer) (tidings_payer_refusals) > 0
-        for: 1m
-        labels: {severity: warning}
-        annotations:
-          summary: "The limit '{{ $labels.limit }}' refuses the messages of {{ $labels.payer }}: stop that client, or raise the setting that `tidings status` names"
-          description: A device that publishes with QoS 0 is not told, and loses these messages.
-
       - alert: TidingsRefusals
         expr: sum by (job, reason) (rate(tidings_refusals_total[5m])) > 1
         for: 10m

@@ -138,11 +138,6 @@ ALERTS = {
         {f'tidings_account_refusals{{{NODE},limit="writes",account="user:eve"}}': "1x9"},
         {f'tidings_account_refusals{{{NODE},limit="writes",account=""}}': "0x9"},
     ),
-    "TidingsPayerRefused": (
-        5,
-        {f'tidings_payer_refusals{{{NODE},limit="writes",payer="user:eve"}}': "1x9"},
-        {f'tidings_payer_refusals{{{NODE},limit="writes",payer=""}}': "0x9"},
-    ),
     "TidingsDiskBehind": (
         5,
         {f"tidings_journal_pending_bytes{{{SHARD}}}": "100000001x9"},
