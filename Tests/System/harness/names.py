@@ -17,7 +17,7 @@ from .python_client import tidings
 from .websocket import WebSocket
 
 NOTICE = datetime.timedelta(days=365)
-IS_PUBLISHED = False  # docs/internals/releasing.md says when to change it.
+FIRST_PUBLISHED = None  # A version, such as "1.2.3". docs/internals/releasing.md says when to set it.
 
 
 def output(*words):
@@ -242,13 +242,22 @@ def write(file):
     file.write_text("".join(f"{name}\n" for name in sorted(current())))
 
 
-def gone_too_early(kept, present, changelog, today):
+def is_published(version):
+    def numbers(text):
+        return [int(number) for number in text.split(".")]
+
+    return FIRST_PUBLISHED is not None and numbers(version) >= numbers(FIRST_PUBLISHED)
+
+
+def gone_too_early(version, kept, present, changelog, today):
     """The names of a release that are not present, unless the changelog has deprecated them, or what they belong to, for long enough.
 
-    Until the first publication, it is enough that the changelog lists them as removed or renamed.
+    For a release that was never published, it is enough that the changelog lists them as removed or renamed.
     """
     changes = (
-        [] if IS_PUBLISHED else re.findall(r"^- (?:Removed|Renamed): ((?:`[^`]+`|[^`:.])*)", changelog, re.MULTILINE)
+        []
+        if is_published(version)
+        else re.findall(r"^- (?:Removed|Renamed): ((?:`[^`]+`|[^`:.])*)", changelog, re.MULTILINE)
     )
     changed = tuple(f"{' '.join(name.split())} " for name in re.findall("`([^`]+)`", "".join(changes)))
     withdrawn = changed + tuple(
