@@ -3,7 +3,7 @@
 
 Tests/Nightly/rehearsal/run does that with an empty cluster. Here the log is old, all that a release can store is in use, and visitors go on chatting.
 At each stage, the clients of the earlier stages continue, and what an index finds is compared with what was published.
-A second log is at its size limit, and 0.4.0 refuses its users because they have their share of it.
+A second log is at its size limit. Both releases must evict only its oldest messages, and refuse only users with a limit.
 """
 
 import argparse
@@ -210,8 +210,6 @@ class FullLog:
     SIZE, MESSAGE = 32 << 20, 20_000
     # The rest of a stored message takes about 100 bytes.
     FEWEST_KEPT = SIZE // (MESSAGE + 200)
-    # Beyond its share of a full log, 0.4.0 allowed a writer 1 MiB a day. A new leader began a new day.
-    OLD_ALLOWANCE = (1 << 20) // MESSAGE + 1
     USERS = ("flooder", "talker", "guest")
 
     def __init__(self, stack, old, names):
@@ -244,10 +242,8 @@ class FullLog:
         assert refusal and reason in refusal, f"{user} got {refusal!r} instead of '{reason}'"
 
     def fill(self):
-        """A server has no share, so only it can fill the log. It begins too, because a user may displace its own messages."""
         self.accept("shop", self.FEWEST_KEPT // 4)
-        self.refuse("flooder", self.FEWEST_KEPT, "your share")
-        self.accept("shop", self.FEWEST_KEPT * 11 // 10 - len(self.acknowledged))
+        self.accept("flooder", self.FEWEST_KEPT * 11 // 10 - len(self.acknowledged))
         until(self.check_history, PATIENCE, "the size to evict messages")
 
     def check_history(self):
@@ -271,7 +267,7 @@ class FullLog:
 
     def check_only_set_limits(self):
         for user in self.USERS:
-            self.accept(user, 2 * self.OLD_ALLOWANCE)
+            self.accept(user, 100)
         self.refuse("limited", 10, "writes 100KiB/day")
         self.check_history()
 
@@ -280,16 +276,14 @@ def check_full_log(old, names):
     with contextlib.ExitStack() as stack:
         full = FullLog(stack, old, names)
         full.fill()
-        for user in full.USERS:
-            full.refuse(user, 2 * full.OLD_ALLOWANCE, "your share")
-        full.refuse("limited", 10, "100KiB")
+        full.check_only_set_limits()
         written_by_old = len(full.acknowledged)
-        log(f"the old release has evicted {full.check_history()} of {written_by_old} messages, and refuses all users")
+        log(f"the old release has evicted {full.check_history()} of {written_by_old} messages")
 
         for node in full.nodes:
             restart(node, BINARY, full.nodes)
             for user in full.USERS:
-                full.write(user, 5)  # An old leader may still refuse them.
+                full.accept(user, 5)
             full.check_history()
         full.check_only_set_limits()
         finish(full.node)
