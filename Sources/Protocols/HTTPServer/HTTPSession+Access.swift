@@ -13,7 +13,8 @@ extension HTTPSession {
     // Keep the grants while earlier requests wait for their shards, because those requests are checked again
     // afterwards.
     if responses.isEmpty { edge.grants.dropAll(of: client) }
-    guard edge.isAccessEnforced, !route.traits.contains(.isPublic) else { return }
+    // A public route needs no credentials, but they decide how large a body may be.
+    guard edge.isAccessEnforced, !route.traits.contains(.isPublic) || head.hasBody else { return }
     switch credentials(client) {
     case .success(let sent):
       guard

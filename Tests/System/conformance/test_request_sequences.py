@@ -4,8 +4,7 @@ The test knows no expected status. It sends each sequence twice, to two sets of 
 was stored. TIDINGS_SEQUENCES sets the length of a run.
 
 The seed is fixed, like those of the simulator: a new one can find something that has nothing to do with the change under
-test. TIDINGS_SEQUENCE_SEED tries another. 615721022 fails twice, also with 0.5.0. One case is the expected failure below.
-In the other, which begins with /readyz/cluster, the h2 library regards the connection as closed before the last response.
+test. TIDINGS_SEQUENCE_SEED tries another.
 """
 
 import dataclasses
@@ -18,7 +17,6 @@ import socket
 import threading
 import time
 
-import pytest
 import yaml
 
 from harness import http2
@@ -87,6 +85,8 @@ def draw_operation(draw, topic, text):
     ]
     method, documented = draw.choice(ROUTES)
     documented = re.sub(r"\{\w+\}", topic.replace("/", "-"), documented)
+    # It would wait for seconds. After ten without signing in, a connection gets GOAWAY, and h2 then reads no responses.
+    documented = documented.replace("/readyz/cluster", "/readyz/cluster?wait=0")
     weighted = [
         (12, ("POST", path, {}, text)),
         (3, ("PUT", path, {}, text)),
@@ -254,9 +254,10 @@ class RequestSequences(TestWithUsers):
         """Independent requests that overlap on an HTTP/2 connection get the same statuses, and store the same, as single ones"""
         self.compare([streams_one_by_one, streams_overlapping], SEQUENCES // 2)
 
-    @pytest.mark.xfail(reason="the size limit of a public route depends on the connection's earlier requests")
-    def test_a_refused_token_does_not_affect_a_later_public_request(self):
-        """A proxy sends the requests of many users over one connection"""
-        large = Call("a", "POST", "/v1/echo", self.root, "x" * 20_000, "plain")
-        allowed, refused = (Call("a", "POST", "/v1/topics/a", sender, "x", "plain") for sender in self.senders[::3])
-        self.assertEqual(*(one_by_one(self.node.port, [first, large], None)[-1] for first in (allowed, refused)))
+    def test_earlier_requests_do_not_decide_about_a_large_body(self):
+        """A request's own credentials decide about its large body, also on a public route, because users share a proxy's connection"""
+        for sender, status in (self.root, 200), ({}, 401):
+            large = Call("a", "POST", "/v1/echo", sender, "x" * 20_000, "plain")
+            for earlier in self.senders:
+                first = Call("a", "POST", "/v1/topics/a", earlier, "x", "plain")
+                self.assertEqual(one_by_one(self.node.port, [first, large], None)[-1], status, earlier)
