@@ -6,18 +6,36 @@ internal import WebSocket
 
 /// Encodes messages as frames of `tidings.v1`.
 final class WebSocketEventEncoder: EventEncoder {
+  enum Compression {
+    case none
+    /// A small event is sent as it is, unless its client catches up.
+    case exceptSmallLiveEvents
+    case all
+  }
+
+  /// A smaller event fits into one packet anyway, and each event loop that has a subscriber would compress it again.
+  private static let smallestCompressedLiveEvent = 1400
+
   let hasHeartbeats = true
   private let renderer: EventRenderer
   private let deflater: Deflater?
+  /// The sizes of the events that the deflater gets.
+  private let compressedSizes: ClosedRange<Int>
+  private let compressingAll: WebSocketEventEncoder?
   private let sendsBinary: Bool
   private var content = ByteBuffer()
   private var compressed = ByteBuffer()
 
-  init(_ renderer: EventRenderer, isCompressed: Bool, sendsBinary: Bool) {
+  init(_ renderer: EventRenderer, _ compression: Compression, sendsBinary: Bool) {
     self.renderer = renderer
     self.sendsBinary = sendsBinary
-    deflater = isCompressed ? Deflater() : nil
+    deflater = compression == .none ? nil : Deflater()
+    let skipsSmall = compression == .exceptSmallLiveEvents
+    compressedSizes = (skipsSmall ? Self.smallestCompressedLiveEvent : 0)...Deflater.largestMessage
+    compressingAll = skipsSmall ? WebSocketEventEncoder(renderer, .all, sendsBinary: sendsBinary) : nil
   }
+
+  var forCatchingUp: any EventEncoder { compressingAll ?? self }
 
   func appendMessage(
     _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
@@ -42,7 +60,7 @@ final class WebSocketEventEncoder: EventEncoder {
         content.append(UInt8(ascii: "\n"))
         content.append(record.payload)
       }
-      guard let deflater, content.count <= Deflater.largestMessage else {
+      guard let deflater, compressedSizes.contains(content.count) else {
         return content.withBytes { WebSocketEncoder.append(opcode, $0, into: &buffer) }
       }
       compressed.removeAll()

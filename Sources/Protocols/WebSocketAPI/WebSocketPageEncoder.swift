@@ -20,7 +20,7 @@ final class WebSocketPageEncoder: PageEncoder {
   private var joined = ByteBuffer()
 
   init(_ renderer: EventRenderer, alone: WebSocketEventEncoder) {
-    asText = WebSocketEventEncoder(renderer, isCompressed: false, sendsBinary: false)
+    asText = WebSocketEventEncoder(renderer, .none, sendsBinary: false)
     self.alone = alone
   }
 

@@ -36,9 +36,9 @@ struct WebSocketFormats {
 
   init(_ registry: Registry, _ transport: Transport, sendsBinary: Bool) {
     let renderer = registry.edge.renderer
-    plainEncoder = WebSocketEventEncoder(renderer, isCompressed: false, sendsBinary: sendsBinary)
+    plainEncoder = WebSocketEventEncoder(renderer, .none, sendsBinary: sendsBinary)
     plain = registry.addFormat(plainEncoder, of: transport)
-    let compressing = WebSocketEventEncoder(renderer, isCompressed: true, sendsBinary: sendsBinary)
+    let compressing = WebSocketEventEncoder(renderer, .exceptSmallLiveEvents, sendsBinary: sendsBinary)
     compressed = registry.addFormat(compressing, of: transport)
     pageEncoder = WebSocketPageEncoder(renderer, alone: compressing)
   }

@@ -266,6 +266,28 @@ class Compression(Echo):
                     pass
                 self.assertEqual(received[2], bits)
 
+    def test_small_events(self):
+        """An event that fits into one packet is compressed while its client catches up, but not when it is live"""
+
+        def publish(socket, size):
+            socket.send(frame(TEXT, json.dumps({"op": "publish", "topic": "small", "data": "x" * size}).encode()))
+
+        def is_next_event_compressed(socket):
+            while (received := socket.raw_frame())[2] != COMPRESSED and b'"op":"event"' not in received[3]:
+                pass
+            return received[2] == COMPRESSED
+
+        with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
+            socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["small"]}'))
+            while b'"subscribed"' not in socket.message()[1]:
+                pass
+            for size, is_compressed in (1400, True), (1000, False), (300, False):
+                publish(socket, size)
+                self.assertEqual(is_next_event_compressed(socket), is_compressed, size)
+        with Socket(self.port, "/v1/ws", offer=PLAIN, protocol="tidings.v1") as socket:
+            socket.send(frame(TEXT, b'{"op":"subscribe","id":1,"topics":["small"],"since":"earliest"}'))
+            self.assertEqual([is_next_event_compressed(socket) for _ in range(3)], [True] * 3)
+
     def test_big(self):
         """Compressed messages of several megabytes are returned unchanged"""
         for size in (1 << 20, 8 << 20, 16 << 20):

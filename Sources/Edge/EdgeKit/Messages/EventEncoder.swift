@@ -58,6 +58,9 @@ public protocol EventEncoder: AnyObject {
   /// Whether a subscription ends when its topics are closed.
   var endsWithTopics: Bool { get }
   var hasHeartbeats: Bool { get }
+  /// The encoder for a client that reads earlier messages. That client waits for the bytes, so it can be worth more work
+  /// to make them fewer.
+  var forCatchingUp: any EventEncoder { get }
 
   /// Appends the part of a message that is the same for all subscribers. A current value and an unstored message have
   /// no head.
@@ -78,6 +81,7 @@ extension EventEncoder {
   public var carriesCursor: Bool { false }
   public var endsWithTopics: Bool { true }
   public var hasHeartbeats: Bool { false }
+  public var forCatchingUp: any EventEncoder { self }
 
   public func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer) {}
   public func appendSimple(_ record: RecordSpan, cursor: RawSpan, into buffer: inout ByteBuffer) -> Int? { nil }

@@ -195,7 +195,7 @@ extension Connection: ReaderClient {
     }
     precondition(
       !rendered.carriesCursor || reader.cursors.count == 1, "a cursor in each message requires a single subscription")
-    let (encoder, pages) = (rendered.encoder, subscriber?.pageEncoder)
+    let (encoder, pages) = (rendered.encoder.forCatchingUp, subscriber?.pageEncoder)
     let renderer = edge.renderer
     let shardCursors = reader.cursors[0].shardCursors
     var count = 0
@@ -245,7 +245,7 @@ extension Connection: ReaderClient {
     }
     guard format.includes(record) else { return true }
     beginOutput(of: reader)
-    let encoder = edge.fanout[format].encoder
+    let encoder = edge.fanout[format].encoder.forCatchingUp
     let time = edge.time(of: record, shard)
     if let pages = subscriber?.pageEncoder {
       write { pages.appendUncompressed(record.span, shard, isCurrent: true, into: &$0) }
