@@ -51,8 +51,8 @@ public struct FanoutLimits: Sendable {
   public var cursorRefresh = TimeSpan.seconds(60)
 
   /// A client with more filters than this gets an audience of its own when it adds more. Up to here, each change finds
-  /// a shared one.
-  public var sharedFilters = 64
+  /// a shared one, which costs about 3 µs for each filter that the client already has.
+  public var sharedFilters = 16
 
   public init() {}
 
