@@ -109,7 +109,7 @@ final class ShardService {
   }
 
   func tick(into output: inout ReplicaOutput) {
-    feeds.pushProgress(into: &output)
+    feeds.tick(into: &output)
     reader.tick(at: role.now)
     epochs.tick()
     if role.isServing {

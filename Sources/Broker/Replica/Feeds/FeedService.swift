@@ -5,12 +5,18 @@ internal import ShardAPI
 
 /// Opens and ends the feeds of the edges, and pushes messages to them.
 final class FeedService {
+  /// How often a feed without matching messages hears how far the shard has come. That keeps the cursors of its quiet
+  /// subscribers recent.
+  private static let progressInterval = TimeSpan.seconds(1)
+
   private let store: ReplicaStore
   private let role: ReplicaRole
   private let reader: ReplicaReader
   private var table = FeedTable()
   /// The filters of the `GapMark`s among the offered records.
   private var marked: [Filter] = []
+  /// When all feeds last heard of the shard's progress, and what had expired then.
+  private var lastProgress = (at: Instant.zero, expiredUpTo: Offset.zero)
 
   init(_ role: ReplicaRole, _ reader: ReplicaReader) {
     store = role.store
@@ -85,8 +91,21 @@ final class FeedService {
       into: &output)
   }
 
+  /// Two things cannot wait for `progressInterval`. An edge must stop serving expired messages from its cache. And a
+  /// subscriber that has read to the end of the log joins the live stream only when the feed has come as far.
+  func tick(into output: inout ReplicaOutput) {
+    let readers = reader.removeAnsweredEdges()
+    let expired = store.state.expiry.expiredUpTo
+    if role.now - lastProgress.at >= Self.progressInterval || expired != lastProgress.expiredUpTo {
+      pushProgress(into: &output)
+    } else if !readers.isEmpty {
+      table.pushProgress(store.shard, upTo: store.committed, expired: expired, to: readers, into: &output)
+    }
+  }
+
   func pushProgress(into output: inout ReplicaOutput) {
-    table.pushProgress(store.shard, upTo: store.committed, expired: store.state.expiry.expiredUpTo, into: &output)
+    lastProgress = (role.now, store.state.expiry.expiredUpTo)
+    table.pushProgress(store.shard, upTo: store.committed, expired: lastProgress.expiredUpTo, into: &output)
   }
 
   // MARK: Unstored messages

@@ -197,12 +197,13 @@ struct FeedTable {
     pushing.clear()
   }
 
-  /// Reports the shard's progress to the feeds without matching records.
+  /// Reports the shard's progress to the feeds without matching records: those of `edges`, or all.
   mutating func pushProgress(
-    _ shard: ShardID, upTo committed: Offset, expired: Offset, into output: inout ReplicaOutput
+    _ shard: ShardID, upTo committed: Offset, expired: Offset, to edges: Set<EdgeReactorID>? = nil,
+    into output: inout ReplicaOutput
   ) {
     pushNumber &+= 1
-    for index in feeds.indices {
+    for index in edges?.compactMap({ byEdge[$0] }).sorted() ?? Array(feeds.indices) {
       guard feeds[index].filters > 0, !feeds[index].isPaused, feeds[index].pushedUpTo < committed else { continue }
       feeds[index].pushedUpTo = committed
       output.replies.append(

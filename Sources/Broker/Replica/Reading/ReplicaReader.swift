@@ -40,6 +40,8 @@ final class ReplicaReader {
   var searches: [AccountID] = []
   /// The number of finished disk reads whose entries are held in memory by work in `queue`.
   private var heldReads = 0
+  /// The edges that have got a page since the last tick. See `FeedService.tick`.
+  private var answeredEdges: Set<EdgeReactorID> = []
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
     self.settings = settings
@@ -348,7 +350,10 @@ final class ReplicaReader {
     var reply = ReadReply(shard: settings.shard, ticket: requester.ticket, result: result)
     reply.progress = progress
     output.replies.append(AddressedReply(edge: requester.edge, reply: .read(reply)))
+    answeredEdges.insert(requester.edge)
   }
+
+  func removeAnsweredEdges() -> Set<EdgeReactorID> { exchange(&answeredEdges, with: []) }
 
   func answer(
     _ requester: Requester, history result: Result<[Bytes], ShardError>, isBehind: Bool = false,

@@ -20,12 +20,38 @@ import Testing
     #expect(push.upTo == Offset(4))
     #expect(Seen.all(push.pieces).map(\.payload) == ["1", "2", "4"])
     #expect(harness.takePushes(edge: 2).isEmpty)
-    harness.tick()
+    harness.tick(after: 1000)
     #expect(harness.takePushes().isEmpty)
     let progress = harness.takePushes(edge: 2)
     #expect(progress.map(\.upTo) == [Offset(4)])
     #expect(progress.allSatisfy { $0.pieces.isEmpty })
-    harness.tick()
+    harness.tick(after: 1000)
+    #expect(harness.takePushes(edge: 2).isEmpty)
+  }
+
+  @Test("A feed that wants none of 20 messages a second hears of the shard's progress once a second")
+  func progressOnceASecond() throws {
+    let harness = try Harness()
+    _ = try harness.interest(add: ["none"])
+    harness.tick(after: 1000)
+    for _ in 0..<100 {
+      harness.publish([Draft("other")])
+      harness.settle()
+      harness.tick(after: 50)
+    }
+    #expect(harness.takePushes().map(\.upTo.value) == [20, 40, 60, 80, 100])
+  }
+
+  @Test("An edge that has read the log hears of the progress with the next tick, so that its reader can go live")
+  func progressAfterRead() throws {
+    let harness = try Harness()
+    for edge: UInt32 in [1, 2] { _ = try harness.interest(add: ["none"], edge: edge) }
+    harness.tick(after: 1000)
+    harness.publish([Draft("other")])
+    harness.settle()
+    let page = try harness.page(.after(.zero), ["none"])
+    harness.tick(after: 50)
+    #expect(harness.takePushes(edge: 1).map(\.upTo) == [page.upTo])
     #expect(harness.takePushes(edge: 2).isEmpty)
   }
 
@@ -197,7 +223,7 @@ import Testing
       }
       if readers.allSatisfy(\.isLive) { break }
     }
-    harness.tick()
+    harness.tick(after: 1000)
     collect()
     #expect(accepted.count > 200, "seed \(seed)")
     for reader in readers {
