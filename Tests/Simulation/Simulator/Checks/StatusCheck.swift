@@ -13,6 +13,11 @@ struct StatusCheck {
     var isReady = false
     var isSafe = false
     var metrics: [String] = []
+
+    var agreeWithMetrics: Bool {
+      metrics.contains("tidings_cluster_healthy 1") == (state == "healthy")
+        && metrics.contains("tidings_cluster_refusing_shards 0") == (publishing == "ok")
+    }
   }
 
   let cluster: SimulatedCluster
@@ -74,9 +79,13 @@ struct StatusCheck {
       let problem =
         (wasLucky || hasRecovered ? nil : aboutService)
         ?? checkRedundancy(claims, isInformed: truth.isHealthy(node), hadTrouble: isAfterElection || hasOtherFailed)
-        ?? checkMetrics(claims)
       if let problem {
         return "\(node.name) \(problem) (\(claims.state), publishing \(claims.publishing): \(claims.reasons))"
+      }
+      // The metrics and the status come with separate requests, and a leader can change between them. So a difference
+      // counts only if the next two requests show it too.
+      if !claims.agreeWithMetrics, let again = try collectClaims(of: [node])[0], !again.agreeWithMetrics {
+        return "\(node.name) has metrics that differ from its status (\(again.state), publishing \(again.publishing))"
       }
     }
     return nil
@@ -123,13 +132,6 @@ struct StatusCheck {
         machine.disk.nodeID.map(voters.contains) == true && status.raft.last.value < offset
       }
     }
-  }
-
-  private func checkMetrics(_ claims: Claims) -> String? {
-    let isHealthy = claims.metrics.contains("tidings_cluster_healthy 1")
-    let isPublishing = claims.metrics.contains("tidings_cluster_refusing_shards 0")
-    return isHealthy == (claims.state == "healthy") && isPublishing == (claims.publishing == "ok")
-      ? nil : "has metrics that differ from its status"
   }
 
   /// Nil for a node that does not answer.

@@ -122,10 +122,8 @@ enum ReceivedJSON {
     }
   }
 
-  /// Whether this message of a WebSocket asks the client to subscribe again, because the node has missed a split.
-  static func refusesNewerCursor(_ members: [String: String]) -> Bool {
-    members["code"] == "unavailable" && members["detail"]?.contains("does not know yet") == true
-  }
+  /// Whether this message of a WebSocket asks the client to subscribe again, for example because the node has missed a split.
+  static func asksToTryAgain(_ members: [String: String]) -> Bool { members["code"] == "unavailable" }
 
   static func position(_ text: String) throws(CheckError) -> Position {
     let parts = text.split(separator: ".")

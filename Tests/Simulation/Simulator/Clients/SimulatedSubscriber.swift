@@ -245,7 +245,7 @@ final class SimulatedSubscriber: SimulatedClient {
         for index in subscriptions.indices where subscriptions[index].isConfirmed {
           try subscriptions[index].receiveCursor(cursor, cluster, by: description)
         }
-      case "error" where ReceivedJSON.refusesNewerCursor(members): return try cluster.disconnect(self)
+      case "error" where ReceivedJSON.asksToTryAgain(members): return try cluster.disconnect(self)
       case "error": cluster.log("subscriber \(index) receives an error: \(message.text)")
       default: break
       }

@@ -174,7 +174,7 @@ final class SimulatedWatcher: SimulatedClient {
 
   private func receive(event: Bytes, id: String?, _ cluster: SimulatedCluster) throws(CheckError) {
     let members = try ReceivedJSON.members(of: event)
-    if ReceivedJSON.refusesNewerCursor(members) { socket.take()?.close() }
+    if ReceivedJSON.asksToTryAgain(members) { socket.take()?.close() }
     guard let topic = SimulatedTicker.topics.firstIndex(of: members["topic"] ?? ""), let data = members["data"] else {
       return
     }
