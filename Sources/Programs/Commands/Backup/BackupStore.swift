@@ -19,7 +19,7 @@ protocol BackupStore {
   /// The files whose names begin with `prefix` and lie between the two bounds, ordered by name.
   func list(_ prefix: String, after: String, before: String?) throws(BackupError) -> [StoredFile]
   /// Makes this process the only writer until it ends, if the store can do that. Returns false if another one is.
-  /// It can be called again, such as after the place was mounted anew.
+  /// It can be called more than once, such as after the place was unmounted and mounted.
   func lock() throws(BackupError) -> Bool
 }
 

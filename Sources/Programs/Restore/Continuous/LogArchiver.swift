@@ -363,7 +363,9 @@ public struct LogArchiver {
   }
 
   private mutating func noteWritten(_ longer: LogChain) {
-    (chain, unseenFrom, mustWrite) = (longer, longer.next, false)
+    chain = longer
+    unseenFrom = longer.next
+    mustWrite = false
   }
 
   private mutating func check(_ follower: LogFollower, at now: Instant) -> Action {

@@ -56,7 +56,9 @@ struct LogFollower {
 
   mutating func beginPass() {
     waiting = heads.indices.map { ShardID($0) }
-    (began, missed, unasked) = (nil, [], waiting.count)
+    began = nil
+    missed = []
+    unasked = waiting.count
   }
 
   /// What to ask the cluster next. It is empty when the pass has ended.
@@ -146,6 +148,8 @@ struct LogFollower {
   /// Call this when the store has the result of `nextFile`. The pass goes on.
   mutating func noteStored(_ file: LogFile) {
     guard let longer = chain.appending(file) else { preconditionFailure("the file is not the next one") }
-    (chain, entries, bytes) = (longer, [:], 0)
+    chain = longer
+    entries = [:]
+    bytes = 0
   }
 }
