@@ -17,6 +17,7 @@ public final class Mailbox<Message: Sendable>: Sendable {
 
   private let contents = Mutex(Contents())
   private let loopState = Atomic<UInt8>(LoopState.working)
+  private let receipts = Atomic(0)
   private let thread: any MachineThread
 
   /// `thread` runs the loop.
@@ -45,6 +46,9 @@ public final class Mailbox<Message: Sendable>: Sendable {
     if accepted, !messages.isEmpty { wakeLoop() }
     return accepted
   }
+
+  /// How often the loop has taken its messages. If that stays the same after a post, the loop is stalled.
+  public var receiptCount: Int { receipts.load(ordering: .relaxed) }
 
   /// Requests that the loop stops at the end of its current turn.
   public func requestStop() {
@@ -85,6 +89,7 @@ public final class Mailbox<Message: Sendable>: Sendable {
     messages.removeAll(keepingCapacity: messages.capacity <= Mailbox.maximumRetainedCapacity)
     return contents.withLock { contents in
       swap(&contents.messages, &messages)
+      receipts.store(receiptCount &+ 1, ordering: .relaxed)
       return contents.stopRequested
     }
   }

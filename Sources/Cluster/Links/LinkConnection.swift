@@ -43,13 +43,16 @@ final class LinkConnection {
   /// Frames. The bytes from `sent` on were not passed to the stream yet.
   var outgoing = ByteBuffer()
   var sent = 0
-  /// This connection's part of `LinkPort.usedBudget`.
+  /// This connection's part of `QueuedLinkBytes`. Only `LinkPort.updateBudget` changes either.
   var budgetedBytes = 0
   /// The size of the live lane after the last push. The limit for other answers applies on top of this size.
   var queuedAfterPush = 0
   /// Samples of where the live lane ended at earlier times. They give the age of the lane's first byte without a
   /// timestamp for each message.
   var liveMarks: [(end: Int, time: RunningInstant)] = []
+  /// They enter the live lane together, before its next message or when their timer expires.
+  var heldHeartbeats: [AttachmentHeartbeat] = []
+  var hasHeartbeatTimer = false
   /// Sent after everything that waits.
   var pendingDisconnect: NodeDisconnect?
 

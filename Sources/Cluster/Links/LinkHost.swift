@@ -33,6 +33,13 @@ public struct LinkPeer: Hashable, Sendable {
   public let roles: NodeRoles
   /// True if this node opened the link, so the message is an answer. Otherwise it is a request.
   public let dialled: Bool
+
+  public init(node: NodeID, connection: ConnectionID, roles: NodeRoles, dialled: Bool) {
+    self.node = node
+    self.connection = connection
+    self.roles = roles
+    self.dialled = dialled
+  }
 }
 
 /// The status of a link, for operators.

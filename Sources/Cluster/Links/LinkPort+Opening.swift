@@ -114,7 +114,7 @@ extension LinkPort {
 
   // MARK: Connecting
 
-  private func addConnection(
+  func addConnection(
     _ stream: any LinkStream, _ purpose: LinkConnection.Purpose, _ address: SocketAddress
   ) throws(LinkStreamError) -> LinkConnection {
     let key = connections.insert { key in

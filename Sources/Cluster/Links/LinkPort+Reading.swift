@@ -144,6 +144,11 @@ extension LinkPort {
       if answeredAt - askedAt <= settings.silenceLimit { connection.roundTrip = answeredAt - askedAt }
       host.received(clocks, from: dial.node, roundTrip: askedAt..<answeredAt)
     case .disconnect(let disconnect): handlePeerDisconnect(disconnect, on: connection)
+    case .attachmentHeartbeats(let beats):
+      guard let peer = connection.peer else { return }
+      for beat in beats where connection.phase == .linked {
+        host.received(peer.dialled ? beat.asAnswer : beat.asRequest, from: peer)
+      }
     case .hello, .gossipRequest, .gossipReply: handleInvalidData(connection, .contradiction)
     case .replica, .heartbeats, .request, .reply, .formation, .order, .statusRequest, .statusReply, .question,
       .settings, .shardMap, .sharedPush:

@@ -17,13 +17,15 @@ public import Wire
 /// The node's reactor calls `accepted`, `ready` and `expired`, and `flush` at the end of a turn.
 ///
 /// This file queues messages within the limits of their lanes. `+Opening` dials and accepts, `+Reading` handles frames
-/// and the hello, `+Writing` sends frames, `+Ending` handles timeouts and closing, and `+Status` reports the links.
+/// and the hello, `+Writing` sends frames, `+Ending` handles timeouts and closing, `+Moving` passes links to the ports of
+/// other event loops, and `+Status` reports the links.
 ///
 /// The host may call any method from its callbacks, and so close any connection. Code that continues after a callback
 /// must check `isClosed` again.
 public final class LinkPort {
   /// The kinds of this port's poll tokens and timers.
-  public static let kinds: ClosedRange<UInt8> = 11...13
+  public static let kinds: ClosedRange<UInt8> = 10...13
+  static let heartbeatTimer: UInt8 = 10
   static let connectionKind: UInt8 = 11
   static let dialTimer: UInt8 = 12
   static let deferredReadTimer: UInt8 = 13
@@ -48,8 +50,7 @@ public final class LinkPort {
   var dialByNode: [NodeID: SlotKey] = [:]
   /// Connections to write to at the end of this turn.
   var scheduledWrites: [LinkConnection] = []
-  /// The bytes in the lanes of all connections: the sum of their `budgetedBytes`. Only `updateBudget` changes either.
-  private var usedBudget = 0
+  private let queued: QueuedLinkBytes
   var gossipAnswersInProgress = 0
   var isClosing = false
   var counts = LinkCounters()
@@ -61,11 +62,12 @@ public final class LinkPort {
   /// How many messages the current `read` has handled, and when it first read the clock.
   var reading: (messages: Int, began: Instant?) = (0, nil)
 
-  /// Creates the port. `seed` decides the delays of retries.
+  /// Creates the port. `seed` decides the delays of retries. All ports of a node share `queued`.
   public init(
     settings: LinkSettings, network: any LinkNetwork, own: NodeHello, loop: any LoopControl, host: any LinkHost,
-    seed: UInt64
+    seed: UInt64, queued: QueuedLinkBytes = QueuedLinkBytes()
   ) {
+    self.queued = queued
     self.settings = settings
     self.network = network
     self.loop = loop
@@ -134,6 +136,11 @@ public final class LinkPort {
         connection.isReadDeferred = false
         read(connection)
       }
+    case Self.heartbeatTimer:
+      if let connection = connections[token.slot] {
+        connection.hasHeartbeatTimer = false
+        if connection.phase == .linked { sendHeldHeartbeats(on: connection) }
+      }
     default:
       break
     }
@@ -185,7 +192,7 @@ public final class LinkPort {
       report(
         .behind, connection,
         "Cannot send fast enough to \(describe(connection)): \(ByteSize.rounded(queued)) are queued for that node, and "
-          + "\(ByteSize.rounded(usedBudget)) for all nodes. Its clients miss unstored messages, and get stored ones later. "
+          + "\(ByteSize.rounded(self.queued.total)) for all nodes. Its clients miss unstored messages, and get stored ones later. "
           + "After a burst, nothing needs to be done. If this repeats, see 'Late messages' in docs/operate/operations.md."
       )
       return false
@@ -198,11 +205,11 @@ public final class LinkPort {
   /// How many bytes a lane may queue: as many as remain of the budget of all links. So the longest queue is refused
   /// first, and some room always remains for the others. One slow edge gets 1/2 of the budget, two get 1/3 each, and so
   /// on.
-  private var share: Int { max(settings.reservedBytes, settings.budgetBytes - usedBudget) }
+  private var share: Int { max(settings.reservedBytes, settings.budgetBytes - queued.total) }
 
   func updateBudget(of connection: LinkConnection) {
     let queued = connection.channel?.queuedBytes() ?? 0
-    usedBudget += queued - exchange(&connection.budgetedBytes, with: queued)
+    self.queued.add(queued - exchange(&connection.budgetedBytes, with: queued))
   }
 
   /// Unstored messages get only 25 % of their lane.
@@ -233,6 +240,8 @@ public final class LinkPort {
     return ConnectionID(key: link)
   }
 
+  public func isOpen(_ id: ConnectionID) -> Bool { connections[id.key]?.phase == .linked }
+
   public func isLinked(to node: NodeID) -> Bool { link(to: node) != nil }
 
   /// When the node last answered a ping on its open link. Unlike other input, that proves that both directions work.
@@ -243,6 +252,29 @@ public final class LinkPort {
   /// Adds the message to the end of its lane.
   @discardableResult
   func enqueue(_ message: NodeMessage, on connection: LinkConnection) -> Bool {
+    if let heartbeat = AttachmentHeartbeat(message), connection.level >= NodeMessage.attachmentHeartbeats([]).level {
+      hold(heartbeat, on: connection)
+      return true
+    }
+    if !connection.heldHeartbeats.isEmpty, message.lane == .live { sendHeldHeartbeats(on: connection) }
+    return append(message, on: connection)
+  }
+
+  /// A heartbeat waits for others, but no message of its lane overtakes it.
+  private func hold(_ heartbeat: AttachmentHeartbeat, on connection: LinkConnection) {
+    connection.heldHeartbeats.append(heartbeat)
+    if connection.heldHeartbeats.count == WireLimits.attachmentHeartbeats { return sendHeldHeartbeats(on: connection) }
+    guard !exchange(&connection.hasHeartbeatTimer, with: true) else { return }
+    _ = loop.schedule(
+      TimerKey(PollToken(kind: Self.heartbeatTimer, connection.key).rawValue), at: now + LinkBounds.heartbeatDelay)
+  }
+
+  private func sendHeldHeartbeats(on connection: LinkConnection) {
+    guard !connection.heldHeartbeats.isEmpty else { return }
+    _ = append(.attachmentHeartbeats(exchange(&connection.heldHeartbeats, with: [])), on: connection)
+  }
+
+  private func append(_ message: NodeMessage, on connection: LinkConnection) -> Bool {
     // An older node would take the message for invalid data, and end the link.
     guard message.level.number <= connection.level.number else { return false }
     do throws(WireError) {

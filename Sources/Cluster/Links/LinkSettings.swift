@@ -82,6 +82,8 @@ enum LinkBounds {
   static let readTimePerTurn = TimeSpan.milliseconds(4)
   /// How many messages are handled between two readings of the clock.
   static let messagesPerLook = 16
+  /// How long the heartbeat of an attachment waits for others. Event loops tick every 50 ms, each at its own moments.
+  static let heartbeatDelay = TimeSpan.milliseconds(100)
   /// How much is sent per connection and turn.
   static let writeBytesPerTurn = 4 << 20
   /// The maximum length of the first message, which can be a gossip request.

@@ -7,6 +7,8 @@ public protocol LinkNetwork: AnyObject {
   func connect(to address: SocketAddress) throws(LinkStreamError) -> any LinkStream
   /// The stream for a socket that the cluster port has accepted.
   func accept(_ socket: FileDescriptor) -> any LinkStream
+  /// Takes over an open stream from the network of another event loop, which no longer watches or uses it.
+  func adopt(_ stream: any LinkStream)
 }
 
 /// A stream of plain bytes to another node. It authenticates the peer and protects the bytes, so only members of the
@@ -16,6 +18,7 @@ public protocol LinkStream: AnyObject {
   var state: LinkStreamState { get }
   /// Starts to report the events of the stream with this token. Each change is reported once.
   func watch(_ token: PollToken) throws(LinkStreamError)
+  func unwatch()
   /// Call this first for each event.
   func handle(_ readiness: Readiness) throws(LinkStreamError)
   /// Appends the bytes that have arrived, which can be none, or somewhat more than `limit`. Returns false if the next

@@ -37,6 +37,9 @@ extension NodeMessage {
       buffer.append(littleEndian: edge.value)
       try reply.encode(into: &buffer)
     case .sharedPush(let shared): try shared.encode(into: &buffer)
+    case .attachmentHeartbeats(let beats):
+      try buffer.append(count: beats.count, atMost: WireLimits.attachmentHeartbeats)
+      for beat in beats { try buffer.append(value: beat) }
     case .gossipRequest(let ticket, let bytes): try buffer.append(ticket, bytes, atMost: WireLimits.gossip)
     case .gossipReply(let ticket, let bytes):
       buffer.append(littleEndian: ticket)
@@ -84,6 +87,12 @@ extension NodeMessage {
     case .sharedPush:
       guard let shard = frame.shard else { throw .contradiction }
       self = .sharedPush(try reader.sharedPush(of: shard, in: payload))
+    case .attachmentHeartbeats:
+      var beats: [AttachmentHeartbeat] = []
+      for _ in 0..<(try reader.count(atMost: WireLimits.attachmentHeartbeats, size: 1)) {
+        beats.append(try reader.value())
+      }
+      self = .attachmentHeartbeats(beats)
     case .gossipRequest:
       self = .gossipRequest(ticket: try reader.u64(), try reader.blob(of: payload, atMost: WireLimits.gossip))
     case .gossipReply:

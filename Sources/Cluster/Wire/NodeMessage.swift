@@ -23,6 +23,8 @@ public enum NodeMessage: Sendable {
   case reply(edge: EdgeReactorID, ShardReply)
   /// For several reactors of that node.
   case sharedPush(SharedPush)
+  /// Stands for a `request` or a `reply` for each of its elements.
+  case attachmentHeartbeats([AttachmentHeartbeat])
   /// Gossip that is sent over TCP instead of in datagrams, and the reply to it. A reply of nil is a refusal.
   case gossipRequest(ticket: UInt64, Bytes)
   case gossipReply(ticket: UInt64, Bytes?)
@@ -49,6 +51,7 @@ public enum NodeMessage: Sendable {
     case .request: .request
     case .reply: .reply
     case .sharedPush: .sharedPush
+    case .attachmentHeartbeats: .attachmentHeartbeats
     case .gossipRequest: .gossipRequest
     case .gossipReply: .gossipReply
     case .formation: .formation
@@ -64,6 +67,7 @@ public enum NodeMessage: Sendable {
   /// A link does not send the message unless both of its ends support this level.
   @inlinable public var level: FormatLevel {
     switch self {
+    case .attachmentHeartbeats: .fourth
     // Every node that can open a link knows these.
     case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .request, .reply, .sharedPush, .gossipRequest,
       .gossipReply,
@@ -100,7 +104,7 @@ public enum NodeMessage: Sendable {
       case .feature(let reply): reply.isBulk ? .bulk : .live
       case .read, .history, .owned: .bulk
       }
-    case .sharedPush: .live
+    case .sharedPush, .attachmentHeartbeats: .live
     case .statusRequest, .statusReply, .question: .bulk
     }
   }
@@ -145,7 +149,7 @@ public enum NodeMessage: Sendable {
     case .sharedPush(let shared): shared.whole.shard
     case .reply(_, let reply): reply.shard
     case .hello, .disconnect, .ping, .pong, .heartbeats, .gossipRequest, .gossipReply, .formation, .statusRequest,
-      .statusReply, .question, .settings, .shardMap:
+      .statusReply, .question, .settings, .shardMap, .attachmentHeartbeats:
       nil
     }
   }

@@ -17,10 +17,6 @@ private let wantsAnswer: UInt8 = 1
 private let hasCondition: UInt8 = 2
 private let continuesRequest: UInt8 = 4
 private let isFromServer: UInt8 = 8
-/// Only edges of 0.4.0 set these two, and an account of four bytes follows the first. Both are ignored. Release 0.6.0 can
-/// delete them.
-private let hasAccount: UInt8 = 16
-private let hasOwnLimit: UInt8 = 32
 
 extension ShardRequest {
   func encode(into buffer: inout ByteBuffer) throws(WireError) {
@@ -199,12 +195,9 @@ extension FieldReader<WireError> {
     entries.reserveCapacity(count)
     for _ in 0..<count {
       let flags = try u8()
-      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer | hasAccount | hasOwnLimit else {
-        throw .unknownPart(flags)
-      }
+      guard flags <= wantsAnswer | hasCondition | continuesRequest | isFromServer else { throw .unknownPart(flags) }
       let ticket = try ticket()
       let head = flags & hasCondition != 0 ? try clientOffset() : nil
-      if flags & hasAccount != 0 { _ = try u32() }
       entries.append(
         PublishEntry(
           ticket: ticket, length: 0, expectedHead: head, wantsAnswer: flags & wantsAnswer != 0,

@@ -91,4 +91,5 @@ public enum WireKind: UInt8, Hashable, Sendable, CaseIterable {
   case settings = 16
   case shardMap = 17
   case sharedPush = 18
+  case attachmentHeartbeats = 19
 }

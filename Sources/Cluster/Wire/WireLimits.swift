@@ -21,6 +21,8 @@ public enum WireLimits {
   public static let heartbeats = 2 * shards
   /// The size of one heartbeat.
   public static let heartbeatBytes = 64
+  /// Heartbeats of attachments in one message.
+  public static let attachmentHeartbeats = 1024
   /// Records in one batch of publishes.
   public static let publishes = PublishBatch.maximumRecords
   /// Filters that one interest change adds or removes.

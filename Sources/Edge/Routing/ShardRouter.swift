@@ -308,7 +308,9 @@ public struct ShardRouter: ~Copyable {
   /// Handles timeouts. Call this every 20 to 100 ms.
   public mutating func tick(at now: Instant, into output: inout RouterOutput) {
     if now >= nextHeartbeat {
-      nextHeartbeat = now + Attachment.heartbeatInterval
+      // All event loops of a node have the same clock, so their heartbeats are due together, and can share a message.
+      let interval = Attachment.heartbeatInterval.nanoseconds
+      nextHeartbeat = Instant(nanoseconds: (now.nanoseconds / interval + 1) * interval)
       for index in routes.indices { routes[index].attachment?.isHeartbeatDue = true }
     }
     for index in routes.indices where routes[index].isBusy {

@@ -71,5 +71,5 @@ public final class TidingsNode {
   }
 
   /// Whether a majority of the brokers has confirmed the node's time.
-  package var isClockSettled: Bool { run?.plan.sharedState.isClockSettled ?? false }
+  package var isClockSettled: Bool { run?.plan.sharedState.settledClock != nil }
 }

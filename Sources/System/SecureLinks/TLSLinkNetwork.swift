@@ -43,4 +43,9 @@ public final class TLSLinkNetwork: LinkNetwork {
   }
 
   public func accept(_ socket: FileDescriptor) -> any LinkStream { TLSLinkStream(socket, isAccepted: true, self) }
+
+  public func adopt(_ stream: any LinkStream) {
+    guard let stream = stream as? TLSLinkStream else { preconditionFailure("all streams of a node are of one kind") }
+    stream.move(to: self)
+  }
 }

@@ -11,7 +11,7 @@ final class TLSLinkStream: LinkStream {
   private static let bytesPerSend = 64 << 10
 
   private let socket: FileDescriptor
-  private let network: TLSLinkNetwork
+  private var network: TLSLinkNetwork
   /// nil until the socket is connected.
   private var tls: TLSLinkConnection?
   /// Records that the socket has not accepted yet.
@@ -41,6 +41,13 @@ final class TLSLinkStream: LinkStream {
     } catch {
       throw .unreachable("\(error)")
     }
+  }
+
+  func unwatch() { network.loop.unwatch(socket) }
+
+  func move(to network: TLSLinkNetwork) {
+    self.network = network
+    tls?.connection.use(network.records)
   }
 
   func handle(_ readiness: Readiness) throws(LinkStreamError) {

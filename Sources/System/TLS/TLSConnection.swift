@@ -28,7 +28,7 @@ public final class TLSConnection {
   /// 5.5). OpenSSL does not count.
   static let recordsPerKey = 1 << 24
 
-  private let records: TLSRecords
+  private var records: TLSRecords
   /// Keeps the context alive, which OpenSSL's functions use.
   private let context: AnyObject
   /// OpenSSL's connection, an `SSL`.
@@ -49,8 +49,7 @@ public final class TLSConnection {
     self.handle = handle
     self.context = context
     self.records = records
-    let bio = records.makeBIO()
-    SSL_set_bio(handle, bio, bio)
+    use(records)
   }
 
   /// The server's side of a new connection.
@@ -59,6 +58,13 @@ public final class TLSConnection {
   }
 
   deinit { SSL_free(handle) }
+
+  /// Continues with the buffers of another event loop. Between two calls, the old ones hold nothing of this connection.
+  public func use(_ records: TLSRecords) {
+    self.records = records
+    let bio = records.makeBIO()
+    SSL_set_bio(handle, bio, bio)
+  }
 
   /// Begins the handshake as the client.
   func sendHello() {

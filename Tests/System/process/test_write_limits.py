@@ -104,7 +104,6 @@ class WriteLimitTests(unittest.TestCase):
         self.assertIn("eve", follow(self.notices(), "refusals", "--url", self.node.url, "--token", token))
         metrics = self.node.get("/metrics", bearer("root", admin=True))[2].decode()
         self.assertRegex(metrics, r'tidings_account_refusals{limit="writes",account="user:eve"} [1-9]')
-        self.assertRegex(metrics, r'tidings_payer_refusals{limit="writes",payer="user:eve"} [1-9]')
         self.assertEqual(
             self.node.json("/v1/access", eve)["limits"],
             [{"account": "user:eve", "writeBytes": MiB, "writeSeconds": 86_400}],

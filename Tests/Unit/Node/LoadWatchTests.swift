@@ -23,17 +23,17 @@ import Testing
     #expect(notice?.hasPrefix("shard 3: its event loop is 80 % busy with 30000 messages a second;") == true)
   }
 
-  @Test("Copies and reads make a shard busy, however few messages it stores", arguments: [LoopWork.links, .shardJobs])
-  func fewMessages(work: LoopWork) {
-    let notice = load([work: 8], leading: [(ShardID(0), 100)]).busyShard?.notice
-    #expect(notice?.contains("most of its time goes to \(work);") == true)
+  @Test("Reads make a shard busy, however few messages it stores")
+  func fewMessages() {
+    let notice = load([.shardJobs: 8], leading: [(ShardID(0), 100)]).busyShard?.notice
+    #expect(notice?.contains("most of its time goes to \(LoopWork.shardJobs);") == true)
   }
 
   @Test("A loop that copies a shard to a new replica advises no split")
   func copying() {
     var watch = LoadWatch(at: .zero)
     let load = watch.sample(
-      worked: [.links: .seconds(8)], published: [(ShardID(0), 0)], isCopying: true, at: .zero + LoadWatch.period)
+      worked: [.replicas: .seconds(8)], published: [(ShardID(0), 0)], isCopying: true, at: .zero + LoadWatch.period)
     #expect(load.isBusy && load.busyShard == nil)
   }
 
@@ -44,9 +44,12 @@ import Testing
     #expect(load.notice(about: "loop", storesShards: true)?.hasSuffix("more edges would take clients from it") == true)
   }
 
-  @Test("A broker whose links are busy advises against more edges, and a loop with time left advises nothing")
+  @Test(
+    "A broker whose links are busy advises more event loops and no split, and a loop with time left advises nothing")
   func links() {
-    #expect(load([.links: 7]).notice(about: "loop", storesShards: true)?.contains("edges would add to that") == true)
+    let busy = load([.links: 7], leading: [(ShardID(0), 900_000)])
+    #expect(busy.busyShard == nil)
+    #expect(busy.notice(about: "loop", storesShards: true)?.contains("more event loops") == true)
     #expect(load([.links: 6]).notice(about: "loop", storesShards: true) == nil)
   }
 }

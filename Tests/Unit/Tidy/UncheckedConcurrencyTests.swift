@@ -13,6 +13,7 @@ struct UncheckedConcurrencyTests {
       "a lock protects all variables; Mutex would need newer systems of Apple",
     "Sources/Base/Core/Bytes/CompactBytes.swift": "nothing writes to the memory once it is shared",
     "Sources/Base/ShardAPI/ShardRequest.swift": "a batch is passed on, never shared",
+    "Sources/Cluster/Links/LinkPort+Moving.swift": "a link is passed on, never shared",
     "Sources/Broker/Broker/BrokerMessage.swift": "a new replica is passed on, never shared",
     "Sources/Broker/Replica/Splitting/Birth.swift": "the state is a value, and nothing changes this copy of it",
     "Sources/Broker/Replica/Computation.swift":

@@ -1,10 +1,12 @@
 internal import Broker
+internal import Clocks
 internal import Configuration
 internal import Core
 internal import Disks
 internal import EdgeKit
 internal import Hosting
 internal import Journal
+internal import Links
 internal import Logging
 internal import Placement
 internal import Replica
@@ -35,6 +37,7 @@ final class NodePlan: Sendable {
   let listeners: [[ClientListener]]
   let sharedState = NodeSharedState()
   let clientCounts = ClientCounts()
+  let queuedLinkBytes = QueuedLinkBytes()
   /// nil: everybody may do everything.
   let access: AccessStore?
   let log: Log
@@ -343,7 +346,7 @@ final class NodeSharedState: Sendable {
     var unrelatedCluster: ClusterID?
     var awaitsEvidence = true
     var clockProblem: String?
-    var isClockSettled = false
+    var settledClock: NodeClock?
     var rulesFrom: String?
     var history = StatusHistory()
     var health = OwnHealth()
@@ -404,11 +407,12 @@ final class NodeSharedState: Sendable {
 
   /// What is wrong with this machine's clock, as a sentence.
   var clockProblem: String? { state.withLock { $0.clockProblem } }
-  var isClockSettled: Bool { state.withLock { $0.isClockSettled } }
-  func setClock(problem: String?, isSettled: Bool) {
+  /// Nil until the node knows the cluster's time.
+  var settledClock: NodeClock? { state.withLock { $0.settledClock } }
+  func setClock(_ clock: NodeClock, problem: String?) {
     state.withLock {
       $0.clockProblem = problem
-      $0.isClockSettled = isSettled
+      $0.settledClock = clock.isSettled ? clock : nil
     }
   }
 

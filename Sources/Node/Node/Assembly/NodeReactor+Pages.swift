@@ -24,7 +24,8 @@ extension NodeReactor {
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, readerWait: routing.readerWait(at: loop.now),
-      clusterPort: clusterService?.peers.portReport, load: load,
+      clusterPort: clusterService?.peers.portReport, links: edgeLinks?.report,
+      unstoredDropped: stallGuards.reduce(edgeLinks?.unstoredDropped ?? 0) { $0 + $1.unstoredDropped }, load: load,
       mapVersion: usedMap.version, publishing: publishing, turnTimes: loop.turnTimes)
   }
 

@@ -98,9 +98,15 @@ extension NodeReactor: ShardTransport {
 
   func flushMailboxes() {
     for reactor in outgoing.indices where !outgoing[reactor].isEmpty {
-      plan.mailboxes[reactor].post(contentsOf: outgoing[reactor])
+      let mailbox = plan.mailboxes[reactor]
+      stallGuards[reactor].prepare(&outgoing[reactor], receipts: mailbox.receiptCount, at: loop.runningTime)
+      mailbox.post(contentsOf: outgoing[reactor])
       outgoing[reactor].clear()
     }
+  }
+
+  func isStalled(loop reactor: Int) -> Bool {
+    stallGuards[reactor].isStalled(receipts: plan.mailboxes[reactor].receiptCount, at: loop.runningTime)
   }
 
   func send(_ message: ReactorMessage, to reactor: Int) { outgoing[reactor].append(message) }

@@ -48,10 +48,16 @@ final class NodeReactor: EventLoopApplication {
   var routing: EdgeRouting!
   /// Only on the first reactor.
   var clusterService: ClusterService?
+  /// Only on the other reactors, from their first link on.
+  private var adoptedLinks: AdoptedLinks?
+  /// Nil on a reactor without links.
+  private(set) var edgeLinks: EdgeLinks?
   /// Messages for other nodes, collected during this turn.
   var peerOutbox = PeerOutbox()
   var localReplies: [ShardReply] = []
+  /// For each reactor.
   var outgoing: [[ReactorMessage]]
+  var stallGuards: [StallGuard]
   var isClosing = false
   private var hasClosedClients = false
   var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
@@ -81,6 +87,7 @@ final class NodeReactor: EventLoopApplication {
     loadWatch = LoadWatch(at: loop.now)
     statusNotifier = StatusNotifier(at: loop.now)
     outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
+    stallGuards = [StallGuard](repeating: StallGuard(), count: plan.reactors)
   }
 
   // MARK: Start and stop
@@ -111,11 +118,8 @@ final class NodeReactor: EventLoopApplication {
     routing = EdgeRouting(router) { [unowned self] in send($0) }
     if broker != nil, !plan.clusterPlan.awaitsBrokers { routing.brokerConnected(plan.node) }
     if index == 0 {
-      clusterService = ClusterService(
-        plan: plan, loop: loop, ask: { [unowned self] shard, request in send(request, to: shard) },
-        post: { [unowned self] message, reactor in
-          if reactor == index { handle(message) } else { outgoing[reactor].append(message) }
-        })
+      clusterService = ClusterService(on: self)
+      edgeLinks = clusterService?.port?.edgeLinks
     }
     do throws(BrokerError) {
       try broker?.open(at: loop.now)
@@ -148,12 +152,7 @@ final class NodeReactor: EventLoopApplication {
           outgoing[Int(edge.value)].append(.localReplies(replies))
         }
       },
-      postToRemoteEdges: { [unowned self] replies in
-        guard let port = clusterService?.port else { return outgoing[0].append(.toRemoteEdges(replies)) }
-        begin(.links)
-        port.answer(replies)
-        begin(.shardRequests)
-      },
+      postToRemoteEdges: { [unowned self] in sendToRemoteEdges($0) },
       postToPeer: { [unowned self] node, shard, message in peerOutbox.add(message, of: shard, to: node) },
       postOrder: { [unowned self] node, shard, order in peerOutbox.add(.order(shard, order), to: node) },
       onFact: { [unowned self] shard, fact in
@@ -168,12 +167,22 @@ final class NodeReactor: EventLoopApplication {
     return broker
   }
 
+  private func sendToRemoteEdges(_ replies: [AddressedReply]) {
+    replies.forEachLoopOfLinks(among: plan.reactors) { reactor, replies in
+      guard reactor == index else { return outgoing[reactor].append(.toRemoteEdges(replies)) }
+      begin(.links)
+      edgeLinks?.answer(replies)
+      begin(.shardRequests)
+    }
+  }
+
   func stopped() {
     for (box, _) in acceptors { box.close() }
     // If the node restarts its reactors as a member of its cluster, the old connections would lead nowhere.
     edge.closeAll()
     for database in databases { database.close() }
     clusterService?.port?.close()
+    adoptedLinks?.edgeLinks.links.close(sending: nil)
     plan.sharedState.reactorEnded()
   }
 
@@ -219,6 +228,7 @@ final class NodeReactor: EventLoopApplication {
     default:
       begin(.links)
       clusterService?.port?.ready(token, readiness)
+      adoptedLinks?.edgeLinks.links.ready(token, readiness)
     }
   }
 
@@ -269,10 +279,13 @@ final class NodeReactor: EventLoopApplication {
           "listen", "The node no longer accepts clients on one of its addresses. Restart the node.",
           ["error": LogValue(error)])
       }
+    case let kind where ClusterPort.ownsTimer(kind):
+      begin(.links)
+      clusterService?.port?.expired(timer)
+      adoptedLinks?.edgeLinks.links.expired(timer)
     default:
-      let isOfLinks = ClusterPort.ownsTimer(token.kind)
-      begin(isOfLinks ? .links : .clientTimers)
-      if isOfLinks { clusterService?.port?.expired(timer) } else { edge.timerFired(timer) }
+      begin(.clientTimers)
+      edge.timerFired(timer)
     }
   }
 
@@ -339,6 +352,11 @@ final class NodeReactor: EventLoopApplication {
     }
   }
 
+  /// Unlike `send`, this handles a message for this reactor at once.
+  func post(_ message: ReactorMessage, to reactor: Int) {
+    if reactor == index { handle(message) } else { outgoing[reactor].append(message) }
+  }
+
   private func handle(_ mailboxMessage: ReactorMessage) {
     switch mailboxMessage {
     case .broker(let brokerMessage): broker?.receive(brokerMessage, at: loop.now, wall: loop.wallTime)
@@ -351,7 +369,14 @@ final class NodeReactor: EventLoopApplication {
       broker?.timeDoubtedSince = doubtedSince
       edge.setTimeUsable(isUsable)
     case .toPeer(let node, let messages): for message in messages { clusterService?.peers.send(message, to: node) }
-    case .toRemoteEdges(let replies): clusterService?.port?.answer(replies)
+    case .remoteRequest(let shard, let request, let link):
+      if !link.isReplaced { broker?.receive(.request(shard, request), at: loop.now, wall: loop.wallTime) }
+    case .toRemoteEdges(let replies): edgeLinks?.answer(replies)
+    case .linkOrder(let link, let order): execute(order, for: link)
+    case .linkReceived(let link, let message): clusterService?.received(message, from: link.peer)
+    case .linkIssue(let issue): clusterService?.reportIssue(issue)
+    case .linkEnded(let link):
+      clusterService?.unlinked(link.peer.node, dialled: false, connection: link.peer.connection)
     case .joinAddresses(let addresses, let problems): clusterService?.port?.joinGossip(addresses, problems)
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
@@ -380,6 +405,13 @@ final class NodeReactor: EventLoopApplication {
     }
   }
 
+  private func execute(_ order: LinkOrder, for link: AcceptedLink) {
+    let adopted = adoptedLinks ?? AdoptedLinks(on: self)
+    adoptedLinks = adopted
+    edgeLinks = adopted.edgeLinks
+    adopted.execute(order, for: link)
+  }
+
   private func useSettings() {
     let settings = plan.settings.current
     edge.use(settings)
@@ -387,7 +419,7 @@ final class NodeReactor: EventLoopApplication {
     clusterService?.settings.announce(settings)
   }
 
-  private func useShardMap() {
+  func useShardMap() {
     guard let map = plan.knownMap.newer(than: shardMap) else { return }
     shardMap = map
     clusterService?.settings.announce(map)
@@ -460,9 +492,11 @@ final class NodeReactor: EventLoopApplication {
     flushOutgoing()
     edge.flushOutput()
     flushOutgoing()
-    if let port = clusterService?.port {
+    if let edgeLinks {
       begin(.links)
-      port.links.flush()
+      edgeLinks.links.flush()
+      // A write can end a link.
+      flushMailboxes()
     }
     if !localReplies.isEmpty || routing.hasReplies || broker?.hasJobs == true { loop.requestImmediateTurn() }
   }
@@ -471,8 +505,8 @@ final class NodeReactor: EventLoopApplication {
 extension ReactorMessage {
   fileprivate var work: LoopWork {
     switch self {
-    case .broker: .replicas
-    case .toPeer, .toRemoteEdges: .links
+    case .broker, .remoteRequest: .replicas
+    case .toPeer, .toRemoteEdges, .linkOrder, .linkReceived: .links
     case .accessChanged: .accessRules
     case .requestReport, .report: .status
     default: .mailbox

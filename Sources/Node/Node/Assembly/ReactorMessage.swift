@@ -3,6 +3,7 @@ internal import Broker
 internal import Core
 internal import EdgeKit
 internal import Hosting
+internal import Links
 internal import Replica
 internal import ShardAPI
 internal import Wire
@@ -19,8 +20,16 @@ enum ReactorMessage: Sendable {
   case setTime(offset: Int64, isUsable: Bool, doubtedSince: WallTime?)
   /// For another node. The first reactor sends them.
   case toPeer(NodeID, [NodeMessage])
-  /// For the reactors of other nodes. The first reactor sends them.
+  /// A request of a reactor of another node, for a shard of this reactor.
+  case remoteRequest(ShardID, ShardRequest, AcceptedLink)
+  /// For the reactors of other nodes, whose links this reactor has.
   case toRemoteEdges([AddressedReply])
+  /// From the first reactor to the one that has a link.
+  indirect case linkOrder(AcceptedLink, LinkOrder)
+  /// From the reactor that has a link to the first one.
+  indirect case linkReceived(AcceptedLink, NodeMessage)
+  indirect case linkIssue(LinkIssue)
+  case linkEnded(AcceptedLink)
   /// The addresses that the names in `--join` resolve to, and the errors for names that do not resolve.
   case joinAddresses([SocketAddress], [String])
   /// Every shard of every reactor is open: start to accept clients.

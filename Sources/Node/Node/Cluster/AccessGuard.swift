@@ -109,7 +109,7 @@ final class AccessGuard {
     peers.announceProfile()
     // Gossip is slower than the next message on a link. A new link begins with a hello that has the news.
     for link in exchange(&openLinks, with: []) {
-      peers.port?.links.close(link: link, because: "the cluster has access control now")
+      peers.port?.accepted.close(link, because: "the cluster has access control now")
     }
   }
 

@@ -34,11 +34,9 @@ final class ClusterPort {
   let links: LinkPort
   /// nil until the node has started.
   private(set) var gossip: GossipPort?
-  var remoteEdges = RemoteEdges()
-  /// Unstored messages that no link has taken. One that was for several event loops counts for each.
-  private(set) var unstoredDropped = 0
-  /// The links on which other nodes can send requests.
-  var acceptedLinks: [(node: NodeID, connection: ConnectionID)] = []
+  /// The links on which other nodes can send requests: all of this node, and those that stay on this event loop.
+  let accepted: AcceptedLinks
+  let edgeLinks: EdgeLinks
   private let node: NodePlan
   private let loop: EventLoop<NodeReactor>
   private let network: any LinkNetwork
@@ -49,10 +47,10 @@ final class ClusterPort {
   private var areAllSeedsResolved = false
   private static let resolverTimeout = TimeSpan.seconds(3)
 
-  init(_ plan: Plan, of node: NodePlan, loop: EventLoop<NodeReactor>, host: any LinkHost) {
+  init(_ plan: Plan, on reactor: NodeReactor, host: any LinkHost) {
     self.plan = plan
-    self.node = node
-    self.loop = loop
+    node = reactor.plan
+    loop = reactor.loop
     network = node.connections.linkNetwork(on: loop)
     var hello = NodeHello(
       levels: node.configuration.levels, cluster: node.hasCluster ? node.cluster : nil, node: node.node,
@@ -64,11 +62,9 @@ final class ClusterPort {
     hello.brokers = plan.brokerNames
     hello.accessControl = node.accessControl
     hello.rulesFrom = node.sharedState.rulesFrom
-    var settings = node.configuration.links
-    settings.liveBytes = node.configuration.memory.link(atMost: settings.liveBytes)
-    settings.budgetBytes = node.configuration.memory.links(atMost: settings.budgetBytes)
-    links = LinkPort(
-      settings: settings, network: network, own: hello, loop: loop, host: host, seed: node.seed ^ 0x11235)
+    links = node.makeLinkPort(network, own: hello, loop: loop, host: host)
+    accepted = AcceptedLinks(of: links, on: reactor)
+    edgeLinks = EdgeLinks(links, on: reactor)
   }
 
   // MARK: Start and stop
@@ -137,12 +133,6 @@ final class ClusterPort {
 
   var leadsOnlyToRestoredCluster: Bool { areAllSeedsResolved && gossip?.areAllSeedsRestored == true }
 
-  func countDropped(unstored pieces: [Bytes]) {
-    for piece in pieces {
-      unstoredDropped += piece.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
-    }
-  }
-
   /// Each attempt resolves all names in `--join` again, and uses all addresses of a name. They arrive as a message.
   func resolveJoinAddresses() {
     guard !plan.join.isEmpty, resolvingSince == nil else { return }
@@ -181,6 +171,17 @@ final class ClusterPort {
     for problem in problems { node.log.debug("join", "Cannot resolve an address in --join: \(problem)") }
     areAllSeedsResolved = problems.isEmpty
     gossip?.join(addresses.isEmpty ? plan.earlierBrokers : addresses)
+  }
+}
+
+extension NodePlan {
+  func makeLinkPort(_ network: any LinkNetwork, own: NodeHello, loop: any LoopControl, host: any LinkHost) -> LinkPort {
+    var settings = configuration.links
+    settings.liveBytes = configuration.memory.link(atMost: settings.liveBytes)
+    settings.budgetBytes = configuration.memory.links(atMost: settings.budgetBytes)
+    return LinkPort(
+      settings: settings, network: network, own: own, loop: loop, host: host, seed: seed ^ 0x11235,
+      queued: queuedLinkBytes)
   }
 }
 

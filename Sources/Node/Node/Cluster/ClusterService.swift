@@ -38,13 +38,10 @@ final class ClusterService: LinkHost, GossipHost {
   /// Members without a cluster. They begin a new run when they get one, which is no restart of their process.
   private var newcomers: Set<NodeID> = []
 
-  init(
-    plan: NodePlan, loop: EventLoop<NodeReactor>, ask: @escaping (ShardID, ShardRequest) -> Void,
-    post: @escaping (ReactorMessage, Int) -> Void
-  ) {
-    self.plan = plan
-    peers = Peers(plan: plan, loop: loop, post: post)
-    membership = MembershipService(peers, ask: ask)
+  init(on reactor: NodeReactor) {
+    plan = reactor.plan
+    peers = Peers(plan: plan, loop: reactor.loop) { [unowned reactor] in reactor.post($0, to: $1) }
+    membership = MembershipService(peers) { [unowned reactor] shard, request in reactor.send(request, to: shard) }
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
     accessGuard = AccessGuard(peers)
@@ -52,12 +49,12 @@ final class ClusterService: LinkHost, GossipHost {
     settings = SettingsService(peers)
     saver = KnowledgeSaver(plan)
     placement = PlacementService(peers, membership)
-    peers.port = plan.clusterPlan.port.map { ClusterPort($0, of: plan, loop: loop, host: self) }
+    peers.port = plan.clusterPlan.port.map { ClusterPort($0, on: reactor, host: self) }
   }
 
   var port: ClusterPort? { peers.port }
-  var clocks: PeerClocks { timekeeper.clocks }
-  var uptime: Instant { timekeeper.uptime }
+  var clocks: PeerClocks { plan.clocks }
+  var uptime: Instant { plan.uptime }
   private var members: [Member] { peers.members }
 
   // MARK: Start and stop
@@ -116,8 +113,8 @@ final class ClusterService: LinkHost, GossipHost {
   func announceLeadership(of shard: ShardID) {
     let notice = ShardReply.newLeader(plan.node, of: shard)
     peers.postToAll(.brokerReplies([notice], from: plan.node))
-    for link in port?.acceptedLinks ?? [] {
-      port?.links.answer(.reply(edge: EdgeReactorID(0), notice), on: link.connection)
+    for link in port?.accepted.all ?? [] {
+      port?.accepted.answer(.reply(edge: EdgeReactorID(0), notice), on: link.peer.connection)
     }
   }
 
@@ -130,7 +127,7 @@ final class ClusterService: LinkHost, GossipHost {
     accessGuard.linked(hello, connection: connection)
     // The link must be listed first. Handling its hello can announce a map that another event loop has learned, and
     // each map is announced only once.
-    if !dialled { port?.acceptedLinks.append((hello.node, connection)) }
+    if !dialled { port?.accepted.add(hello, connection: connection) }
     settings.linked(hello, dialled: dialled, connection: connection)
     guard dialled, hello.roles.contains(.broker) else { return }
     guard plan.hasCluster else { return joining.linked(to: hello) }
@@ -150,9 +147,7 @@ final class ClusterService: LinkHost, GossipHost {
       peers.postToAll(.brokerLink(node, isUp: false))
       plan.sharedState.statusChanged()
     } else {
-      port?.acceptedLinks.removeAll { $0.connection == connection }
-      guard let removed = port?.remoteEdges.remove(connection), !removed.isEmpty else { return }
-      peers.postToAll(.broker(.edgesRemoved(removed)))
+      port?.accepted.remove(connection)
     }
   }
 
@@ -168,15 +163,7 @@ final class ClusterService: LinkHost, GossipHost {
       guard settings.levelOfPeers.number <= saver.level.number || message.lane == .urgent else { return }
       forward(content, of: shard, from: peer)
     case .heartbeats(let beats): for beat in beats { forward(beat.message, of: beat.shard, from: peer) }
-    case .request(let shard, var request):
-      guard let port, plan.hasCluster, !peer.dialled, plan.hasShards else { return }
-      guard isValid(shard), let edge = port.remoteEdges.number(of: request.edge, on: peer.connection) else {
-        // The edge has a newer map, or names a loop that cannot exist. Without an answer, it would wait for ever.
-        port.links.answer(.reply(edge: request.edge, request.refused(.notLeader(nil), by: shard)), on: peer.connection)
-        return
-      }
-      request.edge = edge
-      peers.post(.broker(.request(shard, request)), peers.owner(of: shard))
+    case .request(let shard, let request): port?.edgeLinks.receive(request, for: shard, on: peer.connection)
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
       let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
@@ -191,7 +178,7 @@ final class ClusterService: LinkHost, GossipHost {
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):
       for page in peers.pages(for: ticket) {
-        port?.links.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection)
+        port?.accepted.offer(.statusReply(ticket: ticket, page), bytes: page.count, on: peer.connection)
       }
     case .statusReply(let ticket, let bytes): peers.receive(reports: bytes, ticket: ticket, from: peer.node)
     case .order(let shard, let order):
@@ -200,7 +187,7 @@ final class ClusterService: LinkHost, GossipHost {
     case .settings(let new): settings.received(new)
     case .shardMap(let new): settings.received(new)
     case .question(let message): peers.route(message)
-    case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply: break
+    case .hello, .disconnect, .ping, .pong, .gossipRequest, .gossipReply, .attachmentHeartbeats: break
     }
   }
 

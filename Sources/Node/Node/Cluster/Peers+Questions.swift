@@ -35,8 +35,8 @@ extension Peers {
 
   private func offer(_ message: QuestionMessage, to node: NodeID) -> Bool {
     guard let port,
-      let link = port.links.link(to: node) ?? port.acceptedLinks.last(where: { $0.node == node })?.connection
+      let link = port.links.link(to: node) ?? port.accepted.all.last(where: { $0.peer.node == node })?.peer.connection
     else { return false }
-    return port.links.offer(.question(message), bytes: message.contentBytes, on: link)
+    return port.accepted.offer(.question(message), bytes: message.contentBytes, on: link)
   }
 }

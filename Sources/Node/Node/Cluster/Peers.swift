@@ -95,7 +95,7 @@ final class Peers {
 
   func send(_ message: NodeMessage, to node: NodeID) {
     guard let port, !port.links.send(message, to: node), case .request(_, let request) = message else { return }
-    if case .unstored(let records) = request.operation { port.countDropped(unstored: [records]) }
+    if case .unstored(let records) = request.operation { port.edgeLinks.unstoredDropped += records.recordCount }
   }
 
   func owner(of shard: ShardID) -> Int { plan.owner(of: shard, in: shardMap) }
@@ -240,14 +240,10 @@ final class Peers {
 
   var portReport: ClusterPortReport? {
     guard let port, let gossip = port.gossip else { return nil }
-    let status = port.links.status
     return ClusterPortReport(
-      links: port.links.counters, linkCount: status.count { $0.state == .linked },
-      queuedBytes: status.reduce(0) { $0 + $1.queuedBytes }, gossip: gossip.node.counters, packets: gossip.portCounters,
-      membersAlive: gossip.node.liveCount, remoteEdges: port.remoteEdges.count, unreachable: unreachable,
-      unsteady: PathWatch.unsteady(among: paths.filter { isLinked(to: $0.broker) }),
-      unstoredDropped: port.unstoredDropped,
-      lateNodes: port.links.nodes(waitingFor: NodeReportBuilder.lateDelivery))
+      gossip: gossip.node.counters, packets: gossip.portCounters,
+      membersAlive: gossip.node.liveCount, unreachable: unreachable,
+      unsteady: PathWatch.unsteady(among: paths.filter { isLinked(to: $0.broker) }))
   }
 
   private func isLinked(to node: NodeID) -> Bool { port?.links.isLinked(to: node) ?? false }

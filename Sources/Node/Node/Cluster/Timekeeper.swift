@@ -34,13 +34,6 @@ final class Timekeeper {
   private var plan: NodePlan { peers.plan }
   private var now: Instant { peers.now }
 
-  var clocks: PeerClocks {
-    PeerClocks(
-      system: plan.machine.systemTime(), agreed: clock.isSettled ? clock.time(at: plan.machine.monotonicTime()) : nil)
-  }
-
-  var uptime: Instant { plan.machine.monotonicTime() + plan.machine.suspendedTime() }
-
   func linked(to broker: NodeHello) { links[broker.node] = (broker.name, false) }
 
   func unlinked(from node: NodeID) { links[node] = nil }
@@ -76,7 +69,7 @@ final class Timekeeper {
     let machine = plan.machine
     let brokers = brokerCount
     let slept = machine.suspendedTime()
-    let others = readings.current(at: uptime, suspendedTime: slept)
+    let others = readings.current(at: plan.uptime, suspendedTime: slept)
     let isBroker = plan.clusterPlan.isBroker
     let before = (trouble: clock.finding, offset: clock.offset, wasSettled: clock.isSettled)
     clock.compare(
@@ -98,7 +91,7 @@ final class Timekeeper {
         ["milliseconds": LogValue(moved)])
     }
     let trouble = clock.finding.message(on: name, isAlone: isAlone)
-    plan.sharedState.setClock(problem: trouble, isSettled: clock.isSettled)
+    plan.sharedState.setClock(clock, problem: trouble)
     guard clock.finding.kind != before.trouble.kind else { return }
     if let trouble {
       plan.log.error("clock", trouble)
@@ -107,6 +100,15 @@ final class Timekeeper {
     }
     plan.sharedState.statusChanged()
   }
+}
+
+/// What a link needs for pings, on any event loop. See `LinkHost`.
+extension NodePlan {
+  var clocks: PeerClocks {
+    PeerClocks(system: machine.systemTime(), agreed: sharedState.settledClock?.time(at: machine.monotonicTime()))
+  }
+
+  var uptime: Instant { machine.monotonicTime() + machine.suspendedTime() }
 }
 
 extension NodeClock.Finding {

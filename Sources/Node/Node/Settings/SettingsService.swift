@@ -30,8 +30,8 @@ final class SettingsService {
     guard plan.hasCluster, let theirs = hello.settings, let map = hello.shards else { return }
     if dialled { dialledLinks.append(connection) }
     // The settings and the map may have changed since this node sent its hello.
-    if theirs.version < announced.version { peers.port?.links.answer(.settings(announced), on: connection) }
-    if map.version < peers.shardMap.version { peers.port?.links.answer(.shardMap(peers.shardMap), on: connection) }
+    if theirs.version < announced.version { peers.port?.accepted.answer(.settings(announced), on: connection) }
+    if map.version < peers.shardMap.version { peers.port?.accepted.answer(.shardMap(peers.shardMap), on: connection) }
     received(theirs)
     received(map)
   }
@@ -79,6 +79,8 @@ final class SettingsService {
   private func spread(_ news: NodeMessage) {
     plan.sharedState.statusChanged()
     guard let port = peers.port else { return }
-    for connection in dialledLinks + port.acceptedLinks.map(\.connection) { port.links.answer(news, on: connection) }
+    for connection in dialledLinks + port.accepted.all.map(\.peer.connection) {
+      port.accepted.answer(news, on: connection)
+    }
   }
 }

@@ -36,7 +36,8 @@ struct LoopLoad: Sendable {
       switch (cause, storesShards) {
       case (.clients, _), (.shards, false): "; more edges would take clients from it"
       case (.links, false): "; more edges help if their clients want different topics"
-      case (.links, true): "; more edges would add to that, and more brokers help only if it has several shards"
+      case (.links, true):
+        "; more event loops share the links of edges, and more brokers help only if it has several shards"
       case (.shards, true): "; more brokers help only if it has several shards"
       case (.node, _): ""
       }
@@ -73,8 +74,9 @@ struct LoadWatch {
       percent: Int(min(100, 100 * LoopWork.allCases.map(time).reduce(0, +) / span.nanoseconds)),
       largestWork: LoopWork.allCases.max { time(of: $0) < time(of: $1) } ?? .mailbox,
       cause: LoopWork.Cause.allCases.max { total(of: $0) < total(of: $1) } ?? .node)
-    // A split also divides the pushes to edges and the reads of resuming subscribers, however few messages there are.
-    guard load.isBusy, !isCopying, load.cause == .shards || load.cause == .links else { return load }
+    // A split also divides the reads of resuming subscribers, however few messages there are. It does not relieve a
+    // link, which stays on its event loop and carries the messages of both halves.
+    guard load.isBusy, !isCopying, load.cause == .shards else { return load }
     let shards = published.map { shard, count in
       let added = max(0, Int(count) - Int(publishedBefore[shard] ?? 0))
       return BusyShard(

@@ -167,7 +167,7 @@ struct MetricsPage {
       .counter(
         "tidings_unstored_dropped_total",
         "Unstored messages that a subscriber did not receive because it or its link was behind."),
-      sum { $0.edge.counters.unstoredDropped + ($0.clusterPort?.unstoredDropped ?? 0) })
+      sum { $0.edge.counters.unstoredDropped + $0.unstoredDropped })
     writer.write(
       .counter(
         "tidings_write_timeouts_total",
@@ -205,15 +205,15 @@ struct MetricsPage {
 
   private func refusedAccounts(_ writer: inout MetricsWriter) {
     let refused = RefusedAccounts.recent(in: reports.map(\.edge.refusedAccounts), at: now)
-    func write(_ metric: Metric, label: String) {
-      for entry in refused { writer.write(metric, entry.count, ["limit": entry.limit.rawValue, label: entry.account]) }
-      for limit in LimitKind.allCases where !refused.contains(where: { $0.limit == limit }) {
-        writer.write(metric, 0, ["limit": limit.rawValue, label: ""])
-      }
+    let metric = Metric.gauge(
+      "tidings_account_refusals",
+      "How often a limit has refused or throttled an account, until ten minutes have passed without that.")
+    for entry in refused {
+      writer.write(metric, entry.count, ["limit": entry.limit.rawValue, "account": entry.account])
     }
-    let help = "How often a limit has refused or throttled an account, until ten minutes have passed without that."
-    write(.gauge("tidings_account_refusals", help), label: "account")
-    write(.gauge("tidings_payer_refusals", "Deprecated: use tidings_account_refusals."), label: "payer")
+    for limit in LimitKind.allCases where !refused.contains(where: { $0.limit == limit }) {
+      writer.write(metric, 0, ["limit": limit.rawValue, "account": ""])
+    }
   }
 
   private func shards(_ writer: inout MetricsWriter) {
@@ -371,6 +371,7 @@ struct MetricsPage {
         "tidings_reader_wait_seconds", "How long the oldest unanswered read of a client has been waiting."),
       Int((reports.map(\.readerWait).max() ?? .zero).milliseconds / 1000))
     guard let report = reports.compactMap(\.clusterPort).first else { return }
+    func ofLinks(_ value: (LinksReport) -> Int) -> Int { reports.compactMap(\.links).map(value).reduce(0, +) }
     func sum(_ value: (RouterCounters) -> UInt64) -> Int { Int(reports.reduce(0) { $0 + value($1.routing) }) }
     writer.write(
       .counter(
@@ -386,26 +387,28 @@ struct MetricsPage {
     writer.write(
       .gauge("tidings_unreachable_brokers", "Brokers that are alive, but to which this node has no link."),
       report.unreachable.count)
-    writer.write(.gauge("tidings_links", "Open links to other nodes, in both directions."), report.linkCount)
-    writer.write(.gauge("tidings_link_queued_bytes", "Bytes queued for other nodes."), report.queuedBytes)
+    writer.write(.gauge("tidings_links", "Open links to other nodes, in both directions."), ofLinks(\.linkCount))
+    writer.write(.gauge("tidings_link_queued_bytes", "Bytes queued for other nodes."), ofLinks(\.queuedBytes))
     writer.write(
       .gauge("tidings_remote_event_loops", "Event loops of other nodes that use this node's shards."),
-      report.remoteEdges)
-    writer.write(.counter("tidings_link_reconnects_total", "Links that were opened again."), report.links.reconnects)
-    for (direction, messages) in [("in", report.links.messagesReceived), ("out", report.links.messagesSent)] {
+      ofLinks(\.remoteLoops))
+    writer.write(
+      .counter("tidings_link_reconnects_total", "Links that were opened again."), ofLinks(\.counters.reconnects))
+    for (direction, messages) in [
+      ("in", ofLinks(\.counters.messagesReceived)), ("out", ofLinks(\.counters.messagesSent)),
+    ] {
       writer.write(
         .counter("tidings_link_messages_total", "Messages from and to other nodes."), messages, ["direction": direction]
       )
     }
-    for (direction, bytes) in [("in", report.links.bytesReceived), ("out", report.links.bytesSent)] {
+    for (direction, bytes) in [("in", ofLinks(\.counters.bytesReceived)), ("out", ofLinks(\.counters.bytesSent))] {
       writer.write(.counter("tidings_link_bytes_total", "Encrypted bytes on links."), bytes, ["direction": direction])
     }
     writer.write(
       .counter(
         "tidings_link_refusals_total",
         "Refused links: another secret or cluster, removed node, silent, forged or unreadable."),
-      report.links.handshakesRefused + report.links.unidentifiedDropped + report.links.invalidFrames
-        + refusals(report.links))
+      ofLinks { refusals($0.counters) })
     writer.write(
       .counter("tidings_gossip_packets_refused_total", "Gossip packets that could not be decrypted or decoded."),
       report.packets.malformed + report.packets.unknownKey + report.packets.forged + report.gossip.refused)
@@ -414,6 +417,7 @@ struct MetricsPage {
   }
 
   private func refusals(_ links: LinkCounters) -> Int {
-    NodeDisconnect.Reason.allCases.reduce(0) { $0 + Int(links.wire[$1]) }
+    links.handshakesRefused + links.unidentifiedDropped + links.invalidFrames
+      + NodeDisconnect.Reason.allCases.reduce(0) { $0 + Int(links.wire[$1]) }
   }
 }

@@ -142,7 +142,7 @@ struct NodeReportBuilder {
   /// They contain no figures, because each change of a problem is sent to all nodes at once.
   private var lateDeliveries: [String] {
     let name = plan.configuration.name
-    var late = reports.compactMap(\.clusterPort).flatMap(\.lateNodes).map {
+    var late = reports.compactMap(\.links).flatMap(\.lateNodes).sorted().map {
       ($0, "they are queued on its link from \(name)")
     }
     if reports.contains(where: { $0.edge.catchUpTime >= Self.lateDelivery }) {

@@ -23,6 +23,10 @@ struct ReactorReport: Sendable {
   var readerWait = TimeSpan.zero
   /// Only from the reactor that has the cluster port.
   var clusterPort: ClusterPortReport?
+  /// Only from a reactor that has links.
+  var links: LinksReport?
+  /// Unstored messages for which a link had no room, or whose event loop was stalled.
+  var unstoredDropped = 0
   /// Nil in the first seconds.
   var load: LoopLoad?
   /// The version of the newest shard map that this event loop's clients can use.
@@ -33,19 +37,22 @@ struct ReactorReport: Sendable {
 
 /// The counters of the cluster port.
 struct ClusterPortReport: Sendable {
-  var links: LinkCounters
-  var linkCount: Int
-  var queuedBytes: Int
   var gossip: GossipCounters
   var packets: GossipPort.Counters
   var membersAlive: Int
-  var remoteEdges: Int
   /// Brokers that are alive according to gossip, but to which this node has no link.
   var unreachable: [NodeID]
   /// See `NodeView.unsteady`.
   var unsteady: [NodeID]
-  /// See `ClusterPort.unstoredDropped`.
-  var unstoredDropped: Int
+}
+
+/// The links of one reactor.
+struct LinksReport: Sendable {
+  var counters: LinkCounters
+  var linkCount: Int
+  var queuedBytes: Int
+  /// The event loops of other nodes that have sent requests.
+  var remoteLoops: Int
   /// The nodes whose live messages wait too long in their links.
   var lateNodes: [String]
 }

@@ -64,10 +64,11 @@ extension SimulatedConnections: LinkNetwork {
     Stream(SimulatedSocket.connect(from: process, nil, to: address, process.cluster), self)
   }
   func accept(_ socket: FileDescriptor) -> any LinkStream { Stream(self[socket], self) }
+  func adopt(_ stream: any LinkStream) { (stream as! Stream).connections = self }
 
   private final class Stream: LinkStream {
     private let socket: SimulatedSocket
-    private let connections: SimulatedConnections
+    var connections: SimulatedConnections
     private(set) var state = LinkStreamState.connecting
 
     init(_ socket: SimulatedSocket, _ connections: SimulatedConnections) {
@@ -78,6 +79,8 @@ extension SimulatedConnections: LinkNetwork {
     func watch(_ token: PollToken) throws(LinkStreamError) {
       guard connections.watch(socket.descriptor, for: token) else { throw .unreachable("the socket cannot be watched") }
     }
+
+    func unwatch() { connections.loop.unwatch(socket.descriptor) }
 
     func handle(_ readiness: Readiness) throws(LinkStreamError) {
       if socket.isConnected { state = .open } else if socket.isReset { throw .unreachable("connection refused") }

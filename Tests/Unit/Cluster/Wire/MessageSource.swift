@@ -77,6 +77,9 @@ struct MessageSource {
       }
       messages.append(.sharedPush(SharedPush(pushes, isUnstored: isUnstored)))
     }
+    let stamp = Attachment.Stamp(edge: EdgeIdentity(0x1234_5678_9abc), generation: 3, number: 77)
+    let heartbeats = [0, 15].map { ShardRequest(Attachment.Signal.heartbeat(receivedBytes: 0), stamp, from: .init($0)) }
+    messages.append(.attachmentHeartbeats(heartbeats.compactMap { AttachmentHeartbeat(.request(ShardID(63), $0)) }))
     return messages
   }
 

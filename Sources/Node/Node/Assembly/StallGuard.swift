@@ -1,0 +1,73 @@
+internal import Core
+internal import Replica
+internal import ShardAPI
+
+/// Keeps the pushes of one event loop from piling up in the mailbox of another one that is stalled, for example by a
+/// disk that hangs. Unlike requests and their replies, pushes have no limit of their own.
+///
+/// Like a link without room, it sends the end of a feed instead of its pushes. The subscribers' event loop later reads
+/// from the log what it has missed.
+struct StallGuard {
+  /// A loop is stalled if it has not taken its messages for this time.
+  static let patience = TimeSpan.seconds(1)
+
+  private struct Feed: Hashable {
+    let shard: ShardID
+    /// The subscribers' event loop, for a push to another node.
+    var edge: EdgeReactorID?
+    /// The sender, for a push from another node.
+    var broker: NodeID?
+  }
+
+  /// The first post since the other loop last took its messages, with `Mailbox.receiptCount` before it.
+  private var firstPost: (receipts: Int, at: RunningInstant)?
+  private var endedFeeds: Set<Feed> = []
+  private(set) var unstoredDropped = 0
+
+  func isStalled(receipts: Int, at now: RunningInstant) -> Bool {
+    firstPost.map { $0.receipts == receipts && now - $0.at >= Self.patience } ?? false
+  }
+
+  /// Call this before each post.
+  mutating func prepare(_ messages: inout [ReactorMessage], receipts: Int, at now: RunningInstant) {
+    if firstPost?.receipts != receipts {
+      firstPost = (receipts, now)
+      if !endedFeeds.isEmpty { endedFeeds = [] }
+    } else if isStalled(receipts: receipts, at: now) {
+      messages = messages.compactMap { withoutPushes($0) }
+    }
+  }
+
+  private mutating func withoutPushes(_ message: ReactorMessage) -> ReactorMessage? {
+    switch message {
+    case .localReplies(let replies):
+      let kept = replies.compactMap { replace($0, of: Feed(shard: $0.shard)) }
+      return kept.isEmpty ? nil : .localReplies(kept)
+    case .brokerReplies(let replies, let broker):
+      let kept = replies.compactMap { replace($0, of: Feed(shard: $0.shard, broker: broker)) }
+      return kept.isEmpty ? nil : .brokerReplies(kept, from: broker)
+    case .toRemoteEdges(let replies):
+      let kept = replies.compactMap { addressed in
+        replace(addressed.reply, of: Feed(shard: addressed.reply.shard, edge: addressed.edge)).map {
+          AddressedReply(edge: addressed.edge, reply: $0)
+        }
+      }
+      return kept.isEmpty ? nil : .toRemoteEdges(kept)
+    default: return message
+    }
+  }
+
+  private mutating func replace(_ reply: ShardReply, of feed: Feed) -> ShardReply? {
+    switch reply {
+    case .push: return endedFeeds.insert(feed).inserted ? .feedEnded(feed.shard, .overloaded) : nil
+    case .unstored(let push):
+      unstoredDropped += push.recordCount
+      return nil
+    case .interest:
+      // This can open the feed again, which then needs another end.
+      endedFeeds.remove(feed)
+      return reply
+    default: return reply
+    }
+  }
+}

@@ -1,0 +1,86 @@
+internal import Broker
+internal import Core
+internal import Links
+internal import ShardAPI
+internal import Wire
+
+/// The accepted links of one event loop, as the way between the event loops of other nodes and this node's shards.
+///
+/// ```
+///   link ─ request ─▶ EdgeLinks ─ mailbox ─▶ the loop of the shard
+///   link ◀─ answer ── EdgeLinks ◀─ mailbox ─ replies and pushes
+/// ```
+final class EdgeLinks {
+  final class Entry {
+    let link: AcceptedLink
+    /// The link in this loop's port.
+    let connection: ConnectionID
+    /// For each event loop of the other node, the shards whose feeds have ended for lack of room. They still push until
+    /// that loop opens its feed again. Nil for a loop that has sent no request.
+    var endedFeeds: [Set<ShardID>?] = []
+
+    init(_ link: AcceptedLink, _ connection: ConnectionID) {
+      self.link = link
+      self.connection = connection
+    }
+
+    fileprivate var addresses: [EdgeReactorID] {
+      endedFeeds.indices.filter { endedFeeds[$0] != nil }.compactMap(link.address)
+    }
+  }
+
+  let links: LinkPort
+  /// Unstored messages that no link has taken. One that was for several event loops counts for each.
+  var unstoredDropped = 0
+  private(set) var byNumber: [UInt16: Entry] = [:]
+  private var byConnection: [ConnectionID: Entry] = [:]
+  private unowned let reactor: NodeReactor
+
+  init(_ links: LinkPort, on reactor: NodeReactor) {
+    self.links = links
+    self.reactor = reactor
+  }
+
+  func link(on connection: ConnectionID) -> AcceptedLink? { byConnection[connection]?.link }
+  func connection(of link: AcceptedLink) -> ConnectionID? { byNumber[link.number]?.connection }
+
+  func add(_ link: AcceptedLink, as connection: ConnectionID) {
+    let entry = Entry(link, connection)
+    byNumber[link.number] = entry
+    byConnection[connection] = entry
+  }
+
+  /// Tells the shards that the event loops behind a closed link are gone.
+  func remove(_ connection: ConnectionID) -> AcceptedLink? {
+    guard let entry = byConnection.removeValue(forKey: connection) else { return nil }
+    byNumber[entry.link.number] = nil
+    let removed = entry.addresses
+    for loop in 0..<reactor.plan.reactors where !removed.isEmpty {
+      reactor.post(.broker(.edgesRemoved(removed)), to: loop)
+    }
+    return entry.link
+  }
+
+  func receive(_ request: consuming ShardRequest, for shard: ShardID, on connection: ConnectionID) {
+    guard reactor.plan.hasShards, let entry = byConnection[connection] else { return }
+    let remoteLoop = Int(request.edge.value)
+    guard shard.index < reactor.shardMap.count, let address = entry.link.address(of: remoteLoop) else {
+      // The edge has a newer map, or names a loop that cannot exist. Without an answer, it would wait for ever.
+      links.answer(.reply(edge: request.edge, request.refused(.notLeader(nil), by: shard)), on: connection)
+      return
+    }
+    while entry.endedFeeds.count <= remoteLoop { entry.endedFeeds.append(nil) }
+    if entry.endedFeeds[remoteLoop] == nil { entry.endedFeeds[remoteLoop] = [] }
+    request.edge = address
+    reactor.post(.remoteRequest(shard, request, entry.link), to: reactor.plan.owner(of: shard, in: reactor.shardMap))
+  }
+
+  var report: LinksReport {
+    let status = links.status
+    return LinksReport(
+      counters: links.counters, linkCount: status.count { $0.state == .linked },
+      queuedBytes: status.reduce(0) { $0 + $1.queuedBytes },
+      remoteLoops: byNumber.values.reduce(0) { $0 + $1.addresses.count },
+      lateNodes: links.nodes(waitingFor: NodeReportBuilder.lateDelivery))
+  }
+}
