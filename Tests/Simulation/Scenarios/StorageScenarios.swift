@@ -236,6 +236,7 @@ struct StorageScenarios {
     scenario(with: quietShard) { cluster in
       try cluster.fillSegments()
       try cluster.stopPublishers()
+      try cluster.publishUntilNewSnapshots()
       for broker in cluster.brokers.prefix(2) { try cluster.damageFile(".snapshot", of: broker, byDeleting: false) }
       try cluster.replace(cluster.brokers[2])
       #expect(cluster.report.damageFound > 0)
@@ -310,6 +311,22 @@ extension SimulatedCluster {
   fileprivate func stopPublishers() throws {
     for publisher in publishers { publisher.isStopped = true }
     try wait(.seconds(2))
+  }
+
+  /// Afterwards, the few entries of a change of members cannot make the next snapshot due.
+  fileprivate func publishUntilNewSnapshots() throws {
+    func newest() -> [String?] {
+      brokers.map { broker in
+        broker.disk.folder(at: "\(SimulationPlan.dataPath)/shards/0")?.files.map(\.name)
+          .filter { $0.hasSuffix(".snapshot") }.max()
+      }
+    }
+    let before = newest()
+    try retry(until: "each broker has a new snapshot") {
+      try publish(["at-\(now.nanoseconds)"])
+      return zip(before, newest()).allSatisfy { $0 != $1 }
+    }
+    try wait(.seconds(1))
   }
 
   fileprivate func replace(_ broker: SimulatedMachine) throws {
