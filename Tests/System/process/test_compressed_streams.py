@@ -163,7 +163,10 @@ def test_every_version_of_http_has_the_same_body(node):
         stream = connection.request(path, **{name.lower(): value for name, value in CATCHING_UP.items()})
         connection.until(lambda: stream in connection.ended)
         bodies.append(connection.bodies[stream])
-    assert len({gzip.decompress(body) for body in bodies}) == 1
+    # The last two events have the final cursor, which moves when the edge hears of the messages of other topics.
+    events = [gzip.decompress(body).removesuffix(b"\n\n").split(b"\n\n") for body in bodies]
+    assert len({tuple(each[:-2]) for each in events}) == 1
+    assert all(each[-2].startswith(b"id: ") and b"You have caught up" in each[-1] for each in events)
 
 
 def test_a_client_on_a_busy_topic_becomes_live(node):

@@ -78,7 +78,11 @@ struct MessageSource {
       messages.append(.sharedPush(SharedPush(pushes, isUnstored: isUnstored)))
     }
     let stamp = Attachment.Stamp(edge: EdgeIdentity(0x1234_5678_9abc), generation: 3, number: 77)
-    let heartbeats = [0, 15].map { ShardRequest(Attachment.Signal.heartbeat(receivedBytes: 0), stamp, from: .init($0)) }
+    let heartbeats = [0, 15].map { (loop: UInt32) in
+      var feature = FeatureRequest(Attachment.Signal.heartbeat(receivedBytes: 0), .attached)
+      feature.stamp = stamp
+      return ShardRequest(edge: EdgeReactorID(loop), ticket: .none, .feature(feature))
+    }
     messages.append(.attachmentHeartbeats(heartbeats.compactMap { AttachmentHeartbeat(.request(ShardID(63), $0)) }))
     return messages
   }
