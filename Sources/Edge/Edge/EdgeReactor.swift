@@ -259,6 +259,14 @@ public final class EdgeReactor: EdgeState {
     }
   }
 
+  /// Disconnects the clients that want the newest messages. Such a client relies on the last message of each topic for as
+  /// long as it is connected.
+  public func unstoredMessagesWereDropped() {
+    jobs.forEach(clientSlots) { [self] slot in
+      if let connection = connections[slot: slot], connection.wantsNewest { memory.disconnect(connection) }
+    }
+  }
+
   /// Handles a reply or a push of a shard. Call `deliverPushes` after the last one of a turn.
   public func receive(_ reply: ShardReply) {
     switch reply {

@@ -53,6 +53,27 @@ struct EventLoopScenarios {
     }
   }
 
+  @Test("A client that wants the newest messages is disconnected if its stalled event loop has lost an unstored one")
+  func newestOnStalledLoop() {
+    scenario(with: oneBrokerAndFourEdges) { cluster in
+      _ = try cluster.subscribe(at: [])
+      let (edge, other) = (cluster.edges[0], cluster.edges[1])
+      let request = HTTPExchange.request("GET", "/v1/events?topic=h/loops&newest=true", ["Accept: text/event-stream"])
+      let clients = (0..<24).map { _ in ScriptedConnection(to: edge, cluster) }
+      for client in clients { try client.call(request, until: "id: ") }
+      let loop = try cluster.eventLoop(2, of: edge)
+      loop.isStuck = true
+      for number in 1...10 {
+        _ = try cluster.ask(other, "POST", "/v1/topics/h/loops", headers: ["Tidings-Stored: false"], body: "v\(number)")
+        try cluster.wait(.milliseconds(200))
+      }
+      loop.isStuck = false
+      try cluster.wait(.seconds(2))
+      #expect(clients.allSatisfy { $0.text.contains("data: v10") || !$0.isOpen })
+      #expect(Set(clients.map(\.isOpen)) == [true, false])
+    }
+  }
+
   @Test("A broker and edges with 64 event loops deliver everything across broken links")
   func manyLoops() {
     scenario(with: {

@@ -362,6 +362,7 @@ final class NodeReactor: EventLoopApplication {
     case .broker(let brokerMessage): broker?.receive(brokerMessage, at: loop.now, wall: loop.wallTime)
     case .localReplies(let replies): localReplies.append(contentsOf: replies)
     case .brokerReplies(let replies, let node): routing.receive(replies, from: node, at: loop.now)
+    case .unstoredDropped: edge.unstoredMessagesWereDropped()
     case .brokerLink(let node, let isThere): handleBrokerLink(node, isThere)
     case .setTime(let offset, let isUsable, let doubtedSince):
       loop.setTime(offset: offset)

@@ -14,6 +14,8 @@ enum ReactorMessage: Sendable {
   case localReplies([ShardReply])
   /// Replies to this reactor's edge from a broker, which can be this node itself.
   case brokerReplies([ShardReply], from: NodeID)
+  /// Unstored messages for this reactor's edge were dropped while the reactor was stalled.
+  case unstoredDropped
   /// The link to a broker has opened or closed.
   case brokerLink(NodeID, isUp: Bool)
   /// The offset between the cluster's time and monotonic time, in milliseconds, and whether entries may get this time.

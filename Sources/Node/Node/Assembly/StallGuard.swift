@@ -6,7 +6,7 @@ internal import ShardAPI
 /// disk that hangs. Unlike requests and their replies, pushes have no limit of their own.
 ///
 /// Like a link without room, it sends the end of a feed instead of its pushes. The subscribers' event loop later reads
-/// from the log what it has missed.
+/// the stored messages from the log. Unstored ones are lost.
 struct StallGuard {
   /// A loop is stalled if it has not taken its messages for this time.
   static let patience = TimeSpan.seconds(1)
@@ -23,6 +23,8 @@ struct StallGuard {
   private var firstPost: (receipts: Int, at: RunningInstant)?
   private var endedFeeds: Set<Feed> = []
   private(set) var unstoredDropped = 0
+  /// Whether the stalled loop's own subscribers have lost unstored messages, and it will learn of that.
+  private var hasReportedLoss = false
 
   func isStalled(receipts: Int, at now: RunningInstant) -> Bool {
     firstPost.map { $0.receipts == receipts && now - $0.at >= Self.patience } ?? false
@@ -33,8 +35,13 @@ struct StallGuard {
     if firstPost?.receipts != receipts {
       firstPost = (receipts, now)
       if !endedFeeds.isEmpty { endedFeeds = [] }
+      hasReportedLoss = false
     } else if isStalled(receipts: receipts, at: now) {
+      let isFirstLoss = !hasReportedLoss && messages.contains(where: \.hasUnstoredForOwnClients)
       messages = messages.compactMap { withoutPushes($0) }
+      guard isFirstLoss else { return }
+      hasReportedLoss = true
+      messages.append(.unstoredDropped)
     }
   }
 
@@ -68,6 +75,16 @@ struct StallGuard {
       endedFeeds.remove(feed)
       return reply
     default: return reply
+    }
+  }
+}
+
+extension ReactorMessage {
+  fileprivate var hasUnstoredForOwnClients: Bool {
+    switch self {
+    case .localReplies(let replies), .brokerReplies(let replies, _):
+      replies.contains { if case .unstored = $0 { true } else { false } }
+    default: false
     }
   }
 }

@@ -56,7 +56,7 @@ final class AcceptedLinks {
 
   // MARK: Sending
 
-  // These take the links that this node has opened too.
+  // These methods also work for the links that this node has opened.
 
   func answer(_ message: NodeMessage, on connection: ConnectionID) {
     if !forward(.answer(message), to: connection) { links.answer(message, on: connection) }

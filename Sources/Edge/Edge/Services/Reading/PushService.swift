@@ -206,11 +206,7 @@ final class PushService: EdgeService {
     fanout.pause(endsBurst: true)
     shards.forEach(reopen)
     host.requestImmediateTurn()
-    guard counters.unstoredDropped > droppedBefore else { return }
-    // Such a client relies on the last message of each topic for as long as it is connected.
-    edge.jobs.forEach(edge.clientSlots) { [self] slot in
-      if let connection = connections[slot: slot], connection.wantsNewest { edge.memory.disconnect(connection) }
-    }
+    if counters.unstoredDropped > droppedBefore { edge.unstoredMessagesWereDropped() }
   }
 
   // MARK: Filters
