@@ -50,9 +50,12 @@ public struct FanoutLimits: Sendable {
   /// anything.
   public var cursorRefresh = TimeSpan.seconds(60)
 
-  /// A client with more filters than this gets an audience of its own when it adds more. Up to here, each change finds
-  /// a shared one, which costs about 3 µs for each filter that the client already has.
-  public var sharedFilters = 16
+  /// A client with more filters than this gets an audience of its own when it adds more. Up to here, clients with the
+  /// same filters share one.
+  public var sharedFilters = 64
+  /// Finding a shared audience costs about 6 µs for each filter, at every change. With more filters than this, that pays
+  /// only if another client has the same ones.
+  package var cheaplySharedFilters: Int { sharedFilters / 4 }
 
   public init() {}
 

@@ -19,7 +19,38 @@ extension Cursors {
   }
 }
 
+extension [LogReader.SubscriptionCursor] {
+  /// Gives each subscription of the index a cursor again. Returns false, and changes nothing, while the common cursor holds
+  /// messages that cannot be read again.
+  public mutating func dissolveIndex() -> Bool {
+    guard let common = first, let index = common.index else { return true }
+    guard common.shardCursors.allSatisfy({ $0.heldPage == nil && $0.values == nil && $0.phase == .ready }) else {
+      return false
+    }
+    let (named, unnamed) = index.contents
+    var cursors = named.map { common.cursor(named: $0.name, for: $0.filters, starts: $0.starts, index.shardMap) }
+    if case let filters = (common.filters + unnamed).distinct, !filters.isEmpty {
+      cursors.insert(common.cursor(named: common.subscriptionID, for: filters, starts: [], index.shardMap), at: 0)
+    }
+    replaceSubrange(...0, with: cursors)
+    return true
+  }
+}
+
 extension LogReader.SubscriptionCursor {
+  /// A subscription at the offsets of this cursor. In a shard that `starts` lacks, it has this cursor's start too.
+  fileprivate func cursor(named name: String, for filters: [Filter], starts: [Position], _ map: ShardMap) -> Self {
+    var cursor = Self(filters: filters, subscriptionID: name, shardCursors: [])
+    cursor.isAnnounced = true
+    for (part, start) in zip(shardCursors, startOffsets) {
+      guard case let own = map.filters(filters, in: part.shard), !own.isEmpty else { continue }
+      cursor.shardCursors.append(
+        LogReader.ShardCursor(shard: part.shard, filters: own, offset: part.offset, known: part.known))
+      cursor.startOffsets.append(starts.first { $0.shard == part.shard }?.offset ?? start)
+    }
+    return cursor
+  }
+
   fileprivate init(_ index: SubscriptionIndex) {
     self.init(filters: [], subscriptionID: "index", shardCursors: [])
     self.index = index

@@ -14,7 +14,7 @@ public final class SubscriptionIndex {
     var shardCount = 0
   }
 
-  private var shardMap: ShardMap
+  private(set) var shardMap: ShardMap
   private var entries: [Entry?] = []
   private var vacant: [UInt32] = []
   private var byName: [CompactBytes: UInt32] = [:]
@@ -52,6 +52,15 @@ public final class SubscriptionIndex {
       let own = shardMap.shards(of: filters)
       return own.contains(shard) ? (name.bytes.text, filters, own) : nil
     }
+  }
+
+  /// The subscriptions with names, and the filters of the others. O(subscriptions).
+  var contents: (named: [(name: String, filters: [Filter], starts: [Position])], unnamed: [Filter]) {
+    let all = entries.compactMap { $0 }
+    let named = all.compactMap { entry in
+      entry.name.map { ($0.bytes.text, Array(entry.filters), Array(starts(of: entry))) }
+    }
+    return (named, all.filter { $0.name == nil }.flatMap(\.filters))
   }
 
   /// O(subscriptions).

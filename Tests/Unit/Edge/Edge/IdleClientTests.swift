@@ -108,6 +108,6 @@ struct IdleClientTests {
     let shared = harness.edge.settings.fanout.sharedFilters
     for number in 0..<shared + 20 { _ = client.subscribe([("sensor/\(number)", 0)]) }
     harness.advance(by: .seconds(10))
-    #expect(harness.edge.report().audiences == shared + 1)
+    #expect(harness.edge.report().audiences == harness.edge.settings.fanout.cheaplySharedFilters + 2)
   }
 }

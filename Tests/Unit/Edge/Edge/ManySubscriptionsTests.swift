@@ -23,10 +23,10 @@ private final class Gateway {
   /// All other messages of a WebSocket.
   private(set) var notices: [String] = []
 
-  init(_ kind: Kind, _ harness: EdgeHarness) throws {
+  init(_ kind: Kind, _ harness: EdgeHarness, name: String = "hand") throws {
     self.kind = kind
     self.harness = harness
-    mqtt = kind == .webSocket ? nil : try RawMQTTClient(harness)
+    mqtt = kind == .webSocket ? nil : try RawMQTTClient(harness, name)
     client = try mqtt?.client ?? harness.connect(sending: TestClient.upgrade)
     _ = client.takeBytes()
   }
@@ -263,6 +263,66 @@ struct ManySubscriptionsTests {
     #expect(
       gateway.notices.suffix(3).map { $0.prefix(21) }.sorted()
         == ["+", "a", "c"].map { #"{"op":"gap","id":"\#($0)","# })
+  }
+
+  @Test("Sixty subscriptions in a row register each filter only a few times", arguments: Gateway.Kind.allCases)
+  fileprivate func oneAfterAnother(kind: Gateway.Kind) throws {
+    let harness = try EdgeHarness()
+    let gateway = try Gateway(kind, harness)
+    for number in 0..<60 {
+      gateway.subscribe(["room/\(number)"])
+      gateway.settle()
+    }
+    // A new audience for each of them would register 1,830.
+    #expect(harness.edge.fanout.counters.filterChanges < 6 * 60)
+  }
+
+  @Test(
+    "Clients that add the same 40 filters one by one share an audience, and miss nothing on the way",
+    arguments: Gateway.Kind.allCases, [true, false])
+  fileprivate func fleet(kind: Gateway.Kind, isInLockstep: Bool) throws {
+    let harness = try EdgeHarness()
+    let fleet = try (0..<6).map { try Gateway(kind, harness, name: "device-\($0)") }
+    let steps =
+      isInLockstep
+      ? (0..<40).flatMap { number in fleet.indices.map { ($0, number) } }
+      : fleet.indices.flatMap { client in (0..<40).map { (client, $0) } }
+    var (expected, counts) = (fleet.map { _ in [String]() }, fleet.map { _ in 0 })
+    for (step, (client, number)) in steps.enumerated() {
+      fleet[client].subscribe([number % 4 == 0 ? "site/\(number)/+" : "site/\(number)/state"])
+      counts[client] += 1
+      // It is on its way while the subscriptions change.
+      if number > 0 {
+        harness.publish("site/\(number / 2)/state", "<\(step)>", settling: false)
+        for other in fleet.indices where counts[other] > number / 2 { expected[other].append("\(step)") }
+      }
+      for gateway in fleet { gateway.settle() }
+    }
+    #expect(fleet.map(\.payloads) == expected)
+    let used = harness.edge.fanout.audiences.compactMap { $0?.clientCount }.filter { $0 > 0 }
+    #expect(used.count <= 2, "only the client that was first can have an audience of its own")
+  }
+
+  @Test("A client that returns to a shared audience keeps the names and the starts of its subscriptions")
+  func backToShared() throws {
+    let harness = try EdgeHarness(shards: 1) { $0.fanout.sharedFilters = 8 }
+    let gateway = try Gateway(.webSocket, harness)
+    harness.publish("a", "<before>")
+    for filter in ["a", "b", "c", "d"] {
+      gateway.subscribe([filter])
+      gateway.settle()
+    }
+    #expect(harness.edge.fanout.audiences.contains { $0?.own != nil })
+    harness.publish("a", "<after>")
+    for filter in ["c", "d"] { gateway.unsubscribe(filter) }
+    gateway.settle()
+    #expect(harness.edge.fanout.audiences.allSatisfy { $0?.own == nil })
+    gateway.subscribe(["+"], from: harness.cursor([]))
+    gateway.settle()
+    #expect(gateway.payloads == ["after", "before"])
+    _ = try harness.connect(sending: post("/v1/topics/b", "last", "Tidings-Close: true"))
+    gateway.settle()
+    #expect(gateway.notices.last == #"{"op":"closed","id":"b"}"#)
   }
 
   @Test("A connection has at most 256 subscriptions with the same filter")

@@ -104,6 +104,8 @@ final class Audience: Hashable {
   var shardIndices: [Int32] { shardList.indices }
   var isEmpty: Bool { members.isEmpty && others?.isEmpty != false }
 
+  var clientCount: Int { members.count + waiters.count + readers.count + parkedReaders.count }
+
   // MARK: Members
 
   /// The stream has new bytes: all members must be visited again.

@@ -11,6 +11,9 @@ final class OwnFilters {
   /// How many of the distinct filters read from each shard.
   fileprivate var shardCounts: ShardCounts
   fileprivate(set) var load = FilterLoad()
+  /// Of the present filters, and of those after the last finished change, which `Fanout.filterSets` has counted.
+  fileprivate var fingerprint = FilterSets.Fingerprint()
+  fileprivate var countedFingerprint = FilterSets.Fingerprint()
   /// Filters whose topics may have been closed, which would end their subscriptions.
   var possiblyClosed: Set<Filter> = []
   /// Whether the budget of the user was found to cover the filters that the audience began with.
@@ -45,6 +48,7 @@ extension Fanout {
       own.holders[filter] = before + 1
       own.load.add(filter)
       guard before == 0 else { continue }
+      own.fingerprint.add(filter)
       register(filter, for: audience)
       own.shardCounts.add(filter, in: shardMap)
     }
@@ -60,16 +64,26 @@ extension Fanout {
       own.holders[filter] = left > 0 ? left : nil
       own.load.add(filter, times: Int(left - before))
       guard left == 0 else { continue }
+      own.fingerprint.add(filter, times: -1)
       own.possiblyClosed.remove(filter)
       unregister(filter, for: audience)
       own.shardCounts.remove(CollectionOfOne(filter), in: shardMap, leaving: own.all)
     }
   }
 
+  /// Whether the client is better off in a shared audience: its filters are few, or another audience has the same.
+  func shouldShare(_ own: OwnFilters) -> Bool {
+    guard own.load.count > limits.cheaplySharedFilters else { return true }
+    let itself = own.fingerprint == own.countedFingerprint ? 1 : 0
+    return own.load.count <= limits.sharedFilters && filterSets[own.fingerprint] > itself
+  }
+
   /// Adapts the audience to its changed filters. Its client must not be a member or a reader.
   func finishChange(of audience: Audience, _ format: EventFormat) {
     guard let own = audience.own else { return }
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
+    filterSets.count(exchange(&own.countedFingerprint, with: own.fingerprint), times: -1)
+    filterSets.count(own.fingerprint, times: 1)
     audience.format = format
     audience.parkedOffsets = nil
     let shards = own.shards
@@ -80,6 +94,7 @@ extension Fanout {
   func abandon(_ audience: Audience, _ jobs: Jobs) {
     guard let own = audience.own else { return }
     audience.own = nil
+    filterSets.count(own.countedFingerprint, times: -1)
     var filters = Array(own.all)
     // The order must be the same in each run of a simulation, which has only small audiences.
     if filters.count <= FeedClient.filtersPerChange { filters.sort { $0.bytes.precedes($1.bytes) } }

@@ -33,6 +33,7 @@ final class Fanout {
   var unregistering: Set<Int> = []
   /// Finds an audience by its format and filters.
   private var distinctAudiences: Set<Audience> = []
+  var filterSets: FilterSets
   var selections = Selections()
   var trie = FilterTrie()
   var matched: [UInt32] = []
@@ -63,6 +64,7 @@ final class Fanout {
     self.sockets = sockets
     self.shardMap = shardMap
     self.limits = limits
+    filterSets = FilterSets(limits)
     burst = Burst(time: TimeSlice(limits.burstTime, clock: host.readClock))
     renderer = EventRenderer(cluster: cluster, shardMap: shardMap)
     feedClients = FeedClients(shardMap: shardMap, cacheBytes: limits.cacheBytes(shards: shardMap.count))
@@ -97,6 +99,7 @@ final class Fanout {
     let (isNew, audience) = distinctAudiences.insert(Audience(format, filters, index: index, shards: list, now: now))
     guard isNew else { return audience }
     insert(audience)
+    filterSets.count(shared: audience, times: 1)
     if format.selection != nil { selections.count += 1 }
     for filter in filters { register(filter, for: audience) }
     return audience
@@ -193,6 +196,7 @@ final class Fanout {
     precondition(audience.isEmpty, "the audience still has subscribers")
     audience.stream.trim(to: audience.stream.end, arena: &self[audience.format].arena)
     for filter in audience.filters { unregister(filter, for: audience) }
+    filterSets.count(shared: audience, times: -1)
     if distinctAudiences.remove(audience)?.format.selection != nil { selections.count -= 1 }
     audiences[audience.index] = nil
     if exchange(&audience.isDirty, with: false) { dirty.removeAll { $0 == audience.index } }

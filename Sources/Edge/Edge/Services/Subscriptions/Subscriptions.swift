@@ -12,7 +12,7 @@ internal import ShardAPI
 ///
 /// A client with few filters has a cursor for each subscription, and shares its audience. One with many has an audience
 /// of its own, and those of its subscriptions that have caught up are in a `SubscriptionIndex`. So no command takes
-/// longer because there are many.
+/// longer because there are many. With 17 to 64 filters, a client shares only if another one has the same filters.
 struct Subscriptions: SubscriptionCommands {
   typealias Cursors = [SubscriptionCursor]
 
@@ -201,12 +201,18 @@ struct Subscriptions: SubscriptionCommands {
   func resume() { change { _ in } }
 
   private func change(_ body: (inout Cursors) -> Void) {
-    var cursors = stopReading()
     let limit = edge.settings.fanout.sharedFilters
+    // With more filters than the limit, it could not find a twin later. See `Fanout.shouldShare`.
+    let isAlone = (connection.audience ?? reader?.audience).map { $0.clientCount == 1 && $0.filters.count <= limit }
+    var cursors = stopReading()
+    if isAlone == true { makeOwnAudience(for: cursors, ifMoreThan: edge.settings.fanout.cheaplySharedFilters) }
     body(&cursors)
     guard !cursors.isEmpty else {
       connection.forgetWaiting()
       return edge.reading.abandonOwnAudience(of: connection)
+    }
+    if let own = connection.ownAudience?.own, edge.fanout.shouldShare(own), cursors.dissolveIndex() {
+      edge.reading.abandonOwnAudience(of: connection)
     }
     if connection.wantsNewest { connection.wantsNewest = cursors.contains(where: \.wantsNewest) }
     let format = subscriber.format
