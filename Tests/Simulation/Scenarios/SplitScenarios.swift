@@ -7,6 +7,23 @@ import Testing
 
 @Suite("Shards that split", .slow)
 struct SplitScenarios {
+  @Test("A plan is cancelled although another change of the settings comes first")
+  func cancelledAmongChanges() {
+    scenario(with: { $0.shards = 1 }) { cluster in
+      try cluster.require(200, "GET", "/readyz/cluster")
+      try cluster.require(200, "POST", SimulatedSplitter.path + "?confirm=true", body: #"{"to":16}"#)
+      let leader = try cluster.requireLeader()
+      // The change is proposed, and not committed yet, when the cancellation reads the settings.
+      for broker in cluster.brokers { broker.syncTime = .milliseconds(300) }
+      var changed: Int?
+      cluster.request("POST", "/v1/settings", body: #"{"replace-after":"1h"}"#, to: leader) { changed = $0?.status }
+      try cluster.wait(.milliseconds(100))
+      #expect(changed == nil)
+      #expect(try cluster.ask(leader, "DELETE", SimulatedSplitter.path).status == 200)
+      for broker in cluster.brokers { broker.syncTime = .zero }
+    }
+  }
+
   @Test(
     "Splits without a fault lose no stored message, disconnect nobody and fail no publish", arguments: [false, true])
   func unnoticed(isStandalone: Bool) {

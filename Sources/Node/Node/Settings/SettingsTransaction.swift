@@ -109,12 +109,14 @@ final class SettingsTransaction {
     }
   }
 
-  func store(_ new: ClusterSettings, as command: String, then: @escaping () -> Void) {
+  /// If another change has come first, this calls `retry`. Without one, the request is refused.
+  func store(_ new: ClusterSettings, as command: String, retry: (() -> Void)? = nil, then: @escaping () -> Void) {
     // Like other commands, it is recorded before its outcome is known, because the client may not wait for that.
     request.client.recordCommand(command)
     ask(.change(new), of: SettingsRequest.shard) { [self] answer throws(Problem) in
-      guard answer.settings == new else { throw Self.overtaken }
-      saves.wait(for: new.version, then: then)
+      if answer.settings == new { return saves.wait(for: new.version, then: then) }
+      guard let retry else { throw Self.overtaken }
+      retry()
     }
   }
 

@@ -118,7 +118,10 @@ extension SettingsTransaction {
       }
       guard new != old, !isDryRun else { return respond(version: old.version) }
       new.version += 1
-      store(new, as: "cancel the splits after shard \(planned - 1)") { [new] in respond(version: new.version) }
+      // The plan itself changes the settings before each of its splits.
+      store(new, as: "cancel the splits after shard \(planned - 1)", retry: cancelSplits) { [new] in
+        respond(version: new.version)
+      }
     }
   }
 }
