@@ -11,7 +11,7 @@ extension HTTPSession {
     var wholeBody: Range<Int>?
     defer { client.releaseInput(upTo: offset - (bodyPublisher?.unpublishedBytes ?? body.count)) }
     // Credentials can expire within a body. The edge would then close the connection without an answer.
-    if body.count > Self.uncheckedBodyBytes, case .collectingBody = state, client.mustSignIn { checkLargeBody(client) }
+    if isTooLargeBeforeSignIn(body.count, client), case .collectingBody = state { checkLargeBody(client) }
     while !isInputPaused(client) {
       let rest = input.extracting(offset..<input.byteCount)
       if rest.byteCount > 0, case .betweenRequests = state, case let consumed = publishRepeated(rest, client),
@@ -37,7 +37,7 @@ extension HTTPSession {
         if head.isBodyDivided {
           publishBody(rest.extracting(range), client)
           if client.isClosed || client.session !== self { return offset }
-        } else if body.isEmpty, head.contentLength == range.count {
+        } else if body.isEmpty, head.contentLength == range.count, !isTooLargeBeforeSignIn(range.count, client) {
           wholeBody = offset + range.lowerBound..<offset + range.upperBound
         } else {
           keepBody(rest.extracting(range), client)
@@ -100,6 +100,10 @@ extension HTTPSession {
   /// The body size that is buffered without checking permissions: the edge's limit before sign-in, minus two chunk
   /// headers.
   private static var uncheckedBodyBytes: Int { RequestLimits.bytesBeforeSignIn - 2 * HTTPLimits.standard.chunkLine }
+
+  private func isTooLargeBeforeSignIn(_ bytes: Int, _ client: Client) -> Bool {
+    bytes > Self.uncheckedBodyBytes && client.mustSignIn
+  }
 
   private func keepBody(_ piece: RawSpan, _ client: Client) {
     guard case .collectingBody = state else { return }

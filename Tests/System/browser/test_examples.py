@@ -493,7 +493,7 @@ class ExampleTests(BrowserTestCase):
             (file,) = [block for block in start.blocks if block.words == ["index.html"]]
             (start.directory / "index.html").write_text(start.localize("\n".join(file.lines)))
             commands = [command for block in start.blocks if block.kind == "console" for command, _ in block.steps()]
-            for part in ("tidings serve >node.log", "curl -s --retry", "orders/42", "pub orders/43"):
+            for part in ("tidings serve >node.log", "curl -sf --retry", "orders/42", "pub orders/43"):
                 process, output = start.start(next(command for command in commands if part in command))
                 self.assertEqual(process.wait(30), 0, start.text(output))
             page = self.browser.open(start.serve_page())
