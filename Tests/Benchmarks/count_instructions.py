@@ -1,5 +1,5 @@
 #!/usr/bin/python3 -B
-"""Counts the instructions that a node executes for one publish, without those of the kernel. They include its timers, so use an idle machine.
+"""Counts the instructions that a node executes for one publish, without those of the kernel.
 usage: Tests/Benchmarks/count_instructions.py [FOLDER FOR THE PROFILES]
 
 This is not a test; docs/internals/lab.md contains earlier results. It needs valgrind. `callgrind_annotate` shows a profile.
@@ -17,6 +17,15 @@ from harness.bursts import BURST, PAYLOAD, batch, http, mqtt, receive, subscribe
 from harness.node import BINARY, Node, free_port
 
 BURSTS = 100
+# Timers, the status and the topic index run by the clock. On a busy machine, they would add a varying share to each publish.
+BY_THE_CLOCK = ("NodeReactor.expired(_:)", "closure #1 in NodeReactor.shareReport()", "Computation.run()")
+
+
+def instructions_by_the_clock(profile):
+    table = subprocess.check_output(["callgrind_annotate", "--inclusive=yes", "--threshold=100", profile], text=True)
+    table = subprocess.check_output(["swift", "demangle", "--simplified"], input=table, text=True)
+    rows = re.findall(r"^ *([\d,]+) \([^)]*\) +\S*?:(.*?)(?: \[.*)?$", table, re.M)
+    return sum(int(count.replace(",", "")) for count, function in rows if function in BY_THE_CLOCK)
 
 
 class CountedNode(Node):
@@ -51,8 +60,10 @@ class CountedNode(Node):
             publish_burst()
         self.control("dump")
         self.profiles += 1
-        total = int(re.search(r"^summary: (\d+)", self.profile.with_suffix(f".{self.profiles}").read_text(), re.M)[1])
-        print(f"{total // (BURST * BURSTS):7,} instructions per publish: {name}")
+        profile = self.profile.with_suffix(f".{self.profiles}")
+        total = int(re.search(r"^summary: (\d+)", profile.read_text(), re.M)[1]) // (BURST * BURSTS)
+        timed = instructions_by_the_clock(profile) // (BURST * BURSTS)
+        print(f"{total - timed:7,} instructions per publish, and {timed:5,} by the clock: {name}")
 
     def control(self, command):
         subprocess.run(
