@@ -36,7 +36,8 @@ final class AcceptedLinks {
   }
 
   private func chooseLoop(for hello: NodeHello) -> Int {
-    guard reactor.plan.hasShards, !hello.roles.contains(.broker) else { return 0 }
+    // With two loops, the wake-ups between them cost about 20 % more processor time, and leave no processor to gain.
+    guard reactor.plan.hasShards, reactor.plan.reactors > 2, !hello.roles.contains(.broker) else { return 0 }
     var counts = [Int](repeating: 0, count: reactor.plan.reactors)
     for link in all { counts[link.loop] += 1 }
     return counts.indices.filter { !reactor.isStalled(loop: $0) }.min { counts[$0] < counts[$1] } ?? 0
