@@ -203,7 +203,7 @@ CHECKS = {
         nightly="",
         after=("sanitized",),
         # Nearly all of these have one node, and so pass on a busy machine too.
-        gate="Tests/System/process/test_{access.py,access_application.py,unstored.py,link_tls.py::test_pre_shared_key,webhooks.py::test_only_stored_messages} "
+        gate="Tests/System/process/test_{access.py,access_application.py,event_loops.py,unstored.py,link_tls.py::test_pre_shared_key,webhooks.py::test_only_stored_messages} "
         "Tests/System/conformance/test_{mqtt_publishing,mqtt_sharing,publishing,socket_protocol}.py",
     ),
     "costs": Step(
