@@ -370,7 +370,8 @@ struct ClientScenarios {
       $0.hasAccessRules = true
       $0.http2Percent = 100
     }) { cluster in
-      try cluster.wait(until: "the guest loses its permission") {
+      // The guest acts at random, and can spend a minute on a WebSocket whose subscription was refused.
+      try cluster.wait(until: "the guest receives messages and loses its permission", within: .seconds(300)) {
         cluster.report.guestDeliveries > 0 && cluster.report.revocations > 1
       }
       try cluster.wait(.seconds(5))
