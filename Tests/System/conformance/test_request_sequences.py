@@ -85,8 +85,8 @@ def draw_operation(draw, topic, text):
     ]
     method, documented = draw.choice(ROUTES)
     documented = re.sub(r"\{\w+\}", topic.replace("/", "-"), documented)
-    # It would wait for seconds. After ten without signing in, a connection gets GOAWAY, and h2 then reads no responses.
-    documented = documented.replace("/readyz/cluster", "/readyz/cluster?wait=0")
+    # It takes four seconds. After ten without signing in, a connection gets GOAWAY, and h2 then reads no responses.
+    documented = documented.replace("/readyz/cluster", "/readyz")
     weighted = [
         (12, ("POST", path, {}, text)),
         (3, ("PUT", path, {}, text)),
