@@ -9,6 +9,8 @@ internal import Wire
 final class AcceptedLinks {
   /// Oldest first. A link stays until its event loop has reported its end.
   private(set) var all: [AcceptedLink] = []
+  /// Those of `all` that another event loop has. An announcement looks up every edge here.
+  private var handedOver: [ConnectionID: AcceptedLink] = [:]
   private unowned let reactor: NodeReactor
   private let links: LinkPort
   private var lastNumber: UInt16 = 0
@@ -30,6 +32,7 @@ final class AcceptedLinks {
       reactor.edgeLinks?.add(link, as: connection)
       return
     }
+    handedOver[connection] = link
     // The last requests of an earlier link can still be in this loop's outbox.
     reactor.flushMailboxes()
     reactor.send(.linkOrder(link, .adopt(links.handOver(connection))), to: link.loop)
@@ -52,6 +55,7 @@ final class AcceptedLinks {
   func remove(_ connection: ConnectionID) {
     guard let index = all.firstIndex(where: { $0.peer.connection == connection }) else { return }
     let link = all.remove(at: index)
+    handedOver[connection] = nil
     if link.loop == 0 { _ = reactor.edgeLinks?.remove(connection) } else { links.handedOverLinkEnded(link.hello) }
   }
 
@@ -75,8 +79,7 @@ final class AcceptedLinks {
 
   /// Returns false unless another event loop has the link.
   private func forward(_ order: LinkOrder, to connection: ConnectionID) -> Bool {
-    guard !links.isOpen(connection), let link = all.first(where: { $0.peer.connection == connection }), link.loop != 0
-    else { return false }
+    guard let link = handedOver[connection] else { return false }
     reactor.send(.linkOrder(link, order), to: link.loop)
     return true
   }
