@@ -97,8 +97,12 @@ final class ReplicaRole {
   var knowsNewestOffset: Bool { isOnlyReplica || (isServing && group.hasLease(at: readClock?() ?? now)) }
 
   var readRefusal: ShardError {
-    if let failure, !settings.isClustered, group.membership.voters.isEmpty { return .damaged(failure) }
-    return .notLeader(group.leader == settings.node ? nil : group.leader)
+    guard let failure, !settings.isClustered, group.membership.voters.isEmpty else {
+      return .notLeader(group.leader == settings.node ? nil : group.leader)
+    }
+    // The node opens the shard again when its disk works, so the reader should come back. Damage stays.
+    if case .failed = store.log.admission { return .journalFailed(failure) }
+    return .damaged(failure)
   }
 
   // MARK: Appending
