@@ -108,6 +108,28 @@ struct StorageScenarios {
     }
   }
 
+  @Test("While a standalone node cannot read a shard at its start, readers are told to come back, as publishers are")
+  func failingReadsAtStart() {
+    scenario(with: {
+      $0.makeStandalone()
+      quietShard(&$0)
+    }) { cluster in
+      let node = cluster.brokers[0]
+      try cluster.fillSegments()
+      try cluster.stop(node)
+      node.disk.failReads(of: JournalFileName.hardState.text)
+      cluster.start(node)
+      try cluster.wait(until: node, logs: "cannot be read, so this node serves only its other shards")
+      for path in ["events?topic=h/%23&since=earliest", "events?topic=h/1", "history?topic=h/1", "topics/h/1"] {
+        #expect(try cluster.ask(node, "GET", "/v1/" + path).status == 503, "\(path)")
+      }
+      #expect(try cluster.ask(node, "POST", "/v1/topics/other", body: "1").status == 503)
+      node.disk.onOperation = nil
+      try cluster.waitForStatus("\"healthy\"")
+      #expect(try cluster.stored("h/#").count == SimulatedCluster.filledMessages)
+    }
+  }
+
   @Test("A broker that cannot read a file at its start sets the shard aside after a minute, and copies it")
   func badSectorAtStart() {
     scenario(with: quietShard) { cluster in
