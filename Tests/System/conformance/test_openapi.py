@@ -6,6 +6,7 @@ requests JSON only, its waits are replaced by 0, and it does not follow durable 
 """
 
 import contextlib
+import json
 import os
 import pathlib
 import re
@@ -184,6 +185,27 @@ class Description(NodeTest):
         self.assertEqual(body, query - {"access_token", "_", "datastar"})
         for name in query:
             self.assertNotIn("Unknown parameter", self.fetch("GET", f"/v1/events?{name}=~").body.decode(), name)
+
+    def test_misspelt_parameters(self):
+        """Each operation that takes parameters refuses one that it does not know, and names it"""
+        answers = {}
+        bodies = {"/v1/consumers/{name}/ack": json.dumps({"cursor": self.publish("misspelt", "1")["cursor"]})}
+        # The Durable Streams protocol lets clients add parameters of their own.
+        for path in self.paths.keys() - {*ENDLESS, "/v1/streams/{topic}"}:
+            for method in self.methods(path):
+                parameters = self.paths[path].get("parameters", []) + self.paths[path][method].get("parameters", [])
+                shared = self.document["components"]["parameters"]
+                places = {
+                    shared[each["$ref"].rsplit("/", 1)[1]]["in"] if "$ref" in each else each["in"]
+                    for each in parameters
+                }
+                if "query" in places:
+                    response = self.fetch(
+                        method.upper(), re.sub(r"\{.*?\}", "a", path) + "?misspelt=1h", (), bodies.get(path)
+                    )
+                    answers[f"{method} {path}"] = (response.status, b"'misspelt'" in response.body, response.body[:100])
+        self.assertGreater(len(answers), 15)
+        assert {name: answer for name, answer in answers.items() if answer[:2] != (400, True)} == {}
 
     def test_statuses(self):
         """The document and errors.md list the same errors"""

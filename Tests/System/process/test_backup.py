@@ -165,6 +165,14 @@ def test_deleted_messages_are_not_in_a_backup(original):
     assert b"last word" in content and b"a secret of ann" not in content
 
 
+def test_a_backup_has_no_empty_files(tmp_path):
+    """Each file is a request to the store, so shards without messages must not add any"""
+    with Node("--shards", "4") as node:
+        node.publish("only", "one")
+        succeed("backup", tmp_path / "backup", "--url", node.url)
+    assert [path.name for path, content in files(tmp_path / "backup").items() if not content] == []
+
+
 def test_what_retention_has_deleted_stays_deleted(tmp_path):
     """Old current values remain without their messages, and a consumer that was too slow is told. The state and the log need many pages."""
     with Node("--shards", "1", "--retention", "1h,2MiB", data=str(tmp_path / "directory")) as node:

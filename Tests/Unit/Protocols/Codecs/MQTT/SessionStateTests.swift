@@ -227,6 +227,11 @@ import Testing
     #expect(refusal(inFlight([1, 0, 0] + token + [1, 0, 0] + token)) == .invalidValue)
     #expect(refusal(inFlight([1, 0, 2] + token)) == .invalidValue)
     #expect(refusal(inFlight([1, 0, 4] + token)) == .invalidValue)
+    // The last subscription that a session can have, and the one after it.
+    #expect(refusal([1, 1, 0, 0, 0, 0, 0, 1, 1, 0xff, 0xff, 0x3f, 0]) == nil)
+    #expect(refusal([1, 1, 0, 0, 0, 0, 0, 1, 1, 0x80, 0x80, 0x40, 0]) == .invalidValue)
+    // The same for shards.
+    #expect(refusal([1, 1, 0, 0, 0, 0, 0, 1, 0, 1, 0xfe, 0xff, 7, 0, 0]) == nil)
     // Shard cursors in the wrong order, with a shard number that is too large, and with an offset that is too large.
     #expect(refusal([1, 1, 0, 0, 0, 0, 0, 1, 0, 2, 2, 0, 0, 2, 0, 0]) == .invalidValue)
     #expect(refusal([1, 1, 0, 0, 0, 0, 0, 1, 0, 1, 0x80, 0x80, 8, 0, 0]) == .invalidValue)

@@ -388,6 +388,13 @@ import Testing
     #expect(scene.shard.sessions.changes == [.removeWill(4)])
   }
 
+  @Test(
+    "A notice about a session counts only if it comes from the shard that it names", arguments: SessionNotice.blanks)
+  func foreignNotice(notice: SessionNotice) {
+    #expect(SessionNotice(.push(notice, from: notice.shard)) != nil)
+    #expect(SessionNotice(.push(notice, from: ShardID(notice.shard.value + 1))) == nil)
+  }
+
   @Test("A due will is published unchanged, and its shard is asked to forget it")
   func dueWill() throws {
     let scene = try Setup()
