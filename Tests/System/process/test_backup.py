@@ -166,9 +166,11 @@ def test_deleted_messages_are_not_in_a_backup(original):
 
 
 def test_a_backup_has_no_empty_files(tmp_path):
-    """Each file is a request to the store, so shards without messages must not add any"""
+    """Each file is a request to the store, so a shard whose messages are all deleted must not add one"""
     with Node("--shards", "4") as node:
-        node.publish("only", "one")
+        for topic in ("kept", *(f"gone/{number}" for number in range(20))):
+            node.publish(topic, "text")
+        succeed("topics", "delete", "gone/#", "--yes", "--url", node.url)
         succeed("backup", tmp_path / "backup", "--url", node.url)
     assert [path.name for path, content in files(tmp_path / "backup").items() if not content] == []
 
