@@ -217,6 +217,40 @@ def swift():
         yield from (f"{name} .{member}" for member in members)
 
 
+def java():
+    """The methods of an interface and the constants of an enum are public without saying so."""
+    for path in ROOT.glob("Sources/Clients/Java/src/main/java/tidings/*.java"):
+        source = path.read_text()
+        if declaration := re.search(r"^public (?:final )?(class|interface)", source, re.MULTILINE):
+            visibility = " +public " if declaration[1] == "class" else r"  (?=[\w@])"
+            members = re.findall(rf"^{visibility}[^(=]*?(\w+)(?:\(| \{{)", source, re.MULTILINE)
+            members += re.findall(r"^    ([A-Z_]+)[,;]?$", source, re.MULTILINE)
+            yield path.stem
+            yield from (f"{path.stem} .{member}" for member in members)
+
+
+def dart():
+    exports = " ".join(re.findall(r" show ([^;]+);", text_of("Sources/Clients/Dart/lib/tidings.dart")))
+    source = re.sub(r"^ *//.*\n", "", text_of("Sources/Clients/Dart/lib/src/*.dart"), flags=re.MULTILINE)
+    for name in re.findall(r"\w+", exports):
+        yield name
+        for body in re.findall(rf"^[a-z ]*(?:class|enum) {name}\b.*\{{\n((?:  .*\n|\n)*)", source, re.MULTILINE):
+            members = re.findall(r"^  (?=\w)[^(=;\n]*?\b(?!Function)(\w+)(?:\(|;|,$| =| \{)", body, re.MULTILINE)
+            yield from (f"{name} .{member}" for member in members if not member.startswith("_"))
+
+
+def go():
+    files = [path for path in ROOT.glob("Sources/Clients/Go/*.go") if not path.stem.endswith("_test")]
+    source = "\n".join(path.read_text() for path in files)
+    yield from re.findall(r"^(?:func|type|var|const) ([A-Z]\w*)", source, re.MULTILINE)
+    for name, method in re.findall(r"^func \((?:\w+ )?\*?([A-Z]\w*)\) ([A-Z]\w*)", source, re.MULTILINE):
+        yield f"{name} .{method}"
+    blocks = r"^(?:type ([A-Z]\w*) struct \{|var \(|const \()\n((?:\t.*\n|\n)*)"
+    for name, body in re.findall(blocks, source, re.MULTILINE):
+        members = re.findall(r"^\t([A-Z]\w*)", body, re.MULTILINE)
+        yield from (f"{name} .{member}" if name else member for member in members)
+
+
 KINDS = {
     "tidings": command_line,
     "variable": client_variables,
@@ -231,6 +265,9 @@ KINDS = {
     "javascript": javascript,
     "python": python,
     "swift": swift,
+    "java": java,
+    "dart": dart,
+    "go": go,
 }
 
 
