@@ -406,7 +406,9 @@ def check_secured(release, _):
         check_forgetting()
         log("without compose.secure.yaml, `upgrade` changes nothing, and no node starts")
 
-        do(f"{compose.OPEN} && docker compose {compose.FORGETFUL} up -d")
+        # Docker doubles its pause after each failed start. After eight, the two edges count as unhealthy for 13 s more.
+        until(lambda: shell("docker compose logs edge").stdout.count("has been secured") >= 16, 120, "eight refusals")
+        do(f"{compose.OPEN} && docker compose {compose.FORGETFUL} up -d --force-recreate")
         until(lambda: stranger("http") == "200", 120, "the cluster to open")
         do("docker compose up -d")
         await_refusal()
