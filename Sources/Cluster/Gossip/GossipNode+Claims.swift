@@ -149,7 +149,7 @@ extension GossipNode {
     output.events.append(claim.status == .left ? .left(member.id) : .died(member.id))
   }
 
-  private mutating func enqueue(_ claim: Claim, profile: Bytes = Bytes()) {
+  mutating func enqueue(_ claim: Claim, profile: Bytes = Bytes()) {
     var buffer = ByteBuffer(capacity: 64 + profile.count)
     GossipFrame.append(.claim(claim), profile: profile, into: &buffer)
     queue.add(buffer.freeze(), about: claim.subject)

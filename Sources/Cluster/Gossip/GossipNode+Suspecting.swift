@@ -10,6 +10,15 @@ extension GossipNode {
     return earliest
   }
 
+  /// Keeps this node's suspicions in the queue while nobody has confirmed them. If its packets reach only a few members,
+  /// it suspects healthy ones, and can lose every copy of that news. A suspect that hears nothing cannot refute it.
+  mutating func repeatOwnSuspicions() {
+    guard table.suspectCount > 0 else { return }
+    for entry in table.entries where entry.suspicion?.reporters == [id] && !queue.hasUpdate(about: entry.member.id) {
+      enqueue(Claim(status: .suspect, subject: entry.member.id, incarnation: entry.member.incarnation, reporter: id))
+    }
+  }
+
   mutating func declareDeadMembers(at now: RunningInstant, into output: inout GossipOutput) {
     guard table.suspectCount > 0 else { return }
     for entry in table.entries {

@@ -90,6 +90,7 @@ public struct GossipNode: Sendable {
     removeExpiredStreams(at: now)
     if leaveAnnouncement == nil {
       declareDeadMembers(at: now, into: &output)
+      repeatOwnSuspicions()
       tickProbe(at: now, into: &output)
       tickStateExchange(at: now, into: &output)
       tickSeeds(at: now, into: &output)

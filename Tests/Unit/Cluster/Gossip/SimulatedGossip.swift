@@ -48,6 +48,8 @@ final class SimulatedGossip {
   var stopsClocksInPauses = true
   var network = NetworkConditions()
   var hosts: [Host] = []
+  /// Whether nothing gets from the first node to the second, although they are on the same side.
+  var isCut: (Int, Int) -> Bool = { _, _ in false }
   var seeds: [GossipAddress] = []
   var random: SeededGenerator
   var largestPacket = 0
@@ -183,7 +185,8 @@ final class SimulatedGossip {
         packet: packet.bytes.bytes, from: Self.address(source), at: time(of: index), into: &output)
       applyOutput(index)
     case .request(let stream, let source):
-      guard let index = receiver(stream.to, from: source, happening) else {
+      // TCP needs both directions.
+      guard let index = receiver(stream.to, from: source, happening), !isCut(index, source) else {
         schedule(.failure(token: stream.token, to: source), after: Self.connectionRefusedDelay)
         return
       }
@@ -210,7 +213,7 @@ final class SimulatedGossip {
     guard let ipv4 = address.ipv4 else { return nil }
     let index = Int(ipv4 - 0x0a00_0000)
     guard hosts.indices.contains(index), hosts[index].side == hosts[source].side else { return nil }
-    return isRunning(index, happening) ? index : nil
+    return !isCut(source, index) && isRunning(index, happening) ? index : nil
   }
 
   private func isRunning(_ index: Int, _ happening: EventKind) -> Bool {
