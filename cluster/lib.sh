@@ -85,9 +85,13 @@ package() {
   shift
   need_swift
   # Each compiler run leaves an empty folder among the temporary files. Those older than an hour are no longer in use.
-  local temporary="$root/.build/tmp"
+  # Another build may remove some at the same moment, which would make find fail, even with -ignore_readdir_race.
+  local temporary="$root/.build/tmp" folder
   mkdir -p "$temporary"
-  find "$temporary" -ignore_readdir_race -maxdepth 1 -name 'TemporaryDirectory.*' -mmin +60 -exec rm -rf {} +
+  touch --date '1 hour ago' "$temporary/an-hour-ago"
+  for folder in "$temporary"/TemporaryDirectory.*; do
+    if [[ $folder -ot $temporary/an-hour-ago ]]; then printf '%s\0' "$folder"; fi
+  done | xargs --null rm -rf
   # The compiler is a fifth faster with this allocator, and gains a little more from large pages.
   local allocator
   allocator="$(compgen -G '/usr/lib/*/libmimalloc.so.2' | head -n 1 || true)"
