@@ -192,6 +192,22 @@ def test_costs(clone):
     assert output.endswith("1 passed, 0 failed\n")
 
 
+def test_old_temporary_folders(clone):
+    """A build removes the compiler's old folders and keeps the new ones, also while another build is removing them"""
+    temporary = clone.folder / ".build/tmp"
+    old = [temporary / f"TemporaryDirectory.{number}" for number in range(3000)]
+    in_use = temporary / "TemporaryDirectory.in-use"
+    in_use.mkdir(parents=True)
+    for folder in old:
+        folder.mkdir()
+        os.utime(folder, (0, 0))
+    clone.compiler(build="exit 0")
+    command = ["bash", "-c", "set -euo pipefail; root=$PWD; source cluster/lib.sh; package build"]
+    with subprocess.Popen(["rm", "-rf", *old[1:]]):
+        subprocess.run(command, cwd=clone.folder, env=clone.environment, check=True)
+    assert list(temporary.glob("TemporaryDirectory.*")) == [in_use]
+
+
 @pytest.mark.parametrize(
     "short_run, full_run, last_line",
     [
