@@ -95,7 +95,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
   private mutating func apply(_ contents: GroupLogContents) throws(DiskError) {
     var sizes: [ShardID: [JournalFileName: Int]] = [:]
     var touched: [(shard: ShardID, file: JournalFileName)] = []
-    for each in contents.writes {
+    for (each, length) in zip(contents.writes, Self.lastingLengths(of: contents.writes)) {
       let shard = each.shard
       let write = each.write
       if sizes[shard] == nil {
@@ -110,7 +110,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
         if !isDoubted { try markInDoubt(shard, "\(write.file) is missing or has lost its end") }
         continue
       }
-      let bytes = isDoubted ? write.withoutOverwrittenEnd : write.bytes
+      let bytes = isDoubted ? write.withoutOverwrittenEnd : write.bytes.slice(0..<length)
       guard !bytes.isEmpty else { continue }
       try withDisk(of: shard) { disk throws(DiskError) in
         try disk.perform(.write(write.file, at: write.position, bytes))
@@ -123,6 +123,22 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
     result.rounds += contents.rounds
     for (shard, file) in touched { disks[shard]?.startWriteback(file) }
     for (shard, file) in touched { try withDisk(of: shard) { disk throws(DiskError) in try disk.perform(.sync(file)) } }
+  }
+
+  /// For each write, its length without the end that the next write to its file overwrites, such as a segment's footer.
+  /// A running node reads the files during a replay, and after one that has failed. It would take an old footer among
+  /// the entries for damage.
+  private static func lastingLengths(of writes: [LoggedWrite]) -> [Int] {
+    var lengths = writes.map(\.write.bytes.count)
+    var latest: [ShardID: [JournalFileName: Int]] = [:]
+    for (index, next) in writes.enumerated() {
+      guard let previous = latest[next.shard, default: [:]].updateValue(index, forKey: next.write.file) else {
+        continue
+      }
+      let start = next.write.position - writes[previous].write.position
+      if start > 0, start < lengths[previous], start + lengths[index] >= lengths[previous] { lengths[previous] = start }
+    }
+    return lengths
   }
 
   private static func mappingDiskErrors<T>(_ body: () throws(DiskError) -> T) throws(GroupLogError) -> T {

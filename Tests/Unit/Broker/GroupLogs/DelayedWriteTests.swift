@@ -76,6 +76,19 @@ struct DelayedWriteTests {
     }
   }
 
+  /// A shard whose journal has failed still serves reads, also while the node tries to replay the log.
+  @Test("A replay that fails halfway leaves no old footer among the entries", arguments: 1...12)
+  mutating func interruptedReplay(failingOperation: Int) {
+    append(rounds: 200)
+    #expect(inFiles[0] > 12)
+    disk.failAt = disk.operations + 1
+    commits.checkpoint()
+    disk.failAt = disk.operations + failingOperation
+    let replayed = try? GroupLogReplay.run(disk)
+    #expect(replayed == nil)
+    #expect(read(0..<200 * Self.length).allSatisfy { $0 == 7 })
+  }
+
   @Test(
     "If they cannot be written, the shard fails, readers still find them, and the next start takes them from the log")
   mutating func failure() throws {
