@@ -84,7 +84,7 @@ class Tab:
         (folder / "tidings").symlink_to(root / "Sources/Clients/JavaScript")
         script = javascript.run(
             *("env", f"NODE_PATH={folder}:{javascript.DEBIAN_MODULES}", "esbuild", DRIVERS / "oracle.js", "--bundle"),
-            *("--preserve-symlinks", '--define:process.env.NODE_ENV="development"'),
+            '--define:process.env.NODE_ENV="development"',
         )
         self.page = browser.open(url)
         self.page.evaluate(script)
