@@ -63,12 +63,10 @@ class StandaloneTests(unittest.TestCase):
             node.start()
             self.assertIn(f"Check the disk and the folder shards/{broken}", node.log())
             for topic, shard in shards.items():
-                self.assertEqual(
-                    node.get(f"/v1/events?topic={topic}&since=earliest")[0], 500 if shard == broken else 200
-                )
-                self.assertEqual(
-                    node.request("POST", f"/v1/topics/{topic}", b"more")[0], 503 if shard == broken else 200
-                )
+                # The node keeps trying to open the shard, so readers and publishers are both told to come back.
+                expected = 503 if shard == broken else 200
+                self.assertEqual(node.get(f"/v1/events?topic={topic}&since=earliest")[0], expected)
+                self.assertEqual(node.request("POST", f"/v1/topics/{topic}", b"more")[0], expected)
             self.assertEqual(node.terminate(), 0)
             mark.rmdir()
             self.assertEqual(
