@@ -28,7 +28,7 @@ enum UpgradeCommand {
     let obstacles = state["obstacles"]?.array ?? []
     var lines = ["the cluster has format level \(field("level")), and runs with release \(field("release")) or newer"]
     if field("level") == field("targetLevel") {
-      lines.append("there is nothing left to finish")
+      lines.append(method == .post ? "the upgrade is finished" : "there is no upgrade to finish")
     } else if obstacles.isEmpty {
       lines.append(
         "all nodes support level \(field("targetLevel")); after 'tidings upgrade finish', you cannot go back")
