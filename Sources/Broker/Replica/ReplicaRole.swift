@@ -81,7 +81,8 @@ final class ReplicaRole {
     // The leader has failed after committing only the first records of a request. The next leader decides whether the
     // rest follows. Until then, a reader could neither receive these records nor skip them.
     if store.state.visibility.endsWithinRequest { return false }
-    return group.leader == nil && group.membership.isVoter(settings.node) && isParticipating && !store.isBackfilling
+    guard !store.isBackfilling, store.committed >= store.copiedAt else { return false }
+    return group.leader == nil && group.membership.isVoter(settings.node) && isParticipating
   }
 
   /// Whether no other replica can have more committed entries. This alone decides whether an answer is current, and

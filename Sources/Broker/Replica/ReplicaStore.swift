@@ -34,6 +34,9 @@ final class ReplicaStore {
   /// Whether committed entries wait for the next turn. Until then, the replica behaves as if they were not committed
   /// yet.
   var hasCommitBacklog = false
+  /// The leader's committed offset when this replica copied its log. The leader may have erased messages that are gone
+  /// only in the state at that offset, so an older state would let readers pass them without a gap.
+  var copiedAt = Offset.zero
   /// The orderly shutdown has begun.
   var isClosing = false
   var counters = ReplicaCounters()
@@ -233,6 +236,7 @@ final class ReplicaStore {
     discard(self.state)
     if let prepare = settings.prepareSnapshot { backgroundWork.append(Computation { prepare(nil) }) }
     self.state = state
+    copiedAt = .zero
     births = PendingBirths(mapWhileCopying: map)
     tail = RecentTail(limit: settings.recentTailBytes)
     snapshots = SnapshotScheduler(settings, lastOffset: state.applied, applied: state.applied, at: now)

@@ -45,6 +45,17 @@ extension JournalLog {
     committed = max(committed, offset)
   }
 
+  /// Saves that the entries up to `offset` are committed. The disk has that before any file is replaced or deleted.
+  /// Returns false if it is too early, because these entries or another mark are still being written.
+  public mutating func save(committed offset: Offset, into output: inout JournalOutput) -> Bool {
+    precondition(failure == nil && damage == nil)
+    if mark.committed >= offset { return true }
+    guard durable >= offset, marksInFlight == 0 else { return false }
+    note(committed: offset)
+    emit(.mark, nextMark(), into: &output)
+    return true
+  }
+
   /// Makes one of the next ticks save the progress. The work that `new` reports as done must already be durable.
   public mutating func note(_ new: UpkeepProgress) {
     guard new != progress, failure == nil, damage == nil else { return }

@@ -45,6 +45,8 @@ final class Eraser {
     let last: Offset
     var next: Offset
     var survey = SegmentSurvey()
+    /// The offset of the newest state that has decided which entries are kept.
+    var decidedAt = Offset.zero
   }
 
   private let store: ReplicaStore
@@ -130,13 +132,14 @@ final class Eraser {
   ) {
     noteCommands(at: now)
     saveProgress()
+    if let pass, pass.next > pass.last { replaceSegments(of: pass, into: &output.disk) }
     guard reading == nil, now >= pausedUntil else { return }
     if let range { store.log.closeActiveSegment(ifStartsBy: range.upperBound, into: &output.disk) }
     if pass == nil, mayBegin, !store.log.isReplacingSegment {
       if range != nil, !mustRest(isSpaceNeeded: isSpaceNeeded, at: now) { beginErasing() }
       if range == nil, isCleaning { beginCleaning(isSpaceNeeded: isSpaceNeeded) }
     }
-    guard let next = pass?.next else { return }
+    guard let next = pass?.next, next <= pass?.last ?? .zero else { return }
     guard var plan = store.log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {
       return abandonPass() // Retention has deleted the segment.
     }
@@ -286,21 +289,33 @@ final class Eraser {
       }
     }
     current.next = entries.next.offset
-    guard current.next > current.last else {
-      pass = current
-      replacement = consume new
-      return
-    }
+    current.decidedAt = state.applied
+    pass = current
+    replacement = consume new
+    guard current.next > current.last else { return }
     // The rules can have changed meanwhile.
     if current.survey.isValid(under: state.expiry.rules), state.expiry.rules.hasSameLimits(as: surveyedRules),
       current.last <= snapshot
     {
       surveys[current.first] = current.survey
     }
-    erasedFrom = current.purpose == .erasing ? current.first : nil
-    if current.purpose == .erasing { finishErasing(upTo: current.last) }
-    guard let complete = new.take() else { return }
-    if complete.savedBytes > 0 { store.log.replace(with: complete, into: &output) }
+    replaceSegments(of: current, into: &output)
+  }
+
+  /// Ends a pass that has read all its entries, unless the disk must catch up first.
+  ///
+  /// A restart rebuilds the state only up to the committed offset that is on the disk. A state from before the decision
+  /// would not know that the erased messages are gone, and would let readers pass them without a gap. So that offset is
+  /// saved first. A full disk cannot wait for its last entries, because they need the space that erasing frees.
+  private func replaceSegments(of pass: Pass, into output: inout JournalOutput) {
+    let freesSpace = replacement?.savedBytes ?? 0 > 0
+    let committed = store.log.isFull ? min(pass.decidedAt, store.log.durable) : pass.decidedAt
+    guard !freesSpace || store.log.save(committed: committed, into: &output) else { return }
+    self.pass = nil
+    erasedFrom = pass.purpose == .erasing ? pass.first : nil
+    if pass.purpose == .erasing { finishErasing(upTo: pass.last) }
+    guard let complete = replacement.take() else { return }
+    if freesSpace { store.log.replace(with: complete, into: &output) }
   }
 
   /// Handles a full disk.

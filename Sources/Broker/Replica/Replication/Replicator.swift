@@ -89,6 +89,9 @@ final class Replicator {
         break
       }
       if message.isFromLeader { repair.incarnation = incarnation }
+      if case .append(let append) = message, store.isBackfilling {
+        store.copiedAt = max(store.copiedAt, append.committed)
+      }
       role.group.receive(message, from: node, at: role.now, into: &role.consensus)
     case .repair(.diskFull(let level, let logBytes)):
       if role.group.membership.contains(node) {

@@ -244,17 +244,21 @@ final class ReplicaGroupHarness {
 
   /// All committed messages of a replica, as its leader would return them.
   func contents(of member: Member, matching filter: String = "#", from start: ReadStart = .earliest) throws -> [Seen] {
-    let request = ShardRequest(
-      edge: EdgeReactorID(9), ticket: Ticket(1 << 40),
-      .read(ReadRequest(filters: [try Filter(filter)], start: start, maximumBytes: 1 << 30)))
+    let read = ReadRequest(filters: [try Filter(filter)], start: start, maximumBytes: 1 << 30)
+    return Seen.all(try answer(to: read, at: member).get().pieces)
+  }
+
+  func answer(to read: ReadRequest, at member: Member) throws -> Result<ReadReply.Page, ShardError> {
+    let request = ShardRequest(edge: EdgeReactorID(9), ticket: Ticket(1 << 40), .read(read))
     member.replies = []
     member.replica!.receive(request, at: now, wall: wall, into: &member.output)
     collect(member)
-    run { member.replies.contains { if case .read = $0.reply { true } else { false } } }
-    for reply in member.replies {
-      if case .read(let read) = reply.reply { return Seen.all(try read.result.get().pieces) }
+    var result: Result<ReadReply.Page, ShardError>?
+    run {
+      for case .read(let reply) in member.replies.map(\.reply) { result = reply.result }
+      return result != nil
     }
-    return []
+    return try #require(result)
   }
 
   func removeFacts(_ member: Member) -> [ReplicaFact] {
