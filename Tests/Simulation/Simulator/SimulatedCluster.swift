@@ -32,6 +32,8 @@ public final class SimulatedCluster {
   var clientRandom: SeededGenerator
   var network = SimulatedNetwork()
   var ledger: Ledger
+  /// Set while the cluster recovers, if its pages may make only few calls to the disk.
+  var slowSearches: SlowSearches?
   /// Brokers first, then edges.
   private(set) var machines: [SimulatedMachine] = []
   /// Nodes in another namespace, where the name of the brokers means their own.

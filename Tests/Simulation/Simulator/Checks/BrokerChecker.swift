@@ -117,6 +117,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
       case .success(let page) = reply.result, let state = brokers.lazy.compactMap({ $0()?.state(of: shard) }).first,
       let first = status(of: shard.index)?.first
     else { return }
+    cluster.slowSearches?.note(page, of: shard, for: read.request.filters, at: edge)
     try read.check(page, of: shard, state, first: first, cluster.retentionCheck)
   }
 

@@ -39,8 +39,6 @@ final class SimulatedDatabase {
   /// The rows that the page has, and where it continues.
   private var page: (rows: Set<Int>, cursor: String)?
   private var isPolling = false
-  /// The long-polls whose time was up before they found a row, and that have moved the cursor.
-  private(set) var unfinishedPolls = 0
 
   init(seed: UInt64) { random = SeededGenerator(seed: seed ^ 0x7067) }
 
@@ -143,7 +141,6 @@ final class SimulatedDatabase {
       let members = try ReceivedJSON.members(of: response.body)
       guard members["gap"] == nil else { return page = nil }
       let events = try ReceivedJSON.elements(of: members["events"] ?? "")
-      if events.isEmpty, members["cursor"] != cursor { unfinishedPolls += 1 }
       for event in events {
         let number = Int(try ReceivedJSON.members(of: event)["data"] ?? "") ?? 0
         let topic = rows[number].topic

@@ -85,11 +85,11 @@ extension SimulatedCluster {
     report.mqttDeliveries + report.redisDeliveries + report.webhookDeliveries + ledger.checkedDeliveries
   }
 
-  /// If hashes collide too, a page with few calls passes only as many messages of other topics. A search then takes
-  /// minutes, and delivers nothing on its way.
-  private var stepsOfSlowSearches: Int { plan.sizes.hasFewCallsPerRead ? database?.unfinishedPolls ?? 0 : 0 }
+  private var stepsOfSlowSearches: Int { slowSearches?.steps ?? 0 }
 
   func recover(_ occasion: String) throws {
+    if plan.sizes.hasFewCallsPerRead { slowSearches = SlowSearches(ledger) }
+    defer { slowSearches = nil }
     var deadline = now + recoveryTimeout
     while let problem = recoveryProblem() {
       guard now < deadline else {
