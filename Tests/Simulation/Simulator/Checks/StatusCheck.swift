@@ -68,13 +68,15 @@ struct StatusCheck {
       let hasOtherFailed = truth.unhealthy.isEmpty && start < cluster.lastUnconfirmedPublish + Self.newsTime
       let wasLucky = isServed && (hasOtherFailed || truth.erratic.contains { $0 === node })
       // Balancing can move a leader at any time, and a report from that moment truly has none. It is replaced within
-      // seconds. This excuses only a status that is worse than the service, and the caller bounds the elections.
+      // seconds. This never excuses a claim that publishing works, and the caller bounds the elections.
       let isAfterElection = start < cluster.lastElection + Self.newsTime
       // Lost packets can cost a fit majority its leader. A publish that has failed before the next one was elected says
       // nothing about the status, which was read afterwards.
       let hasRecovered = !isServed && truth.hasHealthyMajority && truth.isHealthy(node) && start < cluster.lastElection
+      // A node stays ready for 3 s after it has lost a leader, so that elections do not take it out of a load balancer.
+      let isReplaceable = isAnyServed && servesClients(node) && !isAfterElection
       let aboutService = checkService(
-        claims, isServed: isServed, isReplaceable: isAnyServed && servesClients(node),
+        claims, isServed: isServed, isReplaceable: isReplaceable,
         mustSayOK: areEdgesServed && !isAfterElection)
       let problem =
         (wasLucky || hasRecovered ? nil : aboutService)
