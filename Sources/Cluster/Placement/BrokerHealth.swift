@@ -43,8 +43,8 @@ public struct Impairment: Hashable, Comparable, Sendable {
   /// See `PauseWatch`. This keeps balancing from giving the broker leaderships, but triggers no transfer: if the pauses
   /// are long enough to matter, elections move the shards away.
   public var keepsPausing = false
-  /// Whether a replica has recently had a disk error. If the disk only fails to create files, for example, the probe
-  /// passes and the replica reopens. Balancing would then return the shard, and each new segment would cause an
+  /// Whether a replica has recently had a disk error, or gets no space. If the disk only fails to create files, for
+  /// example, the probe passes. Balancing would then give the broker shards, and each new segment would cause an
   /// election. Like `keepsPausing`, this triggers no transfer.
   public var hasFailedLately = false
 

@@ -39,6 +39,29 @@ struct ServiceScenarios {
     }
   }
 
+  @Test("A broker that has no space for one shard is not made the leader of another, although its disk looks empty")
+  func noSpaceForNewFiles() {
+    scenario(with: { $0.shards = 3 }) { cluster in
+      for publisher in cluster.publishers { publisher.isStopped = true }
+      func led(by broker: SimulatedMachine) -> [Int] {
+        cluster.shards.filter { cluster.leader(of: $0)?.machine === broker }
+      }
+      try cluster.wait(until: "each broker leads a shard") { cluster.brokers.allSatisfy { led(by: $0).count == 1 } }
+      let broker = try cluster.requireLeader(ofTopic: "big")
+      broker.disk.faults = [DiskFault(operation: .create, cause: .noSpace)]
+      try cluster.retry(until: "the broker has handed its shard over") {
+        _ = try cluster.ask(broker, "POST", "/v1/topics/big", body: String(repeating: "x", count: 4000))
+        return led(by: broker).isEmpty
+      }
+      for _ in 0..<60 {
+        try cluster.wait(.milliseconds(500))
+        try #require(led(by: broker) == [])
+      }
+      broker.disk.faults = []
+      try cluster.wait(until: "the broker leads a shard again") { led(by: broker).count == 1 }
+    }
+  }
+
   @Test(
     "A standalone node that cannot write says that publishing is stopped",
     arguments: DiskFault.all.filter(\.stopsAllWrites))

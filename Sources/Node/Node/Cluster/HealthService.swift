@@ -92,7 +92,7 @@ final class HealthService {
   }
 
   func observe(_ shards: [ReplicaStatus]) {
-    hasFailedLately = shards.contains(where: \.hasFailedLately)
+    hasFailedLately = shards.contains { $0.hasFailedLately || $0.condition == .full }
     let limit = hangLimit(atLeast: Self.shardLimit, sharers: shards.count)
     if shards.contains(where: { $0.diskWait > limit }) {
       shardProblem = (.hangs, "hangs: reads or writes of a shard do not complete")
