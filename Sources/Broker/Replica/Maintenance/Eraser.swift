@@ -188,7 +188,7 @@ final class Eraser {
     leavesGroupLogAt = now + Self.timeInGroupLog
   }
 
-  private func abandonPass() {
+  func abandonPass() {
     pass = nil
     replacement = nil
   }

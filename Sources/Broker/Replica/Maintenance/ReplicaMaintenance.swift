@@ -87,7 +87,6 @@ final class ReplicaMaintenance {
       continueClosing(group, at: now, into: &output)
       return false
     }
-    continueErasing(at: now, into: &output)
     let isTrimming = allowance.mayTrim && now - lastTrimAt >= settings.trimEvery
     if isTrimming {
       lastTrimAt = now
@@ -95,6 +94,8 @@ final class ReplicaMaintenance {
       if !store.isSharedWithNewShard { freeSpace(before: keepFrom(), at: now, wall: wall, into: &output.disk) }
       if store.beforeFirst > group.base.offset { group.compacted(upTo: store.beforeFirst) }
     }
+    // This comes after trimming, because the journal trims nothing while it replaces a segment.
+    continueErasing(at: now, into: &output)
     hastenSnapshots(at: now, into: &output.disk)
     return isTrimming
   }
@@ -108,7 +109,9 @@ final class ReplicaMaintenance {
   /// Continues erasing. Also call this when a read or a new segment completes: one step per tick cannot keep up with a
   /// flood of writes.
   func continueErasing(at now: Instant, into output: inout ReplicaOutput) {
-    guard mayChangeFiles, !store.isClosing, store.births.isEmpty else { return }
+    guard mayChangeFiles, !store.isClosing else { return }
+    // An unborn child needs the segments as they are. It may wait for space that the other shards must erase.
+    guard store.births.isEmpty else { return eraser.abandonPass() }
     let mayBegin = allowance.mayErase && !eraser.isErasing && !waitsForOtherHeirs(at: now)
     eraser.readNext(from: transfers, mayBegin: mayBegin, isSpaceNeeded: diskLevel != .ample, at: now, into: &output)
   }
