@@ -47,10 +47,10 @@ struct ServiceScenarios {
         cluster.shards.filter { cluster.leader(of: $0)?.machine === broker }
       }
       try cluster.wait(until: "each broker leads a shard") { cluster.brokers.allSatisfy { led(by: $0).count == 1 } }
-      let broker = try cluster.requireLeader(ofTopic: "big")
+      let broker = try cluster.requireLeader(ofTopic: "B/big")
       broker.disk.faults = [DiskFault(operation: .create, cause: .noSpace)]
       try cluster.retry(until: "the broker has handed its shard over") {
-        _ = try cluster.ask(broker, "POST", "/v1/topics/big", body: String(repeating: "x", count: 4000))
+        _ = try cluster.ask(broker, "POST", "/v1/topics/B/big", body: String(repeating: "x", count: 4000))
         return led(by: broker).isEmpty
       }
       for _ in 0..<60 {

@@ -122,6 +122,43 @@ import Testing
     #expect(!harness.replica.isErasing && harness.replica.status.counters.erasedBytes > 19_000)
   }
 
+  @Test(
+    "A shard whose child waits for its birth lets the other shards erase, whenever the split comes", arguments: 0..<4)
+  func splitWhileErasing(afterTicks delay: Int) throws {
+    let harness = try Harness { $0.smallestErasure = 1000 }
+    for number in 0..<300 {
+      harness.publish([Draft(number % 3 == 0 ? "kept" : "deleted", String(repeating: ".", count: 100))])
+      harness.settle()
+    }
+    harness.delete("deleted")
+    for _ in 0..<100 where harness.reads.isEmpty {
+      harness.endTurn()
+      while !harness.batches.isEmpty { harness.write() }
+      harness.tick(after: 1000)
+    }
+    try #require(harness.replica.maintenance.eraser.isErasing)
+    while !harness.batches.isEmpty { harness.write() }
+    // The eraser's read ends while the disk still writes a mark, so the new segment must wait.
+    func step() {
+      harness.publish([Draft("kept")])
+      harness.endTurn()
+      harness.replica.store.log.requestMark()
+      harness.tick(after: 5000)
+      harness.write()
+      while !harness.reads.isEmpty { harness.read() }
+      harness.settle()
+    }
+    for _ in 0..<delay { step() }
+    var settings = ClusterSettings()
+    settings.version = 2
+    let split = ShardMap.Split(Harness.shard, by: .filter(try Filter("other/#")))
+    settings.plannedMap = try ShardMap(splits: harness.settings.shardMap.splits + [split])
+    harness.replica.learn(settings)
+    for _ in 0..<5 { step() }
+    try #require(harness.replica.splits.hasUnbornChild)
+    #expect(!harness.replica.maintenance.eraser.isErasing)
+  }
+
   @Test("A few large messages among many small ones leave the disk within a minute, also after an earlier deletion")
   func largeMessages() throws {
     let harness = try Harness { $0.smallestErasure = 15_000 }
