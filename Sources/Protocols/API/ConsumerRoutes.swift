@@ -4,6 +4,7 @@ public import EdgeKit
 internal import HTTP
 internal import HTTPServer
 public import JSON
+internal import Reading
 internal import ShardAPI
 
 /// `/v1/consumers/{name}`.
@@ -102,6 +103,7 @@ struct ConsumerRoutes {
     do throws(CursorError) { given = try Cursor(parsing: text) } catch {
       throw Problem(.badRequest, "\(error.description).")
     }
+    try request.edge.check(.cursor(given))
     guard let cursor = consumers.storable(given) else {
       throw Problem(.conflict, "This cursor belongs to another cluster. Nothing was acknowledged.")
     }

@@ -41,9 +41,10 @@ class StandaloneTests(unittest.TestCase):
             cursor = create_consumer(node, "c", ["t"])[1]["cursor"]
             for first in 100, 1000:
                 forged = "~".join(cursor.split("~")[:2] + [f"{shard}.1" for shard in range(first, first + 600)])
-                self.assertEqual(
-                    node.request("POST", "/v1/consumers/c/ack", json.dumps({"cursor": forged}), JSON)[0], 409
-                )
+                # As for a read: a node that has just started may not have heard of a split yet.
+                status, _, body = node.request("POST", "/v1/consumers/c/ack", json.dumps({"cursor": forged}), JSON)
+                self.assertEqual(status, 503)
+                self.assertIn(b"a shard that this node does not know yet", body)
             self.assertEqual(node.terminate(), 0)
             self.assertEqual(node.start().json("/v1/consumers/c")["cursor"], cursor)
 
