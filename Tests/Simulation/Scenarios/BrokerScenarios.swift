@@ -92,6 +92,38 @@ struct BrokerScenarios {
   }
 
   @Test(
+    "A broker that loses its disk before gossip has said that it is in the cluster is replaced like any other",
+    arguments: [true, false])
+  func lostAtCreation(atNewAddress: Bool) {
+    scenario(afterAcknowledgements: 0) { cluster in
+      try cluster.wait(until: "the brokers have their identities") {
+        cluster.brokers.allSatisfy { $0.disk.nodeID != nil }
+      }
+      // The broker with the lowest identity proposes the cluster.
+      let brokers = cluster.brokers.sorted { $0.disk.nodeID! < $1.disk.nodeID! }
+      let (founder, broker, witness) = (brokers[0], brokers[1], brokers[2])
+      let undecided = broker.disk.nodeState?.formation
+      try cluster.wait(until: "the broker agrees") { broker.disk.nodeState?.formation != undecided }
+      // The broker does not hear the result, so it is not in the cluster yet when the witness meets it.
+      cluster.network.partitions = [(0, [.init(from: founder.index, to: broker.index)])]
+      try cluster.wait(until: "the witness is in the cluster") { witness.disk.clusterID != nil }
+      let earlier = try #require(witness.process).logLines.count
+      try cluster.wait(until: "the witness meets the broker") {
+        witness.process?.logLines[earlier...].contains { $0.contains("\(broker.name) is up") } == true
+      }
+      try #require(broker.disk.clusterID == nil)
+      cluster.network.partitions = []
+      cluster.kill(broker)
+      cluster.replaceDisk(of: broker, atNewAddress: atNewAddress)
+      try cluster.waitForAcknowledgements()
+      cluster.start(broker)
+      try cluster.wait(until: broker, logs: "replaces \(broker.name)")
+      try cluster.waitUntilVoter(broker)
+      try cluster.require(200, "GET", "/readyz/cluster?wait=20")
+    }
+  }
+
+  @Test(
     "An empty broker takes nothing from shards that need its old data, says so, and the old data repairs the cluster",
     arguments: [true, false])
   func emptiedTooEarly(atNewAddress: Bool) {

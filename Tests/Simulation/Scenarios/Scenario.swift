@@ -22,8 +22,8 @@ extension Trait where Self == ConditionTrait {
 /// cut.
 @discardableResult
 func scenario(
-  with change: (inout SimulationPlan) -> Void = { _ in }, sourceLocation: SourceLocation = #_sourceLocation,
-  _ script: (SimulatedCluster) throws -> Void
+  with change: (inout SimulationPlan) -> Void = { _ in }, afterAcknowledgements: Int = 10,
+  sourceLocation: SourceLocation = #_sourceLocation, _ script: (SimulatedCluster) throws -> Void
 ) -> SimulationReport {
   var plan = SimulationPlan(scenario: scenarioSeed)
   plan.publishers = 2
@@ -34,7 +34,7 @@ func scenario(
   let cluster = SimulatedCluster(plan) { log.append($0) }
   do throws(Violation) {
     try cluster.run {
-      try cluster.wait(until: "messages are acknowledged") { cluster.ledger.acknowledgedCount >= 10 }
+      try cluster.wait(until: "messages are acknowledged") { cluster.ledger.acknowledgedCount >= afterAcknowledgements }
       try script(cluster)
     }
   } catch {

@@ -87,9 +87,7 @@ final class ClusterService: LinkHost, GossipHost {
     guard knowledge.settings.settings.level == settings.announced.level else { return }
     knowledge.shardMap = peers.shardMap
     if port != nil, case let count = timekeeper.brokerCount, count > 0 { knowledge.brokerCount = count }
-    knowledge.remember(
-      brokers: members.filter { $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && $0.status.isLive }
-        .map { SocketAddress($0.address).description })
+    knowledge.remember(brokers: peers.brokers.filter(\.status.isLive).map { SocketAddress($0.address).description })
     knowledge.brokerNames = peers.brokerNames?.encodedWithinLimits()
     saver.saveIfDue(knowledge, at: peers.now)
   }

@@ -141,7 +141,8 @@ final class JoinService {
   /// Joins an existing cluster, unless the cluster still needs the data of the broker that this one would replace.
   private func joinExistingCluster(_ existing: ClusterDescription) {
     let replaced = peers.members.first { member in
-      member.profile.role.ownsShards && member.profile.cluster == existing.cluster
+      // A broker that was killed within seconds of joining has no cluster in its profile.
+      member.profile.role.ownsShards && [nil, existing.cluster].contains(member.profile.cluster)
         && (SocketAddress(member.address) == cluster.port?.advertisedAddress
           || (member.profile.name == peers.profile.name && !peers.reports.isRecent(member.id, at: now)))
     }

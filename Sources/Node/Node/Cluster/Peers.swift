@@ -70,6 +70,16 @@ final class Peers {
 
   private var voters: Set<NodeID> { Set(reports.fresh(at: now).flatMap { $0.shards.flatMap(\.voters) }) }
 
+  /// The other brokers of this cluster, also the dead ones. A broker that is killed within seconds of joining has no
+  /// cluster in its profile, but the shards list it.
+  var brokers: [Member] {
+    members.filter { member in
+      member.profile.role.ownsShards && member.profile.cluster.map { $0 == plan.cluster } ?? voters.contains(member.id)
+    }
+  }
+
+  var isLinkedToBroker: Bool { brokers.contains { isLinked(to: $0.id) } }
+
   /// Keeps what must be known about a member even when gossip has forgotten it.
   func remember(_ member: Member) {
     guard plan.hasCluster, member.profile.cluster == plan.cluster, member.profile.role.ownsShards else { return }

@@ -68,7 +68,7 @@ final class PlacementService {
         id: plan.node, rack: plan.configuration.rack, isDraining: plan.sharedState.isDraining,
         isLeaving: membership.isLeaving || leaves(plan.node))
     ]
-    for member in peers.members where member.profile.role.ownsShards && member.profile.cluster == plan.cluster {
+    for member in peers.brokers {
       sightings.append(
         BrokerObservation(
           id: member.id, rack: member.profile.rack, isAlive: member.status.isLive,

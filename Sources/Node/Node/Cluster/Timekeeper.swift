@@ -46,11 +46,7 @@ final class Timekeeper {
     if !link.hasReading { compare() }
   }
 
-  private var brokers: [Member] {
-    peers.members.filter {
-      $0.profile.role.ownsShards && $0.profile.cluster == plan.cluster && !membership.state.removed.contains($0.id)
-    }
-  }
+  private var brokers: [Member] { peers.brokers.filter { !membership.state.removed.contains($0.id) } }
 
   /// The number of brokers in the cluster: those that store the same shards as this node, and all others that are
   /// known. A node without shards may not know all brokers yet. 0 while nothing is known.
