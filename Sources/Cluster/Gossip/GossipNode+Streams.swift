@@ -17,12 +17,12 @@ struct OpenStream: Sendable {
 
 extension GossipNode {
   /// Exchanges states with the given seeds. It skips addresses of members that are alive: only unknown addresses can
-  /// lead to a separate part of the cluster.
+  /// lead to a separate part of the cluster. An edge that has lost its brokers skips none.
   public mutating func join(_ seeds: [GossipAddress], at now: RunningInstant, into output: inout GossipOutput) {
     guard leaveAnnouncement == nil else { return }
     for seed in seeds.prefix(GossipLimits.seeds) where seed != address {
       let isKnown = table.entries.contains { $0.member.status.isLive && $0.member.address == seed }
-      if !isKnown { sendState(to: seed, for: .join, at: now, into: &output) }
+      if !isKnown || hasLostBrokers { sendState(to: seed, for: .join, at: now, into: &output) }
     }
   }
 
@@ -118,7 +118,7 @@ extension GossipNode {
 
   /// Whether only the seeds can lead back to the cluster. Other edges are no help to an edge: brokers that have all
   /// restarted at new addresses know none of them.
-  var isIsolated: Bool { (profile.role.ownsShards ? table.liveCount : table.liveBrokerCount) == 0 }
+  var isIsolated: Bool { hasLostBrokers || (profile.role.ownsShards ? table.liveCount : table.liveBrokerCount) == 0 }
 
   mutating func tickSeeds(at now: RunningInstant, into output: inout GossipOutput) {
     guard isIsolated, now >= nextSeedsAt else { return }

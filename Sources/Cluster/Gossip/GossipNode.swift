@@ -17,6 +17,10 @@ public struct GossipNode: Sendable {
   var profileBytes: Bytes
   var leaveAnnouncement: LeaveAnnouncement?
 
+  /// Set by an edge that has no link to any broker. It knows this long before its probes do: when no member answers,
+  /// Lifeguard makes each probe last 9 s and each suspicion 24 s.
+  public var hasLostBrokers = false
+
   var table = MemberTable()
   var queue = GossipQueue()
   var health: LocalHealth

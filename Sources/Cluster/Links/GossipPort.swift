@@ -121,6 +121,13 @@ public final class GossipPort {
     withNode(isJoin: true) { node, now, output in node.join(addresses, at: now, into: &output) }
   }
 
+  /// See `GossipNode.hasLostBrokers`. What the seeds have answered before the brokers were lost no longer counts.
+  public func setHasLostBrokers(_ isLost: Bool) {
+    guard isLost != node.hasLostBrokers else { return }
+    seeds.removeAll()
+    withNode { node, _, _ in node.hasLostBrokers = isLost }
+  }
+
   /// Announces a new profile or address of this node to all members.
   public func update(profile: MemberProfile, address: SocketAddress? = nil) {
     withNode { node, _, _ in node.update(profile: profile, address: address.map { GossipAddress($0) }) }

@@ -157,6 +157,25 @@ def test_a_running_edge_follows_two_restores_of_one_backup(tmp_path):
             assert edge.status()["cluster"]["id"] == broker.status()["cluster"]["id"]
 
 
+def test_the_only_edge_that_is_left_follows_a_restore_without_waiting_for_gossip(tmp_path):
+    """Nobody confirms the suspicions of this edge, so gossip needs at least 36 s to declare three brokers dead"""
+    with Cluster(brokers=3, edges=1, options=SMALL) as cluster:
+        [edge], first = cluster.edges, cluster.brokers[0]
+        succeed("backup", tmp_path / "backup", "--url", edge.url)
+        unmount(cluster)
+        succeed("restore", "--replace", "--data", first.data, tmp_path / "backup")
+        for broker in cluster.brokers:
+            broker.start(wait=False)
+        first.wait_ready(60)
+        restored = first.status()["cluster"]["id"]
+
+        def has_moved():
+            with contextlib.suppress(OSError):
+                return edge.status()["cluster"]["id"] == restored
+
+        until(has_moved, 25, "the edge to move")
+
+
 def test_a_running_edge_follows_two_restores_that_it_has_missed(tmp_path):
     """The first restore is from a backup, and the second from the directory that the first has made"""
     with Cluster(brokers=2, edges=1, options=SMALL) as cluster:

@@ -100,6 +100,7 @@ final class ClusterService: LinkHost, GossipHost {
     placement.update(from: report)
     plan.sharedState.setPeers(peers.view(removed: membership.state.removed))
     guard plan.hasCluster else { return }
+    joining.watchBrokerLinks()
     let status = StatusPage(plan: plan, own: report, peers: plan.sharedState.peers)
     let health = status.health
     healthService.update(status, health)

@@ -22,6 +22,10 @@ final class JoinService {
   private var hasAnnouncedInit = false
   /// Whether enough empty brokers were there to create a cluster. One that appears afterwards is their work.
   private var hasSeenFounders = false
+  /// Since when this edge has had no link to any broker of its cluster.
+  private var unlinkedSince: RunningInstant?
+  /// A link that only broke is normally open again by then.
+  private static let lostBrokersDelay = TimeSpan.seconds(5)
 
   init(_ peers: Peers) {
     self.peers = peers
@@ -59,14 +63,22 @@ final class JoinService {
     other.role.ownsShards && (cluster.isBroker ? other.accessControl == .onThisNode : other.accessControl != nil)
   }
 
+  /// Runs once a second in a cluster. An edge that has lost all its brokers asks the addresses in `--join` again.
+  func watchBrokerLinks() {
+    guard !cluster.isBroker else { return }
+    let now = peers.runningTime
+    unlinkedSince = peers.isLinkedToBroker ? nil : unlinkedSince ?? now
+    peers.port?.gossip?.setHasLostBrokers(now - (unlinkedSince ?? now) >= Self.lostBrokersDelay)
+  }
+
   /// An edge follows its `--join` to brokers that were restored from its cluster, or from its parent. While one of these addresses is
   /// silent, its own cluster may only be cut off. It never follows to an unrelated cluster: brokers that have lost their
   /// volumes can form one, which has neither the messages nor the revocations.
   private func followReplacedBrokers() {
     guard !cluster.isBroker, plan.hasCluster, let port = peers.port else { return }
     let unrelated = port.gossip?.unrelatedCluster
-    guard unrelated != nil || port.leadsOnlyToRestoredCluster,
-      !peers.members.contains(where: { $0.profile.role.ownsShards && $0.status.isLive })
+    guard unrelated != nil || port.leadsOnlyToRestoredCluster, port.gossip?.node.hasLostBrokers == true,
+      !peers.isLinkedToBroker
     else { return plan.sharedState.setUnrelatedCluster(nil) }
     if let unrelated { plan.sharedState.setUnrelatedCluster(unrelated) } else { plan.sharedState.clusterWasReplaced() }
   }
