@@ -76,12 +76,14 @@ struct Ledger {
   /// then got the correct time. The guarantees allow that sessions and wills expire at that moment, so the MQTT clients
   /// stop.
   private(set) var haveSessionsAged = false
-  /// The positions of the messages that the topic of failures has for the webhook.
   /// It checks the messages of its own topics.
   var database: SimulatedDatabase?
+  /// The positions of the messages that the topic of failures has for the webhook.
   private(set) var givenUpByWebhook: Set<Position> = []
   /// The same for the group of workers, each with the offset of its copy. They count as delivered only when they are.
   var givenUpByGroup: [(copy: Offset, message: UInt32)] = []
+  /// The offsets of the copies that were removed from that topic, because somebody has sent them again.
+  private(set) var removedFailures: Set<Offset> = []
   private var forbiddenMessages: Set<UInt32> = []
 
   /// Whether shards remove topics whose messages have all expired. The next message of such a topic has no previous
@@ -197,8 +199,9 @@ struct Ledger {
         return CheckError("an unstored message was committed at offset \(offset) of shard \(shard)")
       }
     }
-    if entry.kind == .record, entry.topic.elementsEqual("$tidings/failures".utf8), !entry.isSilent {
-      return addFailure(entry)
+    if entry.kind == .record, entry.topic.elementsEqual("$tidings/failures".utf8) {
+      if let removal = MessageRemoval(in: entry) { removedFailures.insert(removal.offset) }
+      return entry.isSilent ? nil : addFailure(entry)
     }
     guard entry.kind == .record, !CheckedStream.isTopic(entry.topic), entry.topic.first != UInt8(ascii: "$") else {
       return nil

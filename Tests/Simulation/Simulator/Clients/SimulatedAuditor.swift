@@ -59,15 +59,19 @@ final class SimulatedAuditor: SimulatedClient {
     seen = position.offset
   }
 
+  /// A failure that was removed is not required. It still arrives, at `end`, if it was read before its removal.
   private func unread(upTo end: Offset, _ cluster: SimulatedCluster) -> [RetentionCheck.Message] {
     cluster.retentionCheck.messages(of: Self.shard, after: seen, upTo: end).filter {
       AccessEvent.administrativeTopics.contains($0.topic.text)
+        && ($0.offset == end || !cluster.ledger.removedFailures.contains($0.offset))
     }
   }
 
   func finish(_ cluster: SimulatedCluster) throws {
     let last = unread(upTo: Offset(.max), cluster).last?.offset ?? seen
-    try cluster.wait(until: "\(description) has received offset \(last)") { seen >= last }
+    try cluster.wait(until: "\(description) has received offset \(last)") {
+      unread(upTo: Offset(.max), cluster).allSatisfy { $0.offset > last }
+    }
     isFinished = true
     connectionEnded(cluster)
   }
