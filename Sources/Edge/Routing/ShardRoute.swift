@@ -36,8 +36,8 @@ struct ShardRoute {
   var feedBroker: NodeID?
   var feed = FeedState.current
   var attachment: RouteAttachment?
-  /// Since when no leader is known.
-  var leaderlessSince: Instant?
+  /// The first and the last attempt that has found no leader, since a leader has answered.
+  private var leaderless: (since: Instant, until: Instant)?
   /// Changes of filters that have not been sent.
   var changes: [ShardRequest] = []
   var publishes = PublishQueue()
@@ -69,19 +69,18 @@ struct ShardRoute {
       || requests.hasRequest(sentTo: broker)
   }
 
-  mutating func markLeaderless(at now: Instant) {
-    if leaderlessSince == nil { leaderlessSince = now }
-  }
+  mutating func markLeaderless(at now: Instant) { leaderless = (leaderless?.since ?? now, now) }
 
   mutating func clearLeaderless() {
-    leaderlessSince = nil
+    leaderless = nil
     refusedBy.clear()
   }
 
-  /// Whether the shard has had no leader for longer than an election takes. A new shard gets more time, because its
-  /// replicas must be created first.
-  func isLeaderless(at now: Instant, _ settings: RouterSettings) -> Bool {
-    leaderlessSince.map { now - $0 >= (isNewborn ? settings.requestTimeout : settings.electionTimeout) } ?? false
+  /// Whether attempts have found no leader for longer than an election takes. The time since the last one does not
+  /// count: the next broker may be the leader, with a slow disk. A new shard gets more time, because its replicas must
+  /// be created first.
+  func isLeaderless(_ settings: RouterSettings) -> Bool {
+    leaderless.map { $0.until - $0.since >= (isNewborn ? settings.requestTimeout : settings.electionTimeout) } ?? false
   }
 
   /// A timeout empties the queue, but the shard still counts as stalled. The error tells the client to look at the
@@ -123,7 +122,7 @@ struct ShardRoute {
   mutating func refuseExpired(at now: Instant, resends: Bool, _ settings: RouterSettings) -> [ShardReply] {
     var refused: [ShardReply] = []
     unstored.refuseExpired(shard, at: now, settings, into: &refused)
-    let timeout = isLeaderless(at: now, settings) ? settings.probeTimeout : settings.requestTimeout
+    let timeout = isLeaderless(settings) ? settings.probeTimeout : settings.requestTimeout
     for index in publishes.indices {
       if resends, publishes[index].sentTo != nil, now - publishes[index].sentAt >= settings.brokerTimeout {
         publishes[index].requeue()
@@ -134,7 +133,7 @@ struct ShardRoute {
       }
     }
     publishes.dropAnswered()
-    let hasLeader = leaderlessSince == nil
+    let hasLeader = leaderless == nil
     requests.removeAll { [lastPageAt] pending in
       guard !pending.isWithdrawn else { return now - pending.sentAt >= settings.requestTimeout }
       let failsSince = now - pending.failedAt < settings.brokerTimeout ? pending.failsSince : nil

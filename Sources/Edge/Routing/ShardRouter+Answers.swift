@@ -100,7 +100,11 @@ extension ShardRouter {
     var later: ShardError?
     var isDone = accepted > 0
     for result in results[accepted...] {
-      guard let (batch, entry) = routes[index].publishes.find(result.ticket) else { continue }
+      guard let (batch, entry) = routes[index].publishes.find(result.ticket) else {
+        // Otherwise a leader whose commits take longer than `probeTimeout` would never be found.
+        if case .accepted = result.outcome { routes[index].clearLeaderless() }
+        continue
+      }
       if case .refused(let refusal) = result.outcome, isWorthRetrying(refusal) {
         // A former leader can refuse late, when the batch is already on its way to the new one.
         guard routes[index].publishes[batch].sentTo == broker else { continue }

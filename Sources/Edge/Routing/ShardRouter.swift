@@ -127,7 +127,7 @@ public struct ShardRouter: ~Copyable {
     _ batch: PublishBatch, of request: ShardRequest, _ index: Int, at now: Instant, into output: inout RouterOutput
   ) {
     if batch.isUnstored { return enqueueUnstored(batch, of: request, index, at: now, into: &output) }
-    if let refusal = refusal(of: batch.records.count, index, at: now) {
+    if let refusal = refusal(of: batch.records.count, index) {
       output.replies.append(request.refused(refusal, by: ShardID(index)))
       return
     }
@@ -149,14 +149,14 @@ public struct ShardRouter: ~Copyable {
 
   private var maximumHeldBytes: Int { max(settings.maximumHeldBytes, settings.sharedHeldBytes / routes.count) }
 
-  private mutating func refusal(of bytes: Int, _ index: Int, at now: Instant) -> ShardError? {
+  private mutating func refusal(of bytes: Int, _ index: Int) -> ShardError? {
     // A single message can be larger than the limit.
     if routes[index].publishes.bytes > 0, routes[index].publishes.bytes + bytes > maximumHeldBytes {
       counters.overloads += 1
       return .overloaded
     }
     // One publish at a time tests whether there is a leader again.
-    if routes[index].isLeaderless(at: now, settings), !routes[index].publishes.isEmpty { return .noQuorum }
+    if routes[index].isLeaderless(settings), !routes[index].publishes.isEmpty { return .noQuorum }
     return nil
   }
 

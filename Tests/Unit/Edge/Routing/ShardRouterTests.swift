@@ -207,6 +207,37 @@ import Testing
     #expect(fixture.sent(to: Self.a).last == [4] && fixture.outcomes(of: 4) == [])
   }
 
+  @Test("A slow leader gets the whole time, also if a broker that knew no leader was asked first")
+  func slowLeaderAfterWrongGuess() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
+    fixture.publish(1)
+    fixture.flush()
+    fixture.answer(Self.a, 1, .refused(.notLeader(nil)))
+    for _ in 0..<100 { fixture.advance(.milliseconds(50)) }
+    let accepted = PublishResult.Outcome.accepted(Offset(1), WallTime(milliseconds: 1))
+    fixture.answer(Self.b, 1, accepted)
+    #expect(fixture.outcomes(of: 1) == [accepted])
+  }
+
+  @Test("A leader that accepts a publish after its timeout has still shown that it leads")
+  func lateAnswerToProbe() {
+    var fixture = RouterFixture(leader: Self.a, [Self.a])
+    fixture.publish(1)
+    for _ in 0..<60 {
+      fixture.advance(.milliseconds(50))
+      fixture.answer(Self.a, 1, .refused(.notLeader(nil)))
+    }
+    // From now on, each commit takes a second.
+    let accepted = PublishResult.Outcome.accepted(Offset(1), WallTime(milliseconds: 1))
+    for number in 2...3 {
+      fixture.publish(number)
+      for _ in 0..<20 { fixture.advance(.milliseconds(50)) }
+      fixture.answer(Self.a, number, accepted)
+    }
+    #expect(fixture.outcomes(of: 2) == [.refused(.unknownOutcome)])
+    #expect(fixture.outcomes(of: 3) == [accepted])
+  }
+
   @Test("If replicas answer reads without a leader, publishes are still refused")
   func readsFromNonLeader() {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
