@@ -140,6 +140,7 @@ class PoolProcess:
         self.stopping = True
 
     def send(self, state):
+        assert state.sent is None, f"{state.topic} has a request in flight"
         now = time.monotonic()
         state.began = state.began or now
         if now > state.began + GIVE_UP_AFTER:
@@ -191,6 +192,9 @@ class PoolProcess:
     def handle_failure(self, state, kind, disconnects):
         self.write_result(state, kind)
         state.response = b""
+        # A connection can also end between two attempts. The next one is scheduled then, and must not be sent twice.
+        if state.sent:
+            heapq.heappush(self.due_topics, (time.monotonic() + RETRY_DELAY, state.index))
         state.sent = None
         if disconnects or len(self.edges) > 1:
             if state.socket:
@@ -198,8 +202,6 @@ class PoolProcess:
                 state.socket.close()
                 state.socket = None
             state.edge = self.random.choice(self.edges)
-        if state.began:
-            heapq.heappush(self.due_topics, (time.monotonic() + RETRY_DELAY, state.index))
 
     def write_result(self, state, what):
         self.results.append(f"{state.index} {state.number} 0 0 {what}\n")
