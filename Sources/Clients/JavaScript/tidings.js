@@ -3021,8 +3021,9 @@ class Subscription {
   }
 
   #reportStart() {
-    if (!this.#hasStarted) queueMicrotask(() => callHandler(this.options.onStart, this));
+    if (this.#hasStarted) return;
     this.#hasStarted = true;
+    callHandler(this.options.onStart, this);
   }
 
   #deliver(event) {

@@ -74,6 +74,21 @@ class JoiningTests(unittest.TestCase):
         )
         self.assert_sockets(1)
 
+    def test_start_before_messages(self):
+        """JavaScript: onStart finds the cursor of the start, also if the first message arrives in the same packet as the confirmation"""
+        self.js.run("""
+          globalThis.frames = [];
+          globalThis.receive = sockets[0].onmessage;
+          sockets[0].onmessage = (frame) => frames.push(frame);
+          follow("joined", "joined", { onStart: ({ cursor }) => (globalThis.started = { cursor, got: [...got.joined] }) });""")
+        self.js.until("heard.some(({ op }) => op === 'subscribed')")
+        self.publish("joined", [1])
+        self.js.until("heard.some(({ data }) => data === 1)")
+        self.js.run("sockets[0].onmessage = receive; frames.forEach(receive)")
+        self.expect("joined", [1])
+        past = self.js.run("return await client.history('joined', { upTo: started.cursor })")
+        self.assertEqual((self.js.evaluate("started.got"), past), ([], []))
+
     def test_overlap(self):
         """JavaScript: a new subscription misses nothing that the WebSocket has sent for another one, although a poll fails and its buffer overflows"""
         self.js.run("globalThis.wide = follow('wide', 'overlap/#')")

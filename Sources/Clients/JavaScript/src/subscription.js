@@ -107,9 +107,11 @@ export class Subscription {
     this.#snapshot = Snapshot.of(cursor);
   }
 
+  /** The handler runs at once: the same packet can have messages, and they would move the cursor. */
   #reportStart() {
-    if (!this.#hasStarted) queueMicrotask(() => callHandler(this.options.onStart, this));
+    if (this.#hasStarted) return;
     this.#hasStarted = true;
+    callHandler(this.options.onStart, this);
   }
 
   #deliver(event) {
