@@ -249,6 +249,12 @@ extension Cursor {
     let dueMark = parts[..<end].firstIndex(of: "due") ?? end
     known = try Cursor.positions(in: parts[..<dueMark])
     due = try Cursor.positions(in: parts[dueMark..<end].dropFirst())
+    if checksum == nil {
+      // Only a packed note can name a shard that the cursor does not list. Written unpacked, it would read as a position.
+      let listed = Set(positions.map(\.shard))
+      known.removeAll { !listed.contains($0.shard) }
+      due.removeAll { !listed.contains($0.shard) }
+    }
     knownFilters = known.isEmpty ? nil : checksum?.value
     for part in parts[(checksum?.parts.upperBound ?? end)...] {
       let position = try Position(parsing: part)

@@ -53,6 +53,15 @@ struct CursorTests {
     #expect(try Cursor(parsing: "v1~5f0c9a1be27d" + text).withoutNotes == cursor((0, 7), (1, 2)))
   }
 
+  @Test(
+    "A note about a shard that the cursor does not list never becomes a position",
+    arguments: ["~0.7~known~96-140", "~0.7~known~0-1zz", "~0.7~known~0.9~due~3-1z"])
+  func noteAboutUnlistedShard(text: String) throws {
+    let read = try Cursor(parsing: "v1~5f0c9a1be27d" + text)
+    #expect(try Cursor(parsing: read.description) == read)
+    #expect(read.withoutNotes == cursor((0, 7)))
+  }
+
   @Test("The recipe of the manual leaves the notes bound to their filters", arguments: [0, 1])
   func notesAfterRecipe(shard: Int) throws {
     let (own, other) = (try Filter("a"), try Filter("b"))
