@@ -240,6 +240,9 @@ public struct SimulationPlan: Sendable {
     var draw = Draw(random: SeededGenerator(seed: seed ^ 0x65_6467_6573))
     if draw.one(in: 6) { lastEdge.loops = 8 }
     if draw.one(in: 6) { lastEdge.distance = .milliseconds(40) }
+    // Lasting faults begin when all edges are live. With one record in each page, a distant edge would catch up by 11
+    // messages a second, and the clients publish up to 90.
+    if lasting != nil, lastEdge.distance > .zero { sizes.callsPerRead = NodeSizes().callsPerRead }
     // So small a budget is a fault that never ends: it drops unstored messages, and makes stored ones late.
     if draw.one(in: 2), !hasTicker, lasting == nil { linkBudget = (draw(0, 4000), draw(300, 2000)) }
   }

@@ -49,7 +49,6 @@ extension SimulationPlan {
   /// Whether the network and the limits of this seed can carry the busy topic. With lasting faults, no limit is 1.
   fileprivate var letsDistantEdgeCatchUp: Bool {
     lastEdge.distance > .zero && lastEdge.loops == nil && lasting != nil && sizes.page <= 4 << 10
-      && sizes.callsPerRead == NodeSizes().callsPerRead
   }
 }
 
