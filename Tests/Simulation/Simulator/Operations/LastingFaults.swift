@@ -79,6 +79,8 @@ struct FaultTruth {
   var erratic: [SimulatedMachine] = []
   var hasHealthyMajority = true
   var removed: SimulatedMachine?
+  /// The last path between two brokers that was cut alone.
+  var brokenPath: (from: SimulatedMachine, to: SimulatedMachine)?
 
   func isHealthy(_ machine: SimulatedMachine) -> Bool { !unhealthy.contains { $0 === machine } }
 }
@@ -204,7 +206,11 @@ extension SimulatedCluster {
       return truth.unhealthy.append(edges[0])
     case .cutFromBrokers: cut(broker, from: brokers.filter { $0 !== broker })
     case .cutFromOneBroker, .cutFromEdges, .cutFromOneEdge, .flappingPath, .faultyEdge:
-      cut(broker, from: [fitBrokers[random.below(fitBrokers.count)]])
+      let other = fitBrokers[random.below(fitBrokers.count)]
+      cut(broker, from: [other])
+      // If two broken paths end at one broker, all others are a healthy majority too, and the cluster may choose them.
+      if let path = truth.brokenPath, path.to === other, path.from !== broker { truth.unhealthy.append(other) }
+      truth.brokenPath = (broker, other)
     case .restartOfAll:
       for broker in brokers { kill(broker, cuttingPower: random.below(2) == 0) }
       for broker in brokers { start(broker) }
