@@ -250,14 +250,22 @@ extension RedisSession: Subscriber {
   func deliver(_ record: RecordView, _ shard: ShardID, isCurrent: Bool, _ client: Client) -> Bool {
     guard !hasEnded, !subscriptions.receivesPatterns || mayMatch(client) else { return false }
     guard record.span.hasMessage else { return true }
-    if subscriptions.receives(record.topic) {
+    let later = changes(startingAfter: record, shard, client)
+    if subscriptions.receives(record.topic, except: later) {
       client.write { redis.stream(version).encoder.append(record.span, into: &$0) }
       client.countDelivery(of: record)
     }
     if subscriptions.receivesPatterns {
-      ChannelName.withName(of: record.topic.bytes) { deliver(record, toPatternsOf: $0, client) }
+      ChannelName.withName(of: record.topic.bytes) { deliver(record, toPatternsOf: $0, except: later, client) }
     }
     return true
+  }
+
+  /// A message that is read for an older subscription can match a new one too. If the new one got it, its messages would
+  /// have a hole as soon as the older one ends. Only patterns overlap with other subscriptions.
+  private func changes(startingAfter record: RecordView, _ shard: ShardID, _ client: Client) -> [Int] {
+    guard subscriptions.receivesPatterns, !record.isUnstored else { return [] }
+    return client.subscriptions.names(startingAfter: Position(shard, record.offset)).compactMap { Int($0) }
   }
 
   private func mayMatch(_ client: Client) -> Bool {
@@ -274,7 +282,7 @@ extension RedisSession: Subscriber {
     return false
   }
 
-  private func deliver(_ record: RecordView, toPatternsOf channel: RawSpan, _ client: Client) {
+  private func deliver(_ record: RecordView, toPatternsOf channel: RawSpan, except later: [Int], _ client: Client) {
     var matches = 0
     var steps = 0
     var body: SharedBody?
@@ -296,7 +304,7 @@ extension RedisSession: Subscriber {
       client.output.own.append("\r\n")
       client.countDelivery(of: record)
     }
-    for pattern in subscriptions.patterns where pattern.change <= subscriptions.confirmedChanges {
+    for pattern in subscriptions.patterns where subscriptions.isConfirmed(pattern.change, except: later) {
       deliver(to: pattern.glob)
     }
     subscriptions.change?.leavingPatterns.forEach(deliver)

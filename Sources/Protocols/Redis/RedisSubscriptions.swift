@@ -37,9 +37,13 @@ struct RedisSubscriptions {
     kind == .shardChannel ? shardChannels.count : channels.count + patterns.count
   }
 
-  func receives(_ topic: UnsafeRawBufferPointer) -> Bool {
-    (channels[topic] ?? shardChannels[topic]).map { $0 <= confirmedChanges } ?? change?.leavingChannels[topic] ?? false
+  /// `later` are the changes that start after the message.
+  func receives(_ topic: UnsafeRawBufferPointer, except later: [Int]) -> Bool {
+    (channels[topic] ?? shardChannels[topic]).map { isConfirmed($0, except: later) } ?? change?.leavingChannels[topic]
+      ?? false
   }
+
+  func isConfirmed(_ change: Int, except later: [Int]) -> Bool { change <= confirmedChanges && !later.contains(change) }
 
   var receivesPatterns: Bool { !patterns.isEmpty || change?.leavingPatterns.isEmpty == false }
 

@@ -86,6 +86,29 @@ struct FeatureSplitScenarios {
     }
   }
 
+  @Test(
+    "A Redis client that is behind with a pattern gets no earlier messages for a new subscription",
+    arguments: ["SUBSCRIBE " + (0..<16).map { "h/\($0)" }.joined(separator: " "), "PSUBSCRIBE h/?*"])
+  func earlierMessagesAcrossSplit(command: String) {
+    scenario(with: { $0.shards = 2 }) { cluster in
+      let client = ScriptedConnection(to: cluster.edges[0], speaking: .redis, cluster)
+      try client.call(Bytes("PSUBSCRIBE h/*\r\n"), until: ":1\r\n")
+      client.stalledUntil = cluster.now + .seconds(3)
+      try cluster.publish((0..<800).map { "old \($0) " + String(repeating: "x", count: 200) })
+      client.send(Bytes(command + "\r\n"))
+      // The node chooses the start when it next reads for this client.
+      try cluster.wait(until: "the client reads again") { client.text.utf8.count > 40_000 }
+      client.stalledUntil = cluster.now + .seconds(10)
+      try cluster.split(to: 3)
+      try #require(cluster.now < client.stalledUntil && !client.text.contains("subscribe"))
+      try cluster.wait(.seconds(20))
+      try cluster.publish((0..<16).map { "new \($0)" })
+      try cluster.wait(.seconds(2))
+      let lines = client.text.split(separator: Character("\r\n"))
+      #expect(["old ", "new "].map { word in lines.count { $0.hasPrefix(word) } } == [800, 2 * 16])
+    }
+  }
+
   @Test("Each count and each listing of Redis has all subscribers")
   func countsAcrossSplits() {
     scenario(with: oneShard) { cluster in

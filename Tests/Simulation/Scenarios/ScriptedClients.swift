@@ -8,7 +8,7 @@ import Testing
 /// A connection that does only what a scenario tells it. The clients of the simulator act at random instead.
 class ScriptedConnection: SimulatedClient {
   let description: String
-  let stalledUntil = Instant.zero
+  var stalledUntil = Instant.zero
   unowned let cluster: SimulatedCluster
   private var socket: SimulatedSocket?
   /// Everything that has arrived.

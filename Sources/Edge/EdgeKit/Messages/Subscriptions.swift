@@ -33,6 +33,9 @@ public protocol SubscriptionCommands {
   var cursors: [SubscriptionCursor] { get }
   /// The cursors at what the client has been sent.
   var currentCursors: [SubscriptionCursor] { get }
+  /// The names of the subscriptions that start after the message at this position. Normally none, but a start can be
+  /// announced while an older subscription is still behind it in some shard.
+  func names(startingAfter position: Position) -> [String]
 
   /// Subscribes to all filters of the query, or to none. A name that is in use is a `conflict`.
   func subscribe(to query: ReadQuery, as name: String, advancing stored: (cursor: StoredCursor, isNew: Bool)?)

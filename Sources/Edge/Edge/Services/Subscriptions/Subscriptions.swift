@@ -54,6 +54,14 @@ struct Subscriptions: SubscriptionCommands {
     return cursors
   }
 
+  func names(startingAfter position: Position) -> [String] {
+    guard let cursors = reader?.cursors, cursors.count > 1 else { return [] }
+    return cursors.compactMap { cursor in
+      let part = cursor.shardCursors.firstIndex { $0.shard == position.shard }
+      return part.map { cursor.startOffsets[$0] >= position.offset } == true ? cursor.subscriptionID : nil
+    }
+  }
+
   // MARK: Subscribing
 
   func makeRequest() -> SubscriptionRequest {
