@@ -152,7 +152,8 @@ final class TidingsSubscription extends Stream<TidingsEvent> {
   /// Completes with that place, as the cursor for the `upTo` of a history, when
   /// a node has accepted the change. If the node refuses it, the future fails,
   /// and the previous filters stay in effect. Each change reconnects, which can
-  /// lose unstored messages.
+  /// lose unstored messages. If changes overlap, only the last one counts, and
+  /// all of them get its result.
   Future<String?> setFilters(Iterable<String> filters) =>
       _change((filters: {...filters}, presence: _wanted.presence));
 

@@ -141,7 +141,8 @@ public actor TidingsSubscription: AsyncSequence {
   /// Replaces the filters, also while another task reads the subscription. Returns when the change is in effect.
   ///
   /// The filters that stay miss and repeat no stored message. A new filter starts near the subscription's cursor. If the
-  /// node refuses the change, the call throws, and the subscription continues with its earlier filters.
+  /// node refuses the change, the call throws, and the subscription continues with its earlier filters. If calls
+  /// overlap, only the last one counts, and all of them get its result.
   ///
   /// - Returns: A cursor for ``TidingsClient/history(_:before:upTo:limit:)``, which then returns the messages of a new
   ///   topic that the subscription does not deliver.

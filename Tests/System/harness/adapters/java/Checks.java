@@ -6,6 +6,8 @@ import java.nio.file.Files;
 import java.nio.file.Path;
 import java.time.Duration;
 import java.util.ArrayList;
+import java.util.Arrays;
+import java.util.HashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.BlockingQueue;
@@ -15,7 +17,9 @@ import java.util.concurrent.CountDownLatch;
 import java.util.concurrent.ExecutorService;
 import java.util.concurrent.Executors;
 import java.util.concurrent.LinkedBlockingQueue;
+import java.util.concurrent.TimeUnit;
 import java.util.concurrent.atomic.AtomicInteger;
+import java.util.concurrent.atomic.AtomicReference;
 import java.util.function.Supplier;
 import java.util.stream.Stream;
 import okhttp3.Interceptor;
@@ -290,6 +294,104 @@ public final class Checks {
       subscription.addFilters(topic).join();
       client.publish(topic, "back");
       listener.expect("back");
+    }
+  }
+
+  /** One call of addFilters, removeFilters or setFilters. The node refuses the filters that begin with "private". */
+  record Change(String verb, String filter) {
+    CompletableFuture<String> request(Subscription subscription) {
+      if (verb.equals("add")) return subscription.addFilters(filter);
+      return verb.equals("remove") ? subscription.removeFilters(filter) : subscription.setFilters(List.of(filter));
+    }
+
+    static Set<String> filtersAfter(List<Change> changes) {
+      Set<String> filters = new HashSet<>(Set.of(topic));
+      for (Change change : changes) {
+        if (change.verb.equals("set")) filters.clear();
+        filters.remove(change.filter);
+        if (!change.verb.equals("remove")) filters.add(change.filter);
+      }
+      return filters;
+    }
+
+    static List<Change> accepted(List<Change> changes) {
+      Set<String> refused = filtersAfter(changes);
+      // A node does not say which of the new filters is not valid.
+      boolean isValid = !refused.contains("a/#/b");
+      refused.removeIf(filter -> isValid ? !filter.startsWith("private") : filter.equals(topic));
+      if (refused.isEmpty()) return changes;
+      return accepted(changes.stream().filter(c -> c.verb.equals("remove") || !refused.contains(c.filter)).toList());
+    }
+  }
+
+  static void aRefusedChangeLeavesNoTraceAlsoIfChangesOverlap() throws Exception {
+    List<Change> all = new ArrayList<>();
+    for (String filter : List.of(topic, "messages/ann", "private/1", "private/2", "a/#/b")) {
+      for (String verb : List.of("add", "remove", "set")) all.add(new Change(verb, filter));
+    }
+    AtomicReference<CompletableFuture<Void>> network = new AtomicReference<>(CompletableFuture.completedFuture(null));
+    Interceptor waitsForNetwork = chain -> {
+      network.get().join();
+      return chain.proceed(chain.request());
+    };
+    OkHttpClient http = new OkHttpClient.Builder().addInterceptor(waitsForNetwork).build();
+    try (TidingsClient client = TidingsClient.builder(url).httpClient(http).token(() -> System.getenv("TOKEN")).build();
+        TidingsClient publisher = TidingsClient.builder(url).build()) {
+      for (Change first : all) {
+        List<Overlap> overlaps = new ArrayList<>();
+        for (Change second : all) overlaps.add(new Overlap(client, null, first, second));
+        String cursor = overlaps.stream().map(each -> each.subscription.started().join()).toList().get(0);
+        network.set(new CompletableFuture<>());
+        // These resume, and their changes come before they have started.
+        for (Change second : all) overlaps.add(new Overlap(client, cursor, first, second));
+        overlaps.forEach(Overlap::request);
+        publisher.publish(topic, "meanwhile").join();
+        network.get().complete(null);
+        for (Overlap overlap : overlaps) overlap.check();
+      }
+    }
+  }
+
+  /** A subscription with two changes, of which the second is made before a node has seen the first. */
+  static class Overlap {
+    final Recorder listener = new Recorder();
+    final List<Change> changes;
+    final Subscription subscription;
+    List<CompletableFuture<String>> results;
+
+    Overlap(TidingsClient client, String cursor, Change... changes) {
+      this.changes = List.of(changes);
+      subscription = client.subscribe(List.of(topic), new SubscribeOptions().cursor(cursor), listener);
+    }
+
+    void request() {
+      results = changes.stream().map(change -> change.request(subscription)).toList();
+    }
+
+    void check() throws InterruptedException {
+      List<Change> succeeded = new ArrayList<>();
+      for (int i = 0; i < changes.size(); i++) {
+        if (results.get(i).handle((cursor, error) -> error == null).join()) succeeded.add(changes.get(i));
+      }
+      List<Change> accepted = Change.accepted(changes);
+      Set<String> filters = Change.filtersAfter(accepted);
+      // A removal needs no node, and is in effect at once.
+      boolean stays = filters.contains(topic) && !changes.get(0).equals(new Change("remove", topic));
+      Object message = stays ? listener.calls.poll(30, TimeUnit.SECONDS) : "meanwhile";
+      equal(Arrays.asList(changes, succeeded, subscription.getFilters(), message),
+          List.of(changes, accepted, filters, "meanwhile"));
+      subscription.close();
+    }
+  }
+
+  static void skippingRefusedFiltersNeverLeavesNone() throws Exception {
+    Recorder listener = new Recorder();
+    try (TidingsClient client = TidingsClient.builder(url).token(() -> System.getenv("TOKEN")).build()) {
+      Subscription subscription = client.subscribe(List.of(topic), new SubscribeOptions().skipRefused(), listener);
+      subscription.started().join();
+      equal(failure(subscription.setFilters(List.of("private/1", "private/2"))).getKind(), Kind.FORBIDDEN);
+      subscription.addFilters("private/1", "messages/ann").join();
+      equal(subscription.getFilters(), Set.of(topic, "messages/ann"));
     }
   }
 

@@ -3,12 +3,10 @@ package tidings;
 import java.util.ArrayList;
 import java.util.Collection;
 import java.util.Collections;
-import java.util.HashSet;
 import java.util.LinkedHashSet;
 import java.util.List;
 import java.util.Set;
 import java.util.concurrent.CompletableFuture;
-import java.util.function.Consumer;
 import java.util.function.Predicate;
 import java.util.stream.Collectors;
 
@@ -40,14 +38,29 @@ final class Filters {
   /** A change that is not in effect yet. */
   private static final class Change {
     final CompletableFuture<String> future = new CompletableFuture<>();
-    Set<String> added;
-    /** The filters that return if the change fails. The cursor has not passed any of their messages. */
-    Set<String> removed;
+    final Predicate<String> keeps;
+    final Set<String> adds;
+
+    Change(Predicate<String> keeps, Collection<String> adds) {
+      this.keeps = keeps;
+      this.adds = new LinkedHashSet<>(adds);
+    }
+
+    Set<String> applyTo(Set<String> before) {
+      Set<String> after = select(before, filter -> keeps.test(filter) || adds.contains(filter));
+      after.addAll(adds);
+      return after;
+    }
   }
 
   private final Task task;
   private final List<Change> changes = new ArrayList<>();
+  /** The filters before the first of the changes. */
+  private Set<String> unchanged;
+  /** The filters after all changes. */
   private Set<String> wanted;
+  /** The filters that the cursor is for. A removed one stays until its change is in effect, because that can fail. */
+  private Set<String> madeFor;
   private volatile Snapshot state;
   /** The request whose further cursors change nothing else, which saves comparing the filters for each message. */
   private Snapshot settled;
@@ -56,7 +69,8 @@ final class Filters {
   Filters(Collection<String> topics, String cursor, Set<String> added, Task task) {
     this.task = task;
     wanted = new LinkedHashSet<>(topics);
-    update(cursor, cursor == null ? wanted : select(wanted, filter -> !added.contains(filter)));
+    madeFor = cursor == null ? wanted : select(wanted, filter -> !added.contains(filter));
+    update(cursor);
   }
 
   Snapshot snapshot() {
@@ -67,24 +81,16 @@ final class Filters {
     return !state.topics.isEmpty();
   }
 
-  CompletableFuture<String> change(Consumer<Set<String>> edit) {
-    Change change = new Change();
+  /** Removes the filters that are not to be kept, and then adds some. */
+  CompletableFuture<String> change(Predicate<String> keeps, Collection<String> adds) {
+    Change change = new Change(keeps, adds);
     synchronized (this) {
-      Set<String> before = wanted;
-      Set<String> after = new LinkedHashSet<>(before);
-      edit.accept(after);
-      change.added = select(after, filter -> !before.contains(filter));
-      change.removed = select(state.covered, filter -> !after.contains(filter));
-      // A filter that this change would remove too does not return with an earlier one.
-      for (Change earlier : changes) {
-        Set<String> staying = new HashSet<>(earlier.removed);
-        edit.accept(staying);
-        earlier.removed.retainAll(staying);
-      }
+      if (changes.isEmpty()) unchanged = wanted;
       changes.add(change);
-      if (endedWith == null && !after.equals(before)) {
+      Set<String> after = change.applyTo(wanted);
+      if (endedWith == null && !after.equals(wanted)) {
         wanted = after;
-        update(state.cursor, state.covered);
+        update(state.cursor);
         // Retained messages would come again if the first stream ended before its cursor.
         if (state.cursor != null) task.wake();
         task.signal();
@@ -101,33 +107,35 @@ final class Filters {
         state = new Snapshot(cursor, state.topics, state.covered, state.added);
         return;
       }
-      update(cursor, request.topics);
+      madeFor = request.topics;
+      update(cursor);
       settled = request;
-      for (Change change : changes) change.removed.retainAll(request.topics);
       if (!state.topics.equals(request.topics)) task.wake();
     }
     completeChanges();
   }
 
-  /** Removes filters. With an error, the changes that have added them fail, and give back what they have removed. */
+  /** Removes filters. With an error, each change that asks for one of them fails, as if it had never been made. */
   void drop(Set<String> refused, TidingsException error) {
     List<Change> failed;
     synchronized (this) {
-      failed = takeChanges(change -> error != null && !Collections.disjoint(change.added, refused));
-      wanted = select(wanted, filter -> !refused.contains(filter));
-      Set<String> covered = new HashSet<>(state.covered);
-      for (Change change : failed) {
-        wanted.addAll(change.removed);
-        covered.addAll(change.removed);
+      madeFor = select(madeFor, filter -> !refused.contains(filter));
+      unchanged = select(changes.isEmpty() ? wanted : unchanged, filter -> !refused.contains(filter));
+      failed = takeChanges(change -> error != null && !Collections.disjoint(change.adds, refused));
+      wanted = unchanged;
+      for (Change change : changes) {
+        change.adds.removeAll(refused);
+        wanted = change.applyTo(wanted);
       }
-      update(state.cursor, covered);
+      update(state.cursor);
     }
     for (Change change : failed) change.future.completeExceptionally(error);
     completeChanges();
   }
 
   synchronized void forgetCursor() {
-    update(null, wanted);
+    madeFor = wanted;
+    update(null);
   }
 
   void end(Throwable reason) {
@@ -138,12 +146,12 @@ final class Filters {
   }
 
   /** Until there is a cursor, new filters wait. They would otherwise share the start, such as the earliest message. */
-  private void update(String cursor, Set<String> madeFor) {
+  private void update(String cursor) {
     settled = null;
     Set<String> covered = select(wanted, madeFor::contains);
     if (cursor == null) {
-      Set<String> topics = covered.isEmpty() ? wanted : covered;
-      state = new Snapshot(null, topics, topics, Collections.emptySet());
+      madeFor = covered.isEmpty() ? wanted : covered;
+      state = new Snapshot(null, madeFor, madeFor, Collections.emptySet());
     } else {
       state = new Snapshot(cursor, wanted, covered, select(wanted, filter -> !covered.contains(filter)));
     }
@@ -157,6 +165,7 @@ final class Filters {
       cursor = state.cursor;
       error = endedWith;
       boolean isInEffect = wanted.isEmpty() || cursor != null && state.added.isEmpty();
+      if (isInEffect) madeFor = state.covered;
       done = takeChanges(change -> isInEffect || error != null);
     }
     for (Change change : done) {

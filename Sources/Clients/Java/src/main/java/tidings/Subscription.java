@@ -18,7 +18,7 @@ import java.util.Set;
 import java.util.concurrent.CancellationException;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.Executor;
-import java.util.function.Consumer;
+import java.util.function.Predicate;
 import java.util.logging.Level;
 import okhttp3.Response;
 import okio.AsyncTimeout;
@@ -58,6 +58,7 @@ public final class Subscription implements AutoCloseable {
   private final CompletableFuture<String> started = new CompletableFuture<>();
   private final AsyncTimeout stall = task.watchdog(STALL_SECONDS);
   private final Start start;
+  private final Set<String> addedAtStart;
   private final String consumer;
   private final boolean newest;
   private final boolean skipsRefused;
@@ -87,6 +88,7 @@ public final class Subscription implements AutoCloseable {
     executor = client.callbackExecutor;
     this.listener = listener;
     start = options.start;
+    addedAtStart = options.added;
     consumer = options.consumer;
     newest = options.newest;
     skipsRefused = options.skipsRefused;
@@ -132,33 +134,34 @@ public final class Subscription implements AutoCloseable {
    * Replaces the filters, and misses or repeats no stored message of those that stay. The subscription reconnects for
    * this when its listener has returned, so do not wait for the result inside the listener.
    *
+   * <p>Changes that overlap share a request. If a filter in it is not valid or beyond a limit, all changes that add a
+   * filter fail. A filter that a later change has removed again is not checked.
+   *
    * @return the cursor for {@link TidingsClient#historyUpTo}, when the new filters are in effect. If one of them is not
    *     valid, not allowed or beyond a limit, the future fails, but the filters that worked before continue
    * @throws IllegalStateException for a consumer
    */
   @NotNull
   public CompletableFuture<String> setFilters(@NotNull Collection<String> all) {
-    return change(wanted -> {
-      wanted.retainAll(new HashSet<>(all));
-      wanted.addAll(all);
-    });
+    return change(filter -> false, all);
   }
 
   /** Adds filters, for example to join a room. See {@link #setFilters}. */
   @NotNull
   public CompletableFuture<String> addFilters(@NotNull String... more) {
-    return change(wanted -> wanted.addAll(Arrays.asList(more)));
+    return change(filter -> true, Arrays.asList(more));
   }
 
   /** Removes filters. Without any, the subscription has no connection until you add one. See {@link #setFilters}. */
   @NotNull
   public CompletableFuture<String> removeFilters(@NotNull String... fewer) {
-    return change(wanted -> wanted.removeAll(Arrays.asList(fewer)));
+    Set<String> removed = new HashSet<>(Arrays.asList(fewer));
+    return change(filter -> !removed.contains(filter), Collections.emptySet());
   }
 
-  private CompletableFuture<String> change(Consumer<Set<String>> edit) {
+  private CompletableFuture<String> change(Predicate<String> keeps, Collection<String> adds) {
     if (consumer != null) throw new IllegalStateException("The filters of a consumer are fixed.");
-    return transport.handOver(filters.change(edit));
+    return transport.handOver(filters.change(keeps, adds));
   }
 
   /**
@@ -279,7 +282,9 @@ public final class Subscription implements AutoCloseable {
 
   /** A bad filter that is being added must not cost the filters that work. */
   private Set<String> optionalFilters() {
-    return started.isDone() ? requested.added : Collections.emptySet();
+    Set<String> optional = new HashSet<>(requested.added);
+    if (!started.isDone()) optional.removeAll(addedAtStart);
+    return optional;
   }
 
   /** Returns the pause before the next request, which must not begin while the connection is open. */
@@ -421,7 +426,7 @@ public final class Subscription implements AutoCloseable {
       String filter = refusal.getKey();
       if (!optional.contains(filter) && (!skipsRefused || left == 1)) throw refusal.getValue();
       left--;
-      filters.drop(Collections.singleton(filter), skipsRefused ? null : refusal.getValue());
+      filters.drop(Collections.singleton(filter), skipsRefused && left > 0 ? null : refusal.getValue());
       deliver(() -> listener.onRefused(filter, refusal.getValue()));
     }
     return !refusals.isEmpty();
