@@ -12,7 +12,8 @@ from harness.resp import RedisConnection
 from harness.stored import run, succeed
 from harness.websocket import WebSocket, WebSocketClosed
 
-SMALL = ("--event-loops", "2", "--drain-window", "0s")
+EVENT_LOOPS = 2
+SMALL = ("--event-loops", str(EVENT_LOOPS), "--drain-window", "0s")
 
 
 @pytest.fixture
@@ -29,7 +30,19 @@ def readiness(node):
 
 def assert_refuses(node):
     until(lambda: "without rules" in readiness(node), 60, f"{node.name} to say that it lacks rules")
-    assert node.get("/readyz")[0] == 503 and node.get("/healthz")[0] == 200
+    # Each event loop disconnects its clients when it hears of the rules, and again when it hears which node has them.
+    # /readyz can report the rules before that, so this many requests may be cut off, and no more.
+    disconnects_left = 2 * EVENT_LOOPS
+
+    def request(method, path):
+        nonlocal disconnects_left
+        while disconnects_left > 0:
+            with contextlib.suppress(ConnectionError):
+                return node.request(method, path)
+            disconnects_left -= 1
+        return node.request(method, path)
+
+    assert request("GET", "/readyz")[0] == 503 and request("GET", "/healthz")[0] == 200
     for method, path in (
         ("GET", "/v1/topics/private"),
         ("GET", "/v1/events?topic=%23&since=earliest"),
@@ -39,7 +52,7 @@ def assert_refuses(node):
         ("GET", "/v1/refusals"),
         ("POST", f"/v1/cluster/nodes/{node.name}/leave"),
     ):
-        status, _, body = node.request(method, path)
+        status, _, body = request(method, path)
         assert status == 503 and b"without rules" in body, (method, path, status)
 
 
