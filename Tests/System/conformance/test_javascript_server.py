@@ -85,11 +85,16 @@ class ServerTestCase(unittest.TestCase):
         # The second line is a secret that is being replaced.
         cls.secret = f"{SECRET}\n{secrets.token_hex(32)}\n"
         (cls.project / "secret").write_text(cls.secret)
-        cls.node = cls.enterClassContext(cls.create_node())
+        cls.node = cls.start_node()
 
     @classmethod
-    def create_node(cls):
-        return Node("--shards", "1", "--jwt-secret-file", f"{cls.project}/secret")
+    def start_node(cls):
+        """The node outlives the test's Node.js process.
+
+        A reader can see the end of a run before the writer has its answer. Without a node, that writer would keep trying,
+        and Node.js would not exit.
+        """
+        return cls.enterClassContext(Node("--shards", "1", "--jwt-secret-file", f"{cls.project}/secret"))
 
     def setUp(self):
         self.js = self.enterContext(NodeJS(self.project))
@@ -221,8 +226,7 @@ class ServerTests(ServerTestCase):
 
     def test_node_down(self):
         """JavaScript: work begins and ends while its node is down, and the readers get all of it when the node is back"""
-        # The node must outlive Node.js. A reader can see the end before the writer has its answer, and the writer would keep trying.
-        node = self.enterClassContext(self.create_node())
+        node = self.start_node()
         self.js.run(f"""
           Object.assign(globalThis, {{ client: open("{node.url}", {{ retryFor: 1_000 }}), killed: gate() }});
           globalThis.job = async function* () {{
@@ -282,7 +286,7 @@ class ServerTests(ServerTestCase):
 
     def test_eighty_steps(self):
         """JavaScript: a job of 80 steps ends while its node is down, and readers get its last report when the node is back"""
-        node = self.enterContext(self.create_node())
+        node = self.start_node()
         self.js.run(f"""
           Object.assign(globalThis, {{ client: open("{node.url}", {{ retryFor: 1_000 }}), killed: gate() }});
           globalThis.job = client.writeRun("job", async (run) => {{
