@@ -12,8 +12,7 @@ from harness.resp import RedisConnection
 from harness.stored import run, succeed
 from harness.websocket import WebSocket, WebSocketClosed
 
-EVENT_LOOPS = 2
-SMALL = ("--event-loops", str(EVENT_LOOPS), "--drain-window", "0s")
+SMALL = ("--event-loops", "2", "--drain-window", "0s")
 
 
 @pytest.fixture
@@ -22,27 +21,26 @@ def rules(tmp_path):
     return ("--access", str(tmp_path / "rules"))
 
 
-def readiness(node):
+def readiness(node, path="/readyz"):
     with contextlib.suppress(OSError):
-        return node.get("/readyz")[2].decode()
+        return node.get(path)[2].decode()
     return ""
 
 
+def wait_for_lockout(node):
+    """Waits until every event loop has disconnected its clients, so that no later request is cut off.
+
+    The loops do that after /readyz reports the missing rules, and again if the node learns later who has the rules.
+    """
+    until(lambda: "without rules, and the node '" in readiness(node), 60, f"{node.name} to say who has rules")
+    # /readyz/cluster asks every loop. After one answer the news has been sent to all loops, and after two they have read it.
+    for _ in range(2):
+        until(lambda: readiness(node, "/readyz/cluster"), 60, f"all event loops of {node.name} to answer")
+
+
 def assert_refuses(node):
-    until(lambda: "without rules" in readiness(node), 60, f"{node.name} to say that it lacks rules")
-    # Each event loop disconnects its clients when it hears of the rules, and again when it hears which node has them.
-    # /readyz can report the rules before that, so this many requests may be cut off, and no more.
-    disconnects_left = 2 * EVENT_LOOPS
-
-    def request(method, path):
-        nonlocal disconnects_left
-        while disconnects_left > 0:
-            with contextlib.suppress(ConnectionError):
-                return node.request(method, path)
-            disconnects_left -= 1
-        return node.request(method, path)
-
-    assert request("GET", "/readyz")[0] == 503 and request("GET", "/healthz")[0] == 200
+    wait_for_lockout(node)
+    assert node.get("/readyz")[0] == 503 and node.get("/healthz")[0] == 200
     for method, path in (
         ("GET", "/v1/topics/private"),
         ("GET", "/v1/events?topic=%23&since=earliest"),
@@ -52,7 +50,7 @@ def assert_refuses(node):
         ("GET", "/v1/refusals"),
         ("POST", f"/v1/cluster/nodes/{node.name}/leave"),
     ):
-        status, _, body = request(method, path)
+        status, _, body = node.request(method, path)
         assert status == 503 and b"without rules" in body, (method, path, status)
 
 
