@@ -18,7 +18,7 @@ from harness.node import BINARY, Node, free_port
 
 BURSTS = 100
 # Timers, the status and the topic index run by the clock. On a busy machine, they would add a varying share to each publish.
-BY_THE_CLOCK = ("NodeReactor.expired(_:)", "closure #1 in NodeReactor.shareReport()", "Computation.run()")
+BY_THE_CLOCK = ("NodeLoop.expired(_:)", "closure #1 in NodeLoop.shareReport()", "Computation.run()")
 
 
 def instructions_by_the_clock(profile):

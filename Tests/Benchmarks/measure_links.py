@@ -165,7 +165,7 @@ def rooms(program, options):
             f"  {broker.name} {thread:16}{cost(broker, thread):8.1f} µs for a message, {with_timers:8.1f} with idle work"
         )
     # At a low rate, the journal's thread syncs for each message. Under load, many messages share a sync.
-    loops = [(broker, thread) for broker, thread in threads if thread.startswith("reactor")]
+    loops = [(broker, thread) for broker, thread in threads if thread.startswith("loop")]
     return {
         "µs of the brokers' busiest event loop": max(cost(*each) for each in loops),
         "the same, with idle work": max(busy[broker][thread] for broker, thread in loops) / count,

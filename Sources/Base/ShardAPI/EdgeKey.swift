@@ -17,7 +17,7 @@ public struct EdgeKey: Sendable {
   private let edge: UInt64
   private var number: UInt64 = 0
 
-  /// `edge` must be a new random number for every start of every reactor.
+  /// `edge` must be a new random number for every start of every event loop.
   public init(edge: UInt64) { self.edge = edge }
 
   /// Passes the next key to `body`. The key is valid only during the call.

@@ -1,11 +1,11 @@
 public import Core
 
-/// Identifies a reactor (an event loop) of an edge, on any node. A shard sends its replies there.
-public struct EdgeReactorID: Hashable, Sendable {
+/// Identifies an event loop of an edge, on any node. A shard sends its replies there.
+public struct EdgeLoopID: Hashable, Sendable {
   public var value: UInt32
   public init(_ value: UInt32) { self.value = value }
 
-  /// A broker numbers the reactors of other nodes from here on. Lower numbers are its own.
+  /// A broker numbers the event loops of other nodes from here on. Lower numbers are its own.
   @inlinable public static var firstRemote: UInt32 { 1 << 16 }
   @inlinable public var isRemote: Bool { value >= Self.firstRemote }
 }
@@ -13,7 +13,7 @@ public struct EdgeReactorID: Hashable, Sendable {
 /// A request of an edge to a shard. The same values are passed within a process and sent between nodes.
 public struct ShardRequest: Sendable {
   /// The event loop that receives the reply.
-  public var edge: EdgeReactorID
+  public var edge: EdgeLoopID
   /// The router sets it.
   public var epoch = Epoch.first
   /// `none` for a publish, because each of its messages has a ticket.
@@ -43,14 +43,14 @@ public struct ShardRequest: Sendable {
     case withdrawal
   }
 
-  public init(edge: EdgeReactorID, ticket: Ticket, account: AccountID = .node, _ operation: Operation) {
+  public init(edge: EdgeLoopID, ticket: Ticket, account: AccountID = .node, _ operation: Operation) {
     self.edge = edge
     self.ticket = ticket
     self.account = account
     self.operation = operation
   }
 
-  public static func publish(_ batch: PublishBatch, from edge: EdgeReactorID) -> ShardRequest {
+  public static func publish(_ batch: PublishBatch, from edge: EdgeLoopID) -> ShardRequest {
     ShardRequest(edge: edge, ticket: .none, .publish(batch))
   }
 }
@@ -73,7 +73,7 @@ extension ShardTransport {
   public func pausePages(_ isPaused: Bool) {}
 }
 
-/// Unstamped records that one edge reactor has collected for one shard in one turn of its event loop.
+/// Unstamped records that one edge event loop has collected for one shard in one turn of its event loop.
 ///
 /// Nothing changes a batch after it was sent for the first time. The router and the shard only read it, which makes
 /// `@unchecked Sendable` correct.

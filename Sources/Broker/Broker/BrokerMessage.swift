@@ -32,7 +32,7 @@ public enum BrokerMessage: Sendable {
   /// A deleted replica was removed from the disk, or the removal failed.
   indirect case removed(ShardID, DataDirectoryError?)
   /// These edges are gone. Nothing more is sent to them.
-  case edgesRemoved([EdgeReactorID])
+  case edgesRemoved([EdgeLoopID])
   /// The results of a journal thread, in order for each journal. The number of a journal is that of its shard.
   case written([DiskBatchResult])
   /// A read has finished. Each replica has its own directory handle, which reveals a read that belongs to an earlier

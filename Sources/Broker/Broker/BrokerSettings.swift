@@ -26,8 +26,8 @@ public struct BrokerSettings: Sendable {
   package var adjustReplica: @Sendable (inout ReplicaSettings) -> Void = { _ in }
   package var observer: (any BrokerObserver)?
 
-  /// The edge on the same reactor.
-  public var ownEdge = EdgeReactorID(0)
+  /// The edge on the same event loop.
+  public var ownEdge = EdgeLoopID(0)
 
   public var isClustered = false
   /// The initial voters of each shard that was created in this data directory, needed until the shard has stored them.
@@ -40,7 +40,7 @@ public struct BrokerSettings: Sendable {
 /// A read-only hook into the replicas of a node, with which the simulator checks the guarantees. It is called on the
 /// replicas' event loops.
 package protocol BrokerObserver: AnyObject, Sendable {
-  func started(_ broker: BrokerReactor)
+  func started(_ broker: BrokerLoop)
   func received(_ request: ShardRequest, for shard: ShardID)
   func produced(_ output: borrowing ReplicaOutput, by shard: ShardID, committed: Offset)
   /// A reading thread has its result. The observer must call `report`, and can make the read slow by doing so later.

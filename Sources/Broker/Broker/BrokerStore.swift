@@ -22,7 +22,7 @@ public final class BrokerStore: Sendable {
   /// The `BirthProspect` of every replica. They are shared because a child can run on a different event loop than its
   /// parent.
   let birthProspects = Mutex<[ShardID: BirthProspect]>([:])
-  private let divisions = Mutex<[EdgeReactorID: Offset]>([:])
+  private let divisions = Mutex<[EdgeLoopID: Offset]>([:])
 
   /// Starts the threads. `onEvent` is called on the writer thread.
   package convenience init(
@@ -56,7 +56,7 @@ public final class BrokerStore: Sendable {
 
   /// Records the lowest `MaintenanceAllowance.firstUndivided` of one event loop, and returns the lowest of all event
   /// loops.
-  func slowestDivision(with own: Offset?, of loop: EdgeReactorID) -> Offset? {
+  func slowestDivision(with own: Offset?, of loop: EdgeLoopID) -> Offset? {
     divisions.withLock {
       $0[loop] = own
       return $0.values.min()
@@ -73,7 +73,7 @@ public final class BrokerStore: Sendable {
     }
   }
 
-  /// Completes the submitted work and ends the threads. Call this when all reactors are closed, or when that takes too
+  /// Completes the submitted work and ends the threads. Call this when all event loops are closed, or when that takes too
   /// long.
   public func stop() {
     stopping.store(true, ordering: .relaxed)

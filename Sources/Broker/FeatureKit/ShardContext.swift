@@ -187,7 +187,7 @@ package protocol FeatureHost: ShardContents {
   func contact(with edge: EdgeIdentity, for feature: FeatureTag) -> EdgeContact
   func isSettled(_ feature: FeatureTag) -> Bool
   func push(_ value: some FeatureValue, pieces: [Bytes], to edge: EdgeIdentity)
-  func send(_ reply: ShardReply, to edge: EdgeReactorID?)
+  func send(_ reply: ShardReply, to edge: EdgeLoopID?)
   func propose(
     _ command: FeatureMessage, of feature: FeatureTag, for purpose: Proposal.Purpose, paidBy account: AccountID,
     then: @escaping (Result<Any, ShardError>) -> Void

@@ -103,13 +103,13 @@ extension ShardError {
 
 /// Who receives the reply to a request.
 public struct Requester: Sendable {
-  public let edge: EdgeReactorID
+  public let edge: EdgeLoopID
   public let ticket: Ticket
   public let account: AccountID
   /// Nil unless the request has come through an `Attachment`.
   public package(set) var identity: EdgeIdentity?
 
-  public init(edge: EdgeReactorID, ticket: Ticket, account: AccountID = .node) {
+  public init(edge: EdgeLoopID, ticket: Ticket, account: AccountID = .node) {
     self.edge = edge
     self.ticket = ticket
     self.account = account

@@ -50,12 +50,12 @@ public struct ReplicaOutput: Sendable {
 
 /// A reply, and the edge that must receive it.
 public struct AddressedReply: Sendable {
-  public var edge: EdgeReactorID
+  public var edge: EdgeLoopID
   public var reply: ShardReply
   /// Equal for all pushes that a shard has made in one step from the same records.
   public var pushNumber: UInt32
 
-  public init(edge: EdgeReactorID, reply: ShardReply, pushNumber: UInt32 = 0) {
+  public init(edge: EdgeLoopID, reply: ShardReply, pushNumber: UInt32 = 0) {
     self.pushNumber = pushNumber
     self.edge = edge
     self.reply = reply

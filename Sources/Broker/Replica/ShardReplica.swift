@@ -151,7 +151,7 @@ public final class ShardReplica {
   }
 
   /// Removes an edge that is gone or cannot be reached. Nothing more is sent to it.
-  public func removeEdge(_ edge: EdgeReactorID) { service.removeEdge(edge) }
+  public func removeEdge(_ edge: EdgeLoopID) { service.removeEdge(edge) }
 
   // MARK: Other replicas
 

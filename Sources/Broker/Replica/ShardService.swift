@@ -119,7 +119,7 @@ final class ShardService {
     upkeep.tickLeases(into: &output)
   }
 
-  func removeEdge(_ edge: EdgeReactorID) {
+  func removeEdge(_ edge: EdgeLoopID) {
     feeds.removeFeed(of: edge)
     writer.removeEdge(edge)
     epochs.removeEdge(edge)

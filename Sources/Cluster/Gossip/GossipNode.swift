@@ -3,7 +3,7 @@ public import Core
 /// One node of the gossip protocol, which detects the members of a cluster and their failures: SWIM with Lifeguard. The
 /// README lists the terms and the differences from the papers.
 ///
-/// Use it from one reactor. Call `tick` when `nextTick` is reached. Its time stops during a pause, so it
+/// Use it from one event loop. Call `tick` when `nextTick` is reached. Its time stops during a pause, so it
 /// suspects no member whose answer waits in this node's own socket.
 public struct GossipNode: Sendable {
   public let id: NodeID

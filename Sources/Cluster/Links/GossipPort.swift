@@ -18,7 +18,7 @@ public protocol GossipHost: AnyObject {
 /// Connects the gossip protocol to the network: encrypted datagrams go through the cluster port, and TCP requests
 /// through the `LinkPort`.
 ///
-/// The node's reactor calls `ready` and `expired`. Nothing is delayed until the end of a turn.
+/// The node's event loop calls `ready` and `expired`. Nothing is delayed until the end of a turn.
 public final class GossipPort {
   /// The kind of this port's poll tokens and timers.
   public static let kind: UInt8 = 14

@@ -3,7 +3,7 @@ internal import Core
 internal import Hosting
 internal import Wire
 
-/// One TCP connection of the cluster port. Only its reactor may use it.
+/// One TCP connection of the cluster port. Only its event loop may use it.
 final class LinkConnection {
   enum Purpose {
     /// Another node opened it.

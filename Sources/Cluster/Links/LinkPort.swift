@@ -14,7 +14,7 @@ public import Wire
 /// Each node opens a link to every node that it needs. It sends requests on the links that it opened, and answers on
 /// those that it accepted. So two nodes that need each other have two connections, one in each direction.
 ///
-/// The node's reactor calls `accepted`, `ready` and `expired`, and `flush` at the end of a turn.
+/// The node's event loop calls `accepted`, `ready` and `expired`, and `flush` at the end of a turn.
 ///
 /// This file queues messages within the limits of their lanes. `+Opening` dials and accepts, `+Reading` handles frames
 /// and the hello, `+Writing` sends frames, `+Ending` handles timeouts and closing, `+Moving` passes links to the ports of

@@ -6,19 +6,19 @@ internal import ShardAPI
 ///
 /// The link says which of the two it is: the node that has opened a link sends requests, and the other one answers.
 public struct AttachmentHeartbeat: Coded {
-  public static let blanks = [Self(shard: .blank, loop: EdgeReactorID(0), epoch: .first, stamp: .blank)]
+  public static let blanks = [Self(shard: .blank, loop: EdgeLoopID(0), epoch: .first, stamp: .blank)]
   public static let canGrow = false
 
   private static let signal = Attachment.Signal.heartbeat(receivedBytes: 0)
 
   private let shard: ShardID
-  private let loop: EdgeReactorID
+  private let loop: EdgeLoopID
   /// An answer has no epoch, and says `first`.
   private let epoch: Epoch
   private let stamp: Attachment.Stamp
 
   public func coded(by c: Coder) -> Self {
-    Self(shard: c.value(shard), loop: EdgeReactorID(c.number(loop.value)), epoch: c.value(epoch), stamp: c.value(stamp))
+    Self(shard: c.value(shard), loop: EdgeLoopID(c.number(loop.value)), epoch: c.value(epoch), stamp: c.value(stamp))
   }
 }
 

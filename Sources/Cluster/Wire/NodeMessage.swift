@@ -16,12 +16,12 @@ public enum NodeMessage: Sendable {
   case replica(ShardID, ReplicaMessage)
   /// The heartbeats and heartbeat replies of all shards between two nodes.
   case heartbeats([ShardHeartbeat])
-  /// For the replica of a shard. If the request contains an `EdgeReactorID`, it identifies a reactor of the sending
+  /// For the replica of a shard. If the request contains an `EdgeLoopID`, it identifies an event loop of the sending
   /// node.
   case request(ShardID, ShardRequest)
-  /// For a reactor of the node that sent the request.
-  case reply(edge: EdgeReactorID, ShardReply)
-  /// For several reactors of that node.
+  /// For an event loop of the node that sent the request.
+  case reply(edge: EdgeLoopID, ShardReply)
+  /// For several event loops of that node.
   case sharedPush(SharedPush)
   /// Stands for a `request` or a `reply` for each of its elements.
   case attachmentHeartbeats([AttachmentHeartbeat])

@@ -156,7 +156,7 @@ extension ByteBuffer {
 
 extension FieldReader<WireError> {
   @_lifetime(self: copy self)
-  mutating func edge() throws(WireError) -> EdgeReactorID { EdgeReactorID(try u32()) }
+  mutating func edge() throws(WireError) -> EdgeLoopID { EdgeLoopID(try u32()) }
 
   @_lifetime(self: copy self)
   mutating func ticket() throws(WireError) -> Ticket { Ticket(try u64()) }
@@ -171,7 +171,7 @@ extension FieldReader<WireError> {
   }
 
   @_lifetime(self: copy self)
-  private mutating func request(of edge: EdgeReactorID, in payload: Bytes) throws(WireError) -> ShardRequest {
+  private mutating func request(of edge: EdgeLoopID, in payload: Bytes) throws(WireError) -> ShardRequest {
     let number = try u8()
     switch RequestPart(rawValue: number) {
     case .publish:

@@ -6,7 +6,7 @@ public import ShardAPI
 public struct SharedPush: Sendable {
   /// Event loops that get the same records.
   struct Share: Sendable {
-    var loops: [EdgeReactorID]
+    var loops: [EdgeLoopID]
     /// Positions in the bytes of all records, ascending.
     var ranges: [Range<Int>]
   }
@@ -23,7 +23,7 @@ public struct SharedPush: Sendable {
   /// Combines the pushes that a shard has made in one step. There must be at least one. They differ only in their
   /// pieces, and a record that appears in several pushes has the same address in each. So no record is compared or
   /// copied.
-  public init(_ pushes: [(loop: EdgeReactorID, push: FeedPush)], isUnstored: Bool) {
+  public init(_ pushes: [(loop: EdgeLoopID, push: FeedPush)], isUnstored: Bool) {
     self.isUnstored = isUnstored
     whole = pushes[0].push
     whole.pieces = []
@@ -79,7 +79,7 @@ public struct SharedPush: Sendable {
   }
 
   /// Passes each loop its own push. All share the memory in which the records have arrived.
-  public func forEach(_ body: (EdgeReactorID, ShardReply) -> Void) {
+  public func forEach(_ body: (EdgeLoopID, ShardReply) -> Void) {
     let records = whole.pieces.count == 1 ? whole.pieces[0] : Bytes(joining: whole.pieces)
     for share in shares {
       var push = whole

@@ -4,11 +4,11 @@ internal import EdgeKit
 internal import Security
 internal import ShardAPI
 
-/// This is a separate object, and not the reactor itself, so that a plug-in cannot get it by casting its `EdgeContext`.
+/// This is a separate object, and not the event loop itself, so that a plug-in cannot get it by casting its `EdgeContext`.
 final class Authority: NodeAuthority {
-  private unowned let edge: EdgeReactor
+  private unowned let edge: EdgeLoop
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   func publishEvent(_ type: String, on topic: String, _ json: Bytes, isStored: Bool) {
     publishEvent(type, on: topic, json, isStored: isStored, owner: .implicit, paidBy: .node)

@@ -37,7 +37,7 @@ extension EdgeHost {
 
   /// Uses a timer that the edge ignores.
   public func requestTurn(at deadline: Instant) {
-    _ = schedule(TimerKey(PollToken(kind: EdgeReactor.turnTimer).rawValue), at: runningTime + (deadline - instant))
+    _ = schedule(TimerKey(PollToken(kind: EdgeLoop.turnTimer).rawValue), at: runningTime + (deadline - instant))
   }
 }
 
@@ -45,7 +45,7 @@ extension EdgeHost {
 ///
 /// A call costs a few nanoseconds more than a direct one. That is little compared with the system call behind it.
 public protocol SocketHost: AnyObject {
-  /// Starts reporting the socket's events to `EdgeReactor.socketReady`. Each change is reported once, so the edge reads
+  /// Starts reporting the socket's events to `EdgeLoop.socketReady`. Each change is reported once, so the edge reads
   /// and writes until a call would block. Returns false if the socket cannot be watched.
   func watch(_ socket: ClientSocket, for connection: PollToken) -> Bool
   func receive(from socket: ClientSocket, into target: UnsafeMutableRawBufferPointer) -> ClientInput

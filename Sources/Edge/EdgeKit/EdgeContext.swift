@@ -10,7 +10,7 @@ public typealias EdgeContext = any EdgeCommands
 
 /// The fields of an edge that a service reads directly, without a dynamic call.
 open class EdgeState {
-  public let id: EdgeReactorID
+  public let id: EdgeLoopID
   public let settings: EdgeSettings
   /// They can change in any turn; see `Registry.settingsChanged`.
   public package(set) final var clusterSettings = ClusterSettings()
@@ -46,7 +46,7 @@ open class EdgeState {
   public package(set) final var socketFacts: (any SocketFacts)!
   public package(set) final var administration: (any AdministrationCommands)!
 
-  package init(id: EdgeReactorID, settings: EdgeSettings, node: any NodeControl, jobs: Jobs) {
+  package init(id: EdgeLoopID, settings: EdgeSettings, node: any NodeControl, jobs: Jobs) {
     self.id = id
     self.jobs = jobs
     self.settings = settings
@@ -157,7 +157,7 @@ extension EdgeCommands {
   public func shard(of topic: Bytes) -> ShardID { shardMap.shard(of: topic) }
 }
 
-/// What one edge reactor has counted since it started.
+/// What one edge event loop has counted since it started.
 public struct EdgeCounters: Sendable {
   public var accepted = 0
   public var refused = 0

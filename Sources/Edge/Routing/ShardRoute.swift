@@ -176,7 +176,7 @@ struct RoutedBatch {
 
   /// Later batches of a queue have higher numbers.
   var number = 0
-  let edge: EdgeReactorID
+  let edge: EdgeLoopID
   let requestedAt: Instant
   private(set) var bytes: Int
   /// Stored until the last reply, because any part of it may have to be sent again.
@@ -194,7 +194,7 @@ struct RoutedBatch {
 
   /// `lastTicket` numbers the entries whose publishers do not wait. The broker still answers them to the router, so
   /// that they can be sent again if necessary.
-  init(_ batch: PublishBatch, from edge: EdgeReactorID, lastTicket: inout UInt32, at now: Instant) {
+  init(_ batch: PublishBatch, from edge: EdgeLoopID, lastTicket: inout UInt32, at now: Instant) {
     self.edge = edge
     self.batch = batch
     requestedAt = now

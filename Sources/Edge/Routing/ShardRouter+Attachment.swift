@@ -3,7 +3,7 @@ internal import ShardAPI
 
 /// The edge's side of an `Attachment` to one shard's leader. It is created by the first request that needs it.
 struct RouteAttachment {
-  let address: EdgeReactorID
+  let address: EdgeLoopID
   /// The broker that the edge is attached to, or nil between two attachments.
   var broker: NodeID?
   /// Whether the leader has confirmed it. Requests wait until then.
@@ -13,7 +13,7 @@ struct RouteAttachment {
   var unconfirmedBytes = 0
   var isHeartbeatDue = false
 
-  init(_ first: Attachment.Stamp, address: EdgeReactorID) {
+  init(_ first: Attachment.Stamp, address: EdgeLoopID) {
     self.address = address
     nextRequest = first
     nextPush = first

@@ -1,7 +1,7 @@
 public import Core
 public import ShardAPI
 
-/// Sends the requests of one edge reactor to the leader of each shard, and returns the replies.
+/// Sends the requests of one edge event loop to the leader of each shard, and returns the replies.
 ///
 /// ```
 ///  edge ── submit ─▶ ┌───────────┐ ── sends ──▶ broker      new leader, lost link or no reply:
@@ -13,10 +13,10 @@ public import ShardAPI
 /// shard recognises the duplicate. Waiting requests are limited in size, number and time, and refused beyond these
 /// limits. Only readers wait longer, as long as their shard returns pages.
 ///
-/// The router belongs to its edge's reactor and uses no clock and no socket.
+/// The router belongs to its edge's event loop and uses no clock and no socket.
 public struct ShardRouter: ~Copyable {
   public var settings: RouterSettings
-  let address: EdgeReactorID
+  let address: EdgeLoopID
   /// The map of the edge, and the newest known one.
   var map: ShardMap
   public internal(set) var newestMap: ShardMap
@@ -35,7 +35,7 @@ public struct ShardRouter: ~Copyable {
   public internal(set) var counters = RouterCounters()
 
   public init(
-    of identity: EdgeIdentity, at address: EdgeReactorID, map: ShardMap, settings: RouterSettings = RouterSettings(),
+    of identity: EdgeIdentity, at address: EdgeLoopID, map: ShardMap, settings: RouterSettings = RouterSettings(),
     seed: UInt64
   ) {
     self.identity = identity

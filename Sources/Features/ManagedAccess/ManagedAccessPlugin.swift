@@ -12,7 +12,7 @@ public struct ManagedAccessPlugin: Plugin {
     registry.providesStoredAccess = true
     guard registry.edge.isAccessEnforced, !registry.edge.settings.isForming else { return }
     registry.add(SightingReporter(registry))
-    guard registry.edge.id == EdgeReactorID(0) else { return }
+    guard registry.edge.id == EdgeLoopID(0) else { return }
     let lists = NodeLists()
     registry.add(ListFollower(registry, updating: \.revocations, of: lists))
     registry.add(ListFollower(registry, updating: \.devices, of: lists))

@@ -85,7 +85,7 @@ public struct ConfigurationReader: Sendable {
         reader.store(SourcedValue(option: option, text: text, location: flag, source: flag))
       }
     }
-    var configuration = NodeConfiguration(name: hostName, reactors: max(1, processors))
+    var configuration = NodeConfiguration(name: hostName, loopCount: max(1, processors))
     configuration.memoryBytes = memory ?? MemoryPlan.assumedBytes
     var refused: Set<String> = []
     for option in ServeOption.table {

@@ -183,10 +183,10 @@ struct ConfigurationWarnings {
           "the node has \(ByteSize.rounded(configuration.memoryBytes)) of memory, but its buffers can take more under load",
           hint: "give it at least \(ByteSize.rounded(ConfigurationWarnings.smallestMemory))"))
     }
-    if configuration.reactors > machine.processors {
+    if configuration.loopCount > machine.processors {
       found.append(
         UsageError(
-          "--event-loops \(configuration.reactors) is more than the \(machine.processors) processors that the node can use",
+          "--event-loops \(configuration.loopCount) is more than the \(machine.processors) processors that the node can use",
           hint: "leave it out"))
     }
     if configuration.heartbeat >= ConfigurationWarnings.commonProxyTimeout {

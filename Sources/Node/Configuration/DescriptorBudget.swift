@@ -33,7 +33,7 @@ package enum DescriptorBudget {
   package static func connections(within openFiles: Int, _ configuration: NodeConfiguration, shards: Int, peers: Int)
     -> Int
   {
-    var reserve = forProcess + perEventLoop * configuration.reactors
+    var reserve = forProcess + perEventLoop * configuration.loopCount
     if configuration.role != .edge {
       reserve += perShard * shards + perOutgoingRequest * outgoingRequests(within: openFiles)
     }

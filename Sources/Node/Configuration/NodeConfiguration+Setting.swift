@@ -51,7 +51,7 @@ extension NodeConfiguration {
       dataDirectory = text
     case "shards": shardMap = ShardMap(try OptionValue.number(text, in: ServeOption.Bounds.shards, of: location))
     case "memory": memoryBytes = try OptionValue.size(text, in: ServeOption.Bounds.memoryBytes, of: location)
-    case "event-loops": reactors = try OptionValue.number(text, in: ServeOption.Bounds.reactors, of: location)
+    case "event-loops": loopCount = try OptionValue.number(text, in: ServeOption.Bounds.loopCount, of: location)
     case "auth":
       authentication = try NodeConfiguration.choice(text, option, at: location)
       isAuthenticationExplicit = true

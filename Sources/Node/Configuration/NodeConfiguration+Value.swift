@@ -11,7 +11,7 @@ extension NodeConfiguration {
     case "bootstrap-expect": isClustered && role != .edge ? "\(expectedBrokers)" : "not used"
     case "cluster-secret-file": "none"
     case "data": role == .edge ? "none" : nil
-    case "event-loops": "\(reactors)"
+    case "event-loops": "\(loopCount)"
     case "memory": ByteSize.rounded(memoryBytes)
     case "user-memory": ByteSize.rounded(memory.user)
     case "max-connections": "\(maximumConnections)"

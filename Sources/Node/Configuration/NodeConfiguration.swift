@@ -63,7 +63,7 @@ public struct NodeConfiguration: Sendable {
   /// The options that must agree between nodes, as they were written.
   package var sharedOptions: [String: String] = [:]
   public var memoryBytes = MemoryPlan.assumedBytes
-  public var reactors: Int
+  public var loopCount: Int
   public var authentication = Authentication.none
   /// Empty: everybody may do everything.
   package var access = AccessFiles()
@@ -102,11 +102,11 @@ public struct NodeConfiguration: Sendable {
   package var router = RouterSettings()
   package var links = LinkSettings()
 
-  /// The defaults. `name` is the host name, `reactors` the number of processors.
-  public init(name: String, reactors: Int) {
+  /// The defaults. `name` is the host name, `loopCount` the number of processors.
+  public init(name: String, loopCount: Int) {
     self.name = name
     hostName = name
-    self.reactors = reactors
+    self.loopCount = loopCount
     settings.level = levels.upperBound
   }
 }

@@ -72,7 +72,7 @@ extension NodeConfiguration {
   }
 
   fileprivate static var defaultPlugins: [any Plugin] {
-    NodeConfiguration(name: "", reactors: 1).makePlugins(OptionValues())
+    NodeConfiguration(name: "", loopCount: 1).makePlugins(OptionValues())
   }
 }
 

@@ -8,7 +8,7 @@ public enum ServeOption {
   /// The allowed range of each value. Limits for memory and time are generous; limits of a format are exact.
   package enum Bounds {
     static let shards = 1...Cursor.maximumPositions
-    package static let reactors = 1...256
+    package static let loopCount = 1...256
     static let brokers = 1...255
     static let connections = 1...10_000_000
     static let memoryBytes = 1 << 20...1 << 50
@@ -50,7 +50,7 @@ public enum ServeOption {
       "role", "ROLE", .choice(["all", "broker", "edge"]), default: "all",
       "'broker' stores messages, 'edge' only serves clients, 'all' does both"),
     Option("node", "NAME", .text, default: "the host's name", "display name of the node"),
-    Option("event-loops", "COUNT", .number(Bounds.reactors), default: "available processors", "number of event loops"),
+    Option("event-loops", "COUNT", .number(Bounds.loopCount), default: "available processors", "number of event loops"),
     Option(
       "memory", "SIZE", .size(Bounds.memoryBytes), default: "available memory",
       "memory that the node may use; it refuses new topics, sessions and clients before that is full"),

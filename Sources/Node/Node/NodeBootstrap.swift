@@ -43,8 +43,8 @@ extension NodeStartError {
   }
 }
 
-/// Prepares a node before its reactors start: opens the data directory, reads the identity and binds the addresses.
-/// Creates a `NodePlan` for each run of the reactors.
+/// Prepares a node before its event loops start: opens the data directory, reads the identity and binds the addresses.
+/// Creates a `NodePlan` for each run of the event loops.
 final class NodeBootstrap {
   private var configuration: NodeConfiguration
   private let log: Log
@@ -240,7 +240,7 @@ final class NodeBootstrap {
   // MARK: Plan
 
   /// `mailboxes` are those of the event loops.
-  func plan(mailboxes: [Mailbox<ReactorMessage>]) throws(NodeStartError) -> NodePlan {
+  func plan(mailboxes: [Mailbox<LoopMessage>]) throws(NodeStartError) -> NodePlan {
     try state.check(configuration)
     if state.origin != .cluster, let name = state.clusterName, name != configuration.clusterName {
       log.warning(
@@ -362,16 +362,16 @@ final class NodeBootstrap {
   }
 
   private func bindListeners() throws(NodeStartError) -> [[ClientListener]] {
-    var listeners = [[ClientListener]](repeating: [], count: configuration.reactors)
+    var listeners = [[ClientListener]](repeating: [], count: configuration.loopCount)
     var bound: [ClientAddress] = []
     for var address in addresses {
       do throws(SystemError) {
         // Limit the unsent data in the kernel too, in addition to what the node itself buffers for a client.
         let listening = try machine.listen(
-          on: address.endpoint.address, loops: configuration.reactors, unsentBytes: 128 << 10)
+          on: address.endpoint.address, loops: configuration.loopCount, unsentBytes: 128 << 10)
         let hasProxyHeader = configuration.proxyProtocol.contains(address.option)
-        for (reactor, list) in listening.enumerated() {
-          listeners[reactor] += list.map {
+        for (loopIndex, list) in listening.enumerated() {
+          listeners[loopIndex] += list.map {
             ClientListener(
               listener: $0, speaks: address.speaks, isEncrypted: address.isEncrypted, hasProxyHeader: hasProxyHeader)
           }
@@ -480,7 +480,7 @@ final class NodeBootstrap {
     var settings = BrokerSettings()
     settings.features = shardFeatures
     settings.journal.segmentBytes = configuration.memory.segment(atMost: settings.journal.segmentBytes)
-    if configuration.reactors >= 8 { settings.readingThreads = 4 }
+    if configuration.loopCount >= 8 { settings.readingThreads = 4 }
     configuration.adjustBroker(&settings)
     return settings
   }
@@ -492,17 +492,17 @@ final class NodeBootstrap {
     settings.clusterName = configuration.clusterName
     settings.trustedProxies = configuration.trustedProxies
     settings.userMemory = configuration.userMemoryBytes ?? configuration.memory.user
-    settings.fanout.totalCacheBytes = ShardMemory(bytes: configuration.memoryBytes).cache / configuration.reactors
+    settings.fanout.totalCacheBytes = ShardMemory(bytes: configuration.memoryBytes).cache / configuration.loopCount
     settings.memory = configuration.memory.process
-    settings.credentialCacheBytes = configuration.memory.credentials(loops: configuration.reactors)
+    settings.credentialCacheBytes = configuration.memory.credentials(loops: configuration.loopCount)
     settings.clientMemory = configuration.memory.clients(perUser: settings.userMemory)
-    settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.reactors, hasUsers: access != nil)
+    settings.unansweredBytes = configuration.memory.unanswered(loops: configuration.loopCount, hasUsers: access != nil)
     settings.waitingPageBytes = configuration.memory.waitingPages(
-      loops: configuration.reactors, atMost: settings.waitingPageBytes)
+      loops: configuration.loopCount, atMost: settings.waitingPageBytes)
     settings.fanout.recentUnstoredBytes = configuration.memory.waitingPages(
-      loops: configuration.reactors, atMost: settings.fanout.recentUnstoredBytes)
+      loops: configuration.loopCount, atMost: settings.fanout.recentUnstoredBytes)
     settings.reading.heldPushBytes = configuration.memory.waitingPages(
-      loops: configuration.reactors, atMost: settings.reading.heldPushBytes)
+      loops: configuration.loopCount, atMost: settings.reading.heldPushBytes)
     settings.writeTimeout = configuration.writeTimeout
     settings.heartbeat = configuration.heartbeat
     settings.maximumConnections = configuration.maximumConnections

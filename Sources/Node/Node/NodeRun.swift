@@ -48,7 +48,7 @@ final class NodeRun {
   init(_ bootstrap: NodeBootstrap, loops: Int, on machine: any Machine) throws(NodeStartError) {
     var pollers: [any Poller] = []
     do throws(SystemError) {
-      for index in 0..<loops { pollers.append(try machine.makePoller(named: "reactor-\(index)")) }
+      for index in 0..<loops { pollers.append(try machine.makePoller(named: "loop-\(index)")) }
     } catch { throw NodeStartError(threadFailure: error) }
     plan = try bootstrap.plan(mailboxes: pollers.map { Mailbox(waking: $0) })
     self.bootstrap = bootstrap
@@ -65,7 +65,7 @@ final class NodeRun {
           event: "open", message: "The node cannot start, because its data cannot be opened: \(failure)",
           fields: ["path": LogValue(plan.configuration.dataDirectory)])
       }
-      if state.openedCount == plan.reactors {
+      if state.openedCount == plan.loopCount {
         try startServing()
       } else {
         guard signal == .terminate || signal == .interrupt else { return nil }
@@ -73,7 +73,7 @@ final class NodeRun {
         return .ended(0)
       }
     }
-    if state.endedCount == plan.reactors {
+    if state.endedCount == plan.loopCount {
       stopLoops()
       logFailure()
       log.info("stopped", "The node has stopped.")
@@ -104,9 +104,9 @@ final class NodeRun {
     while let poller = unstarted.first {
       do throws(SystemError) {
         try poller.start { [plan, index = running.count] in
-          let loop = EventLoop<NodeReactor>(
+          let loop = EventLoop<NodeLoop>(
             index: index, machine: plan.machine, poller: poller, mailbox: plan.mailboxes[index])
-          return loop.begin(NodeReactor(plan: plan, loop: loop))
+          return loop.begin(NodeLoop(plan: plan, loop: loop))
         }
       } catch { throw NodeStartError(threadFailure: error) }
       running.append(unstarted.removeFirst())
@@ -148,7 +148,7 @@ final class NodeRun {
     let storage = [
       ("data", LogValue(plan.store == nil ? "none" : plan.configuration.dataDirectory)),
       ("shards", LogValue(plan.shardCount)),
-      ("loops", LogValue(plan.reactors)),
+      ("loops", LogValue(plan.loopCount)),
     ]
     if let reason = plan.missingRules { log.error("access", reason) }
     log.write(
@@ -259,7 +259,7 @@ final class NodeRun {
         "left", "The node has left the cluster and stops now. Other nodes have taken over its shards and clients.")
       drain(at: now)
     }
-    if let ends = drainEnds, closeEnds == nil, now >= ends || state.idleCount == plan.reactors { close(at: now) }
+    if let ends = drainEnds, closeEnds == nil, now >= ends || state.idleCount == plan.loopCount { close(at: now) }
     if let ends = closeEnds, now >= ends { return abandon("closing takes too long") }
     return nil
   }
@@ -293,5 +293,5 @@ final class NodeRun {
     for thread in exchange(&running, with: []) { thread.join() }
   }
 
-  private func post(_ message: ReactorMessage) { for mailbox in plan.mailboxes { mailbox.post(message) } }
+  private func post(_ message: LoopMessage) { for mailbox in plan.mailboxes { mailbox.post(message) } }
 }

@@ -40,7 +40,7 @@ public final class TidingsNode {
       self.bootstrap = bootstrap
       let run =
         if let existing = self.run { existing } else {
-          try NodeRun(bootstrap, loops: configuration.reactors, on: host.machine)
+          try NodeRun(bootstrap, loops: configuration.loopCount, on: host.machine)
         }
       self.run = run
       switch try run.step(signal) {

@@ -93,7 +93,7 @@ final class MQTTService {
   var output = MQTTChannelOutput()
   /// The last message that was rendered for individual clients: as 3.1.1, as 5.0, and as 5.0 with its position.
   var rendered = [MQTTRenderedMessage(.v311), MQTTRenderedMessage(.v5), MQTTRenderedMessage(.v5)]
-  /// The traffic of this reactor's clients. `totals` adds what is counted elsewhere.
+  /// The traffic of this event loop's clients. `totals` adds what is counted elsewhere.
   var traffic = MQTTTraffic()
   var lastToken: UInt64 = 0
   /// How many violations were added to the edge's protocol errors.
@@ -164,7 +164,7 @@ final class MQTTService {
     edge.counters.protocolErrors += counters.violations - exchange(&reportedViolations, with: counters.violations)
     report.values.append(
       MQTTReport(subscriptions: subscriptionCount, traffic: totals, load: systemTopics.publisher.load))
-    if edge.id == EdgeReactorID(0) { report.totals[MQTTReport.clientsName] = clients.current }
+    if edge.id == EdgeLoopID(0) { report.totals[MQTTReport.clientsName] = clients.current }
     for reason in MQTTReasonCode.allCases where reason.isFailure {
       report.count(
         "tidings_mqtt_refusals_total", "Refusals to MQTT clients, by MQTT 5 reason code.", counters[reason],

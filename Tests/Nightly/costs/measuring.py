@@ -127,7 +127,7 @@ class Probe:
         self.client = WebSocket(node.port, headers=[f"Authorization: Bearer {token('ann')}"])
         self.client.subscribe("ann/probe")
         (loop,) = [
-            path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "reactor-0\n"
+            path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "loop-0\n"
         ]
         self.statistics = open(loop / "schedstat", "rb", buffering=0)
         self.began = None

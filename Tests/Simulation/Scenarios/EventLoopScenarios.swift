@@ -91,7 +91,7 @@ struct EventLoopScenarios {
 
 extension SimulatedCluster {
   fileprivate func eventLoop(_ number: Int, of node: SimulatedMachine) throws -> SimulatedThread {
-    try #require(node.process?.threads.last { $0.name == "reactor-\(number)" })
+    try #require(node.process?.threads.last { $0.name == "loop-\(number)" })
   }
 
   /// Returns when each subscriber has received a first message.

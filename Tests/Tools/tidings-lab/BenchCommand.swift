@@ -205,8 +205,8 @@ enum BenchCommand {
         throw UsageError("--server-pid needs --url", hint: "without --url, the node that is started is always measured")
       }
       var options = ["--durability", try arguments.choice("durability", of: ["fsync", "memory"]) ?? "fsync"]
-      if let reactors = try arguments.number("event-loops", in: 1...256) {
-        options += ["--event-loops", "\(reactors)"]
+      if let loopCount = try arguments.number("event-loops", in: 1...256) {
+        options += ["--event-loops", "\(loopCount)"]
       }
       progress("starting a node")
       let child = try ServerProcess.start(kind(plan), options: options, isPinned: arguments.has("pin"))

@@ -32,7 +32,7 @@ struct ConfigurationTests {
   @Test("Without any options, the defaults apply")
   func defaults() throws {
     let configuration = try read()
-    #expect("\(configuration)" == "\(NodeConfiguration(name: "here", reactors: 2))")
+    #expect("\(configuration)" == "\(NodeConfiguration(name: "here", loopCount: 2))")
     #expect(configuration.http == [Endpoint(host: "127.0.0.1", port: 8080)])
     #expect(configuration.exposureProblem == nil)
   }
@@ -68,7 +68,7 @@ struct ConfigurationTests {
       "diagnostics": "on", "log-format": "json", "log-level": "debug", "cluster-name": "staging",
       "bootstrap": "manual",
     ]
-    let defaults = "\(NodeConfiguration(name: "here", reactors: 2))"
+    let defaults = "\(NodeConfiguration(name: "here", loopCount: 2))"
     for option in ServeOption.table {
       let sample = try #require(samples[option.name], "a sample for --\(option.name)")
       let byFlag = "\(try read(["--\(option.name)=\(sample)"]))"

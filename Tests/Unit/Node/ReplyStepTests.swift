@@ -19,12 +19,12 @@ struct ReplyStepTests {
       let shard = ShardID(chance.below(numbers.count))
       let kind = chance.below(3)
       guard kind > 0 else {
-        steps.append([AddressedReply(edge: EdgeReactorID(0), reply: .feedEnded(shard, .overloaded))])
+        steps.append([AddressedReply(edge: EdgeLoopID(0), reply: .feedEnded(shard, .overloaded))])
         continue
       }
       let push = FeedPush(shard: shard, pieces: [], upTo: Offset(UInt64(steps.count)))
       let reply: ShardReply = kind == 1 ? .push(push) : .unstored(push)
-      let loops = (0...UInt32(chance.below(4))).map { EdgeReactorID($0) }
+      let loops = (0...UInt32(chance.below(4))).map { EdgeLoopID($0) }
       steps.append(loops.map { AddressedReply(edge: $0, reply: reply, pushNumber: numbers[shard.index]) })
       numbers[shard.index] += 1
     }

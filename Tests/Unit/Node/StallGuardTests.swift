@@ -19,11 +19,11 @@ struct StallGuardTests {
 
     /// Returns what enters the mailbox.
     func post(_ replies: ShardReply...) -> [String] {
-      var messages: [ReactorMessage] =
+      var messages: [LoopMessage] =
         switch way {
         case .ownShard: [.localReplies(replies)]
         case .otherBroker: [.brokerReplies(replies, from: NodeID(2))]
-        case .link: [.toRemoteEdges(replies.map { AddressedReply(edge: EdgeReactorID(1 << 16), reply: $0) })]
+        case .link: [.toRemoteEdges(replies.map { AddressedReply(edge: EdgeLoopID(1 << 16), reply: $0) })]
         }
       stallGuard.prepare(&messages, receipts: receipts, at: now)
       return messages.flatMap { message -> [ShardReply] in

@@ -90,7 +90,7 @@ extension FeatureTag {
 }
 
 extension ShardRequest {
-  package init(_ signal: Attachment.Signal, _ stamp: Attachment.Stamp, from edge: EdgeReactorID) {
+  package init(_ signal: Attachment.Signal, _ stamp: Attachment.Stamp, from edge: EdgeLoopID) {
     self = ShardRequest(edge: edge, ticket: .none, .feature(FeatureRequest(signal, .attached))).stamped(stamp)
   }
 

@@ -7,7 +7,7 @@ final class AttachedEdge {
   private static let secondGrace = TimeSpan.milliseconds(400)
 
   /// Nil while the edge has no attachment.
-  var address: EdgeReactorID?
+  var address: EdgeLoopID?
   var nextRequest: Attachment.Stamp
   var nextPush: Attachment.Stamp
   /// The bytes of pushes that the edge has not acknowledged, and the bytes that it has not yet been asked to
@@ -102,7 +102,7 @@ extension ReplicaFeatureHost {
 
   /// Checks the request's stamp, and handles the attachment's own signals. Returns true if the request is next in
   /// sequence and should go to its feature.
-  func admit(_ request: FeatureRequest, _ stamp: Attachment.Stamp, from address: EdgeReactorID) -> Bool {
+  func admit(_ request: FeatureRequest, _ stamp: Attachment.Stamp, from address: EdgeLoopID) -> Bool {
     let known = features.attachments[stamp.edge]
     known?.missedAt = listeningTime + Attachment.heartbeatInterval
     // One that does not decode is refused like a request to an unknown feature.
@@ -131,7 +131,7 @@ extension ReplicaFeatureHost {
     return false
   }
 
-  private func attach(_ stamp: Attachment.Stamp, at address: EdgeReactorID) {
+  private func attach(_ stamp: Attachment.Stamp, at address: EdgeLoopID) {
     // A leader that would refuse the requests must not make the edge report everything, again and again.
     if let refusal = refusal(unless: .upToDate) ?? role.consensusRefusal(), refusal.isRetryable {
       return send(.detached(stamp, refusal, from: shard), to: address)
@@ -189,7 +189,7 @@ extension ReplicaFeatureHost {
     if let address = edge.address.take() { send(.detached(edge.nextPush, reason, from: shard), to: address) }
   }
 
-  func linkClosed(_ address: EdgeReactorID) {
+  func linkClosed(_ address: EdgeLoopID) {
     for edge in features.attachments.edges where edge.address == address {
       edge.address = nil
       edge.missedAt = min(edge.missedAt, listeningTime)

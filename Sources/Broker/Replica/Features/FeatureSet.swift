@@ -22,7 +22,7 @@ final class FeatureSet {
   /// For each feature, whether it receives the next tick.
   fileprivate var needsTick: [Bool]
   /// Without an edge, a reply is for any edge of this node.
-  fileprivate var replies: [(edge: EdgeReactorID?, reply: ShardReply)] = []
+  fileprivate var replies: [(edge: EdgeLoopID?, reply: ShardReply)] = []
   private var reads = Queue<LogScan>()
   /// The records that are appended at the end of maintenance.
   fileprivate var changes: PublishBatch?
@@ -184,7 +184,7 @@ struct ReplicaFeatureHost: FeatureHost {
     }
   }
 
-  func send(_ reply: ShardReply, to edge: EdgeReactorID?) { features.replies.append((edge, reply)) }
+  func send(_ reply: ShardReply, to edge: EdgeLoopID?) { features.replies.append((edge, reply)) }
 
   func refusal(below level: FormatLevel) -> ShardError? { features.refusal(below: level) }
 
@@ -227,7 +227,7 @@ struct ReplicaFeatureHost: FeatureHost {
     let request = ReadRequest(
       filters: filters, start: .after(offset), maximumBytes: maximumBytes, known: known)
     var scan = LogScan(
-      request, for: Requester(edge: EdgeReactorID(0), ticket: .none), position: offset, committed: store.committed)
+      request, for: Requester(edge: EdgeLoopID(0), ticket: .none), position: offset, committed: store.committed)
     scan.completion = then
     features.read(scan)
   }

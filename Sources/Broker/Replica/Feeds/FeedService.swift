@@ -42,7 +42,7 @@ final class FeedService {
     output.replies.append(AddressedReply(edge: requester.edge, reply: .interest(reply)))
   }
 
-  func removeFeed(of edge: EdgeReactorID) {
+  func removeFeed(of edge: EdgeLoopID) {
     let wasSweeping = table.needsSweep
     table.remove(edge)
     guard !wasSweeping, table.needsSweep else { return }
@@ -59,7 +59,7 @@ final class FeedService {
   }
 
   /// Ends all feeds. Returns their edges, which the caller must inform.
-  func removeAll() -> [EdgeReactorID] { table.removeAll() }
+  func removeAll() -> [EdgeLoopID] { table.removeAll() }
 
   // MARK: Committed messages
 
@@ -110,7 +110,7 @@ final class FeedService {
 
   // MARK: Unstored messages
 
-  func push(unstored records: Bytes, from edge: EdgeReactorID, into output: inout ReplicaOutput) {
+  func push(unstored records: Bytes, from edge: EdgeLoopID, into output: inout ReplicaOutput) {
     let refusal = role.isServing || role.isOnlyReplica ? nil : role.readRefusal
     if refusal == nil, !records.isEmpty {
       return table.push(unstored: records, store.shard, after: store.committed, into: &output)

@@ -5,7 +5,7 @@ internal import ShardAPI
 /// records of a batch are pushed as one slice.
 struct FeedTable {
   private struct Feed {
-    var edge: EdgeReactorID
+    var edge: EdgeLoopID
     var filters = 0
     var pushedUpTo: Offset
     /// See `InterestChange.pausesPushes`.
@@ -31,7 +31,7 @@ struct FeedTable {
   /// 100,000 filters.
   private var dead = Queue<(index: Int, sweep: FilterTrie.Sweep)>()
   /// For lookups only.
-  private var byEdge: [EdgeReactorID: Int] = [:]
+  private var byEdge: [EdgeLoopID: Int] = [:]
   private var found: [UInt32] = []
   /// The feeds with a run in the current batch, and those with pieces in the current commit.
   private var running: [UInt32] = []
@@ -43,7 +43,7 @@ struct FeedTable {
   var count: Int { byEdge.count }
   var isEmpty: Bool { byEdge.isEmpty }
 
-  mutating func change(_ change: InterestChange, of edge: EdgeReactorID, committed: Offset) {
+  mutating func change(_ change: InterestChange, of edge: EdgeLoopID, committed: Offset) {
     let index = byEdge[edge] ?? addFeed(edge, committed)
     feeds[index].isPaused = change.pausesPushes
     for filter in change.add { trie.insert(filter, UInt32(index)) }
@@ -56,7 +56,7 @@ struct FeedTable {
     }
   }
 
-  private mutating func addFeed(_ edge: EdgeReactorID, _ committed: Offset) -> Int {
+  private mutating func addFeed(_ edge: EdgeLoopID, _ committed: Offset) -> Int {
     let feed = Feed(edge: edge, pushedUpTo: committed)
     let index: Int
     if let reused = free.popLast() {
@@ -71,14 +71,14 @@ struct FeedTable {
   }
 
   /// Ends the feed of an edge that is gone. Call `sweep` afterwards, until there is nothing to sweep.
-  mutating func remove(_ edge: EdgeReactorID) {
+  mutating func remove(_ edge: EdgeLoopID) {
     guard let index = byEdge.removeValue(forKey: edge) else { return }
     feeds[index].filters = 0
     feeds[index].pieces = []
     dead.append((index, FilterTrie.Sweep()))
   }
 
-  mutating func edges(thatMayWant filter: Filter) -> [EdgeReactorID] {
+  mutating func edges(thatMayWant filter: Filter) -> [EdgeLoopID] {
     var matched: [UInt32] = []
     if !filter.hasWildcard { filter.bytes.withUnsafeBytes { trie.match($0, into: &matched) } }
     let candidates = filter.hasWildcard ? Array(feeds.indices) : Set(matched).sorted().map { Int($0) }
@@ -94,7 +94,7 @@ struct FeedTable {
   }
 
   /// Ends all feeds. Returns their edges.
-  mutating func removeAll() -> [EdgeReactorID] {
+  mutating func removeAll() -> [EdgeLoopID] {
     guard !isEmpty else { return [] }
     let edges = feeds.filter { $0.filters > 0 }.map(\.edge)
     self = FeedTable()
@@ -199,7 +199,7 @@ struct FeedTable {
 
   /// Reports the shard's progress to the feeds without matching records: those of `edges`, or all.
   mutating func pushProgress(
-    _ shard: ShardID, upTo committed: Offset, expired: Offset, to edges: Set<EdgeReactorID>? = nil,
+    _ shard: ShardID, upTo committed: Offset, expired: Offset, to edges: Set<EdgeLoopID>? = nil,
     into output: inout ReplicaOutput
   ) {
     pushNumber &+= 1

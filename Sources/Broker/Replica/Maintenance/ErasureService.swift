@@ -33,7 +33,7 @@ struct ErasureService {
     // The log keeps a message whose own time to live has passed, because the history of its topic leads through it.
     let start = Offset(offset.value - 1)
     let read = ReadRequest(filters: [Filter(topic)], start: .after(start), maximumBytes: 1, known: Offset(.max))
-    let reader = Requester(edge: EdgeReactorID(0), ticket: .none, account: requester.account)
+    let reader = Requester(edge: EdgeLoopID(0), ticket: .none, account: requester.account)
     var scan = LogScan(read, for: reader, position: start, committed: store.committed)
     scan.includesExpired = true
     scan.completion = { result in

@@ -51,7 +51,7 @@ final class LeaderUpkeep {
     retention.tick(into: &output)
     if hasTrimmed { proposeDueEntries(into: &output) }
     if hasTrimmed { features.host.announce(.maintenance) }
-    if let changes = features.removeChanges() { writer.publish(changes, from: EdgeReactorID(0), into: &output) }
+    if let changes = features.removeChanges() { writer.publish(changes, from: EdgeLoopID(0), into: &output) }
     if !hasProposedSweep, let command = store.state.unfinishedCommand, role.appendRefusal == nil {
       propose(sweep: command, into: &output)
     }
@@ -129,6 +129,6 @@ final class LeaderUpkeep {
       draft.encode(topic: topic.text, type: Lease.failedType, payload: [], into: &batch.records)
       batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
     }
-    if !batch.entries.isEmpty { writer.publish(batch, from: EdgeReactorID(0), into: &output) }
+    if !batch.entries.isEmpty { writer.publish(batch, from: EdgeLoopID(0), into: &output) }
   }
 }

@@ -135,7 +135,7 @@ final class RetentionController {
     let request = ReadRequest(
       filters: filters ?? [], start: .after(start), maximumBytes: Self.countedBytesPerPage, known: Offset(.max))
     var scan = LogScan(
-      request, for: Requester(edge: EdgeReactorID(0), ticket: .none, account: .node), position: start,
+      request, for: Requester(edge: EdgeLoopID(0), ticket: .none, account: .node), position: start,
       committed: store.committed)
     if filters == nil { scan.filters = .everything }
     scan.includesExpired = true

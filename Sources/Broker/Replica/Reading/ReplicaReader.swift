@@ -41,7 +41,7 @@ final class ReplicaReader {
   /// The number of finished disk reads whose entries are held in memory by work in `queue`.
   private var heldReads = 0
   /// The edges that have got a page since the last tick. See `FeedService.tick`.
-  private var answeredEdges: Set<EdgeReactorID> = []
+  private var answeredEdges: Set<EdgeLoopID> = []
 
   init(_ settings: ReplicaSettings, _ store: ReplicaStore) {
     self.settings = settings
@@ -353,7 +353,7 @@ final class ReplicaReader {
     answeredEdges.insert(requester.edge)
   }
 
-  func removeAnsweredEdges() -> Set<EdgeReactorID> { exchange(&answeredEdges, with: []) }
+  func removeAnsweredEdges() -> Set<EdgeLoopID> { exchange(&answeredEdges, with: []) }
 
   func answer(
     _ requester: Requester, history result: Result<[Bytes], ShardError>, isBehind: Bool = false,

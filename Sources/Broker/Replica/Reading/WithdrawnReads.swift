@@ -5,7 +5,7 @@ internal import ShardAPI
 /// The reads whose clients have left. They end at their next step, without a reply.
 struct WithdrawnReads {
   private struct Key: Hashable {
-    let edge: EdgeReactorID
+    let edge: EdgeLoopID
     let ticket: Ticket
   }
 

@@ -15,7 +15,7 @@ struct EpochGate {
   private var held: [ShardRequest] = []
   private var holdsSince: Instant?
   /// The edges that have got the map since the last tick. For lookups only.
-  private var informed: Set<EdgeReactorID> = []
+  private var informed: Set<EdgeLoopID> = []
 
   init(_ store: ReplicaStore) { self.store = store }
 
@@ -33,7 +33,7 @@ struct EpochGate {
     return exchange(&held, with: [])
   }
 
-  mutating func removeEdge(_ edge: EdgeReactorID) { held.removeAll { $0.edge == edge } }
+  mutating func removeEdge(_ edge: EdgeLoopID) { held.removeAll { $0.edge == edge } }
 
   /// Moves to the epoch of the committed state. Returns whether the epoch has changed.
   mutating func advance() -> Bool {
@@ -49,7 +49,7 @@ struct EpochGate {
   var notice: ShardReply { .epochEnded(store.shard, Epoch.End(before: current, newestMap)) }
 
   /// Sends the map at most once in a tick, because an edge can have thousands of outdated requests in transit.
-  mutating func inform(_ edge: EdgeReactorID, into output: inout ReplicaOutput) {
+  mutating func inform(_ edge: EdgeLoopID, into output: inout ReplicaOutput) {
     if informed.insert(edge).inserted { output.replies.append(AddressedReply(edge: edge, reply: notice)) }
   }
 

@@ -6,10 +6,10 @@ internal import ShardAPI
 /// one.
 struct BatchOrder {
   /// The edges that had a batch refused, and will resend from their oldest batch.
-  private var repeating: Set<EdgeReactorID> = []
+  private var repeating: Set<EdgeLoopID> = []
 
   /// Returns why a batch is refused, or nil to accept it. `other` is a reason that currently applies to all batches.
-  @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeReactorID, followsUnanswered: Bool)
+  @inline(__always) mutating func refusal(_ other: ShardError?, from edge: EdgeLoopID, followsUnanswered: Bool)
     -> ShardError?
   {
     if let other, other.isRetryable {
@@ -21,6 +21,6 @@ struct BatchOrder {
     return other
   }
 
-  mutating func add(_ edge: EdgeReactorID) { repeating.insert(edge) }
-  mutating func remove(_ edge: EdgeReactorID) { repeating.remove(edge) }
+  mutating func add(_ edge: EdgeLoopID) { repeating.insert(edge) }
+  mutating func remove(_ edge: EdgeLoopID) { repeating.remove(edge) }
 }

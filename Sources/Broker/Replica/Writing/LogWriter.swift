@@ -55,7 +55,7 @@ final class LogWriter {
 
   /// `followsUnanswered` is nil for a batch of the replica itself.
   func publish(
-    _ batch: PublishBatch, from edge: EdgeReactorID, followsUnanswered: Bool? = nil, into output: inout ReplicaOutput
+    _ batch: PublishBatch, from edge: EdgeLoopID, followsUnanswered: Bool? = nil, into output: inout ReplicaOutput
   ) {
     if hasManyKeys(with: batch), role.appendRefusal == nil {
       proposeMemoryLimit(protectingKeys: true)
@@ -125,9 +125,9 @@ final class LogWriter {
   }
 
   /// Notes that a batch was refused before it got here, see `BatchOrder`.
-  func expectRepetition(from edge: EdgeReactorID) { admission.order.add(edge) }
+  func expectRepetition(from edge: EdgeLoopID) { admission.order.add(edge) }
 
-  func removeEdge(_ edge: EdgeReactorID) { admission.order.remove(edge) }
+  func removeEdge(_ edge: EdgeLoopID) { admission.order.remove(edge) }
 
   // MARK: Commands
 

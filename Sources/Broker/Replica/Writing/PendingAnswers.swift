@@ -11,7 +11,7 @@ final class PendingAnswers {
   private let store: ReplicaStore
   /// The outcomes of the commands in the append that was applied last.
   var outcomes: [CommandOutcome] = []
-  private var collected: [(edge: EdgeReactorID, results: [PublishResult])] = []
+  private var collected: [(edge: EdgeLoopID, results: [PublishResult])] = []
 
   init(_ shard: ShardID, _ store: ReplicaStore) {
     self.shard = shard
@@ -41,7 +41,7 @@ final class PendingAnswers {
   }
 
   /// Collects results, so that each edge gets one reply per commit.
-  func add(_ edge: EdgeReactorID, _ results: [PublishResult]) {
+  func add(_ edge: EdgeLoopID, _ results: [PublishResult]) {
     guard !results.isEmpty else { return }
     if let index = collected.firstIndex(where: { $0.edge == edge }) {
       collected[index].results.append(contentsOf: results)
@@ -58,7 +58,7 @@ final class PendingAnswers {
   }
 
   func refuseAll(
-    _ batch: PublishBatch, from edge: EdgeReactorID, _ refusal: ShardError, into output: inout ReplicaOutput
+    _ batch: PublishBatch, from edge: EdgeLoopID, _ refusal: ShardError, into output: inout ReplicaOutput
   ) {
     store.counters.refused += UInt64(batch.entries.count)
     add(edge, batch.entries.filter(\.wantsAnswer).map { PublishResult(ticket: $0.ticket, outcome: .refused(refusal)) })

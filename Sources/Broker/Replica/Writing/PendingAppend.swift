@@ -7,7 +7,7 @@ internal import ShardAPI
 struct PendingAppend {
   enum PendingReplies {
     /// The results for the publishers, which are valid once this is committed.
-    case results(EdgeReactorID, [PublishResult])
+    case results(EdgeLoopID, [PublishResult])
     /// For each command of the entry, the callbacks that wait for its outcome.
     case commands([[CommandCompletion]])
     /// Nothing to answer: the entries come from the leader, or from consensus itself.

@@ -35,7 +35,7 @@ final class AddressShares: EdgeService {
   /// The most evictions for one resource in one turn. More would make the turn long, so the next turn continues.
   static let closedPerTurn = 256
 
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   private var holdings = Resource.allCases.map { Holdings($0.order) }
   /// The largest amounts that this event loop has announced to the others.
   private var announced = Resource.allCases.map { _ in 0 }
@@ -43,7 +43,7 @@ final class AddressShares: EdgeService {
   /// For each resource, when it was last used up.
   private var usedUpAt: [Instant?] = Resource.allCases.map { _ in nil }
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   // MARK: Counting
 

@@ -6,18 +6,18 @@ internal import Reading
 internal import ShardAPI
 
 /// One client of an event loop: its socket, and how it receives messages. This is the `Client` that protocols see. Only
-/// the thread of its `EdgeReactor` uses it.
+/// the thread of its `EdgeLoop` uses it.
 ///
 /// The extensions implement the commands of a protocol:
 ///
 /// - `+Access` and `+SigningIn`: permissions, and the limits for a client that has not signed in.
 /// - `+Publishing`: checks and charges a message, and adds it to the batch of its shard.
 /// - `+Reading` and `+Waiting`: subscriptions, and delivery while the client has its own `reader`.
-/// - `+Pages` and EdgeReactor+Requests.swift: single requests to a shard.
+/// - `+Pages` and EdgeLoop+Requests.swift: single requests to a shard.
 /// - `+Management`: tells plug-ins that the client has connected, subscribed or left.
 ///
-/// A connection ends in two steps. `EdgeReactor.detach` ends its protocol and subscriptions, after which
-/// `acceptsProtocol` is false and only queued output is sent. `EdgeReactor.close` detaches if necessary, sets
+/// A connection ends in two steps. `EdgeLoop.detach` ends its protocol and subscriptions, after which
+/// `acceptsProtocol` is false and only queued output is sent. `EdgeLoop.close` detaches if necessary, sets
 /// `isClosed` and frees the slot. Any call of the protocol can take either step.
 ///
 /// Every idle client has a `Connection`, so it stores only what most clients need, and no buffers. The rest is in
@@ -36,7 +36,7 @@ final class Connection: ClientState {
   var dropsUnstored = false
   /// A copy of the session's `profile.traits`, so that reading and writing need not call the session.
   private(set) var traits: ClientTraits
-  /// The index in `EdgeReactor.transports`. An open connection counts in `connections` of that transport.
+  /// The index in `EdgeLoop.transports`. An open connection counts in `connections` of that transport.
   private var transportNumber: UInt8
 
   let socket: ClientSocket
@@ -58,9 +58,9 @@ final class Connection: ClientState {
   let earlierRequests: UInt64
   var timer = TimerID.none
 
-  @inline(__always) var edge: EdgeReactor { unsafeDowncast(loop, to: EdgeReactor.self) }
+  @inline(__always) var edge: EdgeLoop { unsafeDowncast(loop, to: EdgeLoop.self) }
 
-  init(_ edge: EdgeReactor, key: SlotKey, socket: ClientSocket, session: any ClientProtocol) {
+  init(_ edge: EdgeLoop, key: SlotKey, socket: ClientSocket, session: any ClientProtocol) {
     self.socket = socket
     earlierRequests = edge.requestNumbers.last
     let profile = session.profile

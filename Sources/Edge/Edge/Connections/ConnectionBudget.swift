@@ -58,12 +58,12 @@ final class ConnectionBudget: EdgeService {
     var count: ClientCount { self == .regular ? .connections : .reservedConnections }
   }
 
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   var limit: Int
   /// The place of each connection, by slot. Only `move` changes a place, and it updates all counts with it.
   private var places: [Place] = []
 
-  init(_ edge: EdgeReactor) {
+  init(_ edge: EdgeLoop) {
     self.edge = edge
     limit = edge.settings.maximumConnections
   }

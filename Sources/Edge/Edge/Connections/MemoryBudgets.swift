@@ -22,7 +22,7 @@ final class MemoryBudgets: EdgeService {
   private static let filterAllowance = 64 << 10
   /// This is enough for a subscriber that catches up.
   private static let outputAllowance = 512 << 10
-  private static let inputAllowance = EdgeReactor.inputPortion
+  private static let inputAllowance = EdgeLoop.inputPortion
   /// A stream of an HTTP/2 connection gets less, because a client can open another one by sending a few bytes.
   private static let streamFilterAllowance = 32 << 10
   private static let streamOutputAllowance = 4 << 10
@@ -47,7 +47,7 @@ final class MemoryBudgets: EdgeService {
     let number: Int
   }
 
-  unowned(unsafe) let edge: EdgeReactor
+  unowned(unsafe) let edge: EdgeLoop
   /// By the index of the audience. The user who creates an audience pays for it, and others join for free.
   private var filterCharges: [Int: Charge] = [:]
   private var grantCharges: [SlotKey: Charge] = [:]
@@ -56,7 +56,7 @@ final class MemoryBudgets: EdgeService {
   /// The users whose output has exceeded their budget in this turn.
   private var overdrawn: [(user: UserMeter, budget: Int)] = []
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   /// Changes what a user holds on all event loops, and returns the new number.
   @discardableResult private func change(_ kind: Kind, of user: UserMeter, by bytes: Int) -> Int {

@@ -36,7 +36,7 @@ final class MemoryPressure: EdgeService {
   static let readsOfCrowd = 1000
   static let crowdInterval = TimeSpan.seconds(40)
 
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   private(set) var isHigh = false
   private var lastHighAt: Instant?
   private var closedCount = 0
@@ -48,7 +48,7 @@ final class MemoryPressure: EdgeService {
   private var largestClosed: (name: String, weight: Int)?
   private var lastInterval = (end: Instant.zero, reads: 0, hadCrowd: false)
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   /// Closing only until the node is below `high` would leave it refusing most new users.
   private var target: Int { settings.memory / 4 * 3 }

@@ -12,12 +12,12 @@ final class SocketMemory: EdgeService {
   /// How many sockets are measured again in one step.
   static let measuredPerStep = 2048
 
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   /// It has the same keys as `order`.
   private var held: [SlotKey: Int] = [:]
   private var order = Queue<(key: SlotKey, measuredAt: Instant)>()
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   var ofNode: Int { host.changeClientCount(.socketBytes, by: 0) }
 

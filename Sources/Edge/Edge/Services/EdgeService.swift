@@ -2,14 +2,14 @@ internal import Core
 internal import EdgeKit
 internal import ShardAPI
 
-/// A component of an `EdgeReactor` with state of its own. It reaches the connections, the shards and the other services
-/// through the reactor.
+/// A component of an `EdgeLoop` with state of its own. It reaches the connections, the shards and the other services
+/// through the event loop.
 protocol EdgeService: AnyObject {
-  var edge: EdgeReactor { get }
+  var edge: EdgeLoop { get }
 }
 
 extension EdgeService {
-  var id: EdgeReactorID { edge.id }
+  var id: EdgeLoopID { edge.id }
   var settings: EdgeSettings { _read { yield edge.settings } }
   var host: any EdgeHost { edge.host }
   var sockets: EdgeSockets { edge.sockets }

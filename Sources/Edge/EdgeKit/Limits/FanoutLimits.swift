@@ -10,7 +10,7 @@ public struct FanoutLimits: Sendable {
   /// Bytes of stored messages that are collected for a subscriber that wants only the newest ones. Beyond this, they
   /// are sent.
   public var newestBytes = 1 << 20
-  /// Bytes of recently pushed messages that are kept for reconnecting subscribers, per shard and reactor.
+  /// Bytes of recently pushed messages that are kept for reconnecting subscribers, per shard and event loop.
   public var recentCacheBytes = 2 << 20
   /// The same for all shards together.
   public var totalCacheBytes = Int.max

@@ -90,7 +90,7 @@ public struct OutputQueue: ~Copyable {
   }
 }
 
-/// A body that several clients receive from the same memory, each at its own speed. It is confined to its reactor.
+/// A body that several clients receive from the same memory, each at its own speed. It is confined to its event loop.
 public final class SharedBody {
   /// Copying a smaller body costs less than sharing it.
   public static var minimumBytes: Int { 4096 }

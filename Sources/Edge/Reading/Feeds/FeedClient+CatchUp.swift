@@ -54,7 +54,7 @@ extension FeedClient {
 
   /// The next read to send to the shard, if one is needed.
   public mutating func nextCatchUpRead(
-    for edge: EdgeReactorID, _ limits: ReadingLimits, among feeds: Int, at now: Instant
+    for edge: EdgeLoopID, _ limits: ReadingLimits, among feeds: Int, at now: Instant
   ) -> ShardRequest? {
     guard needsCatchUpRead else { return nil }
     var filters = interruptedIndices.prefix(limits.catchUpFilters + 1).map(filter(at:))

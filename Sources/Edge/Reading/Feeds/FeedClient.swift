@@ -137,7 +137,7 @@ public struct FeedClient {
   private static let unansweredFilters = 4 * filtersPerChange
 
   /// The next change to send to the shard, if any. The reply has the same ticket.
-  public mutating func change(for edge: EdgeReactorID, atMost limit: Int = filtersPerChange) -> ShardRequest? {
+  public mutating func change(for edge: EdgeLoopID, atMost limit: Int = filtersPerChange) -> ShardRequest? {
     guard hasChange else { return nil }
     let ticket = nextTicket()
     var change = InterestChange(add: [], remove: [], restarts: restarts, seen: upTo)

@@ -7,7 +7,7 @@ internal import ShardAPI
 /// The cache contains everything that the feed pushed after `floor`. A subscriber whose cursor is not below it needs no
 /// read from the shard. Finding a position is O(log pushes).
 public struct RecentCache {
-  /// For each shard and reactor. Sufficient for ten thousand small messages.
+  /// For each shard and event loop. Sufficient for ten thousand small messages.
   public static let defaultMaximumBytes = 2 << 20
 
   private struct Piece {

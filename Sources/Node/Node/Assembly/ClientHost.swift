@@ -10,11 +10,11 @@ internal import Synchronization
 final class ClientHost: EdgeHost, SocketHost {
   /// nil if no listener uses TLS.
   let encryption: (any ClientEncryption)?
-  private let loop: EventLoop<NodeReactor>
+  private let loop: EventLoop<NodeLoop>
   private let sockets: any ClientSockets
   private let plan: NodePlan
 
-  init(loop: EventLoop<NodeReactor>, plan: NodePlan) {
+  init(loop: EventLoop<NodeLoop>, plan: NodePlan) {
     self.loop = loop
     self.plan = plan
     sockets = plan.connections.clientSockets(on: loop, counts: plan.clientCounts)

@@ -14,31 +14,31 @@ final class DatabaseThread: Database {
     let ticket: ResponseTicket
   }
 
-  private unowned let reactor: NodeReactor
+  private unowned let nodeLoop: NodeLoop
   private let urlFile: String
   private var queue: WorkQueue<Job>?
 
-  init(urlFile: String, for reactor: NodeReactor) {
+  init(urlFile: String, for nodeLoop: NodeLoop) {
     self.urlFile = urlFile
-    self.reactor = reactor
+    self.nodeLoop = nodeLoop
   }
 
   func run(_ statement: String, with parameter: Bytes, then: @escaping (Result<Bytes, Problem>) -> Void) {
     let job = Job(
-      statement: statement, parameter: parameter, ticket: reactor.pendingAnswers.add(then, on: reactor.index))
+      statement: statement, parameter: parameter, ticket: nodeLoop.pendingAnswers.add(then, on: nodeLoop.index))
     do throws(SystemError) {
       if queue == nil { queue = try start() }
       queue?.add(CollectionOfOne(job))
     } catch {
-      reactor.loop.mailbox.post(.adminResult(job.ticket, .failure(Problem(.unavailable, "\(error)"))))
+      nodeLoop.loop.mailbox.post(.adminResult(job.ticket, .failure(Problem(.unavailable, "\(error)"))))
     }
   }
 
   func close() { queue.take()?.finish() }
 
   private func start() throws(SystemError) -> WorkQueue<Job> {
-    let queue = WorkQueue<Job>(for: reactor.plan.machine.makeThread(named: "database"))
-    let (mailbox, host, urlFile) = (reactor.loop.mailbox, reactor.plan.host, urlFile)
+    let queue = WorkQueue<Job>(for: nodeLoop.plan.machine.makeThread(named: "database"))
+    let (mailbox, host, urlFile) = (nodeLoop.loop.mailbox, nodeLoop.plan.host, urlFile)
     try queue.thread.start {
       var connection: (any DatabaseConnection)?
       return {

@@ -12,21 +12,21 @@ internal import Placement
 internal import Replica
 internal import Synchronization
 
-/// The settings and shared objects of one run of the node. All reactors use the same plan.
+/// The settings and shared objects of one run of the node. All event loops use the same plan.
 final class NodePlan: Sendable {
   let configuration: NodeConfiguration
   let host: any Host
   let machine: any Machine
   let connections: any Connections
   /// One for each event loop.
-  let mailboxes: [Mailbox<ReactorMessage>]
+  let mailboxes: [Mailbox<LoopMessage>]
   let node: NodeID
   let cluster: ClusterID
   let knownMap: KnownShardMap
   /// The newest map. It takes a lock, so hot paths use that of their event loop.
   var shardMap: ShardMap { knownMap.current }
   var shardCount: Int { shardMap.count }
-  let reactors: Int
+  let loopCount: Int
   let seed: UInt64
   /// nil on a node that stores no shards.
   let store: BrokerStore?
@@ -53,7 +53,7 @@ final class NodePlan: Sendable {
   init(
     configuration: NodeConfiguration, node: NodeID, cluster: ClusterID, seed: UInt64, store: BrokerStore?,
     broker: BrokerSettings, edge: EdgeSettings, listeners: [[ClientListener]], log: Log, httpAddress: String,
-    started: Instant, host: any Host, connections: any Connections, mailboxes: [Mailbox<ReactorMessage>],
+    started: Instant, host: any Host, connections: any Connections, mailboxes: [Mailbox<LoopMessage>],
     access: AccessStore?, clusterPlan: ClusterPlan, hasCluster: Bool, settings: KnownSettings
   ) {
     self.host = host
@@ -67,7 +67,7 @@ final class NodePlan: Sendable {
     self.configuration = configuration
     self.node = node
     self.cluster = cluster
-    reactors = configuration.reactors
+    loopCount = configuration.loopCount
     self.seed = seed
     self.store = store
     self.broker = broker
@@ -105,12 +105,12 @@ final class NodePlan: Sendable {
     for mailbox in mailboxes { mailbox.post(.shardMapChanged) }
   }
 
-  /// The reactor that owns a shard. That never changes, so any map with the shard saves the lock.
+  /// The event loop that owns a shard. That never changes, so any map with the shard saves the lock.
   func owner(of shard: ShardID, in map: ShardMap) -> Int {
     owner(ofSlot: shard.index < map.count ? map.slot(of: shard) : shardMap.slot(of: shard))
   }
 
-  func owner(ofSlot slot: Int) -> Int { slot % reactors }
+  func owner(ofSlot slot: Int) -> Int { slot % loopCount }
 
   var certificates: (any Certificates)? { connections.certificates }
 
@@ -330,12 +330,12 @@ struct ClientListener: Sendable {
   let hasProxyHeader: Bool
 }
 
-/// State that the reactors and the main thread share. Not used on hot paths.
+/// State that the event loops and the main thread share. Not used on hot paths.
 final class NodeSharedState: Sendable {
   private struct State {
-    var openedReactors = 0
-    var endedReactors = 0
-    var idleReactors: Set<Int> = []
+    var openedLoops = 0
+    var endedLoops = 0
+    var idleLoops: Set<Int> = []
     var failure: String?
     var joinedCluster: ClusterDescription?
     var peers = PeerView()
@@ -360,8 +360,8 @@ final class NodeSharedState: Sendable {
   private let changes = Atomic<UInt64>(0)
   private let pushes = Atomic<UInt64>(0)
 
-  func reactorOpened() { state.withLock { $0.openedReactors += 1 } }
-  func reactorEnded() { state.withLock { $0.endedReactors += 1 } }
+  func loopOpened() { state.withLock { $0.openedLoops += 1 } }
+  func loopEnded() { state.withLock { $0.endedLoops += 1 } }
   func failed(_ reason: String) { state.withLock { if $0.failure == nil { $0.failure = reason } } }
 
   /// The node, which had no cluster, now belongs to this one.
@@ -419,22 +419,22 @@ final class NodeSharedState: Sendable {
   var health: OwnHealth { state.withLock { $0.health } }
   func setHealth(_ health: OwnHealth) { state.withLock { $0.health = health } }
 
-  /// Whether a reactor of a stopping node has no clients left.
+  /// Whether an event loop of a stopping node has no clients left.
   func setIdle(_ isIdle: Bool, at index: Int) {
-    state.withLock { if isIdle { $0.idleReactors.insert(index) } else { $0.idleReactors.remove(index) } }
+    state.withLock { if isIdle { $0.idleLoops.insert(index) } else { $0.idleLoops.remove(index) } }
   }
-  var idleCount: Int { state.withLock { $0.idleReactors.count } }
+  var idleCount: Int { state.withLock { $0.idleLoops.count } }
 
-  var openedCount: Int { state.withLock { $0.openedReactors } }
-  var endedCount: Int { state.withLock { $0.endedReactors } }
+  var openedCount: Int { state.withLock { $0.openedLoops } }
+  var endedCount: Int { state.withLock { $0.endedLoops } }
   var failure: String? { state.withLock { $0.failure } }
 
   var isDraining: Bool { draining.load(ordering: .relaxed) }
   func beginDraining() {
     stopping.store(true, ordering: .relaxed)
     draining.store(true, ordering: .relaxed)
-    // Reactors that were idle before must report it again, because clients may have connected since.
-    state.withLock { $0.idleReactors.removeAll() }
+    // Event loops that were idle before must report it again, because clients may have connected since.
+    state.withLock { $0.idleLoops.removeAll() }
     statusChanged()
   }
 
@@ -465,7 +465,7 @@ final class NodeSharedState: Sendable {
   func statusChanged() { changes.add(1, ordering: .relaxed) }
   var statusChangeCount: UInt64 { changes.load(ordering: .relaxed) }
 
-  /// The other nodes have the change. All reactors now send the status to their subscribers.
+  /// The other nodes have the change. All event loops now send the status to their subscribers.
   func requestStatusPush() { pushes.add(1, ordering: .relaxed) }
   var statusPushCount: UInt64 { pushes.load(ordering: .relaxed) }
 }

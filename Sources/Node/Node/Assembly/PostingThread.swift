@@ -17,13 +17,13 @@ final class PostingThread: WebPoster {
     let ticket: ResponseTicket
   }
 
-  private unowned let reactor: NodeReactor
+  private unowned let nodeLoop: NodeLoop
   private let server: Result<any WebServer, UsageError>
   private var queue: WorkQueue<Post>?
 
-  init(to url: String, for reactor: NodeReactor) {
-    self.reactor = reactor
-    do throws(UsageError) { server = .success(try reactor.plan.host.webServer(at: url)) } catch {
+  init(to url: String, for nodeLoop: NodeLoop) {
+    self.nodeLoop = nodeLoop
+    do throws(UsageError) { server = .success(try nodeLoop.plan.host.webServer(at: url)) } catch {
       server = .failure(error)
     }
   }
@@ -33,13 +33,13 @@ final class PostingThread: WebPoster {
   }
 
   func post(_ body: Bytes, headers: [(name: String, value: String)], then: @escaping (Result<Void, Problem>) -> Void) {
-    let ticket = reactor.pendingAnswers.add({ then($0.map { _ in }) }, on: reactor.index)
+    let ticket = nodeLoop.pendingAnswers.add({ then($0.map { _ in }) }, on: nodeLoop.index)
     do {
       let queue = try queue ?? start(server.get())
       self.queue = queue
       queue.add(CollectionOfOne(Post(body: body, headers: headers, ticket: ticket)))
     } catch {
-      reactor.loop.mailbox.post(
+      nodeLoop.loop.mailbox.post(
         .adminResult(ticket, .failure(Problem(.unavailable, "The node cannot send the request: \(error)."))))
     }
   }
@@ -47,8 +47,8 @@ final class PostingThread: WebPoster {
   func close() { queue.take()?.finish() }
 
   private func start(_ server: any WebServer) throws(SystemError) -> WorkQueue<Post> {
-    let queue = WorkQueue<Post>(for: reactor.plan.machine.makeThread(named: "post"))
-    let mailbox = reactor.loop.mailbox
+    let queue = WorkQueue<Post>(for: nodeLoop.plan.machine.makeThread(named: "post"))
+    let mailbox = nodeLoop.loop.mailbox
     try queue.thread.start {
       let client = server.makeClient(timeout: PostingThread.timeout, maximumResponse: PostingThread.maximumResponse)
       return {

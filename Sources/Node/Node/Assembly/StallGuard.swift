@@ -14,7 +14,7 @@ struct StallGuard {
   private struct Feed: Hashable {
     let shard: ShardID
     /// The subscribers' event loop, for a push to another node.
-    var edge: EdgeReactorID?
+    var edge: EdgeLoopID?
     /// The sender, for a push from another node.
     var broker: NodeID?
   }
@@ -31,7 +31,7 @@ struct StallGuard {
   }
 
   /// Call this before each post.
-  mutating func prepare(_ messages: inout [ReactorMessage], receipts: Int, at now: RunningInstant) {
+  mutating func prepare(_ messages: inout [LoopMessage], receipts: Int, at now: RunningInstant) {
     if firstPost?.receipts != receipts {
       firstPost = (receipts, now)
       if !endedFeeds.isEmpty { endedFeeds = [] }
@@ -45,7 +45,7 @@ struct StallGuard {
     }
   }
 
-  private mutating func withoutPushes(_ message: ReactorMessage) -> ReactorMessage? {
+  private mutating func withoutPushes(_ message: LoopMessage) -> LoopMessage? {
     switch message {
     case .localReplies(let replies):
       let kept = replies.compactMap { replace($0, of: Feed(shard: $0.shard)) }
@@ -79,7 +79,7 @@ struct StallGuard {
   }
 }
 
-extension ReactorMessage {
+extension LoopMessage {
   fileprivate var hasUnstoredForOwnClients: Bool {
     switch self {
     case .localReplies(let replies), .brokerReplies(let replies, _):

@@ -38,7 +38,7 @@ final class ClusterPort {
   let accepted: AcceptedLinks
   let edgeLinks: EdgeLinks
   private let node: NodePlan
-  private let loop: EventLoop<NodeReactor>
+  private let loop: EventLoop<NodeLoop>
   private let network: any LinkNetwork
   private var acceptor: ListenerBox?
   /// Nil unless the resolver has work.
@@ -47,10 +47,10 @@ final class ClusterPort {
   private var areAllSeedsResolved = false
   private static let resolverTimeout = TimeSpan.seconds(3)
 
-  init(_ plan: Plan, on reactor: NodeReactor, host: any LinkHost) {
+  init(_ plan: Plan, on nodeLoop: NodeLoop, host: any LinkHost) {
     self.plan = plan
-    node = reactor.plan
-    loop = reactor.loop
+    node = nodeLoop.plan
+    loop = nodeLoop.loop
     network = node.connections.linkNetwork(on: loop)
     var hello = NodeHello(
       levels: node.configuration.levels, cluster: node.hasCluster ? node.cluster : nil, node: node.node,
@@ -63,8 +63,8 @@ final class ClusterPort {
     hello.accessControl = node.accessControl
     hello.rulesFrom = node.sharedState.rulesFrom
     links = node.makeLinkPort(network, own: hello, loop: loop, host: host)
-    accepted = AcceptedLinks(of: links, on: reactor)
-    edgeLinks = EdgeLinks(links, on: reactor)
+    accepted = AcceptedLinks(of: links, on: nodeLoop)
+    edgeLinks = EdgeLinks(links, on: nodeLoop)
   }
 
   // MARK: Start and stop

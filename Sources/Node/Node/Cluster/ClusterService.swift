@@ -13,14 +13,14 @@ internal import ShardAPI
 internal import Wire
 
 /// The part of a node that connects it to its cluster. It keeps links to the brokers that gossip finds, and passes what
-/// arrives to the reactors and to the services for joining, membership, placement and time.
+/// arrives to the event loops and to the services for joining, membership, placement and time.
 ///
 /// ```
-///   gossip ─▶ live brokers ─▶ links ─▶ routers of all reactors
+///   gossip ─▶ live brokers ─▶ links ─▶ routers of all event loops
 ///   links: replica messages ─▶ shards    requests ─▶ shards ─▶ answers    replies ─▶ routers
 /// ```
 ///
-/// It runs on the first reactor. The others reach it through mailbox messages. On a standalone node, it has no port and
+/// It runs on the first event loop. The others reach it through mailbox messages. On a standalone node, it has no port and
 /// finds no other members.
 final class ClusterService: LinkHost, GossipHost {
   let peers: Peers
@@ -38,10 +38,10 @@ final class ClusterService: LinkHost, GossipHost {
   /// Members without a cluster. They begin a new run when they get one, which is no restart of their process.
   private var newcomers: Set<NodeID> = []
 
-  init(on reactor: NodeReactor) {
-    plan = reactor.plan
-    peers = Peers(plan: plan, loop: reactor.loop) { [unowned reactor] in reactor.post($0, to: $1) }
-    membership = MembershipService(peers) { [unowned reactor] shard, request in reactor.send(request, to: shard) }
+  init(on nodeLoop: NodeLoop) {
+    plan = nodeLoop.plan
+    peers = Peers(plan: plan, loop: nodeLoop.loop) { [unowned nodeLoop] in nodeLoop.post($0, to: $1) }
+    membership = MembershipService(peers) { [unowned nodeLoop] shard, request in nodeLoop.send(request, to: shard) }
     timekeeper = Timekeeper(peers, membership)
     joining = JoinService(peers)
     accessGuard = AccessGuard(peers)
@@ -49,7 +49,7 @@ final class ClusterService: LinkHost, GossipHost {
     settings = SettingsService(peers)
     saver = KnowledgeSaver(plan)
     placement = PlacementService(peers, membership)
-    peers.port = plan.clusterPlan.port.map { ClusterPort($0, on: reactor, host: self) }
+    peers.port = plan.clusterPlan.port.map { ClusterPort($0, on: nodeLoop, host: self) }
   }
 
   var port: ClusterPort? { peers.port }
@@ -113,7 +113,7 @@ final class ClusterService: LinkHost, GossipHost {
     let notice = ShardReply.newLeader(plan.node, of: shard)
     peers.postToAll(.brokerReplies([notice], from: plan.node))
     for link in port?.accepted.all ?? [] {
-      port?.accepted.answer(.reply(edge: EdgeReactorID(0), notice), on: link.peer.connection)
+      port?.accepted.answer(.reply(edge: EdgeLoopID(0), notice), on: link.peer.connection)
     }
   }
 
@@ -164,15 +164,15 @@ final class ClusterService: LinkHost, GossipHost {
     case .heartbeats(let beats): for beat in beats { forward(beat.message, of: beat.shard, from: peer) }
     case .request(let shard, let request): port?.edgeLinks.receive(request, for: shard, on: peer.connection)
     case .reply(let edge, let reply):
-      guard peer.dialled, Int(edge.value) < plan.reactors, isValid(reply.shard) else { return }
-      let reactors = reply.isNewLeader(peer.node) ? 0..<plan.reactors : Int(edge.value)..<Int(edge.value) + 1
-      for reactor in reactors {
-        peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), reactor)
+      guard peer.dialled, Int(edge.value) < plan.loopCount, isValid(reply.shard) else { return }
+      let loopCount = reply.isNewLeader(peer.node) ? 0..<plan.loopCount : Int(edge.value)..<Int(edge.value) + 1
+      for nodeLoop in loopCount {
+        peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), nodeLoop)
       }
     case .sharedPush(let shared):
       guard peer.dialled, isValid(shared.reply.shard) else { return }
       shared.forEach { loop, reply in
-        if Int(loop.value) < plan.reactors { peers.post(.brokerReplies([reply], from: peer.node), Int(loop.value)) }
+        if Int(loop.value) < plan.loopCount { peers.post(.brokerReplies([reply], from: peer.node), Int(loop.value)) }
       }
     case .formation(let message): joining.received(message, from: peer.node)
     case .statusRequest(let ticket, _):

@@ -2,7 +2,7 @@ internal import Core
 internal import Routing
 internal import ShardAPI
 
-/// Sends the requests of one reactor's edge to the right broker.
+/// Sends the requests of one event loop's edge to the right broker.
 final class EdgeRouting {
   private var router: ShardRouter
   private var output = RouterOutput()

@@ -20,7 +20,7 @@ final class MembershipService {
   private static let membershipTicket = Ticket(.membership, 1)
 
   private let peers: Peers
-  /// Sends a request to a shard, through the router of this reactor.
+  /// Sends a request to a shard, through the router of this event loop.
   private let ask: (ShardID, ShardRequest) -> Void
   private var store = MembershipStore()
   private var adminCommands = PendingAdminCommands()
@@ -48,7 +48,7 @@ final class MembershipService {
       ask(
         Self.shard,
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: Self.membershipTicket,
+          edge: EdgeLoopID(0), ticket: Self.membershipTicket,
           .read(
             ReadRequest(
               filters: [Self.membershipFilter], start: .current, maximumBytes: MembershipState.maximumLength + 4096))))
@@ -58,7 +58,7 @@ final class MembershipService {
       draft.flags = .retain
       draft.encode(topic: Self.membershipTopic, payload: bytes.withUnsafeBytes { [UInt8]($0) }, into: &batch.records)
       batch.entries = [PublishEntry(ticket: Self.membershipTicket, length: batch.records.count, expectedHead: head)]
-      ask(Self.shard, .publish(batch, from: EdgeReactorID(0)))
+      ask(Self.shard, .publish(batch, from: EdgeLoopID(0)))
     }
   }
 
@@ -125,7 +125,7 @@ final class MembershipService {
 
   func runAdminCommand(_ request: AdminCommand, on name: String, for page: ResponseTicket) {
     func refuse(_ kind: Problem.Kind, _ detail: String) {
-      peers.post(.adminResult(page, .failure(Problem(kind, detail))), page.reactor)
+      peers.post(.adminResult(page, .failure(Problem(kind, detail))), page.loopIndex)
     }
     var known =
       peers.members.map {
@@ -202,7 +202,7 @@ final class MembershipService {
       }
     case .failed(let reason): result = .failure(Problem(.unavailable, "The command was not confirmed: \(reason)."))
     }
-    peers.post(.adminResult(command.page, result), command.page.reactor)
+    peers.post(.adminResult(command.page, result), command.page.loopIndex)
   }
 
   // MARK: Commands for this node

@@ -3,7 +3,7 @@ internal import Raft
 internal import Replica
 internal import Wire
 
-/// Collects the messages of one reactor for other nodes during a turn. It combines the heartbeats of all shards for the
+/// Collects the messages of one event loop for other nodes during a turn. It combines the heartbeats of all shards for the
 /// same node.
 struct PeerOutbox {
   private struct Batch {

@@ -11,8 +11,8 @@ internal import Wire
 extension Peers {
   func route(_ message: QuestionMessage) {
     guard message.receiver != plan.node else {
-      for reactor in 0..<plan.reactors where message.isQuestion || reactor == message.loop {
-        post(.question(message), reactor)
+      for loopIndex in 0..<plan.loopCount where message.isQuestion || loopIndex == message.loop {
+        post(.question(message), loopIndex)
       }
       return
     }

@@ -14,21 +14,21 @@ internal import Wire
 /// the cluster use it.
 final class Peers {
   let plan: NodePlan
-  /// Sends a message to a reactor of this node.
-  let post: (ReactorMessage, Int) -> Void
+  /// Sends a message to an event loop of this node.
+  let post: (LoopMessage, Int) -> Void
   /// nil on a standalone node.
   var port: ClusterPort?
   var reports = PeerReports()
   /// The newest map that this node has sent to the others.
   var shardMap: ShardMap
-  private let loop: EventLoop<NodeReactor>
+  private let loop: EventLoop<NodeLoop>
   /// How often this edge has requested the reports.
   private var statusRequests = 0
   private var paths: [(broker: NodeID, watch: PathWatch)] = []
   /// By the monotonic clock, like the reports that they are compared with. Gossip has only the running time.
   private var statusChanges: [NodeID: Instant] = [:]
 
-  init(plan: NodePlan, loop: EventLoop<NodeReactor>, post: @escaping (ReactorMessage, Int) -> Void) {
+  init(plan: NodePlan, loop: EventLoop<NodeLoop>, post: @escaping (LoopMessage, Int) -> Void) {
     self.plan = plan
     self.loop = loop
     self.post = post
@@ -110,7 +110,7 @@ final class Peers {
 
   func owner(of shard: ShardID) -> Int { plan.owner(of: shard, in: shardMap) }
 
-  func postToAll(_ message: ReactorMessage) { for reactor in 0..<plan.reactors { post(message, reactor) } }
+  func postToAll(_ message: LoopMessage) { for loopIndex in 0..<plan.loopCount { post(message, loopIndex) } }
 
   /// Once a second, every node sends its report to the brokers that it is linked to. Edges also request the reports of
   /// the others from one broker after the other, because no node connects to an edge.

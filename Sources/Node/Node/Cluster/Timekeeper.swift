@@ -8,7 +8,7 @@ internal import Logging
 internal import Placement
 internal import Wire
 
-/// Keeps the node's time. It compares the system clock with those of the brokers, and informs all reactors when the
+/// Keeps the node's time. It compares the system clock with those of the brokers, and informs all event loops when the
 /// offset changes.
 ///
 /// A new link begins with a ping, and its answer is compared at once. So a node knows a broker's clocks before it gets

@@ -34,15 +34,15 @@ final class AcceptedLink: Sendable {
   /// Nil for a loop that no node can have: each costs the shards a feed, so one node must not get ever more.
   ///
   ///     16 bits: the link's number    8 bits: the link's loop on this node    8 bits: the loop on the other node
-  func address(of remoteLoop: Int) -> EdgeReactorID? {
-    assert(ServeOption.Bounds.reactors.upperBound <= 256, "the number of an event loop must fit into a byte")
-    guard remoteLoop < ServeOption.Bounds.reactors.upperBound else { return nil }
-    return EdgeReactorID(UInt32(number) << 16 | UInt32(loop) << 8 | UInt32(remoteLoop))
+  func address(of remoteLoop: Int) -> EdgeLoopID? {
+    assert(ServeOption.Bounds.loopCount.upperBound <= 256, "the number of an event loop must fit into a byte")
+    guard remoteLoop < ServeOption.Bounds.loopCount.upperBound else { return nil }
+    return EdgeLoopID(UInt32(number) << 16 | UInt32(loop) << 8 | UInt32(remoteLoop))
   }
 }
 
 /// The parts of `AcceptedLink.address`.
-extension EdgeReactorID {
+extension EdgeLoopID {
   var linkNumber: UInt16 { UInt16(value >> 16) }
   var loopOfLink: Int { Int(value >> 8 & 0xff) }
   var remoteLoop: Int { Int(value & 0xff) }

@@ -11,13 +11,13 @@ final class AcceptedLinks {
   private(set) var all: [AcceptedLink] = []
   /// Those of `all` that another event loop has. An announcement looks up every edge here.
   private var handedOver: [ConnectionID: AcceptedLink] = [:]
-  private unowned let reactor: NodeReactor
+  private unowned let nodeLoop: NodeLoop
   private let links: LinkPort
   private var lastNumber: UInt16 = 0
 
-  init(of links: LinkPort, on reactor: NodeReactor) {
+  init(of links: LinkPort, on nodeLoop: NodeLoop) {
     self.links = links
-    self.reactor = reactor
+    self.nodeLoop = nodeLoop
   }
 
   /// Call this within `LinkHost.linked`.
@@ -29,21 +29,21 @@ final class AcceptedLinks {
     let link = AcceptedLink(hello, connection: connection, loop: chooseLoop(for: hello), number: nextNumber())
     all.append(link)
     guard link.loop != 0 else {
-      reactor.edgeLinks?.add(link, as: connection)
+      nodeLoop.edgeLinks?.add(link, as: connection)
       return
     }
     handedOver[connection] = link
     // The last requests of an earlier link can still be in this loop's outbox.
-    reactor.flushMailboxes()
-    reactor.send(.linkOrder(link, .adopt(links.handOver(connection))), to: link.loop)
+    nodeLoop.flushMailboxes()
+    nodeLoop.send(.linkOrder(link, .adopt(links.handOver(connection))), to: link.loop)
   }
 
   private func chooseLoop(for hello: NodeHello) -> Int {
     // With two loops, the wake-ups between them cost about 20 % more processor time, and leave no processor to gain.
-    guard reactor.plan.hasShards, reactor.plan.reactors > 2, !hello.roles.contains(.broker) else { return 0 }
-    var counts = [Int](repeating: 0, count: reactor.plan.reactors)
+    guard nodeLoop.plan.hasShards, nodeLoop.plan.loopCount > 2, !hello.roles.contains(.broker) else { return 0 }
+    var counts = [Int](repeating: 0, count: nodeLoop.plan.loopCount)
     for link in all { counts[link.loop] += 1 }
-    return counts.indices.filter { !reactor.isStalled(loop: $0) }.min { counts[$0] < counts[$1] } ?? 0
+    return counts.indices.filter { !nodeLoop.isStalled(loop: $0) }.min { counts[$0] < counts[$1] } ?? 0
   }
 
   /// A number is used again after 65,535 links. The shards have long forgotten it then.
@@ -56,7 +56,7 @@ final class AcceptedLinks {
     guard let index = all.firstIndex(where: { $0.peer.connection == connection }) else { return }
     let link = all.remove(at: index)
     handedOver[connection] = nil
-    if link.loop == 0 { _ = reactor.edgeLinks?.remove(connection) } else { links.handedOverLinkEnded(link.hello) }
+    if link.loop == 0 { _ = nodeLoop.edgeLinks?.remove(connection) } else { links.handedOverLinkEnded(link.hello) }
   }
 
   // MARK: Sending
@@ -80,7 +80,7 @@ final class AcceptedLinks {
   /// Returns false unless another event loop has the link.
   private func forward(_ order: LinkOrder, to connection: ConnectionID) -> Bool {
     guard let link = handedOver[connection] else { return false }
-    reactor.send(.linkOrder(link, order), to: link.loop)
+    nodeLoop.send(.linkOrder(link, order), to: link.loop)
     return true
   }
 }

@@ -7,16 +7,16 @@ internal import Wire
 /// shards. Everything else concerns the whole node, and goes to the first loop.
 final class AdoptedLinks: LinkHost {
   private(set) var edgeLinks: EdgeLinks!
-  private unowned let reactor: NodeReactor
+  private unowned let nodeLoop: NodeLoop
   private let plan: NodePlan
 
-  init(on reactor: NodeReactor) {
-    self.reactor = reactor
-    plan = reactor.plan
-    let network = plan.connections.linkNetwork(on: reactor.loop)
+  init(on nodeLoop: NodeLoop) {
+    self.nodeLoop = nodeLoop
+    plan = nodeLoop.plan
+    let network = plan.connections.linkNetwork(on: nodeLoop.loop)
     // This port admits nobody, so nobody sees its hello.
     let hello = NodeHello(cluster: plan.cluster, node: plan.node, incarnation: 0, roles: [], name: "")
-    edgeLinks = EdgeLinks(plan.makeLinkPort(network, own: hello, loop: reactor.loop, host: self), on: reactor)
+    edgeLinks = EdgeLinks(plan.makeLinkPort(network, own: hello, loop: nodeLoop.loop, host: self), on: nodeLoop)
   }
 
   func execute(_ order: LinkOrder, for link: AcceptedLink) {
@@ -37,9 +37,9 @@ final class AdoptedLinks: LinkHost {
     case .shardMap(let map):
       // At once, because the next message of the link can be for the new shard.
       plan.learn(map)
-      reactor.useShardMap()
+      nodeLoop.useShardMap()
     default:
-      if let link = edgeLinks.link(on: peer.connection) { reactor.send(.linkReceived(link, message), to: 0) }
+      if let link = edgeLinks.link(on: peer.connection) { nodeLoop.send(.linkReceived(link, message), to: 0) }
     }
   }
 
@@ -49,11 +49,11 @@ final class AdoptedLinks: LinkHost {
 
   private func reportEnd(of link: AcceptedLink) {
     // The first loop cannot mark the link as replaced after it has forgotten it. So its requests must be posted before.
-    reactor.flushMailboxes()
-    reactor.send(.linkEnded(link), to: 0)
+    nodeLoop.flushMailboxes()
+    nodeLoop.send(.linkEnded(link), to: 0)
   }
 
-  func reportIssue(_ fact: LinkIssue) { reactor.send(.linkIssue(fact), to: 0) }
+  func reportIssue(_ fact: LinkIssue) { nodeLoop.send(.linkIssue(fact), to: 0) }
 
   var clocks: PeerClocks { plan.clocks }
   var uptime: Instant { plan.uptime }

@@ -16,7 +16,7 @@ extension EdgeLinks {
   /// The pushes of one step for one link.
   private struct LinkPushes {
     let entry: Entry
-    var pushes: [(loop: EdgeReactorID, push: FeedPush)] = []
+    var pushes: [(loop: EdgeLoopID, push: FeedPush)] = []
   }
 
   func answer(_ replies: [AddressedReply]) {
@@ -30,10 +30,10 @@ extension EdgeLinks {
     }
   }
 
-  private func send(_ reply: ShardReply, to edge: EdgeReactorID) {
+  private func send(_ reply: ShardReply, to edge: EdgeLoopID) {
     guard let entry = byNumber[edge.linkNumber] else { return }
     if case .interest = reply { entry.endedFeeds[edge.remoteLoop]?.remove(reply.shard) }
-    links.answer(.reply(edge: EdgeReactorID(UInt32(edge.remoteLoop)), reply), on: entry.connection)
+    links.answer(.reply(edge: EdgeLoopID(UInt32(edge.remoteLoop)), reply), on: entry.connection)
   }
 
   private func divideByLink(_ step: ArraySlice<AddressedReply>) -> [LinkPushes] {
@@ -51,7 +51,7 @@ extension EdgeLinks {
       }
       guard let push = addressed.reply.push else { continue }
       if divided[index].entry.endedFeeds[addressed.edge.remoteLoop]?.contains(push.shard) != true {
-        divided[index].pushes.append((EdgeReactorID(UInt32(addressed.edge.remoteLoop)), push))
+        divided[index].pushes.append((EdgeLoopID(UInt32(addressed.edge.remoteLoop)), push))
       } else if case .unstored = addressed.reply {
         unstoredDropped += push.recordCount
       }
@@ -73,7 +73,7 @@ extension EdgeLinks {
     }
   }
 
-  private func drop(_ push: FeedPush, for loop: EdgeReactorID, on entry: Entry, isUnstored: Bool) {
+  private func drop(_ push: FeedPush, for loop: EdgeLoopID, on entry: Entry, isUnstored: Bool) {
     if isUnstored { return unstoredDropped += push.recordCount }
     entry.endedFeeds[Int(loop.value)]?.insert(push.shard)
     links.answer(.reply(edge: loop, .feedEnded(push.shard, .overloaded)), on: entry.connection)

@@ -24,7 +24,7 @@ final class EdgeLinks {
       self.connection = connection
     }
 
-    fileprivate var addresses: [EdgeReactorID] {
+    fileprivate var addresses: [EdgeLoopID] {
       endedFeeds.indices.filter { endedFeeds[$0] != nil }.compactMap(link.address)
     }
   }
@@ -34,11 +34,11 @@ final class EdgeLinks {
   var unstoredDropped = 0
   private(set) var byNumber: [UInt16: Entry] = [:]
   private var byConnection: [ConnectionID: Entry] = [:]
-  private unowned let reactor: NodeReactor
+  private unowned let nodeLoop: NodeLoop
 
-  init(_ links: LinkPort, on reactor: NodeReactor) {
+  init(_ links: LinkPort, on nodeLoop: NodeLoop) {
     self.links = links
-    self.reactor = reactor
+    self.nodeLoop = nodeLoop
   }
 
   func link(on connection: ConnectionID) -> AcceptedLink? { byConnection[connection]?.link }
@@ -55,16 +55,16 @@ final class EdgeLinks {
     guard let entry = byConnection.removeValue(forKey: connection) else { return nil }
     byNumber[entry.link.number] = nil
     let removed = entry.addresses
-    for loop in 0..<reactor.plan.reactors where !removed.isEmpty {
-      reactor.post(.broker(.edgesRemoved(removed)), to: loop)
+    for loop in 0..<nodeLoop.plan.loopCount where !removed.isEmpty {
+      nodeLoop.post(.broker(.edgesRemoved(removed)), to: loop)
     }
     return entry.link
   }
 
   func receive(_ request: consuming ShardRequest, for shard: ShardID, on connection: ConnectionID) {
-    guard reactor.plan.hasShards, let entry = byConnection[connection] else { return }
+    guard nodeLoop.plan.hasShards, let entry = byConnection[connection] else { return }
     let remoteLoop = Int(request.edge.value)
-    guard shard.index < reactor.shardMap.count, let address = entry.link.address(of: remoteLoop) else {
+    guard shard.index < nodeLoop.shardMap.count, let address = entry.link.address(of: remoteLoop) else {
       // The edge has a newer map, or names a loop that cannot exist. Without an answer, it would wait for ever.
       links.answer(.reply(edge: request.edge, request.refused(.notLeader(nil), by: shard)), on: connection)
       return
@@ -72,7 +72,7 @@ final class EdgeLinks {
     while entry.endedFeeds.count <= remoteLoop { entry.endedFeeds.append(nil) }
     if entry.endedFeeds[remoteLoop] == nil { entry.endedFeeds[remoteLoop] = [] }
     request.edge = address
-    reactor.post(.remoteRequest(shard, request, entry.link), to: reactor.plan.owner(of: shard, in: reactor.shardMap))
+    nodeLoop.post(.remoteRequest(shard, request, entry.link), to: nodeLoop.plan.owner(of: shard, in: nodeLoop.shardMap))
   }
 
   var report: LinksReport {

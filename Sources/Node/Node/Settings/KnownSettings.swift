@@ -21,7 +21,7 @@ final class KnownSettings: Sendable {
   var file: StoredSettings { state.withLock { $0.file } }
   var current: ClusterSettings { file.settings }
 
-  /// Adopts the settings if they are newer, and returns whether they were. If so, send `ReactorMessage.settingsChanged`
+  /// Adopts the settings if they are newer, and returns whether they were. If so, send `LoopMessage.settingsChanged`
   /// to all event loops.
   func learn(_ new: ClusterSettings) -> Bool {
     state.withLock { state in

@@ -48,7 +48,7 @@ public struct Metric: Sendable, Hashable {
 
 /// Writes metrics in Prometheus' text format, version 0.0.4.
 ///
-/// The format requires all samples of one metric in a row. So values that each reactor records are merged or summed
+/// The format requires all samples of one metric in a row. So values that each event loop records are merged or summed
 /// first.
 public struct MetricsWriter: ~Copyable {
   public static let contentType = "text/plain; version=0.0.4; charset=utf-8"

@@ -16,7 +16,7 @@ internal import Wire
 /// `GET /metrics`: all counters of the node, in Prometheus' names and units.
 struct MetricsPage {
   let plan: NodePlan
-  let reports: [ReactorReport]
+  let reports: [LoopReport]
   let health: ClusterHealth
   let differences: Int
   let now: Instant
@@ -64,7 +64,7 @@ struct MetricsPage {
     return writer.finish()
   }
 
-  private func sum(_ value: (ReactorReport) -> Int) -> Int { reports.reduce(0) { $0 + value($1) } }
+  private func sum(_ value: (LoopReport) -> Int) -> Int { reports.reduce(0) { $0 + value($1) } }
 
   /// All event loops have the same ones.
   private var transports: EnumeratedSequence<[TransportReport]> { (reports.first?.edge.transports ?? []).enumerated() }

@@ -12,7 +12,7 @@ internal import Raft
 internal import Replica
 internal import ShardAPI
 
-/// Creates this node's report from the reports of its reactors.
+/// Creates this node's report from the reports of its event loops.
 struct NodeReportBuilder {
   /// The alert `TidingsReadersWait` has the same limits.
   private static let longReaderWait = TimeSpan.seconds(2)
@@ -25,18 +25,18 @@ struct NodeReportBuilder {
   static let lateDelivery = TimeSpan.seconds(3)
 
   let plan: NodePlan
-  let reports: [ReactorReport]
+  let reports: [LoopReport]
   let now: Instant
   /// The time of this machine's clock, even if it is wrong.
   let clock: WallTime
 
   private let shards: [ReplicaStatus]
   private let health: OwnHealth
-  /// For all reactors together, in tenths of a message per second.
+  /// For all event loops together, in tenths of a message per second.
   private let publishRate: UInt64
   private let deliverRate: UInt64
 
-  init(plan: NodePlan, reports: [ReactorReport], now: Instant, clock: WallTime) {
+  init(plan: NodePlan, reports: [LoopReport], now: Instant, clock: WallTime) {
     self.plan = plan
     self.reports = reports
     self.now = now
@@ -101,7 +101,7 @@ struct NodeReportBuilder {
     return report
   }
 
-  private static func tenths(_ reports: [ReactorReport], _ rate: (Rates) -> Double) -> UInt64 {
+  private static func tenths(_ reports: [LoopReport], _ rate: (Rates) -> Double) -> UInt64 {
     UInt64(max(0, (reports.reduce(0.0) { $0 + rate($1.rates) } * 10).rounded()))
   }
 

@@ -6,8 +6,8 @@ internal import Hosting
 internal import Placement
 
 extension NodeSummary {
-  /// About this node from its reactors, about the cluster from its status.
-  init(_ reports: [ReactorReport], _ status: StatusPage, at now: Instant) {
+  /// About this node from its event loops, about the cluster from its status.
+  init(_ reports: [LoopReport], _ status: StatusPage, at now: Instant) {
     self.init()
     let plan = status.plan
     let health = status.health

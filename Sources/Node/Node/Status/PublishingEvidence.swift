@@ -60,7 +60,7 @@ struct PublishingEvidence {
       shards[index].askAt = nil
       shards[index].askedAt = now
       let request = ShardRequest(
-        edge: EdgeReactorID(0), ticket: Ticket(Self.owner, UInt32(index)),
+        edge: EdgeLoopID(0), ticket: Ticket(Self.owner, UInt32(index)),
         .feature(FeatureRequest(ProofRequest(), .repeated)))
       return (ShardID(index), request)
     }

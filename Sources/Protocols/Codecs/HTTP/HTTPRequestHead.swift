@@ -2,7 +2,7 @@ import Core
 
 /// The method, target and headers of a request, as offsets into the input in which they were found.
 ///
-/// Each reactor has one value. The decoder fills it again for every request and reuses its memory.
+/// Each event loop has one value. The decoder fills it again for every request and reuses its memory.
 public struct HTTPRequestHead: Sendable {
   public internal(set) var method: HTTPMethod = .get
   /// The path as sent, still percent-encoded. `*` for the asterisk form. Empty for `http://host`, which means `/`.

@@ -11,7 +11,7 @@ public final class Deflater {
   /// zlib does not support a window of 8 bits without a header. It uses 9 bits instead, which the peer could not
   /// decompress.
   public static let windowBitsAllowed = 9...15
-  /// A fast level, because compression runs on the reactor's thread and delays all of its connections.
+  /// A fast level, because compression runs on the event loop's thread and delays all of its connections.
   public static let defaultLevel = 3
   /// Send a larger message uncompressed. This size takes about 10 ms, and a message of 1 MiB can have 6 MiB as JSON.
   public static let largestMessage = 256 << 10

@@ -1,7 +1,7 @@
 import Core
 
 /// Decompresses permessage-deflate messages (RFC 7692, section 7.2.2). One inflater serves all connections of a
-/// reactor.
+/// event loop.
 ///
 /// Sharing works because `client_no_context_takeover` is always negotiated: no message refers to an earlier one. If a
 /// peer does so anyway, its data is invalid and the connection fails.

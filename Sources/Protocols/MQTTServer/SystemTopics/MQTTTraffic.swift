@@ -1,4 +1,4 @@
-/// The traffic of MQTT clients since the start, added up over all reactors.
+/// The traffic of MQTT clients since the start, added up over all event loops.
 struct MQTTTraffic: Sendable, Equatable {
   /// Opened connections, and accepted CONNECT packets.
   var sockets = 0

@@ -1,6 +1,6 @@
 internal import Core
 
-/// The subscribers of `$SYS/…` on this reactor, and the values that they received last. Without subscribers it requests
+/// The subscribers of `$SYS/…` on this event loop, and the values that they received last. Without subscribers it requests
 /// nothing from the node.
 struct SysTopicPublisher {
   /// How often values are published and loads are sampled. Mosquitto uses the same default.

@@ -7,7 +7,7 @@ internal import Reading
 /// messages itself. They are not stored in any shard and have no position.
 ///
 /// ```
-///   SUBSCRIBE ─▶ SysTopicPublisher ─ every 10 s while there are subscribers ─▶ NodeControl ──▶ all reactors
+///   SUBSCRIBE ─▶ SysTopicPublisher ─ every 10 s while there are subscribers ─▶ NodeControl ──▶ all event loops
 ///                      ▲                                                                            │
 ///   PUBLISH, QoS 0 ◀───┴─── changed values ◀────── publish(SysTopicValues) ◀────────────────────────┘
 /// ```

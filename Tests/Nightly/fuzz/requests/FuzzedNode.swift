@@ -56,14 +56,14 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   private(set) var lastStreamOffset = "-1"
   private(set) var instant = Instant.zero + .seconds(1)
   private(set) var wallTime = WallTime(milliseconds: 1_800_000_000_000)
-  private var edge: EdgeReactor!
+  private var edge: EdgeLoop!
   private var access: AccessControl?
   private let shards = [Shard(), Shard()]
   private var timers = TimerWheel(now: .zero)
   private var sockets: [Socket] = []
   private var events: [(PollToken, SocketEvents)] = []
   private var replies: [ShardReply] = []
-  private var router = ShardRouter(of: .blank, at: EdgeReactorID(0), map: .blank, seed: 1)
+  private var router = ShardRouter(of: .blank, at: EdgeLoopID(0), map: .blank, seed: 1)
   private var routed = RouterOutput()
   private var counts: [ClientCount: Int] = [:]
   private var random = SeededGenerator(seed: 1)
@@ -102,8 +102,8 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
       DurableStreamsPlugin(),
       MQTTPlugin(MQTTSettings()), AdminPlugin(),
     ]
-    edge = EdgeReactor(
-      edge: EdgeReactorID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
+    edge = EdgeLoop(
+      edge: EdgeLoopID(0), settings: settings, plugins: plugins, host: self, nodeServices: self, shards: self)
     router = ShardRouter(of: edge.identity, at: edge.id, map: edge.shardMap, seed: 1)
     router.brokerConnected(NodeID(1))
     routed = RouterOutput()
@@ -200,7 +200,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
     while !shard.output.isEmpty {
       let output = exchange(&shard.output, with: ReplicaOutput())
       for reply in output.replies.map(\.reply) + output.notices {
-        guard usesLinks, case .reply(_, let arrived) = passLink(.reply(edge: EdgeReactorID(0), reply)) else {
+        guard usesLinks, case .reply(_, let arrived) = passLink(.reply(edge: EdgeLoopID(0), reply)) else {
           replies.append(reply)
           continue
         }
@@ -357,7 +357,7 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }
   func deliver(_ turn: PasswordGate.Turn) {}
-  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {}
+  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeLoopID) {}
 }
 
 private struct MemoryDisk: Disk {

@@ -12,12 +12,12 @@ internal import ShardAPI
 final class BrokerChecker: BrokerObserver, @unchecked Sendable {
   private struct Request: Hashable {
     let shard: ShardID
-    let edge: EdgeReactorID
+    let edge: EdgeLoopID
     let ticket: Ticket
   }
 
   private unowned let process: SimulatedProcess
-  private var brokers: [() -> BrokerReactor?] = []
+  private var brokers: [() -> BrokerLoop?] = []
   /// The highest committed offset of each replica since it was opened. Like the following tables, it is only used for
   /// lookup.
   private var committed: [ShardID: Offset] = [:]
@@ -41,7 +41,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
 
   func status(of shard: Int) -> ReplicaStatus? { brokers.lazy.compactMap { $0()?.status(of: ShardID(shard)) }.first }
 
-  func started(_ broker: BrokerReactor) { brokers.append { [weak broker] in broker } }
+  func started(_ broker: BrokerLoop) { brokers.append { [weak broker] in broker } }
 
   func finishedRead(of shard: ShardID, report: @escaping @Sendable () -> Void) {
     guard let slowJobs = cluster.slowJobs, cluster.injectsFaults else { return report() }
@@ -112,7 +112,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     if let splitter = cluster.splitter, cluster.injectsFaults { reportSteps(in: output, of: shard, to: splitter) }
   }
 
-  private func check(_ reply: ReadReply, for edge: EdgeReactorID, of shard: ShardID) throws(CheckError) {
+  private func check(_ reply: ReadReply, for edge: EdgeLoopID, of shard: ShardID) throws(CheckError) {
     guard let read = reads.removeValue(forKey: Request(shard: shard, edge: edge, ticket: reply.ticket)),
       case .success(let page) = reply.result, let state = brokers.lazy.compactMap({ $0()?.state(of: shard) }).first,
       let first = status(of: shard.index)?.first
@@ -121,7 +121,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     try read.check(page, of: shard, state, first: first, cluster.retentionCheck)
   }
 
-  private func checkFreshness(of reply: ShardReply, for edge: EdgeReactorID, committed: Offset) throws(CheckError) {
+  private func checkFreshness(of reply: ShardReply, for edge: EdgeLoopID, committed: Offset) throws(CheckError) {
     let ticket: Ticket
     switch reply {
     case .published(let shard, let results):
@@ -138,7 +138,7 @@ final class BrokerChecker: BrokerObserver, @unchecked Sendable {
     try read?.check(reply, committed: committed, by: machine.name)
   }
 
-  private func check(backwardPage reply: ShardReply, for edge: EdgeReactorID) throws(CheckError) {
+  private func check(backwardPage reply: ShardReply, for edge: EdgeLoopID) throws(CheckError) {
     let ticket =
       switch reply {
       case .read(let read): read.ticket

@@ -9,7 +9,7 @@ internal import ShardAPI
 struct SlowSearches {
   private struct Search: Hashable {
     let shard: ShardID
-    let edge: EdgeReactorID
+    let edge: EdgeLoopID
     let filters: [Filter]
   }
 
@@ -20,7 +20,7 @@ struct SlowSearches {
 
   init(_ ledger: Ledger) { ends = ledger.shards.map { Offset(UInt64($0.entries.count)) } }
 
-  mutating func note(_ page: ReadReply.Page, of shard: ShardID, for filters: [Filter], at edge: EdgeReactorID) {
+  mutating func note(_ page: ReadReply.Page, of shard: ShardID, for filters: [Filter], at edge: EdgeLoopID) {
     let search = Search(shard: shard, edge: edge, filters: filters)
     guard page.pieces.isEmpty, shard.index < ends.count, page.upTo < ends[shard.index],
       page.upTo > reached[search] ?? .zero

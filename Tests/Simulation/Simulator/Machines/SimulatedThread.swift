@@ -32,7 +32,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     self.name = name
     self.process = process
     usesDisk = name.hasPrefix("journal") || name == "disk-probe"
-    timeOfWork = name.hasPrefix("reactor") ? process.cluster.plan.sizes.timeOfWork : .zero
+    timeOfWork = name.hasPrefix("loop") ? process.cluster.plan.sizes.timeOfWork : .zero
   }
 
   deinit { storage.deallocate() }
@@ -119,7 +119,7 @@ final class SimulatedThread: Poller, @unchecked Sendable {
     runStep()
     let syncs = Int64(disk.syncCount - before)
     stepEndsAt = cluster.now + stepTime + TimeSpan(nanoseconds: syncs * computer.syncTime.nanoseconds)
-    if name.hasPrefix("reactor") { computer.syncsOfEventLoops += syncs }
+    if name.hasPrefix("loop") { computer.syncsOfEventLoops += syncs }
     isWaitingForHungDisk = syncs > 0 && computer.isDiskHung
     if process.computer.process === process, process.computer.disk.isOff { cluster.diskStopped(on: process.computer) }
   }

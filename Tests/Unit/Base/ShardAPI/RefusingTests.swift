@@ -3,7 +3,7 @@ import ShardAPI
 import Testing
 
 @Suite struct RefusingTests {
-  static let edge = EdgeReactorID(3), shard = ShardID(5), ticket = Ticket(7)
+  static let edge = EdgeLoopID(3), shard = ShardID(5), ticket = Ticket(7)
   static let refusal = ShardError.notLeader(NodeID(9))
 
   @Test("The refusal of a batch contains the publishers that wait, in order")

@@ -48,7 +48,7 @@ private final class Witness: ShardFeature {
 
   private func ask(from edge: UInt32) {
     let request = FeatureRequest(Witness.Answer(), .attached)
-    harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .feature(request)))
+    harness.receive(ShardRequest(edge: EdgeLoopID(edge), ticket: harness.ticket(), .feature(request)))
   }
 
   private func events(after milliseconds: Int = 0) -> [Substring] {
@@ -69,7 +69,7 @@ private final class Witness: ShardFeature {
 
   @Test("An edge whose link closes is lost after the grace, unless it returns", arguments: [true, false])
   func closedLink(returns: Bool) {
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     #expect(events(after: 1900) == [])
     if returns { ask(from: 1) }
     #expect(events(after: 200) == (returns ? ["attached", "request", "reported"] : ["lost"]))
@@ -79,7 +79,7 @@ private final class Witness: ShardFeature {
   @Test("A shorter grace has its own 'settled' and 'lost', and the log names it by its tag")
   func shorterGrace() throws {
     let witness = try #require(harness.replica.service.features.host.feature(Witness.self))
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     #expect(events(after: 900) == [] && witness.earlierEvents == ["settled"])
     #expect(events(after: 300) == [] && witness.earlierEvents == ["settled", "lost"])
     #expect(harness.replica.state.tables[EdgeList.self].entries.map(\.lostFor) == [[FeatureTag(98)]])

@@ -49,12 +49,12 @@ import Testing
     harness.settle()
     func send(_ ticket: Ticket, _ start: ReadStart, _ filters: [Filter]) {
       let read = ReadRequest(filters: filters, start: start, maximumBytes: 1000)
-      harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .read(read)))
+      harness.receive(ShardRequest(edge: EdgeLoopID(1), ticket: ticket, .read(read)))
     }
     let tickets = [try harness.ask(.after(.zero), ["a"]), try harness.ask(.after(.zero), ["a"])]
     var unwanted: [[ReadTicket]] = []
     for ticket in tickets {
-      harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .withdrawal))
+      harness.receive(ShardRequest(edge: EdgeLoopID(1), ticket: ticket, .withdrawal))
       #expect(harness.takeRead(ticket) != nil, "the router waits for this")
       var output = ReplicaOutput()
       harness.replica.endTurn(at: harness.now, wall: harness.wall, into: &output)
@@ -107,7 +107,7 @@ import Testing
   func forgetting() {
     var withdrawn = WithdrawnReads()
     let readers = (0...2 * WithdrawnReads.generation).map {
-      Requester(edge: EdgeReactorID(1), ticket: Ticket(UInt64($0)), account: .node)
+      Requester(edge: EdgeLoopID(1), ticket: Ticket(UInt64($0)), account: .node)
     }
     for reader in readers { withdrawn.insert(reader) }
     #expect(readers.firstIndex(where: withdrawn.contains) == WithdrawnReads.generation)

@@ -187,7 +187,7 @@ extension Harness {
     TopicChange(.delete).encode(into: &change)
     draft.encode(topic: topic, properties: change.freeze().array, payload: [], into: &batch.records)
     batch.entries.append(PublishEntry(ticket: ticket(), length: batch.records.count, wantsAnswer: true))
-    receive(ShardRequest(edge: EdgeReactorID(1), ticket: .none, .publish(batch)))
+    receive(ShardRequest(edge: EdgeLoopID(1), ticket: .none, .publish(batch)))
     endTurn()
     settle()
   }

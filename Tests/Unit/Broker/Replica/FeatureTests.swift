@@ -9,7 +9,7 @@ import Testing
   private func makeHarness() throws -> Harness { try Harness { $0.features.append(CounterFeature.self) } }
 
   private func ask(_ harness: Harness, _ request: FeatureRequest) -> Result<UInt64, ShardError>? {
-    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), .feature(request)))
+    harness.receive(ShardRequest(edge: EdgeLoopID(1), ticket: harness.ticket(), .feature(request)))
     harness.settle()
     return harness.replies.popLast().flatMap { FeatureAnswer<Counter>($0.reply) }?.result.map(\.value)
   }
@@ -98,7 +98,7 @@ import Testing
     let harness = try makeHarness()
     harness.receive(
       ShardRequest(
-        edge: EdgeReactorID(1), ticket: Ticket(1), .feature(FeatureRequest(Increment(name: Bytes()), .forClient))))
+        edge: EdgeLoopID(1), ticket: Ticket(1), .feature(FeatureRequest(Increment(name: Bytes()), .forClient))))
     let old = { [weak replica = harness.replica] in replica }
     try harness.reopen()
     #expect(old() == nil)

@@ -8,7 +8,7 @@ import Testing
   private func isBehind(_ member: ReplicaGroupHarness.Member, in group: ReplicaGroupHarness) throws -> Bool {
     member.replies = []
     let read = ReadRequest(filters: [try Filter("t")], start: .current, maximumBytes: 1 << 20)
-    group.receive(ShardRequest(edge: EdgeReactorID(9), ticket: Ticket(1 << 40), .read(read)), at: member)
+    group.receive(ShardRequest(edge: EdgeLoopID(9), ticket: Ticket(1 << 40), .read(read)), at: member)
     let replies = member.replies.compactMap { if case .read(let reply) = $0.reply { reply } else { nil } }
     return try #require(replies.first).result.get().isBehind
   }

@@ -32,7 +32,7 @@ struct GapTests {
     let key = "\(harness.ticket().value)"
     draft.encode(topic: topic, key: key, properties: change.freeze().array, payload: [], into: &batch.records)
     batch.entries.append(PublishEntry(ticket: harness.ticket(), length: batch.records.count))
-    harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: .none, .publish(batch)))
+    harness.receive(ShardRequest(edge: EdgeLoopID(1), ticket: .none, .publish(batch)))
     harness.settle()
   }
 
@@ -142,7 +142,7 @@ struct GapTests {
     mutating func readPage(from harness: Harness, of published: [Seen], kept: Set<UInt64>, maximumBytes: Int) throws {
       let request = ReadRequest(filters: filters, start: .after(cursor), maximumBytes: maximumBytes, known: known)
       let ticket = harness.ticket()
-      harness.receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .read(request)))
+      harness.receive(ShardRequest(edge: EdgeLoopID(1), ticket: ticket, .read(request)))
       harness.finishWork()
       let page = try #require(harness.takeRead(ticket)).result.get()
       func ahead(_ filters: [Filter]) -> [UInt64] {

@@ -239,7 +239,7 @@ extension Harness {
           wantsAnswer: draft.wantsAnswer))
     }
     let tickets = batch.entries.map(\.ticket)
-    receive(.publish(batch, from: EdgeReactorID(edge)))
+    receive(.publish(batch, from: EdgeLoopID(edge)))
     return tickets
   }
 
@@ -252,16 +252,16 @@ extension Harness {
 
   func takePushes(edge: UInt32 = 1) -> [FeedPush] {
     var found: [FeedPush] = []
-    for reply in replies where reply.edge == EdgeReactorID(edge) {
+    for reply in replies where reply.edge == EdgeLoopID(edge) {
       if case .push(let push) = reply.reply { found.append(push) }
     }
-    replies.removeAll { if case .push = $0.reply { $0.edge == EdgeReactorID(edge) } else { false } }
+    replies.removeAll { if case .push = $0.reply { $0.edge == EdgeLoopID(edge) } else { false } }
     return found
   }
 
   func ask(_ start: ReadStart, _ filters: [String], maximumBytes: Int = 1 << 20, edge: UInt32 = 1) throws -> Ticket {
     var request = ShardRequest(
-      edge: EdgeReactorID(edge), ticket: ticket(),
+      edge: EdgeLoopID(edge), ticket: ticket(),
       .read(ReadRequest(filters: try filters.map { try Filter($0) }, start: start, maximumBytes: maximumBytes)))
     request.epoch = replica.service.epochs.current
     receive(request)
@@ -287,7 +287,7 @@ extension Harness {
 
   func history(_ topic: String, before: UInt64? = nil, limit: Int = 100) throws -> [Bytes] {
     let request = ShardRequest(
-      edge: EdgeReactorID(1), ticket: ticket(),
+      edge: EdgeLoopID(1), ticket: ticket(),
       .history(HistoryRequest(topic: try Topic(topic), before: before.map { Offset($0) }, limit: limit)))
     receive(request)
     settle()
@@ -303,7 +303,7 @@ extension Harness {
 
   func interest(add: [String], remove: [String] = [], edge: UInt32 = 1) throws -> InterestReply {
     let change = ShardRequest(
-      edge: EdgeReactorID(edge), ticket: ticket(),
+      edge: EdgeLoopID(edge), ticket: ticket(),
       .interest(InterestChange(add: try add.map { try Filter($0) }, remove: try remove.map { try Filter($0) })))
     receive(change)
     guard case .interest(let reply) = try #require(replies.last).reply else {

@@ -219,7 +219,7 @@ import Testing
   ) throws
     -> [[Seen]]
   {
-    var request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), operation)
+    var request = ShardRequest(edge: EdgeLoopID(1), ticket: harness.ticket(), operation)
     request.operation.progress = BackwardProgress()
     var pages: [[Seen]] = []
     repeat {

@@ -20,7 +20,7 @@ import Testing
     draft.renew(Lease(milliseconds: 5000), hasMessage: false)
     draft.encode(topic: "t", payload: [], into: &batch.records)
     batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count, wantsAnswer: false))
-    group.receive(.publish(batch, from: EdgeReactorID(1)), at: try group.elect())
+    group.receive(.publish(batch, from: EdgeLoopID(1)), at: try group.elect())
   }
 
   /// The message that ends the topic has no payload.

@@ -119,7 +119,7 @@ import Testing
     harness.publish([Draft("a")], edge: 2)
     harness.publish([Draft("a")])
     harness.settle()
-    let second = harness.replies.filter { if case .published = $0.reply { $0.edge == EdgeReactorID(2) } else { false } }
+    let second = harness.replies.filter { if case .published = $0.reply { $0.edge == EdgeLoopID(2) } else { false } }
     #expect(second.count == 1)
     #expect(harness.takeResults().count == 3)
     #expect(harness.replica.committed == Offset(4))

@@ -86,7 +86,7 @@ import Testing
     harness.replica.limitReads(to: TimeSlice(.zero) { .zero })
     for _ in 0..<100 { _ = try harness.ask(.topics(after: .zero), ["t/+"]) }
     let read = ReadRequest(filters: [try Filter("t/+")], start: .topics(after: .zero), maximumBytes: 1 << 20)
-    let request = ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), account: AccountID(1), .read(read))
+    let request = ShardRequest(edge: EdgeLoopID(1), ticket: harness.ticket(), account: AccountID(1), .read(read))
     harness.receive(request)
     var output = ReplicaOutput()
     for _ in 0..<20 {

@@ -187,7 +187,7 @@ final class ReplicaGroupHarness {
     lastTicket += 1
     batch.entries.append(
       PublishEntry(ticket: Ticket(lastTicket), length: batch.records.count, expectedHead: nil, wantsAnswer: true))
-    var request = ShardRequest.publish(batch, from: EdgeReactorID(1))
+    var request = ShardRequest.publish(batch, from: EdgeLoopID(1))
     request.followsUnanswered = followsUnanswered
     receive(request, at: member)
     return Ticket(lastTicket)
@@ -201,7 +201,7 @@ final class ReplicaGroupHarness {
   }
 
   /// A member's reply to a presence request.
-  func ask(_ operation: PresenceOperation, from edge: EdgeReactorID = EdgeReactorID(1), at member: Member) -> Result<
+  func ask(_ operation: PresenceOperation, from edge: EdgeLoopID = EdgeLoopID(1), at member: Member) -> Result<
     PresenceAnswer, ShardError
   >? {
     lastTicket += 1
@@ -249,7 +249,7 @@ final class ReplicaGroupHarness {
   }
 
   func answer(to read: ReadRequest, at member: Member) throws -> Result<ReadReply.Page, ShardError> {
-    let request = ShardRequest(edge: EdgeReactorID(9), ticket: Ticket(1 << 40), .read(read))
+    let request = ShardRequest(edge: EdgeLoopID(9), ticket: Ticket(1 << 40), .read(read))
     member.replies = []
     member.replica!.receive(request, at: now, wall: wall, into: &member.output)
     collect(member)

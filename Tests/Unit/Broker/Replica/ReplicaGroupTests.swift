@@ -155,11 +155,11 @@ import Testing
     let group = try ReplicaGroupHarness(3)
     let old = try group.elect()
     let change = ShardRequest(
-      edge: EdgeReactorID(4), ticket: Ticket(1), .interest(InterestChange(add: [try Filter("t")], remove: [])))
+      edge: EdgeLoopID(4), ticket: Ticket(1), .interest(InterestChange(add: [try Filter("t")], remove: [])))
     old.replica!.receive(change, at: group.now, wall: group.wall, into: &old.output)
     group.cut = [old.node]
     group.run { !old.isServing }
-    #expect(old.replies.contains { if case .feedEnded = $0.reply { $0.edge == EdgeReactorID(4) } else { false } })
+    #expect(old.replies.contains { if case .feedEnded = $0.reply { $0.edge == EdgeLoopID(4) } else { false } })
     let ticket = group.publish("x", at: old)
     #expect(group.outcome(of: ticket, at: old) == .refused(.notLeader(nil)))
   }

@@ -231,7 +231,7 @@ extension Harness {
         filters: try filters.map { try Filter($0) }, start: .after(position), maximumBytes: 1000, known: known
       )
       let ticket = ticket()
-      receive(ShardRequest(edge: EdgeReactorID(1), ticket: ticket, .read(request)))
+      receive(ShardRequest(edge: EdgeLoopID(1), ticket: ticket, .read(request)))
       finishWork()
       let page = try #require(takeRead(ticket)).result.get()
       try #require(page.upTo > position)

@@ -28,7 +28,7 @@ final class TestEdges {
   }
 
   func signal(_ signal: Attachment.Signal, of edge: UInt32) -> ShardRequest {
-    ShardRequest(signal, next[edge]!.advance(), from: EdgeReactorID(edge))
+    ShardRequest(signal, next[edge]!.advance(), from: EdgeLoopID(edge))
   }
 
   private func isAttached(_ edge: UInt32, to replica: ShardReplica) -> Bool {

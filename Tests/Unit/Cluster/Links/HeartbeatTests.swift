@@ -23,7 +23,7 @@ struct HeartbeatTests {
 
   private func heartbeat(_ number: Int, confirming bytes: UInt32 = 0) -> NodeMessage {
     let stamp = Attachment.Stamp(edge: EdgeIdentity(UInt64(number % 16)), generation: 2, number: UInt64(number))
-    var request = ShardRequest(.heartbeat(receivedBytes: bytes), stamp, from: EdgeReactorID(UInt32(number % 16)))
+    var request = ShardRequest(.heartbeat(receivedBytes: bytes), stamp, from: EdgeLoopID(UInt32(number % 16)))
     request.epoch = Epoch(3)
     return .request(ShardID(number / 16), request)
   }

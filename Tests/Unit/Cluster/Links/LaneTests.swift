@@ -146,7 +146,7 @@ struct LaneTests {
     let connection = two.received[0].peer.connection
     let page = ReadReply(
       shard: ShardID(0), ticket: Ticket(2), result: .success(ReadReply.Page(pieces: [], upTo: .zero, committed: .zero)))
-    for message in [bulk(1, bytes: 3500), .reply(edge: EdgeReactorID(0), .read(page)), bulk(3)] {
+    for message in [bulk(1, bytes: 3500), .reply(edge: EdgeLoopID(0), .read(page)), bulk(3)] {
       #expect(two.port.answer(message, on: connection))
     }
     #expect(cluster.turn { one.received.count == 3 })

@@ -205,7 +205,7 @@ func urgent(_ number: UInt64) -> NodeMessage { .formation(.confirm(ClusterID(num
 
 func live(_ number: UInt64, results: Int = 1) -> NodeMessage {
   let result = PublishResult(ticket: Ticket(number), outcome: .accepted(Offset(number), WallTime(milliseconds: 1)))
-  return .reply(edge: EdgeReactorID(1), .published(ShardID(3), [PublishResult](repeating: result, count: results)))
+  return .reply(edge: EdgeLoopID(1), .published(ShardID(3), [PublishResult](repeating: result, count: results)))
 }
 
 func bulk(_ number: UInt64, bytes: Int = 10) -> NodeMessage {

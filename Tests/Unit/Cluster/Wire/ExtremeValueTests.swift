@@ -10,7 +10,7 @@ import Testing
 @Suite("Well-formed messages with values that no node sends")
 struct ExtremeValueTests {
   private let shard = ShardID(1 as UInt16)
-  private let edge = EdgeReactorID(1)
+  private let edge = EdgeLoopID(1)
 
   /// A record with offset 5.
   private func record(previous: UInt64 = 4, time: Int64 = 1) -> Bytes {

@@ -35,7 +35,7 @@ struct FrameTests {
   func pieces() throws {
     var source = MessageSource(seed: 4)
     let first = try encoded(.hello(source.hello()))
-    let second = try encoded(.reply(edge: EdgeReactorID(1), source.replies()[0]))
+    let second = try encoded(.reply(edge: EdgeLoopID(1), source.replies()[0]))
     #expect(try CodecVerifier.verify(first, decode: Self.decode).count == 1)
     try CodecVerifier.verify(first, followedBy: second, decode: Self.decode)
   }

@@ -81,7 +81,7 @@ struct MessageSource {
     let heartbeats = [0, 15].map { (loop: UInt32) in
       var feature = FeatureRequest(Attachment.Signal.heartbeat(receivedBytes: 0), .attached)
       feature.stamp = stamp
-      return ShardRequest(edge: EdgeReactorID(loop), ticket: .none, .feature(feature))
+      return ShardRequest(edge: EdgeLoopID(loop), ticket: .none, .feature(feature))
     }
     messages.append(.attachmentHeartbeats(heartbeats.compactMap { AttachmentHeartbeat(.request(ShardID(63), $0)) }))
     return messages
@@ -105,7 +105,7 @@ struct MessageSource {
   mutating func node() -> NodeID { NodeID(random.next()) }
   mutating func cluster() -> ClusterID { ClusterID(random.next()) }
   mutating func shard() -> ShardID { ShardID(random.below(WireLimits.shards)) }
-  mutating func edge() -> EdgeReactorID { EdgeReactorID(UInt32(truncatingIfNeeded: random.next())) }
+  mutating func edge() -> EdgeLoopID { EdgeLoopID(UInt32(truncatingIfNeeded: random.next())) }
   mutating func ticket() -> Ticket { Ticket(random.next()) }
   mutating func offset() -> Offset { Offset(random.next() >> 2) }
   mutating func term() -> UInt64 { random.next() >> 2 }
@@ -224,7 +224,7 @@ struct MessageSource {
         .interest(InterestChange(add: filters(atLeast: 1), remove: filters(), restarts: true, seen: offset()))))
     var pause = InterestChange(add: [], remove: [])
     pause.pausesPushes = true
-    requests.append(ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(.feed, 1), .interest(pause)))
+    requests.append(ShardRequest(edge: EdgeLoopID(1), ticket: Ticket(.feed, 1), .interest(pause)))
     let operations: [ConsumerOperation] = [
       .show(name: text()), .open(name: "c", filters: filters(atLeast: 1), cursor: cursor()),
       .acknowledge(name: text(), cursor: cursor(), reset: true), .delete(name: "ü"),

@@ -128,7 +128,7 @@ struct NodeMessageTests {
   func withdrawal() {
     let read = ShardRequest.Operation.read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))
     let messages = [read, .withdrawal].map {
-      NodeMessage.request(ShardID(0), ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), $0))
+      NodeMessage.request(ShardID(0), ShardRequest(edge: EdgeLoopID(1), ticket: Ticket(1), $0))
     }
     #expect(messages[0].lane == messages[1].lane)
   }
@@ -213,8 +213,8 @@ struct NodeMessageTests {
   func counts() throws {
     var source = MessageSource(seed: 3)
     // The positions of the counts, after the header, the part and the fields before them.
-    let batch = try encoded(.request(ShardID(1 as UInt16), .publish(source.batch(2), from: EdgeReactorID(1))))
-    let results = try encoded(.reply(edge: EdgeReactorID(1), .published(ShardID(1 as UInt16), [])))
+    let batch = try encoded(.request(ShardID(1 as UInt16), .publish(source.batch(2), from: EdgeLoopID(1))))
+    let results = try encoded(.reply(edge: EdgeLoopID(1), .published(ShardID(1 as UInt16), [])))
     let beats = try encoded(.heartbeats([]))
     for (whole, at) in [(batch, 16), (results, 13), (beats, 8)] {
       for (count, refusal) in [(UInt32.max, WireError.tooMany), (8000, .truncated)] {
@@ -228,7 +228,7 @@ struct NodeMessageTests {
   @Test("A read can have all filters of an MQTT session, and a reply all results of a commit")
   func longLists() throws {
     let shard = ShardID(1 as UInt16)
-    let edge = EdgeReactorID(1)
+    let edge = EdgeLoopID(1)
     let read = ReadRequest(filters: try (0..<10_000).map { try Filter("t/\($0)/#") }, start: .earliest, maximumBytes: 1)
     let results = [PublishResult](
       repeating: PublishResult(ticket: Ticket(1), outcome: .refused(.overloaded)), count: 70_000)
@@ -246,15 +246,15 @@ struct NodeMessageTests {
     let shard = ShardID(1 as UInt16)
     let filter = try Filter("a")
     let change = ShardRequest(
-      edge: EdgeReactorID(1), ticket: Ticket(1),
+      edge: EdgeLoopID(1), ticket: Ticket(1),
       .interest(InterestChange(add: [Filter](repeating: filter, count: WireLimits.filters + 1), remove: [])))
     let longName = String(repeating: "n", count: Consumer.maximumNameLength + 1)
-    let long = ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .consumer(.show(name: longName)))
+    let long = ShardRequest(edge: EdgeLoopID(1), ticket: Ticket(1), .consumer(.show(name: longName)))
     let read = ShardRequest(
-      edge: EdgeReactorID(1), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .last(-1), maximumBytes: 1)))
+      edge: EdgeLoopID(1), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .last(-1), maximumBytes: 1)))
     let group = GroupName(name: Bytes("g"), filter: filter)
     func share(_ operation: GroupOperation, _ group: GroupName) -> NodeMessage {
-      .request(shard, ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(1), .group(group, operation)))
+      .request(shard, ShardRequest(edge: EdgeLoopID(1), ticket: Ticket(1), .group(group, operation)))
     }
     let longGroup = GroupName(name: Bytes([UInt8](repeating: 97, count: GroupLimits.nameBytes + 1)), filter: filter)
     let manyOffsets = [Offset](repeating: Offset(1), count: GroupLimits.offsets + 1)
@@ -323,26 +323,26 @@ struct NodeMessageTests {
     let shard = ShardID(1 as UInt16)
     let row = source.records(2, from: 5)
     let push = try encoded(
-      .reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(9)))))
+      .reply(edge: EdgeLoopID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(9)))))
     for at in push.count - row.count..<push.count {
       var bytes = push
       bytes[at] ^= 0x40
       #expect(decoded(bytes).failure == .damagedRecords, "byte \(at)")
     }
     let early = try encoded(
-      .reply(edge: EdgeReactorID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(5)))))
+      .reply(edge: EdgeLoopID(1), .push(FeedPush(shard: shard, pieces: [row], upTo: Offset(5)))))
     #expect(decoded(early).failure == .contradiction)
     let back = try encoded(
       .reply(
-        edge: EdgeReactorID(1),
+        edge: EdgeLoopID(1),
         .push(FeedPush(shard: shard, pieces: [source.records(1, from: 6), row], upTo: Offset(9)))))
     #expect(decoded(back).failure == .contradiction)
     let group = GroupPush.assigned(.blank, gap: nil)
-    var given = try encoded(.reply(edge: EdgeReactorID(1), .push(group, pieces: [row], from: shard)))
+    var given = try encoded(.reply(edge: EdgeLoopID(1), .push(group, pieces: [row], from: shard)))
     given[given.count - 1] ^= 0x40
     #expect(decoded(given).failure == .damagedRecords)
     let batch = source.batch(2)
-    let publish = try encoded(.request(shard, .publish(batch, from: EdgeReactorID(1))))
+    let publish = try encoded(.request(shard, .publish(batch, from: EdgeLoopID(1))))
     let first = publish.count - batch.records.count
     for at in [
       first, first + 8, first + RecordLayout.topicLength, first + RecordLayout.keyLength,
@@ -363,7 +363,7 @@ struct NodeMessageTests {
     let row = source.records(3, from: 5)
     let bytes = Bytes(
       try encoded(
-        .reply(edge: EdgeReactorID(1), .push(FeedPush(shard: ShardID(1 as UInt16), pieces: [row], upTo: Offset(9))))))
+        .reply(edge: EdgeLoopID(1), .push(FeedPush(shard: ShardID(1 as UInt16), pieces: [row], upTo: Offset(9))))))
     guard case .reply(_, .push(let push)) = try NodeMessage(decoding: bytes) else {
       Issue.record("no push")
       return
@@ -384,7 +384,7 @@ struct NodeMessageTests {
       for part in parts {
         let bytes = part.pieces.reduce(0) { $0 + $1.count }
         #expect(bytes > 0 && (bytes <= limit || limit == 1))
-        #expect(decoded(try encoded(.reply(edge: EdgeReactorID(1), .push(part)))).failure == nil)
+        #expect(decoded(try encoded(.reply(edge: EdgeLoopID(1), .push(part)))).failure == nil)
       }
       if limit == 1 { #expect(parts.count == 10) }
       if limit == 100_000 { #expect(parts.count == 1) }

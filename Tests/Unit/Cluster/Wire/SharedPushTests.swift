@@ -31,9 +31,9 @@ struct SharedPushTests {
       let pushes = (0..<UInt32(2 + seed % 5)).map { loop in
         let quarters = source.random.below(5)
         let wanted = batches.flatMap { pieces(of: $0) { source.random.below(4) < quarters } }
-        return (loop: EdgeReactorID(loop), push: FeedPush(shard: ShardID(2), pieces: wanted, upTo: Offset(20)))
+        return (loop: EdgeLoopID(loop), push: FeedPush(shard: ShardID(2), pieces: wanted, upTo: Offset(20)))
       }
-      var received: [EdgeReactorID: [FeedPush]] = [:]
+      var received: [EdgeLoopID: [FeedPush]] = [:]
       var sentBytes = 0
       for part in SharedPush(pushes, isUnstored: isUnstored).parts(ofAtMost: limit) {
         guard case .sharedPush(let shared) = try decoded(encoded(.sharedPush(part))).get() else { continue }
@@ -58,7 +58,7 @@ struct SharedPushTests {
   func wrongRange(position: Int) throws {
     var source = MessageSource(seed: 1)
     let push = FeedPush(shard: ShardID(2), pieces: [source.records(2, from: 1)], upTo: Offset(2))
-    var bytes = try encoded(.sharedPush(SharedPush([(EdgeReactorID(0), push)], isUnstored: false)))
+    var bytes = try encoded(.sharedPush(SharedPush([(EdgeLoopID(0), push)], isUnstored: false)))
     #expect(decoded(bytes).failure == nil)
     bytes[position] ^= 1
     #expect(decoded(bytes).failure == .contradiction)

@@ -60,7 +60,7 @@ struct AccessFixture {
 }
 
 /// Changes as the node makes them.
-extension EdgeReactor {
+extension EdgeLoop {
   func setAccess(_ control: AccessControl) {
     settings.access.replace(control)
     accessChanged()

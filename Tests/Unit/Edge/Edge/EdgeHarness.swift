@@ -21,7 +21,7 @@ import WebSocketAPI
 @testable import Linux
 @testable import MQTTServer
 
-/// An edge reactor with a simulated clock, model shards behind it, and socket pairs as its clients.
+/// An edge event loop with a simulated clock, model shards behind it, and socket pairs as its clients.
 final class EdgeHarness {
   /// It is an object of its own, because the edge still sends while `deinit` closes the connections.
   final class Outbox: ShardTransport {
@@ -51,7 +51,7 @@ final class EdgeHarness {
   let loop: FakeLoop
   private(set) var shards: [ModelShard]
   let pages = FakeNodeServices()
-  private(set) var edge: EdgeReactor!
+  private(set) var edge: EdgeLoop!
   let outbox = Outbox()
   private var clients: [TestClient] = []
   /// If nil, all messages arrive immediately. Otherwise replies are delayed at random, but stay in order for each
@@ -79,8 +79,8 @@ final class EdgeHarness {
       DurableStreamsPlugin(),
       MQTTPlugin(settings.mqtt), RedisPlugin(prefix: ""), AdminPlugin(), LinePlugin(),
     ]
-    edge = EdgeReactor(
-      edge: EdgeReactorID(UInt32(number)), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop,
+    edge = EdgeLoop(
+      edge: EdgeLoopID(UInt32(number)), settings: settings.edge, plugins: plugins + settings.morePlugins, host: loop,
       nodeServices: pages, shards: outbox)
     pages.edge = edge
   }
@@ -121,7 +121,7 @@ final class EdgeHarness {
 
   // MARK: Turns
 
-  /// Runs one turn, in the same order as a node's reactor. Returns false if the edge is idle.
+  /// Runs one turn, in the same order as a node's event loop. Returns false if the edge is idle.
   @discardableResult func turn() -> Bool {
     var happened = loop.consumeWake()
     if loop.events(ready: { edge.socketReady(of: $0.slot, $1) }, expired: { edge.timerFired($0) }) { happened = true }
@@ -245,7 +245,7 @@ final class EdgeHarness {
 
 /// Records the requests to the node, and responds to them.
 final class FakeNodeServices: NodeServices {
-  weak var edge: EdgeReactor?
+  weak var edge: EdgeLoop?
   var notReadyReason: String?
   var notAliveReason: String?
   private var waiting: [(Bytes) -> Void] = []
@@ -286,7 +286,7 @@ final class FakeNodeServices: NodeServices {
   }
 
   private(set) var passwordChecks: [(check: CredentialCheck, number: UInt32)] = []
-  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
+  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeLoopID) {
     passwordChecks.append((credentials, number))
   }
 

@@ -216,7 +216,7 @@ struct LimitTests {
     }
   }
 
-  @Test("The connection limit applies to all reactors together")
+  @Test("The connection limit applies to all event loops together")
   func sharedLimit() throws {
     let first = try EdgeHarness { $0.maximumConnections = 3 }
     let second = try EdgeHarness { $0.maximumConnections = 3 }

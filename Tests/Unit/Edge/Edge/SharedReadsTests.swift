@@ -130,7 +130,7 @@ struct SharedReadsTests {
     }
     func openFeed(at offset: UInt64) throws {
       feeds.changeFilters(of: shard) { $0.hold(filter) }
-      let change = feeds[shard].change(for: EdgeReactorID(0))
+      let change = feeds[shard].change(for: EdgeLoopID(0))
       _ = feeds[shard].handle(
         InterestReply(shard: shard, ticket: try #require(change).ticket, liveFrom: Offset(offset)))
     }
@@ -138,7 +138,7 @@ struct SharedReadsTests {
     #expect([5, 5].map(isCached) == [false, true])
 
     feeds.changeFilters(of: shard) { $0.release(filter) }
-    _ = feeds[shard].change(for: EdgeReactorID(0))
+    _ = feeds[shard].change(for: EdgeLoopID(0))
     #expect(!isCached(whenLogEndsAt: 5))
 
     // Offset 6 can be a removal.

@@ -42,7 +42,7 @@ final class ReadingWorld: ReaderClient {
   func subscribe(_ filters: [Filter]) {
     for index in logs.indices {
       for filter in filters { feeds.feeds[index].hold(filter) }
-      guard let change = feeds.feeds[index].change(for: EdgeReactorID(0)) else { continue }
+      guard let change = feeds.feeds[index].change(for: EdgeLoopID(0)) else { continue }
       _ = feeds.feeds[index].handle(
         InterestReply(shard: ShardID(index), ticket: change.ticket, liveFrom: committed(index)))
     }

@@ -41,7 +41,7 @@ final class SplittingWorld: ReaderClient {
 
   private func openFeeds() {
     for shard in map.all {
-      guard let change = feeds[shard].change(for: EdgeReactorID(0)) else { continue }
+      guard let change = feeds[shard].change(for: EdgeLoopID(0)) else { continue }
       _ = feeds[shard].handle(InterestReply(shard: shard, ticket: change.ticket, liveFrom: committed[shard.index]))
       _ = feeds[shard].finishCatchUp()
     }

@@ -32,7 +32,7 @@ extension RouterFixture {
   }
 
   fileprivate mutating func ask(_ ticket: UInt64) {
-    submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(ticket), .feature(FeatureRequest(Ping(), .attached))))
+    submit(ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(ticket), .feature(FeatureRequest(Ping(), .attached))))
   }
 
   fileprivate mutating func confirm(_ generation: UInt64, by broker: NodeID) {
@@ -71,11 +71,11 @@ extension RouterFixture {
     var fixture = RouterFixture.attached()
     fixture.receive(b, .newLeader(b, of: ShardID(0)))
     fixture.ask(3)
-    fixture.submit(ShardRequest(.reportEnds, stamp(0), from: EdgeReactorID(0)))
+    fixture.submit(ShardRequest(.reportEnds, stamp(0), from: EdgeLoopID(0)))
     fixture.receive(a, .push(Ping(), from: ShardID(0), stamp: stamp(0, 1)))
     #expect(fixture.sent(to: b) == ["1.0 attach"])
     fixture.confirm(1, by: b)
-    fixture.submit(ShardRequest(.reportBegins, stamp(1), from: EdgeReactorID(0)))
+    fixture.submit(ShardRequest(.reportBegins, stamp(1), from: EdgeLoopID(0)))
     fixture.receive(a, .detached(stamp(0), .notLeader(nil), from: ShardID(0)))
     #expect(fixture.sent(to: b) == ["1.1 1", "1.2 2", "1.3 3", "1.4 reportBegins"])
     #expect(fixture.told() == ["detached", "attached"])

@@ -28,7 +28,7 @@ struct BacklogTests {
       RecordDraft().encode(topic: "t\(ticket.number)", payload: [UInt8](), into: &batch.records)
       batch.entries.append(PublishEntry(ticket: ticket, length: batch.records.count - before))
     }
-    fixture.submit(.publish(batch, from: EdgeReactorID(0)))
+    fixture.submit(.publish(batch, from: EdgeLoopID(0)))
     fixture.flush()
   }
 
@@ -75,7 +75,7 @@ struct BacklogTests {
   func requests() {
     var fixture = RouterFixture(leader: Self.broker, [Self.broker])
     let requests = (1...RouterSettings().maximumRequests).map {
-      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64($0)), .feature(FeatureRequest(Ping(), .repeated)))
+      ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(UInt64($0)), .feature(FeatureRequest(Ping(), .repeated)))
     }
     let submitting = processorTime { for request in requests { fixture.submit(request) } }
     fixture.flush()
@@ -91,7 +91,7 @@ struct BacklogTests {
   func overtakingReplies() {
     var fixture = RouterFixture(leader: Self.broker, [Self.broker])
     let requests = (1...RouterSettings().maximumRequests / 2).map {
-      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64($0)), .feature(FeatureRequest(Ping(), .repeated)))
+      ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(UInt64($0)), .feature(FeatureRequest(Ping(), .repeated)))
     }
     let submitting = processorTime { for request in requests { fixture.submit(request) } }
     fixture.flush()

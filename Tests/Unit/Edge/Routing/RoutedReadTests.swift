@@ -15,7 +15,7 @@ struct RoutedReadTests {
 
   private func read(_ start: ReadStart, _ ticket: Ticket) -> ShardRequest {
     let read = ReadRequest(filters: [], start: start, maximumBytes: 1)
-    return ShardRequest(edge: EdgeReactorID(0), ticket: ticket, account: AccountID(ticket.number), .read(read))
+    return ShardRequest(edge: EdgeLoopID(0), ticket: ticket, account: AccountID(ticket.number), .read(read))
   }
 
   private func page(_ ticket: Ticket, _ text: String = "", upTo: UInt64 = 0, _ progress: BackwardProgress? = nil)

@@ -13,7 +13,7 @@ struct RouterFixture: ~Copyable {
   private let shard = ShardID(0)
 
   init(leader: NodeID? = nil, _ brokers: [NodeID] = [], settings: RouterSettings = RouterSettings(), seed: UInt64 = 1) {
-    router = ShardRouter(of: EdgeIdentity(1), at: EdgeReactorID(0), map: ShardMap(1), settings: settings, seed: seed)
+    router = ShardRouter(of: EdgeIdentity(1), at: EdgeLoopID(0), map: ShardMap(1), settings: settings, seed: seed)
     for broker in brokers { router.brokerConnected(broker) }
     if let leader { router.setLeader(leader, of: shard, at: now, into: &output) }
   }
@@ -28,7 +28,7 @@ struct RouterFixture: ~Copyable {
     if let key { Bytes(key).withUnsafeBytes(encode) } else { keys.withNext(encode) }
     let ticket = Ticket(wantsAnswer ? UInt64(number) : 0)
     batch.entries.append(PublishEntry(ticket: ticket, length: batch.records.count, wantsAnswer: wantsAnswer))
-    submit(.publish(batch, from: EdgeReactorID(0)))
+    submit(.publish(batch, from: EdgeLoopID(0)))
   }
 
   mutating func publishUnstored(_ number: Int, bytes: Int = 1) {
@@ -36,7 +36,7 @@ struct RouterFixture: ~Copyable {
     RecordDraft().encode(topic: "t", payload: [UInt8](repeating: 0, count: bytes), into: &batch.records)
     batch.entries = [PublishEntry(ticket: Ticket(UInt64(number)), length: batch.records.count)]
     batch.isUnstored = true
-    submit(.publish(batch, from: EdgeReactorID(0)))
+    submit(.publish(batch, from: EdgeLoopID(0)))
   }
 
   /// What was sent for unstored messages since the last call: the broker's number, and `?` for a question.

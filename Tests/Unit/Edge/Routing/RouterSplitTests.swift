@@ -7,7 +7,7 @@ import Testing
   private let a = NodeID(1)
   private let parent = ShardID(0)
   private let child = ShardID(1)
-  private let edge = EdgeReactorID(0)
+  private let edge = EdgeLoopID(0)
   /// The child has the topic `t`, which the fixture uses.
   private let map: ShardMap
   private var ended: ShardReply { .epochEnded(parent, Epoch.End(before: Epoch(1), map)) }

@@ -66,13 +66,13 @@ import Testing
     var tickets: [[UInt64]] = []
     fixture.publishUnstored(1)
     fixture.submit(
-      ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(7), .feature(FeatureRequest(Ping(), .afterUnstored))))
+      ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(7), .feature(FeatureRequest(Ping(), .afterUnstored))))
     for answer in [ShardError.electing, nil] {
       fixture.flush()
       fixture.receive(Self.a, .unstoredAnswer(ShardID(0), answer))
       fixture.submit(
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: Ticket(answer == nil ? 9 : 8), .feature(FeatureRequest(Ping(), .repeated))))
+          edge: EdgeLoopID(0), ticket: Ticket(answer == nil ? 9 : 8), .feature(FeatureRequest(Ping(), .repeated))))
       fixture.flush()
       tickets.append(fixture.removeSends().map(\.request.ticket).filter { $0 != .none }.map(\.value))
     }
@@ -248,7 +248,7 @@ import Testing
       let ticket = Ticket(UInt64(1000 + number))
       fixture.submit(
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+          edge: EdgeLoopID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       fixture.flush()
       let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero, isBehind: true)
       fixture.receive(Self.a, .read(ReadReply(shard: ShardID(0), ticket: ticket, result: .success(page))))
@@ -264,7 +264,7 @@ import Testing
       let ticket = Ticket(UInt64(1000 + number))
       fixture.submit(
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+          edge: EdgeLoopID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       fixture.flush()
       for send in fixture.removeSends() {
         asked.insert(send.to)
@@ -288,7 +288,7 @@ import Testing
       for number in numbers {
         fixture.submit(
           ShardRequest(
-            edge: EdgeReactorID(0), ticket: Ticket(number),
+            edge: EdgeLoopID(0), ticket: Ticket(number),
             .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       }
     }
@@ -323,11 +323,11 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a])
     let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
     for number in 1...10 {
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(UInt64(number)), .history(history)))
+      fixture.submit(ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(UInt64(number)), .history(history)))
     }
     fixture.submit(
       ShardRequest(
-        edge: EdgeReactorID(0), ticket: Ticket(11), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+        edge: EdgeLoopID(0), ticket: Ticket(11), .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)
     fixture.receive(Self.a, .history(HistoryReply(shard: ShardID(0), ticket: Ticket(3), result: .failure(.overloaded))))
@@ -345,7 +345,7 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a], settings: settings)
     let read = ReadRequest(filters: Filter.allTopics, start: .earliest, maximumBytes: 1)
     for number in UInt64(1)...4 {
-      fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(number), .read(read)))
+      fixture.submit(ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(number), .read(read)))
     }
     fixture.flush()
     _ = fixture.removeSends()
@@ -367,7 +367,7 @@ import Testing
     for number in UInt64(1)...35 {
       fixture.submit(
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: Ticket(number), account: AccountID(number <= 33 ? 1 : 2), .history(history)))
+          edge: EdgeLoopID(0), ticket: Ticket(number), account: AccountID(number <= 33 ? 1 : 2), .history(history)))
       if number == 33 { fixture.flush() }
     }
     fixture.flush()
@@ -387,8 +387,8 @@ import Testing
     let history = HistoryRequest(topic: Topic(trusting: Bytes("t")), before: nil, limit: 1)
     fixture.submit(
       ShardRequest(
-        edge: EdgeReactorID(0), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))))
-    fixture.submit(ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(2), .history(history)))
+        edge: EdgeLoopID(0), ticket: Ticket(1), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 1))))
+    fixture.submit(ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(2), .history(history)))
     fixture.flush()
     let first = fixture.removeSends().map(\.request.ticket.value)
     fixture.router.pausePages(false)
@@ -457,7 +457,7 @@ import Testing
   @Test("A change that times out has an unknown outcome, unless the broker has refused it", arguments: [true, false])
   func changeTimesOut(isRefused: Bool) {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
-    let request = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .feature(FeatureRequest(Ping(), .forClient)))
+    let request = ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(5), .feature(FeatureRequest(Ping(), .forClient)))
     fixture.submit(request)
     fixture.flush()
     if isRefused { fixture.receive(Self.a, request.refused(.electing, by: ShardID(0))) }
@@ -470,7 +470,7 @@ import Testing
     arguments: [ShardError.electing, .unknownOutcome], [ShardError.diskFull, .overloaded])
   func changeFindsNoRoom(first: ShardError, second: ShardError) {
     var fixture = RouterFixture(leader: Self.a, [Self.a])
-    let request = ShardRequest(edge: EdgeReactorID(0), ticket: Ticket(5), .feature(FeatureRequest(Ping(), .forClient)))
+    let request = ShardRequest(edge: EdgeLoopID(0), ticket: Ticket(5), .feature(FeatureRequest(Ping(), .forClient)))
     fixture.submit(request)
     fixture.flush()
     fixture.receive(Self.a, request.refused(first, by: ShardID(0)))
@@ -498,7 +498,7 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     fixture.submit(
       ShardRequest(
-        edge: EdgeReactorID(0), ticket: Ticket(1),
+        edge: EdgeLoopID(0), ticket: Ticket(1),
         .interest(InterestChange(add: [try! Filter("t")], remove: [], restarts: false))))
     fixture.flush()
     #expect(fixture.changes(to: Self.a) == [1])
@@ -508,7 +508,7 @@ import Testing
     fixture.receive(Self.a, .push(FeedPush(shard: ShardID(0), pieces: [], upTo: Offset(9))))
     fixture.submit(
       ShardRequest(
-        edge: EdgeReactorID(0), ticket: Ticket(2),
+        edge: EdgeLoopID(0), ticket: Ticket(2),
         .interest(InterestChange(add: [try! Filter("t")], remove: [], restarts: true))))
     fixture.flush()
     #expect(fixture.changes(to: Self.b) == [2])
@@ -523,12 +523,12 @@ import Testing
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     fixture.submit(
       ShardRequest(
-        edge: EdgeReactorID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [], restarts: false))))
+        edge: EdgeLoopID(0), ticket: Ticket(1), .interest(InterestChange(add: [], remove: [], restarts: false))))
     for number in 0..<50 {
       let ticket = Ticket(UInt64(1000 + number))
       fixture.submit(
         ShardRequest(
-          edge: EdgeReactorID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
+          edge: EdgeLoopID(0), ticket: ticket, .read(ReadRequest(filters: [], start: .current, maximumBytes: 1))))
       fixture.flush()
       guard let broker = fixture.removeSends().last?.to else { continue }
       let page = ReadReply.Page(pieces: [], upTo: .zero, committed: .zero, isBehind: broker == Self.a)
@@ -541,7 +541,7 @@ import Testing
   func reads() {
     var fixture = RouterFixture(leader: Self.a, [Self.a, Self.b])
     let read = ShardRequest(
-      edge: EdgeReactorID(0), ticket: Ticket(5), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 10)))
+      edge: EdgeLoopID(0), ticket: Ticket(5), .read(ReadRequest(filters: [], start: .earliest, maximumBytes: 10)))
     fixture.submit(read)
     fixture.flush()
     fixture.receive(

@@ -77,7 +77,7 @@ struct LoopThread<Application: EventLoopApplication> {
   static func start(index: Int, making make: @escaping @Sendable (EventLoop<Application>) -> Application) throws
     -> LoopThread
   {
-    let poller = try EPoller.make(named: "reactor-\(index)")
+    let poller = try EPoller.make(named: "loop-\(index)")
     let mailbox = Mailbox<Application.MailboxMessage>(waking: poller)
     try poller.start {
       let loop = EventLoop<Application>(index: index, machine: LinuxMachine(), poller: poller, mailbox: mailbox)

@@ -251,7 +251,7 @@ struct LoopTests {
     thread.join()
     var heard: [String] = []
     _ = names.receiveAll(into: &heard)
-    #expect(heard == ["reactor-7\n"])
+    #expect(heard == ["loop-7\n"])
     let before = SystemClock.monotonic()
     #expect(SystemClock.monotonic() >= before && before > .zero)
     #expect(SystemClock.wall().milliseconds > 1_700_000_000_000)

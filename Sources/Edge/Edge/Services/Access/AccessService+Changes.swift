@@ -31,7 +31,7 @@ extension AccessService {
     let old = exchange(&sweptVersion, with: rulesVersion)
     if new.newest != old.newest { checkAllClients(afterChangeOfFiles: new.ofFiles != old.ofFiles) }
     // Each event loop gets the new rules, but the node has changed only once.
-    if new.ofFiles != old.ofFiles, id == EdgeReactorID(0) {
+    if new.ofFiles != old.ofFiles, id == EdgeLoopID(0) {
       record(.rulesChanged, "The node uses changed rules, passwords or keys.")
     }
     continueEarlySignIns()

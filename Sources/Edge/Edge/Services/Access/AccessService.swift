@@ -13,7 +13,7 @@ internal import ShardAPI
 ///                                                              └─▶ a thread of the node ─▶ credentialsChecked ─▶ ClientEvent.signedIn
 /// ```
 final class AccessService: EdgeService, SignInCommands {
-  unowned(unsafe) let edge: EdgeReactor
+  unowned(unsafe) let edge: EdgeLoop
   let shared: SharedAccess
   let grants: GrantService
   let renewals: RenewalService
@@ -62,7 +62,7 @@ final class AccessService: EdgeService, SignInCommands {
   /// How long to wait before asking an application again that did not answer.
   static let retryDelay = TimeSpan.seconds(5)
 
-  init(_ edge: EdgeReactor) {
+  init(_ edge: EdgeLoop) {
     self.edge = edge
     var key = ByteBuffer(capacity: 32)
     for _ in 0..<4 { key.append(littleEndian: edge.randomNumber()) }

@@ -34,12 +34,12 @@ final class HeldGrants {
 /// Verifies the grants that clients present, and drops those that expire or are revoked. No other type changes a
 /// connection's `HeldGrants`.
 final class GrantService: EdgeService, GrantCommands {
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   private let digestKey: Bytes
   /// Verified grants, by user and token. The cache matters for long-polls, which present all grants with every request.
   private var known = KnownGrants()
 
-  init(_ edge: EdgeReactor, digestKey: Bytes) {
+  init(_ edge: EdgeLoop, digestKey: Bytes) {
     self.edge = edge
     self.digestKey = digestKey
   }

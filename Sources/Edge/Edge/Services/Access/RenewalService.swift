@@ -8,13 +8,13 @@ internal import EdgeKit
 /// That request names the stream by a secret number. Naming it by the old token would also renew the stream of anyone
 /// who had stolen that token.
 final class RenewalService: EdgeService, RenewalCommands {
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   private let digestKey: Bytes
   /// Event streams that were told that their token expires, by their number, and the new token if it has not been
   /// checked yet.
   private var renewals: [UInt64: (connection: SlotKey, token: Bytes?)] = [:]
 
-  init(_ edge: EdgeReactor, digestKey: Bytes) {
+  init(_ edge: EdgeLoop, digestKey: Bytes) {
     self.edge = edge
     self.digestKey = digestKey
   }

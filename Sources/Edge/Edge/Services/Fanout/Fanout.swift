@@ -4,7 +4,7 @@ internal import EdgeKit
 internal import Reading
 internal import ShardAPI
 
-/// Delivers the messages that shards push to all subscribers on this reactor.
+/// Delivers the messages that shards push to all subscribers on this event loop.
 ///
 /// ```
 ///  push ──▶ FeedClient (cache) ──▶ trie ──▶ audiences ──▶ render once per format ──▶ streams
@@ -13,7 +13,7 @@ internal import ShardAPI
 /// ```
 ///
 /// A delivery to a member that keeps up costs one system call and two written words. Nothing is copied, counted or
-/// allocated. It is confined to its reactor.
+/// allocated. It is confined to its event loop.
 final class Fanout {
   let host: any EdgeHost
   let sockets: EdgeSockets

@@ -4,7 +4,7 @@ internal import Core
 ///
 /// Messages are stored one after another in chunks, so that consecutive messages of an audience are adjacent and can be
 /// sent in one write. A chunk counts the stream parts that refer to it, and is reused when there are none left. It is
-/// confined to its reactor, so the counts are not atomic.
+/// confined to its event loop, so the counts are not atomic.
 struct RenderArena {
   static let chunkSize = 128 << 10
   /// A larger message gets its own chunk.
@@ -90,7 +90,7 @@ struct RenderArena {
     vacant.append(index)
   }
 
-  /// Frees all memory. Call it once, when the reactor ends.
+  /// Frees all memory. Call it once, when the event loop ends.
   mutating func freeAll() {
     for chunk in chunks where chunk.capacity > 0 { chunk.memory.deallocate() }
     chunks.removeAll()

@@ -86,9 +86,9 @@ private final class StreamExcerpt {
 /// Completes polls. Those that find no message wait in their audience, and the next turn that brings one completes them
 /// all.
 final class PollService: EdgeService, PollCommands {
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   // MARK: Reading
 

@@ -29,7 +29,7 @@ final class PushService: EdgeService {
     case ended(ShardID)
   }
 
-  unowned(unsafe) let edge: EdgeReactor
+  unowned(unsafe) let edge: EdgeLoop
   private var waiting = Queue<(incoming: Incoming, bytes: Int)>()
   private var waitingBytes = 0
   /// The shards whose `ended` waits. The router expects their feeds to begin again, so these send nothing until then.
@@ -42,7 +42,7 @@ final class PushService: EdgeService {
   private var advancedShards: [ShardID] = []
   private var hasDeliveredUnstored = false
 
-  init(_ edge: EdgeReactor) {
+  init(_ edge: EdgeLoop) {
     self.edge = edge
     slice = TimeSlice(edge.settings.fanout.deliveryTime, clock: edge.host.readClock)
   }

@@ -12,7 +12,7 @@ internal import ShardAPI
 ///               ▲───────────────── fallBehind ────────────────────────────────────┘
 /// ```
 final class ReadingService: EdgeService {
-  unowned(unsafe) let edge: EdgeReactor
+  unowned(unsafe) let edge: EdgeLoop
   /// Connections whose readers hold pages. The pages of clients that accept nothing are removed.
   var readersWithPages: [SlotKey] = []
   /// Connections whose readers can continue at the end of this turn.
@@ -43,7 +43,7 @@ final class ReadingService: EdgeService {
   private(set) lazy var unstored = UnstoredService(edge)
   private(set) lazy var headStarts = HeadStarts(edge)
 
-  init(_ edge: EdgeReactor) {
+  init(_ edge: EdgeLoop) {
     self.edge = edge
     sharedReads = SharedReads(edge.settings.reading)
     pushes = PushService(edge)

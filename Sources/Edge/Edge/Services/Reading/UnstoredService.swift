@@ -17,7 +17,7 @@ final class UnstoredService: EdgeService {
 
   private enum Way { case atOnce, backlog, cursor }
 
-  unowned(unsafe) let edge: EdgeReactor
+  unowned(unsafe) let edge: EdgeLoop
   private var withReaders: [Audience] = []
   private var lastNumber: UInt64 = 0
   /// It exists for as long as a client has a cursor into it.
@@ -26,7 +26,7 @@ final class UnstoredService: EdgeService {
   private var besideBurst: [Int: Int] = [:]
   private var roundStart: UInt64 = 0
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   /// Continues with a newer map.
   func use(_ map: ShardMap) { recent?.use(map) }

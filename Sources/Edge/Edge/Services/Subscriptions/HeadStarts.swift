@@ -11,14 +11,14 @@ internal import ShardAPI
 /// It keeps no pages, and changes neither answers nor their order. So it can simply stop at its limit. Under load,
 /// subscriptions then begin one after the other, and do not fill the queues of the router.
 final class HeadStarts: EdgeService {
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   /// The filters that the feeds hold for subscriptions that wait, since this second and since the previous one.
   private var newer: [Filter] = []
   private var older: [Filter] = []
   /// How many filters and reads were sent early in this second.
   var used = 0
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   var remaining: Int { settings.reading.headStartsPerSecond - used }
 

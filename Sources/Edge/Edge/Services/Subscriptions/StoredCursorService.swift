@@ -6,13 +6,13 @@ internal import ShardAPI
 /// Advances the stored cursors that are acknowledged automatically. A message counts as acknowledged when it has been
 /// written to the socket.
 final class StoredCursorService: EdgeService {
-  unowned let edge: EdgeReactor
+  unowned let edge: EdgeLoop
   /// The members of audiences that have such a cursor.
   private var members: [SlotKey] = []
   /// The connections in `members`, and those that the running job has yet to visit. For lookups only.
   private var watched: Set<SlotKey> = []
 
-  init(_ edge: EdgeReactor) { self.edge = edge }
+  init(_ edge: EdgeLoop) { self.edge = edge }
 
   func watch(_ connection: Connection) { if watched.insert(connection.key).inserted { members.append(connection.key) } }
 

@@ -34,7 +34,7 @@ struct Subscriptions: SubscriptionCommands {
     self.connection = connection
   }
 
-  var edge: EdgeReactor { connection.edge }
+  var edge: EdgeLoop { connection.edge }
 
   var reader: Reader? { connection.reader }
 

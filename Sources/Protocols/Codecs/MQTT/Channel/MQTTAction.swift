@@ -65,7 +65,7 @@ public struct MQTTUnsubscribeRequest: Sendable {
   public let properties: MQTTProperties
 }
 
-/// The output of channels. Each reactor has one value, which is emptied after every call and reused.
+/// The output of channels. Each event loop has one value, which is emptied after every call and reused.
 ///
 /// Send the bytes on the connection in their order. In a persistent session, first store the changes in the actions
 /// `received` and `release`.

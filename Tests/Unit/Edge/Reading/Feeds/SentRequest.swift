@@ -14,7 +14,7 @@ import Core
 extension FeedClient {
   /// The change that the feed sends to its shard next.
   mutating func nextChange() -> SentRequest<InterestChange>? {
-    guard let request = change(for: EdgeReactorID(1)), case .interest(let change) = request.operation else {
+    guard let request = change(for: EdgeLoopID(1)), case .interest(let change) = request.operation else {
       return nil
     }
     return SentRequest(ticket: request.ticket, operation: change)
@@ -26,7 +26,7 @@ extension FeedClient {
 
   /// The next read of messages that the feed has missed.
   mutating func nextRead() -> SentRequest<ReadRequest>? {
-    guard let request = nextCatchUpRead(for: EdgeReactorID(1), ReadingLimits(), among: 1, at: .zero),
+    guard let request = nextCatchUpRead(for: EdgeLoopID(1), ReadingLimits(), among: 1, at: .zero),
       case .read(let read) = request.operation
     else { return nil }
     return SentRequest(ticket: request.ticket, operation: read)

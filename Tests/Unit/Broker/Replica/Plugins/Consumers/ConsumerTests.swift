@@ -16,7 +16,7 @@ import Testing
   }
 
   private func send(_ harness: Harness, _ operation: ConsumerOperation, edge: UInt32 = 1) {
-    harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .consumer(operation)))
+    harness.receive(ShardRequest(edge: EdgeLoopID(edge), ticket: harness.ticket(), .consumer(operation)))
   }
 
   @Test("Changes of a consumer displace no message, and leave the disk")
@@ -122,7 +122,7 @@ extension ConsumerTests {
     send(harness, .open(name: "n", filters: [try Filter("a")], cursor: cursor(0)))
     send(harness, .acknowledge(name: "n", cursor: cursor(1), reset: false))
     harness.receive(
-      ShardRequest(edge: EdgeReactorID(1), ticket: harness.ticket(), .owned(.remove(OwnedSelection(.consumers)))))
+      ShardRequest(edge: EdgeLoopID(1), ticket: harness.ticket(), .owned(.remove(OwnedSelection(.consumers)))))
     send(harness, .acknowledge(name: "n", cursor: cursor(2), reset: false))
     harness.settle()
     #expect(

@@ -12,7 +12,7 @@ import Testing
   private let two = EdgeIdentity(2)
 
   private func send(_ harness: Harness, _ operation: SessionOperation, edge: UInt32 = 1) {
-    harness.receive(ShardRequest(edge: EdgeReactorID(edge), ticket: harness.ticket(), .session(operation)))
+    harness.receive(ShardRequest(edge: EdgeLoopID(edge), ticket: harness.ticket(), .session(operation)))
   }
 
   private func opening(
@@ -57,7 +57,7 @@ import Testing
       if let notice = SessionNotice(addressed.reply) { (addressed.edge, notice) } else { nil }
     }
     #expect(
-      notices.allSatisfy { $0.0 == EdgeReactorID(1) && $0.1 == .takenOver(Harness.shard, claim("c", 1)) }
+      notices.allSatisfy { $0.0 == EdgeLoopID(1) && $0.1 == .takenOver(Harness.shard, claim("c", 1)) }
         && !notices.isEmpty)
     try harness.reopen()
     harness.settle()
@@ -159,7 +159,7 @@ import Testing
   func lateReturn() throws {
     let harness = try Harness()
     send(harness, opening("a", one, nonce: 1))
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     wait(harness, seconds: 4)
     for _ in 0..<12 { harness.tick() }
     #expect(harness.replica.state.sessions.owners == [one: 1])
@@ -187,7 +187,7 @@ import Testing
     send(harness, opening("c", one, nonce: 9, will: "offline"))
     harness.settle()
     harness.replies = []
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     send(harness, opening("c", two, nonce: 10), edge: 2)
     wait(harness, seconds: 1)
     #expect(harness.notices.count == 1)
@@ -204,7 +204,7 @@ import Testing
     let will = SessionWill(record: Bytes("offline"), delay: 5)
     let opening = SessionOpening(client: Bytes("c"), owner: one, nonce: 9, isClean: false, expiry: 100, will: will)
     send(harness, .change(.open(opening)))
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     wait(harness, seconds: 6)
     #expect(harness.replica.state.sessions.owners.isEmpty)
     let save = SessionSave(claim("c", 1), number: 1, subscriptions: nil, progress: nil)
@@ -234,7 +234,7 @@ import Testing
     let harness = try Harness()
     send(harness, opening("c", one, nonce: 9))
     harness.settle()
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     if isPaused {
       harness.tick(after: 12_000)
     } else {
@@ -258,7 +258,7 @@ import Testing
     wait(harness, seconds: 4)
     #expect(harness.replica.state.sessions.owners == [one: 1])
     send(harness, .claim([]))
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     wait(harness, seconds: 4)
     #expect(harness.replica.state.sessions.owners == [one: 1])
     wait(harness, seconds: 2)

@@ -24,7 +24,7 @@ import Testing
     return list
   }
 
-  private func pushes(_ member: ReplicaGroupHarness.Member, to edge: EdgeReactorID) -> [PresenceChange] {
+  private func pushes(_ member: ReplicaGroupHarness.Member, to edge: EdgeLoopID) -> [PresenceChange] {
     member.replies.filter { $0.edge == edge }.compactMap {
       if case .change(let change) = $0.reply.pushed(as: PresencePush.self)?.value { change } else { nil }
     }
@@ -68,16 +68,16 @@ import Testing
   func forgotten() throws {
     let harness = try ReplicaGroupHarness(1)
     let leader = try harness.elect()
-    _ = harness.ask(whole(["ann"]), from: EdgeReactorID(1), at: leader)
-    _ = harness.ask(whole(["bob"], watch: true), from: EdgeReactorID(2), at: leader)
-    #expect(pushes(leader, to: EdgeReactorID(2)).map { $0.joined.map(\.id.text) } == [["ann", "bob"]])
+    _ = harness.ask(whole(["ann"]), from: EdgeLoopID(1), at: leader)
+    _ = harness.ask(whole(["bob"], watch: true), from: EdgeLoopID(2), at: leader)
+    #expect(pushes(leader, to: EdgeLoopID(2)).map { $0.joined.map(\.id.text) } == [["ann", "bob"]])
     leader.replies = []
-    leader.replica!.removeEdge(EdgeReactorID(1))
+    leader.replica!.removeEdge(EdgeLoopID(1))
     harness.run(milliseconds: 9500)
-    #expect(pushes(leader, to: EdgeReactorID(2)).isEmpty)
+    #expect(pushes(leader, to: EdgeLoopID(2)).isEmpty)
     harness.run(milliseconds: 800)
-    #expect(pushes(leader, to: EdgeReactorID(2)).map { $0.left.map(\.text) } == [["ann"]])
-    #expect(pushes(leader, to: EdgeReactorID(1)).isEmpty)
+    #expect(pushes(leader, to: EdgeLoopID(2)).map { $0.left.map(\.text) } == [["ann"]])
+    #expect(pushes(leader, to: EdgeLoopID(1)).isEmpty)
     #expect(try list(harness.ask(query, at: leader)).topics[0].members.map(\.id.text) == ["bob"])
   }
 }

@@ -26,7 +26,7 @@ import Testing
       var request = FeatureRequest(feature: .presence, message: .encoded(try! operation.encoded()))
       if case .report = operation { request.routing = .attached }
       harness.receive(
-        ShardRequest(edge: EdgeReactorID(UInt32(edge)), ticket: Ticket(lastTicket), .feature(request)), at: leader)
+        ShardRequest(edge: EdgeLoopID(UInt32(edge)), ticket: Ticket(lastTicket), .feature(request)), at: leader)
       return Ticket(lastTicket)
     }
 
@@ -103,7 +103,7 @@ import Testing
       cluster.report(edge)
     }
     #expect(cluster.counts("a%23b", "a%23", "b", "a%23%shard") == [6, 2, 0, 0])
-    cluster.leader.replica!.removeEdge(EdgeReactorID(0))
+    cluster.leader.replica!.removeEdge(EdgeLoopID(0))
     cluster.leader.edges.silent = [1]
     var counts: [[Int]?] = []
     for milliseconds in [900, 200, 4800, 200] {

@@ -15,7 +15,7 @@ extension AddressedReply {
 }
 
 extension [AddressedReply] {
-  fileprivate func assigned(to edge: EdgeReactorID) -> [Seen] {
+  fileprivate func assigned(to edge: EdgeLoopID) -> [Seen] {
     filter { $0.edge == edge }.flatMap { Seen.all($0.push?.pieces ?? []) }
   }
 }
@@ -24,7 +24,7 @@ extension Harness {
   static let group = GroupName(name: Bytes("g"), filter: try! Filter("a/#"))
 
   @discardableResult func share(_ operation: GroupOperation, edge: UInt32 = 1) -> Ticket {
-    let request = ShardRequest(edge: EdgeReactorID(edge), ticket: ticket(), .group(Harness.group, operation))
+    let request = ShardRequest(edge: EdgeLoopID(edge), ticket: ticket(), .group(Harness.group, operation))
     receive(request)
     return request.ticket
   }
@@ -45,7 +45,7 @@ extension Harness {
 
   func removeAssigned(edge: UInt32 = 1) -> [Seen] {
     defer { replies.removeAll { $0.edge.value == edge && $0.push != nil } }
-    return replies.assigned(to: EdgeReactorID(edge))
+    return replies.assigned(to: EdgeLoopID(edge))
   }
 
   /// Runs several turns, until all committed messages are assigned.
@@ -200,7 +200,7 @@ extension Harness {
     harness.share(.leave(isPermanent: false))
     harness.settleTurns()
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["5"])
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     for _ in 0..<20 { harness.tick() }
     harness.settleTurns()
     #expect(harness.removeAssigned(edge: 2).map(\.payload) == ["1", "3", "4", "6"])
@@ -225,7 +225,7 @@ extension Harness {
     let future = (1...20).map { Offset(given[1].value + $0) } + [Offset(.max)]
     #expect(ask(.finish([given[1]] + future)) == .some(nil))
     #expect(
-      harness.replies.filter { $0.edge == EdgeReactorID(1) }.compactMap(\.finished) == [
+      harness.replies.filter { $0.edge == EdgeLoopID(1) }.compactMap(\.finished) == [
         [given[1]]
       ])
     harness.share(.release(given))
@@ -290,7 +290,7 @@ extension Harness {
     #expect(groups == 0)
     _ = harness.join()
     harness.settleTurns()
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     for _ in 0..<20 { harness.tick() }
     pass(seconds: 50)
     #expect(groups == 1)
@@ -328,7 +328,7 @@ extension Harness {
     _ = harness.join()
     harness.settleTurns()
     harness.publish([Draft("a/x", "1")])
-    harness.replica.removeEdge(EdgeReactorID(1))
+    harness.replica.removeEdge(EdgeLoopID(1))
     for _ in 0..<25 { harness.tick() }
     harness.settleTurns()
     try harness.reopen()
@@ -345,7 +345,7 @@ extension Harness {
       let name = GroupName(name: Bytes("\(number)"), filter: Harness.group.filter)
       let membership = GroupMembership(members: 1, credit: 1)
       harness.receive(
-        ShardRequest(edge: EdgeReactorID(1), ticket: Ticket(UInt64(number + 1)), .group(name, .join(membership))))
+        ShardRequest(edge: EdgeLoopID(1), ticket: Ticket(UInt64(number + 1)), .group(name, .join(membership))))
       if number % 500 == 0 { harness.settleTurns() }
     }
     harness.settleTurns()
@@ -442,12 +442,12 @@ extension Harness {
     let other = try #require(harness.members.first { $0 !== old })
     #expect(harness.share(.join(GroupMembership(members: 1, credit: 9)), at: other) == .notLeader(old.node))
     harness.share(.join(GroupMembership(members: 1, credit: 9)), at: old)
-    harness.share(.join(GroupMembership(members: 1, credit: 9)), from: EdgeReactorID(2), at: old)
+    harness.share(.join(GroupMembership(members: 1, credit: 9)), from: EdgeLoopID(2), at: old)
     harness.run(milliseconds: 100)
     for number in 0..<6 { _ = try harness.publishUntilAccepted("\(number)") }
     harness.run(milliseconds: 100)
-    let one = harness.given(EdgeReactorID(1), by: old)
-    let two = harness.given(EdgeReactorID(2), by: old)
+    let one = harness.given(EdgeLoopID(1), by: old)
+    let two = harness.given(EdgeLoopID(2), by: old)
     #expect((one + two).map(\.payload).sorted() == ["0", "1", "2", "3", "4", "5"] && one.count == 3)
     harness.share(.acknowledge([Offset(one[0].offset)]), at: old)
     harness.run { harness.isLevel }
@@ -459,11 +459,11 @@ extension Harness {
     // The first edge still exists and has one of its two messages. The second one is permanently lost. A third one
     // joins.
     harness.share(.join(GroupMembership(members: 1, credit: 9, holding: [Offset(one[1].offset)])), at: new)
-    harness.share(.join(GroupMembership(members: 1, credit: 9)), from: EdgeReactorID(3), at: new)
+    harness.share(.join(GroupMembership(members: 1, credit: 9)), from: EdgeLoopID(3), at: new)
     harness.run(milliseconds: 1000)
-    #expect(harness.given(EdgeReactorID(1), by: new).isEmpty && harness.given(EdgeReactorID(3), by: new).isEmpty)
+    #expect(harness.given(EdgeLoopID(1), by: new).isEmpty && harness.given(EdgeLoopID(3), by: new).isEmpty)
     harness.run(milliseconds: 1500)
-    let again = harness.given(EdgeReactorID(1), by: new) + harness.given(EdgeReactorID(3), by: new)
+    let again = harness.given(EdgeLoopID(1), by: new) + harness.given(EdgeLoopID(3), by: new)
     #expect(Set(again.map(\.offset)) == Set(two.map(\.offset) + [one[2].offset]))
     #expect(again.count == 4)
   }
@@ -474,7 +474,7 @@ extension ReplicaGroupHarness {
 
   /// The error, if the member refuses immediately.
   @discardableResult func share(
-    _ operation: GroupOperation, from edge: EdgeReactorID = EdgeReactorID(1), at member: Member
+    _ operation: GroupOperation, from edge: EdgeLoopID = EdgeLoopID(1), at member: Member
   ) -> ShardError? {
     let ticket = Ticket(random.next())
     let request = ShardRequest(edge: edge, ticket: ticket, .group(ReplicaGroupHarness.group, operation))
@@ -482,5 +482,5 @@ extension ReplicaGroupHarness {
     return member.replies.detachments[edge.value]
   }
 
-  func given(_ edge: EdgeReactorID, by member: Member) -> [Seen] { member.replies.assigned(to: edge) }
+  func given(_ edge: EdgeLoopID, by member: Member) -> [Seen] { member.replies.assigned(to: edge) }
 }

@@ -31,7 +31,7 @@ import Testing
           ticket: Ticket(ticket), length: batch.records.count - before, wantsAnswer: number == numbers.last,
           continuesRequest: number > 0))
     }
-    group.receive(.publish(batch, from: EdgeReactorID(1)), at: member)
+    group.receive(.publish(batch, from: EdgeLoopID(1)), at: member)
     return Ticket(ticket)
   }
 
@@ -51,7 +51,7 @@ import Testing
           into: &batch.records)
         batch.entries.append(PublishEntry(ticket: .none, length: batch.records.count - before, wantsAnswer: false))
       }
-      harness.receive(.publish(batch, from: EdgeReactorID(1)))
+      harness.receive(.publish(batch, from: EdgeLoopID(1)))
       harness.endTurn()
       harness.settle()
     }

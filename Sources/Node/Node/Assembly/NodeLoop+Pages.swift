@@ -12,15 +12,15 @@ internal import Replica
 internal import ShardAPI
 internal import Wire
 
-/// The reports of a reactor, and the pages that combine the reports of all reactors.
-extension NodeReactor {
-  func report(withGauges: Bool) -> ReactorReport {
+/// The reports of an event loop, and the pages that combine the reports of all event loops.
+extension NodeLoop {
+  func report(withGauges: Bool) -> LoopReport {
     let usedMap = self.edge.shardMap.count < shardMap.count ? self.edge.shardMap : shardMap
     let edge = edge.report()
     let publishing = evidence.report(
       at: loop.now, stalled: routing.shards(stalledFor: PublishingEvidence.timeout, at: loop.now),
       accepting: routing.shards(acceptingWithin: PublishingEvidence.validityOfPublish, at: loop.now))
-    return ReactorReport(
+    return LoopReport(
       index: index, edge: edge, shards: broker?.statuses(withGauges: withGauges) ?? [], loop: loop.counters,
       rates: rateMeter.rates, latencies: latencyWindow.recent(of: edge.transports.map(\.latency)),
       routing: routing.counters, readerWait: routing.readerWait(at: loop.now),
@@ -29,15 +29,15 @@ extension NodeReactor {
       mapVersion: usedMap.version, publishing: publishing, turnTimes: loop.turnTimes)
   }
 
-  /// Calls `then` when all reactors have sent their reports.
-  private func collectReports(withGauges: Bool = false, then: @escaping ([ReactorReport]) -> Void) {
+  /// Calls `then` when all event loops have sent their reports.
+  private func collectReports(withGauges: Bool = false, then: @escaping ([LoopReport]) -> Void) {
     let ticket = pendingReports.add(([], then), on: index)
-    for reactor in 0..<plan.reactors { send(.requestReport(ticket, withGauges: withGauges), to: reactor) }
+    for loopIndex in 0..<plan.loopCount { send(.requestReport(ticket, withGauges: withGauges), to: loopIndex) }
   }
 
-  func receive(_ report: ReactorReport, for ticket: ResponseTicket) {
+  func receive(_ report: LoopReport, for ticket: ResponseTicket) {
     pendingReports[ticket]?.reports.append(report)
-    guard pendingReports[ticket]?.reports.count == plan.reactors, let (reports, then) = pendingReports[ticket].take()
+    guard pendingReports[ticket]?.reports.count == plan.loopCount, let (reports, then) = pendingReports[ticket].take()
     else { return }
     then(reports.sorted { $0.index < $1.index })
   }
@@ -59,16 +59,16 @@ extension NodeReactor {
 
   func collectStatus(then: @escaping (StatusPage) -> Void) { collectReports { [unowned self] in then(makeStatus($0)) } }
 
-  private func makeStatus(_ reports: [ReactorReport]) -> StatusPage {
+  private func makeStatus(_ reports: [LoopReport]) -> StatusPage {
     StatusPage(plan: plan, own: makeNodeReport(reports), peers: plan.sharedState.peers)
   }
 
-  private func makeNodeReport(_ reports: [ReactorReport]) -> NodeReport {
+  private func makeNodeReport(_ reports: [LoopReport]) -> NodeReport {
     NodeReportBuilder(plan: plan, reports: reports, now: loop.now, clock: plan.machine.systemTime()).build()
   }
 }
 
-extension NodeReactor: NodeServices {
+extension NodeLoop: NodeServices {
   func status(then: @escaping (Bytes) -> Void) { collectStatus { then($0.render()) } }
 
   func metrics(then: @escaping (Bytes) -> Void) {
@@ -97,7 +97,7 @@ extension NodeReactor: NodeServices {
     return database
   }
 
-  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeReactorID) {
+  func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeLoopID) {
     let mailbox = loop.mailbox
     plan.access?.check(credentials) { mailbox.post(.credentialsChecked(number, $0)) }
   }
@@ -107,12 +107,12 @@ extension NodeReactor: NodeServices {
   func deliver(_ turn: PasswordGate.Turn) { send(.passwordTurn(turn), to: Int(turn.loop)) }
 
   func replaceToken(ofStream number: UInt64, by token: Bytes) {
-    for reactor in 0..<plan.reactors { send(.replaceToken(ofStream: number, by: token), to: reactor) }
+    for loopIndex in 0..<plan.loopCount { send(.replaceToken(ofStream: number, by: token), to: loopIndex) }
   }
 
   func share(_ stored: StoredAccess, restricts: Bool) {
     plan.edge.access.replace(stored, restricts: restricts)
-    for reactor in 0..<plan.reactors { send(.accessChanged, to: reactor) }
+    for loopIndex in 0..<plan.loopCount { send(.accessChanged, to: loopIndex) }
   }
 
   func awaitMaintenance(
@@ -126,7 +126,7 @@ extension NodeReactor: NodeServices {
   /// Runs with every tick. Checks the status while requests are waiting.
   func tickMaintenanceRequests() {
     guard !maintenanceRequests.isEmpty, !isClosing,
-      loop.now - maintenanceCheckedAt >= NodeReactor.maintenanceCheckInterval
+      loop.now - maintenanceCheckedAt >= NodeLoop.maintenanceCheckInterval
     else { return }
     maintenanceCheckedAt = loop.now
     collectReports { [unowned self] in answerMaintenanceRequests(makeStatus($0).healthOfStorage) }

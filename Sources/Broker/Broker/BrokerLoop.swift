@@ -9,34 +9,34 @@ public import Replica
 package import Shard
 public import ShardAPI
 
-/// Runs the shards of one reactor: passes requests and completions to their replicas, and carries out the output of the
+/// Runs the shards of one event loop: passes requests and completions to their replicas, and carries out the output of the
 /// replicas.
 ///
 /// ```
 /// mailbox ──▶ receive ──▶ replicas ──▶ finishTurn ──▶ journal thread, reading threads, edges
 /// ```
 ///
-/// It must only be used on its reactor's thread. Call `open`, then `receive`, `runJobs` and `finishTurn` in every
+/// It must only be used on its event loop's thread. Call `open`, then `receive`, `runJobs` and `finishTurn` in every
 /// turn and `tick` regularly. To stop, call `close` and continue with turns and ticks until `isClosed`.
-public final class BrokerReactor {
+public final class BrokerLoop {
   private let shards: [ShardID]
   let store: BrokerStore
   private(set) var settings: BrokerSettings
   let postToSelf: @Sendable (BrokerMessage) -> Void
   let postToSlot: @Sendable (Int, BrokerMessage) -> Void
-  private let postToEdge: (EdgeReactorID, [ShardReply]) -> Void
+  private let postToEdge: (EdgeLoopID, [ShardReply]) -> Void
   private let postToRemoteEdges: ([AddressedReply]) -> Void
   private let postToPeer: (NodeID, ShardID, ReplicaMessage) -> Void
   let postOrder: (NodeID, ShardID, PlacementOrder) -> Void
   let onFact: (ShardID, ReplicaFact) -> Void
   var hosted: [HostedShard] = []
-  /// Indexed by shard number; nil if the shard is not on this reactor.
+  /// Indexed by shard number; nil if the shard is not on this event loop.
   var shardsByNumber: [HostedShard?] = []
   /// The shards with work in this turn.
   var changedShards: [HostedShard] = []
-  /// The replies of this turn, for the edge on this reactor, for this node's others, and for those of other nodes.
+  /// The replies of this turn, for the edge on this event loop, for this node's others, and for those of other nodes.
   private var ownReplies: [ShardReply] = []
-  private var outbox: [(edge: EdgeReactorID, replies: [ShardReply])] = []
+  private var outbox: [(edge: EdgeLoopID, replies: [ShardReply])] = []
   private var remoteReplies: [AddressedReply] = []
   var output = ReplicaOutput()
   let journals: JournalGroup
@@ -64,13 +64,13 @@ public final class BrokerReactor {
   public var isTimeUsable = false
   /// See `NodeClock.doubtedSince`.
   public var timeDoubtedSince: WallTime?
-  /// True until all reactors have opened their shards, and the node accepts connections.
+  /// True until all event loops have opened their shards, and the node accepts connections.
   public var isNodeStarting = true
   private var isReachable = true
   private var healthierBrokers: [[NodeID]] = []
   private var memoryBytes: Int
   private var tickedAt: RunningInstant?
-  /// Called on this reactor's thread when a replica is created or deleted while the node runs.
+  /// Called on this event loop's thread when a replica is created or deleted while the node runs.
   public var onReplicaChange: (ShardID, ReplicaChange) -> Void = { _, _ in }
   /// Replicas whose files are being created, opened again or deleted.
   var shardsWaitingForFiles: Set<ShardID> = []
@@ -82,23 +82,23 @@ public final class BrokerReactor {
   /// Replicas whose files could not be deleted.
   var deletionRetries: [ShardID: RetrySchedule] = [:]
 
-  /// Creates the reactor's shards.
+  /// Creates the event loop's shards.
   ///
   /// - Parameters:
-  ///   - shards: The shards of this reactor.
-  ///   - postToSelf: Adds a message to this reactor's mailbox. Called on disk threads.
-  ///   - postToSlot: The same for the reactor that has the shards of a slot.
-  ///   - postToEdge: Called on this reactor's thread, at most once per edge of this node and turn.
+  ///   - shards: The shards of this event loop.
+  ///   - postToSelf: Adds a message to this event loop's mailbox. Called on disk threads.
+  ///   - postToSlot: The same for the event loop that has the shards of a slot.
+  ///   - postToEdge: Called on this event loop's thread, at most once per edge of this node and turn.
   ///   - postToRemoteEdges: The same for the edges of all other nodes together, in the order of the replies.
-  ///   - postToPeer: Called on this reactor's thread, in order for each peer.
-  ///   - postOrder: Sends a placement order to another node. Called on this reactor's thread.
-  ///   - onFact: Called on this reactor's thread.
+  ///   - postToPeer: Called on this event loop's thread, in order for each peer.
+  ///   - postOrder: Sends a placement order to another node. Called on this event loop's thread.
+  ///   - onFact: Called on this event loop's thread.
   public init(
     shards: [ShardID], store: BrokerStore, settings: BrokerSettings, seed: UInt64, clock: @escaping () -> Instant,
     suspendedTime: @escaping () -> TimeSpan,
     postToSelf: @escaping @Sendable (BrokerMessage) -> Void,
     postToSlot: @escaping @Sendable (Int, BrokerMessage) -> Void,
-    postToEdge: @escaping (EdgeReactorID, [ShardReply]) -> Void,
+    postToEdge: @escaping (EdgeLoopID, [ShardReply]) -> Void,
     postToRemoteEdges: @escaping ([AddressedReply]) -> Void,
     postToPeer: @escaping (NodeID, ShardID, ReplicaMessage) -> Void,
     postOrder: @escaping (NodeID, ShardID, PlacementOrder) -> Void,
@@ -122,7 +122,7 @@ public final class BrokerReactor {
     journals = store.journals.group { results in postToSelf(.written(results)) }
   }
 
-  /// Opens all shards, one after another. Reactors do this in parallel. Must be called before the first message.
+  /// Opens all shards, one after another. Event loops do this in parallel. Must be called before the first message.
   public func open(at now: Instant) throws(BrokerError) {
     settings.observer?.started(self)
     store.journals.setAwaited(settings.cluster.waitsForDisk)

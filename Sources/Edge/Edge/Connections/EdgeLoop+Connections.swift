@@ -4,10 +4,10 @@ internal import Core
 public import EdgeKit
 internal import Security
 
-extension EdgeReactor {
+extension EdgeLoop {
   // MARK: Accepting
 
-  /// Accepts the socket of a client that connected to a listener of this reactor. With `hasProxyHeader`, trusted
+  /// Accepts the socket of a client that connected to a listener of this event loop. With `hasProxyHeader`, trusted
   /// proxies begin with the PROXY protocol.
   public func accept(
     _ socket: ClientSocket, from address: RemoteAddress, speaking listener: ListenerProtocol,

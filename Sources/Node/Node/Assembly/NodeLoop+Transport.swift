@@ -15,7 +15,7 @@ internal import Wire
 ///                        ├─ a shard of another event loop: its mailbox
 ///                        └─ a shard of another node: a link
 /// ```
-extension NodeReactor: ShardTransport {
+extension NodeLoop: ShardTransport {
   var unansweredBytes: Int { routing.heldBytes }
 
   func pausePages(_ isPaused: Bool) {
@@ -77,7 +77,7 @@ extension NodeReactor: ShardTransport {
   func routerSettings(shards: Int) -> RouterSettings {
     var settings = plan.configuration.router
     settings.reads.pages = plan.configuration.memory.pages(
-      routes: shards * plan.configuration.reactors, atMost: settings.reads.pages)
+      routes: shards * plan.configuration.loopCount, atMost: settings.reads.pages)
     // Publishers are throttled well before they are refused.
     settings.sharedHeldBytes = min(4 * plan.edge.unansweredBytes, 16 * settings.maximumHeldBytes)
     settings.sharedRequests = 4 * settings.maximumRequests
@@ -97,17 +97,17 @@ extension NodeReactor: ShardTransport {
   }
 
   func flushMailboxes() {
-    for reactor in outgoing.indices where !outgoing[reactor].isEmpty {
-      let mailbox = plan.mailboxes[reactor]
-      stallGuards[reactor].prepare(&outgoing[reactor], receipts: mailbox.receiptCount, at: loop.runningTime)
-      mailbox.post(contentsOf: outgoing[reactor])
-      outgoing[reactor].clear()
+    for loopIndex in outgoing.indices where !outgoing[loopIndex].isEmpty {
+      let mailbox = plan.mailboxes[loopIndex]
+      stallGuards[loopIndex].prepare(&outgoing[loopIndex], receipts: mailbox.receiptCount, at: loop.runningTime)
+      mailbox.post(contentsOf: outgoing[loopIndex])
+      outgoing[loopIndex].clear()
     }
   }
 
-  func isStalled(loop reactor: Int) -> Bool {
-    stallGuards[reactor].isStalled(receipts: plan.mailboxes[reactor].receiptCount, at: loop.runningTime)
+  func isStalled(loop loopIndex: Int) -> Bool {
+    stallGuards[loopIndex].isStalled(receipts: plan.mailboxes[loopIndex].receiptCount, at: loop.runningTime)
   }
 
-  func send(_ message: ReactorMessage, to reactor: Int) { outgoing[reactor].append(message) }
+  func send(_ message: LoopMessage, to loopIndex: Int) { outgoing[loopIndex].append(message) }
 }

@@ -13,7 +13,7 @@ internal import Synchronization
 /// ```
 ///   parent's loop ─▶ link the segments ─▶ write a snapshot ─▶ open ─▶ hold ─▶ child's loop
 /// ```
-extension BrokerReactor {
+extension BrokerLoop {
   /// How long to wait for the parent's replica to reach the split. After that, the child is copied from its leader
   /// instead.
   private static let birthTimeout = TimeSpan.seconds(10)

@@ -14,7 +14,7 @@ internal import ShardAPI
 ///   leader's first message ─▶ create an empty replica; it becomes a member when the log contains the change
 ///   leader's `deleteReplica` ─▶ close the journal ─▶ remove it from the list of held shards ─▶ delete the files
 /// ```
-extension BrokerReactor {
+extension BrokerLoop {
   /// Creates a replica for a shard that this node does not have, when its leader sends the first message. This is how a
   /// new member learns that it is one. The leader repeats its messages until the replica exists.
   func createReplica(_ id: ShardID, for message: ReplicaMessage, at now: Instant) {

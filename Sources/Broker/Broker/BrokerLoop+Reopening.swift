@@ -40,7 +40,7 @@ struct Outage {
 /// ```
 ///   writer: close the files, replay a failed group log ─▶ thread for folders: open ─▶ this loop: exchange the replicas
 /// ```
-extension BrokerReactor {
+extension BrokerLoop {
   func reopenIfDue(_ shard: HostedShard, at now: Instant) {
     guard shard.replica.diskFailure != nil else {
       if let outage = shard.outage, now - outage.failedAt >= Outage.probation { shard.outage = nil }

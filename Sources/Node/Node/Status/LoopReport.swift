@@ -7,8 +7,8 @@ internal import Replica
 internal import Routing
 internal import ShardAPI
 
-/// The state and counters of one reactor.
-struct ReactorReport: Sendable {
+/// The state and counters of one event loop.
+struct LoopReport: Sendable {
   var index: Int
   var edge: EdgeReport
   var shards: [ReplicaStatus]
@@ -21,9 +21,9 @@ struct ReactorReport: Sendable {
   var routing = RouterCounters()
   /// See `ShardRouter.readerWait`.
   var readerWait = TimeSpan.zero
-  /// Only from the reactor that has the cluster port.
+  /// Only from the event loop that has the cluster port.
   var clusterPort: ClusterPortReport?
-  /// Only from a reactor that has links.
+  /// Only from an event loop that has links.
   var links: LinksReport?
   /// Unstored messages for which a link had no room, or whose event loop was stalled.
   var unstoredDropped = 0
@@ -46,7 +46,7 @@ struct ClusterPortReport: Sendable {
   var unsteady: [NodeID]
 }
 
-/// The links of one reactor.
+/// The links of one event loop.
 struct LinksReport: Sendable {
   var counters: LinkCounters
   var linkCount: Int
@@ -62,9 +62,9 @@ struct Rates: Sendable {
   var delivered = 0.0
 }
 
-/// Identifies a request that waits on one reactor for an answer of the node.
+/// Identifies a request that waits on one event loop for an answer of the node.
 struct ResponseTicket: Sendable {
-  var reactor: Int
+  var loopIndex: Int
   var number: UInt64
 }
 
@@ -73,10 +73,10 @@ struct Waiting<Entry> {
   private var entries: [UInt64: Entry] = [:]
   private var lastNumber: UInt64 = 0
 
-  mutating func add(_ entry: Entry, on reactor: Int) -> ResponseTicket {
+  mutating func add(_ entry: Entry, on loopIndex: Int) -> ResponseTicket {
     lastNumber += 1
     entries[lastNumber] = entry
-    return ResponseTicket(reactor: reactor, number: lastNumber)
+    return ResponseTicket(loopIndex: loopIndex, number: lastNumber)
   }
 
   subscript(ticket: ResponseTicket) -> Entry? {

@@ -3,7 +3,7 @@ internal import Core
 internal import EdgeKit
 
 /// What the edge does once a second.
-extension EdgeReactor {
+extension EdgeLoop {
   static let maintenanceInterval = TimeSpan.seconds(1)
 
   func scheduleMaintenance() {

@@ -15,17 +15,17 @@ internal import Routing
 internal import ShardAPI
 internal import Wire
 
-/// One reactor of a node: an edge, and the shards that this reactor owns. They call each other directly on the same
+/// One event loop of a node: an edge, and the shards that this event loop owns. They call each other directly on the same
 /// thread, and exchange mailbox messages between threads. A router connects the edge with all brokers, and the first
-/// reactor represents the node in its cluster.
+/// event loop represents the node in its cluster.
 ///
 /// ```
-///   sockets ─▶ EdgeReactor ─ requests ─▶ BrokerReactor ─▶ journal threads
+///   sockets ─▶ EdgeLoop ─ requests ─▶ BrokerLoop ─▶ journal threads
 ///                   ▲                         │
-///                   └──── replies, pushes ◀───┘         other reactors: Mailbox
+///                   └──── replies, pushes ◀───┘         other event loops: Mailbox
 /// ```
-final class NodeReactor: EventLoopApplication {
-  typealias MailboxMessage = ReactorMessage
+final class NodeLoop: EventLoopApplication {
+  typealias MailboxMessage = LoopMessage
 
   static let listenerKind: UInt8 = 2
   static let brokerTimer: UInt8 = 3
@@ -35,39 +35,39 @@ final class NodeReactor: EventLoopApplication {
   /// The maximum number of times that edge and shards exchange messages in one turn. The rest waits for the next turn.
   static let maximumExchangesPerTurn = 8
 
-  let loop: EventLoop<NodeReactor>
+  let loop: EventLoop<NodeLoop>
   let plan: NodePlan
   let index: Int
-  /// The newest map that this reactor has passed on. Its edge adopts it a moment later.
+  /// The newest map that this event loop has passed on. Its edge adopts it a moment later.
   private(set) var shardMap: ShardMap
   private var acceptors: [(box: ListenerBox, listener: ClientListener)] = []
-  var edge: EdgeReactor!
+  var edge: EdgeLoop!
   private let clientHost: ClientHost
   /// nil if the node stores no shards.
-  var broker: BrokerReactor?
+  var broker: BrokerLoop?
   var routing: EdgeRouting!
-  /// Only on the first reactor.
+  /// Only on the first event loop.
   var clusterService: ClusterService?
-  /// Only on the other reactors, from their first link on.
+  /// Only on the other event loops, from their first link on.
   private var adoptedLinks: AdoptedLinks?
-  /// Nil on a reactor without links.
+  /// Nil on an event loop without links.
   private(set) var edgeLinks: EdgeLinks?
   /// Messages for other nodes, collected during this turn.
   var peerOutbox = PeerOutbox()
   var localReplies: [ShardReply] = []
-  /// For each reactor.
-  var outgoing: [[ReactorMessage]]
+  /// For each event loop.
+  var outgoing: [[LoopMessage]]
   var stallGuards: [StallGuard]
   var isClosing = false
   private var hasClosedClients = false
-  var pendingReports = Waiting<(reports: [ReactorReport], then: ([ReactorReport]) -> Void)>()
+  var pendingReports = Waiting<(reports: [LoopReport], then: ([LoopReport]) -> Void)>()
   var pendingAnswers = Waiting<(Result<Bytes, Problem>) -> Void>()
   var databases: [DatabaseThread] = []
   var pendingQuestions: [PendingQuestion] = []
   /// Updated once a second.
   var rateMeter = RateMeter()
   var latencyWindow: LatencyWindow!
-  /// Only the first reactor asks for it.
+  /// Only the first event loop asks for it.
   var evidence = PublishingEvidence()
   private(set) var threadWatch = ThreadWatch()
   private var loadWatch: LoadWatch
@@ -77,7 +77,7 @@ final class NodeReactor: EventLoopApplication {
   var maintenanceRequests = SafetyCheckQueue<(isWanted: () -> Bool, then: (Result<Bytes, Problem>) -> Void)>()
   var maintenanceCheckedAt = Instant.zero
 
-  init(plan: NodePlan, loop: EventLoop<NodeReactor>) {
+  init(plan: NodePlan, loop: EventLoop<NodeLoop>) {
     self.plan = plan
     self.loop = loop
     index = loop.index
@@ -86,13 +86,13 @@ final class NodeReactor: EventLoopApplication {
     lastSecondAt = loop.now
     loadWatch = LoadWatch(at: loop.now)
     statusNotifier = StatusNotifier(at: loop.now)
-    outgoing = [[ReactorMessage]](repeating: [], count: plan.reactors)
-    stallGuards = [StallGuard](repeating: StallGuard(), count: plan.reactors)
+    outgoing = [[LoopMessage]](repeating: [], count: plan.loopCount)
+    stallGuards = [StallGuard](repeating: StallGuard(), count: plan.loopCount)
   }
 
   // MARK: Start and stop
 
-  func started(on loop: EventLoop<NodeReactor>) {
+  func started(on loop: EventLoop<NodeLoop>) {
     let mailbox = loop.mailbox
     loop.onLongTurn = { [plan] turn in
       // The longest turn is always logged. At most about 100 ever longer turns of a loop fit into ten seconds.
@@ -103,8 +103,8 @@ final class NodeReactor: EventLoopApplication {
         magnitude: turn.processorTime.milliseconds)
     }
     if let store = plan.store, plan.hasCluster { broker = makeBroker(store, mailbox) }
-    edge = EdgeReactor(
-      edge: EdgeReactorID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)],
+    edge = EdgeLoop(
+      edge: EdgeLoopID(UInt32(index)), settings: plan.edge, plugins: plan.plugins + [SettingsRoutes(plan: plan)],
       host: clientHost, nodeServices: self, shards: self)
     edge.service(StatusSource.self).collect = { [unowned self] in collectStatus(then: $0) }
     edge.setTimeUsable(false)
@@ -132,15 +132,15 @@ final class NodeReactor: EventLoopApplication {
     requestEvidence()
     loop.requestImmediateTurn()
     scheduleTick()
-    plan.sharedState.reactorOpened()
+    plan.sharedState.loopOpened()
   }
 
-  private func makeBroker(_ store: BrokerStore, _ mailbox: Mailbox<ReactorMessage>) -> BrokerReactor {
+  private func makeBroker(_ store: BrokerStore, _ mailbox: Mailbox<LoopMessage>) -> BrokerLoop {
     let held = store.directory.state.shards.held
     let shards = shardMap.all.filter { plan.owner(of: $0, in: shardMap) == index && held.contains($0) }
     var settings = plan.broker
-    settings.ownEdge = EdgeReactorID(UInt32(index))
-    let broker = BrokerReactor(
+    settings.ownEdge = EdgeLoopID(UInt32(index))
+    let broker = BrokerLoop(
       shards: shards, store: store, settings: settings, seed: plan.seed, clock: { [loop] in loop.readClock() },
       suspendedTime: { [plan] in plan.machine.suspendedTime() },
       postToSelf: { mailbox.post(.broker($0)) },
@@ -168,8 +168,8 @@ final class NodeReactor: EventLoopApplication {
   }
 
   private func sendToRemoteEdges(_ replies: [AddressedReply]) {
-    replies.forEachLoopOfLinks(among: plan.reactors) { reactor, replies in
-      guard reactor == index else { return outgoing[reactor].append(.toRemoteEdges(replies)) }
+    replies.forEachLoopOfLinks(among: plan.loopCount) { loopIndex, replies in
+      guard loopIndex == index else { return outgoing[loopIndex].append(.toRemoteEdges(replies)) }
       begin(.links)
       edgeLinks?.answer(replies)
       begin(.shardRequests)
@@ -178,12 +178,12 @@ final class NodeReactor: EventLoopApplication {
 
   func stopped() {
     for (box, _) in acceptors { box.close() }
-    // If the node restarts its reactors as a member of its cluster, the old connections would lead nowhere.
+    // If the node restarts its event loops as a member of its cluster, the old connections would lead nowhere.
     edge.closeAll()
     for database in databases { database.close() }
     clusterService?.port?.close()
     adoptedLinks?.edgeLinks.links.close(sending: nil)
-    plan.sharedState.reactorEnded()
+    plan.sharedState.loopEnded()
   }
 
   private func startServing() {
@@ -218,7 +218,7 @@ final class NodeReactor: EventLoopApplication {
 
   func ready(_ token: PollToken, _ readiness: Readiness) {
     switch token.kind {
-    case EdgeReactor.connectionKind:
+    case EdgeLoop.connectionKind:
       begin(.clientSockets)
       clientHost.encryption?.socketReady(token)
       edge.socketReady(of: token.slot, SocketEvents(rawValue: readiness.rawValue))
@@ -334,8 +334,8 @@ final class NodeReactor: EventLoopApplication {
     if let broker, let shard = load?.busyShard?.shard { load?.busyShard?.prefixes = broker.busiestPrefixes(of: shard) }
   }
 
-  /// Sends changes of the status immediately instead of once a second. The first reactor, which has the cluster port,
-  /// informs the other nodes first. Then all reactors send the status to their subscribers.
+  /// Sends changes of the status immediately instead of once a second. The first event loop, which has the cluster port,
+  /// informs the other nodes first. Then all event loops send the status to their subscribers.
   private func tickStatusNotifier() {
     if index == 0, statusNotifier.beginUpdateIfDue(changeCount: plan.sharedState.statusChangeCount, at: loop.now) {
       shareReport()
@@ -343,7 +343,7 @@ final class NodeReactor: EventLoopApplication {
     if statusNotifier.hasNewPush(pushCount: plan.sharedState.statusPushCount) { edge.statusChanged() }
   }
 
-  func received(_ messages: inout [ReactorMessage]) {
+  func received(_ messages: inout [LoopMessage]) {
     // A message for a new shard can overtake the news of the map.
     useShardMap()
     for message in messages {
@@ -352,12 +352,12 @@ final class NodeReactor: EventLoopApplication {
     }
   }
 
-  /// Unlike `send`, this handles a message for this reactor at once.
-  func post(_ message: ReactorMessage, to reactor: Int) {
-    if reactor == index { handle(message) } else { outgoing[reactor].append(message) }
+  /// Unlike `send`, this handles a message for this event loop at once.
+  func post(_ message: LoopMessage, to loopIndex: Int) {
+    if loopIndex == index { handle(message) } else { outgoing[loopIndex].append(message) }
   }
 
-  private func handle(_ mailboxMessage: ReactorMessage) {
+  private func handle(_ mailboxMessage: LoopMessage) {
     switch mailboxMessage {
     case .broker(let brokerMessage): broker?.receive(brokerMessage, at: loop.now, wall: loop.wallTime)
     case .localReplies(let replies): localReplies.append(contentsOf: replies)
@@ -382,7 +382,7 @@ final class NodeReactor: EventLoopApplication {
     case .announceLeadership(let shard): clusterService?.announceLeadership(of: shard)
     case .startServing: startServing()
     case .requestReport(let request, let withGauges):
-      send(.report(report(withGauges: withGauges), request), to: request.reactor)
+      send(.report(report(withGauges: withGauges), request), to: request.loopIndex)
     case .report(let report, let request): receive(report, for: request)
     case .routeQuestion(let message): clusterService?.peers.route(message)
     case .question(let message): receive(message)
@@ -503,7 +503,7 @@ final class NodeReactor: EventLoopApplication {
   }
 }
 
-extension ReactorMessage {
+extension LoopMessage {
   fileprivate var work: LoopWork {
     switch self {
     case .broker, .remoteRequest: .replicas

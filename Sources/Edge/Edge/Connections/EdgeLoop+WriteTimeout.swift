@@ -5,7 +5,7 @@ internal import EdgeKit
 ///
 /// The poller reports a full socket as writable only when much of its buffer is free, which can take minutes with a
 /// slow client. This checks instead whether the number of bytes that the client has not received changes.
-extension EdgeReactor {
+extension EdgeLoop {
   /// Records that the socket's send buffer is full. The poller reports when the socket is writable again.
   func markBlocked(_ connection: Connection) {
     connection.isBlocked = true

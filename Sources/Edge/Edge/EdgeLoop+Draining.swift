@@ -2,7 +2,7 @@ internal import Clocks
 public import Core
 internal import EdgeKit
 
-extension EdgeReactor {
+extension EdgeLoop {
   /// How long an idle connection stays open while draining. A proxy may not have noticed yet and send one more
   /// request; its response then closes the connection.
   static let idleDrainDelay = TimeSpan.seconds(2)

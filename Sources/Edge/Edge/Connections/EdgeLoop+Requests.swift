@@ -105,7 +105,7 @@ extension ShardReply {
   }
 }
 
-extension EdgeReactor {
+extension EdgeLoop {
   public func ask(_ shard: ShardID, _ ticket: Ticket, _ operation: ShardRequest.Operation, paidBy account: Account) {
     let request = ShardRequest(edge: id, ticket: ticket, account: account.id, operation)
     precondition(request.feature != nil, "reading and publishing need a client, or the authority of the node")

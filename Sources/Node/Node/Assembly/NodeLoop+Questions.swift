@@ -17,7 +17,7 @@ struct PendingQuestion {
 }
 
 /// Asks all event loops of the cluster, and answers their questions.
-extension NodeReactor {
+extension NodeLoop {
   func ask(
     tag: UInt8, _ question: Bytes, of nodes: Set<String>?,
     then: @escaping (Result<ClusterAnswers<Bytes>, Problem>) -> Void
@@ -58,7 +58,7 @@ extension NodeReactor {
   func receive(_ message: QuestionMessage) {
     if case .question(let tag, let question) = message.content {
       return edge.answer(tag: tag, question) { [unowned self] answer in
-        send(.routeQuestion(message.reply(answer.map { .answer(loops: UInt16(plan.reactors), $0) } ?? .failure)), to: 0)
+        send(.routeQuestion(message.reply(answer.map { .answer(loops: UInt16(plan.loopCount), $0) } ?? .failure)), to: 0)
       }
     }
     guard let at = pendingQuestions.firstIndex(where: { $0.number == message.number }),

@@ -9,7 +9,7 @@ internal import ShardAPI
 ///              │            │
 ///              └────────────┴─ the turn's time is used up ─▶ InputTurns ─ a later turn ─▶ takeTurn
 /// ```
-extension EdgeReactor {
+extension EdgeLoop {
   /// A protocol gets at most this much new input at once.
   static let inputPortion = 32 << 10
 

@@ -27,7 +27,7 @@ public import ShardAPI
 ///
 /// Work that exceeds the time of a turn is queued. `flushOutput` requests another turn for queued input, output,
 /// requests and jobs, so such work never waits for an unrelated event.
-public final class EdgeReactor: EdgeState {
+public final class EdgeLoop: EdgeState {
   /// The kinds of poll tokens and timers that belong to the edge.
   public static let connectionKind: UInt8 = 1
   static let connectionTimer: UInt8 = 1
@@ -86,8 +86,8 @@ public final class EdgeReactor: EdgeState {
   /// The gauges from the last round of visits, or from the last report.
   var lastGauges = ClientGauges()
   /// Shared by all connections. Input that a protocol does not consume is copied to `ConnectionExtras.input`.
-  let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
-  let carriedReadBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeReactor.readBufferSize, alignment: 64)
+  let readBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeLoop.readBufferSize, alignment: 64)
+  let carriedReadBuffer = UnsafeMutableRawBufferPointer.allocate(byteCount: EdgeLoop.readBufferSize, alignment: 64)
   static let readBufferSize = 128 << 10
   /// The maximum number of reads per connection and turn, so that a fast sender does not delay others.
   static let readsPerTurn = 8
@@ -96,7 +96,7 @@ public final class EdgeReactor: EdgeState {
   private static let costlyEventsPerTurn = 512
 
   public init(
-    edge: EdgeReactorID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost,
+    edge: EdgeLoopID, settings: EdgeSettings, plugins: [any Plugin], host: any EdgeHost & SocketHost,
     nodeServices: any NodeServices, shards: any ShardTransport
   ) {
     self.host = host
@@ -436,7 +436,7 @@ public final class EdgeReactor: EdgeState {
   }
 }
 
-extension EdgeReactor: EdgeCommands {
+extension EdgeLoop: EdgeCommands {
   public var now: Instant { host.instant }
   public var runningTime: RunningInstant { host.runningTime }
   public var wallTime: WallTime { host.wallTime }

@@ -4,7 +4,7 @@ public import EdgeKit
 internal import Reading
 internal import ShardAPI
 
-/// The counters and gauges of one edge reactor.
+/// The counters and gauges of one edge event loop.
 public struct EdgeReport: Sendable {
   public var clients: ClientGauges
   public var counters = EdgeCounters()
@@ -46,7 +46,7 @@ public struct ClientGauges: Equatable, Sendable {
   public var streamBytes = 0
 }
 
-extension EdgeReactor {
+extension EdgeLoop {
   /// The totals from which message rates are computed. Cheap enough to call every second.
   public var totals: (published: Int, delivered: Int) {
     (counters.published, registry.transports.reduce(0) { $0 + $1.deliveries })
