@@ -91,7 +91,7 @@ let modules: [Module] = [
   Module(path: "Sources/Cluster/Sealing", kind: .pure, imports: ["Core", "Gossip", "COpenSSL"]),
   Module(path: "Sources/Cluster/Placement", kind: .pure, imports: ["Core"]),
   Module(path: "Sources/Broker/Journal", kind: .pure, heat: .hot, imports: ["Core"]),
-  Module(path: "Sources/Broker/GroupLogs", kind: .pure, heat: .busy, imports: ["Core", "Journal"]),
+  Module(path: "Sources/Broker/WAL", kind: .pure, heat: .busy, imports: ["Core", "Journal"]),
   Module(path: "Sources/Cluster/Raft", kind: .pure, heat: .hot, imports: ["Core"]),
   Module(
     path: "Sources/Broker/Shard", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "FeatureKit", "COpenSSL"]),
@@ -161,11 +161,11 @@ let modules: [Module] = [
   Module(
     path: "Sources/Cluster/Links", kind: .pure, heat: .hot,
     imports: ["Core", "Clocks", "Hosting", "Gossip", "Sealing", "Wire"]),
-  Module(path: "Sources/Broker/Disks", kind: .pure, heat: .busy, imports: ["Core", "Hosting", "Journal", "GroupLogs"]),
+  Module(path: "Sources/Broker/Disks", kind: .pure, heat: .busy, imports: ["Core", "Hosting", "Journal", "WAL"]),
   Module(
     path: "Sources/Broker/Broker", kind: .pure, heat: .busy,
     imports: [
-      "Core", "Hosting", "ShardAPI", "Journal", "GroupLogs", "Raft", "Shard", "Replica", "Placement", "Disks",
+      "Core", "Hosting", "ShardAPI", "Journal", "WAL", "Raft", "Shard", "Replica", "Placement", "Disks",
       "FeatureKit",
     ]),
   Module(path: "Sources/Node/Logging", kind: .pure, imports: ["Core", "Hosting", "JSON"]),
@@ -184,14 +184,14 @@ let modules: [Module] = [
     imports: [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit",
       "Gossip",
-      "Sealing", "Placement", "Journal", "GroupLogs", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
+      "Sealing", "Placement", "Journal", "WAL", "Raft", "Edge", "HTTPServer", "Replica", "Wire", "Links", "Disks",
       "Shard", "Broker", "Logging", "Configuration", "Reading",
     ]),
   Module(
     path: "Tests/Simulation/Simulator", kind: .pure, heat: .hot,
     imports: [
       "Core", "Routing", "Clocks", "Hosting", "JSON", "HTTP", "SSE", "WebSocket", "MQTT", "Access", "Journal",
-      "GroupLogs",
+      "WAL",
       "Disks", "Shard", "ShardAPI", "Reading", "Raft", "Sealing", "Links", "EdgeKit", "MQTTServer", "Replica", "Broker",
       "Logging", "Configuration", "Node", "MQTTSessions", "CNGHTTP2", "COpenSSL", "FeatureKit", "HTTPServer",
       "Security", "Wire",
@@ -373,13 +373,13 @@ let testTargets: [Target] =
     tests("Unit/System/TLS", ["TLS", "Sealing", "COpenSSL"]),
     tests("Unit/Cluster/Placement", ["Placement"]),
     tests("Unit/Broker/Journal", ["Journal"]),
-    tests("Unit/Broker/GroupLogs", ["GroupLogs", "Journal"], isOptimised: true),
+    tests("Unit/Broker/WAL", ["WAL", "Journal"], isOptimised: true),
     tests("Unit/Cluster/Raft", ["Raft"], exclude: ["Scenarios"], isOptimised: true),
     tests("Unit/Broker/Shard", ["Shard", "ShardAPI"] + features),
     tests("Unit/Features/Presence", ["Presence", "ShardAPI", "FeatureKit", "EdgeKit"]),
     tests("Unit/Broker/Replica", ["Replica", "Journal", "Shard", "ShardAPI", "Placement"] + features),
     tests("Unit/Cluster/Wire", ["Wire", "ShardAPI", "Journal", "Raft", "Replica", "Placement"] + features),
-    tests("Simulation/Scenarios", ["Simulator", "Disks", "GroupLogs"]),
+    tests("Simulation/Scenarios", ["Simulator", "Disks", "WAL"]),
     tests("Unit/System/Linux", ["Hosting", "Linux", "Clocks"]),
     tests(
       "Unit/Cluster/Links",
@@ -387,7 +387,7 @@ let testTargets: [Target] =
         "Links", "Clocks", "Wire", "ShardAPI", "Placement", "Gossip", "Sealing", "Hosting", "Linux", "TLS",
         "SecureLinks",
       ]),
-    tests("Unit/Broker/Disks", ["Disks", "Hosting", "Linux", "GroupLogs", "Journal"]),
+    tests("Unit/Broker/Disks", ["Disks", "Hosting", "Linux", "WAL", "Journal"]),
     tests(
       "Unit/Edge/Edge",
       [
@@ -409,7 +409,7 @@ let testTargets: [Target] =
     // With Node, the program contains every module that has a coded type.
     tests(
       "Unit/Formats",
-      ["Node", "ManagedAccess", "ShardAPI", "Journal", "GroupLogs", "Raft", "Shard", "Replica"] + features,
+      ["Node", "ManagedAccess", "ShardAPI", "Journal", "WAL", "Raft", "Shard", "Replica"] + features,
       exclude: ["Samples"]),
     tests("Unit/Tidy", []),
   ]

@@ -38,7 +38,7 @@ struct Outage {
 /// if it is the shard's only replica.
 ///
 /// ```
-///   writer: close the files, replay a failed group log ─▶ thread for folders: open ─▶ this loop: exchange the replicas
+///   writer: close the files, replay a failed write-ahead log ─▶ thread for folders: open ─▶ this loop: exchange the replicas
 /// ```
 extension BrokerLoop {
   func reopenIfDue(_ shard: HostedShard, at now: Instant) {

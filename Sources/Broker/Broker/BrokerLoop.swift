@@ -39,7 +39,7 @@ public final class BrokerLoop {
   private var outbox: [(edge: EdgeLoopID, replies: [ShardReply])] = []
   private var remoteReplies: [AddressedReply] = []
   var output = ReplicaOutput()
-  let journals: JournalGroup
+  let journals: JournalSet
   /// The batches for the journals from this turn.
   var journalBatches: [JournalBatch] = []
   /// The shard that last began a snapshot in the background.

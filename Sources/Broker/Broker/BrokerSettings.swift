@@ -1,6 +1,6 @@
 public import Core
 public import FeatureKit
-package import GroupLogs
+package import WAL
 public import Journal
 package import Replica
 public import ShardAPI
@@ -20,7 +20,7 @@ public struct BrokerSettings: Sendable {
   package var commitTime = TimeSpan.milliseconds(2)
   /// With more than one, a slow read does not hold up all others.
   public var readingThreads = 2
-  package var groupLog = GroupLogSettings()
+  package var writeAheadLog = WALSettings()
   public var journal = JournalSettings()
   /// Changes the sizes and times of replicas that no option sets.
   package var adjustReplica: @Sendable (inout ReplicaSettings) -> Void = { _ in }

@@ -1,7 +1,7 @@
 internal import Replica
 internal import Core
 public import Disks
-internal import GroupLogs
+internal import WAL
 package import Hosting
 internal import ShardAPI
 internal import Synchronization
@@ -30,7 +30,7 @@ public final class BrokerStore: Sendable {
     onEvent: @escaping @Sendable (WriterEvent) -> Void
   ) throws(SystemError) {
     self.init(
-      directory, try JournalThread.start(on: machine, logsIn: directory, settings.groupLog, onEvent: onEvent),
+      directory, try JournalThread.start(on: machine, logsIn: directory, settings.writeAheadLog, onEvent: onEvent),
       try ReadingThreads(count: settings.readingThreads, on: machine),
       try Worker(named: "journal-folders", on: machine), try Worker(named: "journal-splits", on: machine),
       try DiskWatch(directory.reserve, on: machine),

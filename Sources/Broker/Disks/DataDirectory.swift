@@ -1,6 +1,6 @@
 internal import Synchronization
 public import Core
-package import GroupLogs
+package import WAL
 public import Journal
 
 /// The data directory of a node, checked and locked.
@@ -19,8 +19,8 @@ public final class DataDirectory: Sendable {
   public let path: String
   /// Describes damage to a copy of the state that this start has repaired.
   public let repairedProblem: String?
-  /// The result of replaying the group logs after a crash. Their writes are in the journals now.
-  package let replayResult: GroupLogReplayResult
+  /// The result of replaying the write-ahead logs after a crash. Their writes are in the journals now.
+  package let replayResult: WALReplayResult
   public let reserve: DiskReserve
   let root: DirectoryHandle
   private let lock: DirectoryLock
@@ -69,7 +69,7 @@ public final class DataDirectory: Sendable {
     current = Mutex(version.state)
     stored = Mutex((version.number, true))
     try Self.syncDirectories(root)
-    replayResult = try Self.replayGroupLogs(root)
+    replayResult = try Self.replayWriteAheadLogs(root)
     if version.state.cluster != nil { try settleShards() }
   }
 
@@ -189,9 +189,9 @@ public final class DataDirectory: Sendable {
   }
 
   /// Must run before any journal is opened, regardless of this run's settings.
-  private static func replayGroupLogs(_ root: DirectoryHandle) throws(DataDirectoryError) -> GroupLogReplayResult {
-    do throws(GroupLogError) {
-      return try GroupLogReplay.run(GroupLogDirectory(root: root))
+  private static func replayWriteAheadLogs(_ root: DirectoryHandle) throws(DataDirectoryError) -> WALReplayResult {
+    do throws(WALError) {
+      return try WALReplay.run(WALDirectory(root: root))
     } catch {
       switch error {
       case .newer(let name, _): throw .newerFile(root.path, name)

@@ -1,22 +1,22 @@
 public import Core
-internal import GroupLogs
+internal import WAL
 public import Journal
 internal import Synchronization
 
 /// A directory within a data directory. It can be used from any thread.
 public final class DirectoryHandle: Sendable {
   public let path: String
-  /// The shard whose journal is in this directory. If it is nil, writes never go to a group log, because the replay
+  /// The shard whose journal is in this directory. If it is nil, writes never go to a write-ahead log, because the replay
   /// could not find the directory.
   let shard: ShardID?
   let files: any FileSystem
   let entries: any Directory
   let reserve: DiskReserve?
-  /// Writes that are durable in the group log but not yet in the files. Readers need them, so the writer and the
+  /// Writes that are durable in the write-ahead log but not yet in the files. Readers need them, so the writer and the
   /// readers of a journal must use the same handle.
   let delayedWrites = Mutex(DelayedWrites())
   /// The number of checkpoint syncs that have started but not succeeded. After a failed sync, the page cache has
-  /// entries that the file lacks until the group log is replayed, and an idle replica learns of the failure only with
+  /// entries that the file lacks until the write-ahead log is replayed, and an idle replica learns of the failure only with
   /// its next write. If the replica's `DiskCheck` dropped those pages in the meantime, it would report damage.
   let unconfirmedSyncs = Atomic(0)
 

@@ -1,5 +1,5 @@
 public import Core
-package import GroupLogs
+package import WAL
 public import Journal
 internal import Synchronization
 
@@ -125,7 +125,7 @@ public final class JournalDisk: Disk {
   private func file(_ name: JournalFileName) throws(DiskError) -> any File {
     if let lastUsed, lastUsed.name == name { return lastUsed.file }
     // Each write of the term and vote is complete, so it can replace a lost file. A failure would stop all shards that
-    // share the group log.
+    // share the write-ahead log.
     let mode: FileMode = name == .hardState ? .createIfMissing : .write
     let opened = if let known = openFiles[name] { known } else { try directory.entries.open(name.text, mode) }
     openFiles[name] = opened

@@ -1,4 +1,4 @@
-package import GroupLogs
+package import WAL
 package import Hosting
 public import Journal
 internal import Synchronization
@@ -9,7 +9,7 @@ internal import Synchronization
 /// event loops ── submit ──▶ WorkQueue ──▶ writer: all writes of a round, one fdatasync ──▶ completion ──▶ mailbox
 /// ```
 ///
-/// While one round is written to disk, the next one collects; this is called group commit. The writer has a group log
+/// While one round is written to disk, the next one collects; this is called group commit. The writer has a write-ahead log
 /// in the given data directory. Without one, a round needs one sync per file.
 public final class JournalThread: Sendable {
   private let pace: WriterPace
@@ -19,7 +19,7 @@ public final class JournalThread: Sendable {
   /// Starts the thread, which calls `onEvent`.
   package static func start(
     on machine: any Machine, logsIn directory: DataDirectory? = nil,
-    _ settings: GroupLogSettings = GroupLogSettings(), onEvent: @escaping @Sendable (WriterEvent) -> Void = { _ in }
+    _ settings: WALSettings = WALSettings(), onEvent: @escaping @Sendable (WriterEvent) -> Void = { _ in }
   ) throws(SystemError) -> JournalThread {
     let queue = WorkQueue<WriterWork>(for: machine.makeThread(named: "journal"))
     let pace = WriterPace()
@@ -39,12 +39,12 @@ public final class JournalThread: Sendable {
 
   /// Creates a group of journals for one caller. The closure is called on the writer thread once per round. It should
   /// only forward the results.
-  public func group(answered onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) -> JournalGroup {
+  public func group(answered onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) -> JournalSet {
     let number = groups.withLock { count in
       count += 1
       return count - 1
     }
-    return JournalGroup(number: number, queue: queue, listener: JournalListener(onResults))
+    return JournalSet(number: number, queue: queue, listener: JournalListener(onResults))
   }
 
   /// Completes the submitted work and ends the thread. Later submissions are dropped.
@@ -56,11 +56,11 @@ public final class JournalThread: Sendable {
 
 /// An event of the writer thread that is reported to the operator.
 package enum WriterEvent: Sendable {
-  /// The group log has failed. The writer continues without it, and regularly tries to create a new one.
+  /// The write-ahead log has failed. The writer continues without it, and regularly tries to create a new one.
   case logFailed(DiskError)
   case logRestarted
   /// The writes of a failed log have reached their files.
-  case logReplayed(GroupLogReplayResult)
+  case logReplayed(WALReplayResult)
   /// Writes wait for file descriptors. This is repeated every few seconds.
   case shortage(DiskError)
 }

@@ -1,19 +1,19 @@
 internal import Core
-internal import GroupLogs
+internal import WAL
 internal import Hosting
 internal import Journal
 internal import Synchronization
 
 /// The main loop of the writer thread. It collects submitted batches into rounds, and decides when each round starts.
 final class JournalWriter {
-  private var commits: GroupCommit<GroupLogDirectory>
+  private var commits: RoundCommitter<WALDirectory>
   private let pace: WriterPace
   private let queue: WorkQueue<WriterWork>
   private let machine: any Machine
   private let onEvent: (WriterEvent) -> Void
-  /// Whether the disk has room for a group log, beside what the shards need.
+  /// Whether the disk has room for a write-ahead log, beside what the shards need.
   private let hasRoomForLog: () -> Bool
-  /// Schedules the attempts to create a new group log. It applies only while there is none.
+  /// Schedules the attempts to create a new write-ahead log. It applies only while there is none.
   private var logRestart = RetrySchedule(first: .seconds(2), longest: .seconds(60))
   private var work: [WriterWork] = []
   /// The work that waits for the end of a shortage, in order, and its journals.
@@ -21,7 +21,7 @@ final class JournalWriter {
   private var postponedJournals: Set<JournalKey> = []
   private var retry = RetrySchedule(first: .milliseconds(10), longest: .milliseconds(500))
   private var shortageReportedAt: Instant?
-  /// When the group log is tidied, unless work arrives before.
+  /// When the write-ahead log is tidied, unless work arrives before.
   private var idleAt: Instant?
   /// The listener of each group.
   private var listeners: [Int: JournalListener] = [:]
@@ -42,12 +42,12 @@ final class JournalWriter {
   static let pauseUnlessAwaited = TimeSpan.milliseconds(2)
 
   init(
-    logsIn directory: DataDirectory?, _ settings: GroupLogSettings, pace: WriterPace, queue: WorkQueue<WriterWork>,
+    logsIn directory: DataDirectory?, _ settings: WALSettings, pace: WriterPace, queue: WorkQueue<WriterWork>,
     machine: any Machine, onEvent: @escaping (WriterEvent) -> Void
   ) {
-    commits = GroupCommit(
-      files: directory.map { GroupLogDirectory(root: $0.root) }, settings: settings,
-      epoch: GroupLogSettings.firstEpoch(at: machine.systemTime()))
+    commits = RoundCommitter(
+      files: directory.map { WALDirectory(root: $0.root) }, settings: settings,
+      epoch: WALSettings.firstEpoch(at: machine.systemTime()))
     hasRoomForLog = { directory?.reserve.space.freeBytes ?? 0 > 4 * settings.length }
     self.pace = pace
     self.queue = queue
@@ -99,7 +99,7 @@ final class JournalWriter {
     } else if !logRestart.isDue(at: now) {
       return
     } else if hasRoomForLog(), replayFailedLog() == nil {
-      commits.restartLog(epoch: GroupLogSettings.firstEpoch(at: machine.systemTime()))
+      commits.restartLog(epoch: WALSettings.firstEpoch(at: machine.systemTime()))
     }
     guard commits.logFailure == nil else { return logRestart.failed(at: now) }
     logRestart.succeeded()

@@ -1,5 +1,5 @@
 public import Core
-internal import GroupLogs
+internal import WAL
 public import Journal
 
 /// Read access to the data directory of a stopped node, or to a copy of one, for recovering messages.
@@ -9,9 +9,9 @@ public final class OfflineDirectory {
   public let state: NodeState?
   private let root: DirectoryHandle
   private let lock: DirectoryLock
-  /// Writes in the group logs that are not in the files yet, because the node was not started since a crash.
+  /// Writes in the write-ahead logs that are not in the files yet, because the node was not started since a crash.
   private var pending: [ShardID: [FileWrite]] = [:]
-  /// The names of group logs that are partly unreadable.
+  /// The names of write-ahead logs that are partly unreadable.
   public private(set) var damagedLogs: [String] = []
 
   public init(path: String, in files: any FileSystem) throws(DataDirectoryError) {
@@ -21,7 +21,7 @@ public final class OfflineDirectory {
     }
     lock = try DirectoryLock(in: root, holder: nil)
     state = try Self.readState(in: root)
-    try readGroupLogs()
+    try readWriteAheadLogs()
   }
 
   private static func readState(in root: DirectoryHandle) throws(DataDirectoryError) -> NodeState? {
@@ -56,31 +56,31 @@ public final class OfflineDirectory {
     }
   }
 
-  private func readGroupLogs() throws(DataDirectoryError) {
+  private func readWriteAheadLogs() throws(DataDirectoryError) {
     let names = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
-      Set(try root.entries.list().compactMap { GroupLogName($0.name) })
+      Set(try root.entries.list().compactMap { WALName($0.name) })
     }
     for thread in Set(names.map(\.thread)).sorted() {
       let (log, mark) = try DataDirectory.mappingDiskErrors(path) { () throws(DiskError) in
         (try read(.log(thread), names), try read(.mark(thread), names))
       }
       let found: PendingWrites
-      do throws(GroupLogVersionError) {
+      do throws(WALVersionError) {
         found = try PendingWrites(log: log, mark: mark)
       } catch {
-        throw .newerFile(path, GroupLogName.log(thread).text)
+        throw .newerFile(path, WALName.log(thread).text)
       }
       pending.merge(found.byShard) { $0 + $1 }
-      if found.isDamaged { damagedLogs.append(GroupLogName.log(thread).text) }
+      if found.isDamaged { damagedLogs.append(WALName.log(thread).text) }
     }
   }
 
-  private func read(_ name: GroupLogName, _ names: Set<GroupLogName>) throws(DiskError) -> Bytes? {
-    names.contains(name) ? try GroupLogHandle(file: root.entries.open(name.text, .read)).readAll() : nil
+  private func read(_ name: WALName, _ names: Set<WALName>) throws(DiskError) -> Bytes? {
+    names.contains(name) ? try WALHandle(file: root.entries.open(name.text, .read)).readAll() : nil
   }
 }
 
-/// The files of one shard, including the writes that are still in a group log. Read-only.
+/// The files of one shard, including the writes that are still in a write-ahead log. Read-only.
 public struct OfflineDisk: Disk {
   private let directory: DirectoryHandle
   private let pending: [FileWrite]

@@ -5,7 +5,7 @@ internal import Core
 internal import Disks
 internal import Edge
 internal import EdgeKit
-internal import GroupLogs
+internal import WAL
 internal import HTTPServer
 internal import Hosting
 internal import Journal
@@ -170,7 +170,7 @@ final class NodeBootstrap {
     log.logDamage(in: directory.replayResult)
     if directory.replayResult.rounds > 0 {
       log.info(
-        "group-log", "The node did not stop cleanly. The newest messages were recovered from the group log.",
+        "write-ahead-log", "The node did not stop cleanly. The newest messages were recovered from the write-ahead log.",
         ["rounds": LogValue(directory.replayResult.rounds), "writes": LogValue(directory.replayResult.writes)])
     }
     do throws(SystemError) {

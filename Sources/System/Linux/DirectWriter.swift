@@ -2,7 +2,7 @@ internal import CLinux
 internal import Glibc
 internal import Journal
 
-/// Writes a group log without the page cache, which saves a third of the processor time of a sync. The sync is still
+/// Writes a write-ahead log without the page cache, which saves a third of the processor time of a sync. The sync is still
 /// necessary.
 ///
 /// It writes whole blocks, as the page cache would. So each write must begin a block or continue the previous write,

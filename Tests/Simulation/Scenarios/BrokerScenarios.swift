@@ -246,7 +246,7 @@ struct BrokerScenarios {
       $0.payloadBytes = 1000
     }) { cluster in
       let node = cluster.brokers[0]
-      // A slow disk gets the writes of several shards at once, so they go through the group log.
+      // A slow disk gets the writes of several shards at once, so they go through the write-ahead log.
       node.diskTimeTenths = 100
       for round in 0..<150 {
         try cluster.waitForAcknowledgements()

@@ -62,7 +62,7 @@ private final class UsedCluster {
     plan.brokersServeClients = true
     plan.shards = 1
     plan.sizes.snapshotEveryEntries = 150
-    plan.sizes.groupLog = 256 << 10
+    plan.sizes.writeAheadLog = 256 << 10
     plan.sizes.checkpointAfter = .seconds(60)
     plan.sizes.checkPause = .seconds(1)
     plan.sizes.eraseAfter = .seconds(2)
@@ -207,9 +207,9 @@ private final class UsedCluster {
     guard parts.count == 3 ? status.contains("shard \(parts[1]): ") : isLogged else {
       throw CheckError("the node does not say what is damaged: \(status)")
     }
-    // The group log keeps its content under another name. Its writes may be added to the files.
+    // The write-ahead log keeps its content under another name. Its writes may be added to the files.
     let after = node.disk.dataFiles
-    for (old, file) in before.dataFiles where old.hasSuffix(".log") && (old == path || !before.hasGroupLog) {
+    for (old, file) in before.dataFiles where old.hasSuffix(".log") && (old == path || !before.hasWriteAheadLog) {
       // An intact segment loses its footer when the next one begins. `writtenBytes` then also leaves out the zeros with
       // which its last entry ends.
       let entries = file.writtenBytes.dropLast(old == path ? 0 : AppendFooter.size)
@@ -260,7 +260,7 @@ extension SimulatedDisk {
     folder(at: SimulationPlan.dataPath)?.allFiles.map { ($0.path, $0.folder.entries[$0.name] as! DiskContent) } ?? []
   }
 
-  fileprivate var hasGroupLog: Bool { folder(at: SimulationPlan.dataPath)?.entries["group-0.mark"] != nil }
+  fileprivate var hasWriteAheadLog: Bool { folder(at: SimulationPlan.dataPath)?.entries["group-0.mark"] != nil }
 }
 
 extension SimulatedCluster {

@@ -32,7 +32,7 @@ struct LimitScenarios {
       "edge.fanout.totalCacheBytes", "replica.snapshotEveryBytes", "replica.activeIndexBytes",
     ],
     "NodeSizes makes it small. With 1, each entry would cost several syncs.": [
-      "broker.groupLog.length", "broker.journal.segmentBytes", "broker.journal.firstReserveBytes",
+      "broker.writeAheadLog.length", "broker.journal.segmentBytes", "broker.journal.firstReserveBytes",
       "broker.journal.largestReserveBytes", "broker.journal.indexSaveBytes", "replica.snapshotEveryEntries",
     ],
     "NodeSizes makes it small. With 1, files would be read or sent byte by byte.": [

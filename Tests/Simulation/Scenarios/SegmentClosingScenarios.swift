@@ -3,14 +3,14 @@ import Journal
 import Testing
 
 @testable import Disks
-@testable import GroupLogs
+@testable import WAL
 @testable import Simulator
 
-/// A journal with its real writer and group log, on a disk that counts its syncs.
+/// A journal with its real writer and write-ahead log, on a disk that counts its syncs.
 private final class WrittenJournal {
   let disk = SimulatedDisk(capacity: 4 << 20)
   private(set) var log: JournalLog
-  private var commits: GroupCommit<GroupLogDirectory>
+  private var commits: RoundCommitter<WALDirectory>
   private var output = JournalOutput()
   private let root: DirectoryHandle
   private let key = JournalKey(group: 0, journal: 0)
@@ -21,9 +21,9 @@ private final class WrittenJournal {
     var files = JournalDisk(directory: directory)
     let opened = try JournalLog.open(disk: &files, settings: Self.settings)
     log = opened.log
-    var settings = GroupLogSettings()
+    var settings = WALSettings()
     (settings.length, settings.quickRounds) = (256 << 10, 0)
-    commits = GroupCommit(files: GroupLogDirectory(root: root), settings: settings)
+    commits = RoundCommitter(files: WALDirectory(root: root), settings: settings)
     commits.attach(ShardWriter(disk: JournalDisk(directory: directory), shard: ShardID(0), key: key))
   }
 
@@ -68,7 +68,7 @@ private final class WrittenJournal {
   func cutPower(seed: UInt64, replaysLog: Bool = true) throws -> Offset {
     var random = SeededGenerator(seed: seed)
     disk.restart(afterPowerLoss: true, &random)
-    if replaysLog { #expect(try GroupLogReplay.run(GroupLogDirectory(root: root)).inDoubt.isEmpty) }
+    if replaysLog { #expect(try WALReplay.run(WALDirectory(root: root)).inDoubt.isEmpty) }
     var files = JournalDisk(directory: try root.directory(of: ShardID(0)))
     let opened = try JournalLog.open(disk: &files, settings: Self.settings)
     let (isAccepting, durable) = (opened.log.isAccepting, opened.log.durable)
@@ -103,7 +103,7 @@ struct SegmentClosingScenarios {
     }
   }
 
-  @Test("The segments that a child inherits are complete without the group log", arguments: [0, 1, 2, 3] as [UInt64])
+  @Test("The segments that a child inherits are complete without the write-ahead log", arguments: [0, 1, 2, 3] as [UInt64])
   func inherited(seed: UInt64) throws {
     let journal = try WrittenJournal()
     for _ in 0..<4 { journal.append() }

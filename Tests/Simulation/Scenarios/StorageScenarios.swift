@@ -136,7 +136,7 @@ struct StorageScenarios {
       let broker = cluster.brokers[0]
       try cluster.fillSegments()
       cluster.kill(broker)
-      // Otherwise the replay of the group log would need the file.
+      // Otherwise the replay of the write-ahead log would need the file.
       cluster.start(broker)
       try cluster.wait(.seconds(5))
       try cluster.stop(broker)
@@ -322,7 +322,7 @@ struct StorageScenarios {
 extension SimulatedCluster {
   fileprivate static let filledMessages = 160
 
-  /// Publishes enough for several segments and snapshots, and waits until the group logs no longer have it.
+  /// Publishes enough for several segments and snapshots, and waits until the write-ahead logs no longer have it.
   fileprivate func fillSegments() throws {
     for round in 0..<Self.filledMessages / 8 {
       try publish((0..<8).map { "\(round)-\($0)-" + String(repeating: "x", count: 240) })

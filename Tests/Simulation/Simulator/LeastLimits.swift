@@ -1,7 +1,7 @@
 internal import Broker
 internal import Core
 internal import EdgeKit
-internal import GroupLogs
+internal import WAL
 internal import Journal
 internal import Links
 internal import Raft
@@ -74,11 +74,11 @@ enum LeastLimits {
   static var broker: Table<BrokerSettings> {
     [
       "readingThreads": \.readingThreads,
-      "groupLog.maximumRoundBytes": \.groupLog.maximumRoundBytes,
-      "groupLog.smallRoundBytes": \.groupLog.smallRoundBytes,
-      "groupLog.quickRounds": \.groupLog.quickRounds,
-      "groupLog.writebackBytes": \.groupLog.writebackBytes,
-      "groupLog.concurrentSyncs": \.groupLog.concurrentSyncs,
+      "writeAheadLog.maximumRoundBytes": \.writeAheadLog.maximumRoundBytes,
+      "writeAheadLog.smallRoundBytes": \.writeAheadLog.smallRoundBytes,
+      "writeAheadLog.quickRounds": \.writeAheadLog.quickRounds,
+      "writeAheadLog.writebackBytes": \.writeAheadLog.writebackBytes,
+      "writeAheadLog.concurrentSyncs": \.writeAheadLog.concurrentSyncs,
       "journal.indexSpacingBytes": \.journal.indexSpacingBytes,
       "journal.indexNodeBytes": \.journal.indexNodeBytes,
       "journal.smallestIndexingBytes": \.journal.smallestIndexingBytes,

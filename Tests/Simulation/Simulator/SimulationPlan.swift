@@ -1,7 +1,7 @@
 internal import Broker
 public import Core
 internal import EdgeKit
-internal import GroupLogs
+internal import WAL
 internal import Hosting
 internal import Journal
 internal import MQTT
@@ -228,7 +228,7 @@ public struct SimulationPlan: Sendable {
     sizes.callsPerRead = [1024, 1, 5][Int(seed / 3 % 3)]
     sizes.window = draw(500, 4 << 10, 64 << 10)
     sizes.snapshotEveryEntries = draw(50, 300, 2000)
-    sizes.groupLog = draw(16 << 10, 40 << 10, 128 << 10)
+    sizes.writeAheadLog = draw(16 << 10, 40 << 10, 128 << 10)
     sizes.checkpointAfter = .seconds(draw(1, 10, 60))
     network = NetworkConditions(
       loss: draw(0, 0, 10, 100, 1000), duplication: draw(0, 0, 50, 500), stragglers: draw(0, 0, 20, 200),
@@ -308,7 +308,7 @@ public struct SimulationPlan: Sendable {
       meanFaultMilliseconds = draw(500, 1500)
       faultDurationPercent = draw(20, 50)
       setFaults([
-        .kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedGroupLog: 4,
+        .kill: 2, .allPowerCut: 4, .powerCut: 2, .isolation: 3, .shortFile: 4, .bitRot: 4, .damagedWriteAheadLog: 4,
         .stalledDisk: 1, .damagedState: 6,
       ])
     case 4:
@@ -331,7 +331,7 @@ public struct SimulationPlan: Sendable {
       setFaults([
         .kill: 2, .allPowerCut: 3, .powerCut: 2, .isolation: 3, .shortFile: 1, .missingFile: 1, .bitRot: 2,
         .lostVote: 1, .damagedSnapshot: 1,
-        .damagedGroupLog: 3,
+        .damagedWriteAheadLog: 3,
       ])
     case 5...8:
       // A replaced disk is a lost disk, so no other disk is damaged.
@@ -479,8 +479,8 @@ struct NodeSizes {
   var snapshotEveryEntries = 400
   /// The size of the logs for each of the first shards, if it is smaller than `--retention` can make it.
   var logBytes: Int?
-  var groupLog = 24 << 10
-  /// How long a group log may contain writes that are not synced in their own files.
+  var writeAheadLog = 24 << 10
+  /// How long a write-ahead log may contain writes that are not synced in their own files.
   var checkpointAfter = TimeSpan.seconds(1)
   var checkPause = TimeSpan.seconds(20)
   var segment = 32 << 10
@@ -493,11 +493,11 @@ struct NodeSizes {
 
   var hasFewCallsPerRead: Bool { callsPerRead < NodeSizes().callsPerRead || least.contains("callsPerRead") }
 
-  /// With the small sizes, most rounds of the writer begin a segment or empty the group log, which takes dozens of
+  /// With the small sizes, most rounds of the writer begin a segment or empty the write-ahead log, which takes dozens of
   /// syncs. No real broker does that.
   mutating func makeRoomForSlowDisks() {
     segment = 512 << 10
-    groupLog = 1 << 20
+    writeAheadLog = 1 << 20
     checkpointAfter = .seconds(10)
     snapshotEveryEntries = 2000
   }
@@ -526,8 +526,8 @@ struct NodeSizes {
 
   func adjust(_ settings: inout BrokerSettings) {
     if hasShortTurns { (settings.jobTime, settings.commitTime) = (.zero, .zero) }
-    settings.groupLog.length = groupLog
-    settings.groupLog.checkpointAfter = checkpointAfter
+    settings.writeAheadLog.length = writeAheadLog
+    settings.writeAheadLog.checkpointAfter = checkpointAfter
     settings.journal.segmentBytes = segment
     settings.journal.firstReserveBytes = segment / 8
     settings.journal.largestReserveBytes = segment / 4

@@ -1,6 +1,6 @@
 """Turns the data directory of a killed broker into what a power failure would have left.
 
-Writes that went through the group log reach the shards' files without a sync. They survive a kill in the page cache, but may be lost in a
+Writes that went through the write-ahead log reach the shards' files without a sync. They survive a kill in the page cache, but may be lost in a
 power failure. `cut_power` therefore reverts them.
 """
 
@@ -11,7 +11,7 @@ SECTOR, SECTOR_HEADER, FIRST_ROUND = 512, 24, 8192
 SEGMENT = 1
 
 
-class GroupLog:
+class WriteAheadLog:
     def __init__(self, data, thread=0):
         self.path = pathlib.Path(data, f"group-{thread}.log")
         self.mark = self.path.with_suffix(".mark")
@@ -54,7 +54,7 @@ class GroupLog:
 
 
 def durable_marks(data):
-    """Returns the contents of the shards' `durable.mark` files. They are written through the group log too."""
+    """Returns the contents of the shards' `durable.mark` files. They are written through the write-ahead log too."""
     return {path: path.read_bytes() for path in pathlib.Path(data, "shards").glob("*/durable.mark")}
 
 
@@ -62,7 +62,7 @@ def cut_power(data, earlier):
     """Reverts everything in the shards' files that was written since `earlier` and not synced. Returns the number of changed files."""
     for path, mark in earlier.items():
         path.write_bytes(mark)
-    log, first = GroupLog(data), {}
+    log, first = WriteAheadLog(data), {}
     for shard, kind, offset, position, written in log.writes():
         if kind == SEGMENT:
             name = f"{offset:020}.log"

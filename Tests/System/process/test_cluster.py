@@ -10,7 +10,7 @@ import pytest
 
 from harness.cluster import Cluster, run_to_exit
 from harness.node import BINARY, until
-from harness.powercut import GroupLog
+from harness.powercut import WriteAheadLog
 from harness.workload import Workload
 
 
@@ -160,7 +160,7 @@ class FailureTests(unittest.TestCase):
             for number in range(50):
                 cluster.edges[0].publish("rot", f"message {number}")
             broker = cluster.leader_of(shard)
-            # Do not kill the broker: it would replay the write from its group log at the start and hide the damage.
+            # Do not kill the broker: it would replay the write from its write-ahead log at the start and hide the damage.
             broker.terminate()
             path = next(file for file in sorted(os.listdir(f"{broker.data}/shards/{shard}")) if file.endswith(".log"))
             with open(f"{broker.data}/shards/{shard}/{path}", "r+b") as segment:
@@ -172,14 +172,14 @@ class FailureTests(unittest.TestCase):
             broker.wait_for_event("repaired")
             self.assertIn("corrupt", broker.whole_log())
             cluster.wait_healthy()
-            # Writes to several shards go to the group log first. A killed broker leaves it behind.
+            # Writes to several shards go to the write-ahead log first. A killed broker leaves it behind.
             many = [f"many/{number}" for number in range(32)]
             for turn in range(20):
                 events = json.dumps([{"topic": topic, "data": turn} for topic in many])
                 status, _, response = cluster.edges[1].request("POST", "/v1/publish", body=events.encode())
                 self.assertEqual(status, 200, response)
             broker.kill()
-            group = GroupLog(broker.data)
+            group = WriteAheadLog(broker.data)
             place = group.rounds()[0][0] + 100
             with open(group.path, "r+b") as log:
                 log.seek(place)
@@ -187,7 +187,7 @@ class FailureTests(unittest.TestCase):
                 log.seek(place)
                 log.write(bytes([byte ^ 1]))
             broker.start(wait=False)
-            broker.wait_for_event("group-log", "error", "group-0.log")
+            broker.wait_for_event("write-ahead-log", "error", "group-0.log")
             until(
                 lambda: all(
                     [replica["role"] for replica in shard["replicas"]] == ["voter"] * 3

@@ -15,7 +15,7 @@ class DeletionTests(unittest.TestCase):
     def test_every_file(self):
         """Deleted messages, values and topic names leave every file, also if they had expired or had keys"""
         with Node("--shards", "1") as node:
-            # Small messages in quick succession go through the group log.
+            # Small messages in quick succession go through the write-ahead log.
             for number in range(60):
                 node.publish("users/secret-ann/orders", f"secret-order {number}", {"Idempotency-Key": str(number)})
             node.publish("users/secret-ann/name", "secret-name", method="PUT")

@@ -11,7 +11,7 @@ import unittest
 
 from harness.cluster import Cluster, run_to_exit, is_balanced
 from harness.node import Node, until
-from harness.powercut import GroupLog, cut_power, durable_marks
+from harness.powercut import WriteAheadLog, cut_power, durable_marks
 
 TOPICS = [f"many/{number}" for number in range(32)]
 
@@ -62,12 +62,12 @@ class ClusterTests(unittest.TestCase):
             whole.kill()
             for broker in (damaged, whole):
                 self.assertGreater(
-                    cut_power(broker.data, earlier[broker]), 8, "too few files changed through the group log"
+                    cut_power(broker.data, earlier[broker]), 8, "too few files changed through the write-ahead log"
                 )
-            damage(GroupLog(damaged.data))
+            damage(WriteAheadLog(damaged.data))
             damaged.start(wait=False)
             lagging.start(wait=False)
-            found = re.search(r' shards="?([0-9 ]+)', damaged.wait_for_event("group-log", "error", "group-0.log"))
+            found = re.search(r' shards="?([0-9 ]+)', damaged.wait_for_event("write-ahead-log", "error", "group-0.log"))
             affected = {int(shard) for shard in found[1].split()}
             # If a shard that lost messages accepted new ones now, they would get the offsets of the lost ones.
             acknowledged, deadline = {}, time.monotonic() + 5
@@ -90,11 +90,11 @@ class ClusterTests(unittest.TestCase):
         self.check(lambda log: log.flip_bit_of_last_message())
 
     def test_shortened(self):
-        """A truncated group log loses no message"""
+        """A truncated write-ahead log loses no message"""
         self.check(shorten)
 
     def test_deleted(self):
-        """A deleted group log loses no message"""
+        """A deleted write-ahead log loses no message"""
         self.check(lambda log: log.path.unlink())
 
     def test_joined_later(self):
@@ -107,7 +107,7 @@ class ClusterTests(unittest.TestCase):
             until(lambda: is_balanced(edge, names), 60, "broker-4 to get its replicas")
             publish(edge, range(20))
             fourth.kill()
-            GroupLog(fourth.data).flip_bit_of_last_message()
+            WriteAheadLog(fourth.data).flip_bit_of_last_message()
             fourth.start(wait=False)
             fourth.wait_for_event("repaired")
             until(lambda: is_balanced(edge, names), 60, "broker-4 to have all its replicas again")
@@ -120,15 +120,15 @@ class ClusterTests(unittest.TestCase):
 
 class StandaloneTests(unittest.TestCase):
     def test_standalone(self):
-        """A standalone node starts with a damaged group log, serves all readable messages, and refuses publishes to shards that may have lost some"""
-        # Only writes to several shards go through the group log.
+        """A standalone node starts with a damaged write-ahead log, serves all readable messages, and refuses publishes to shards that may have lost some"""
+        # Only writes to several shards go through the write-ahead log.
         with Node(shards=16) as node:
             publish(node, range(20))
             # The last write belongs to a single shard, so the damage affects only this one.
             self.assertEqual(node.request("POST", f"/v1/topics/{TOPICS[0]}", body=b"message 20")[0], 200)
             node.kill()
-            GroupLog(node.data).flip_bit_of_last_message()
-            for event in ("group-log", "corrupt"):  # The restriction persists after a restart.
+            WriteAheadLog(node.data).flip_bit_of_last_message()
+            for event in ("write-ahead-log", "corrupt"):  # The restriction persists after a restart.
                 reports = len(node.events(event, "error", "group-0.log"))
                 node.start(wait=False)
                 node.wait_for_event(event, "error", "group-0.log", count=reports + 1)
@@ -172,13 +172,13 @@ class FormatTests(unittest.TestCase):
             node.start()
             self.assertEqual(len(node.json(f"/v1/events?topic={TOPICS[0]}&since=earliest")["events"]), 3)
 
-    def test_newer_group_log(self):
-        """A group log from a newer release is refused too, and not reported as damaged"""
-        # Only writes to several shards go through the group log.
+    def test_newer_write_ahead_log(self):
+        """A write-ahead log from a newer release is refused too, and not reported as damaged"""
+        # Only writes to several shards go through the write-ahead log.
         with Node(shards=16) as node:
             publish(node, range(3))
             node.kill()
-            path = GroupLog(node.data).path
+            path = WriteAheadLog(node.data).path
             log = bytearray(path.read_bytes())
             for head in (0, 4096):
                 log[head + 12] = 3

@@ -95,7 +95,7 @@ def test_broker_that_the_majority_needs_with_every_small_file_damaged():
 @pytest.mark.parametrize("brokers", [1, 3])
 def test_failing_syncs_pass(brokers):
     """While all syncs fail, the status says so. Afterwards publishing returns without a restart, and nothing is lost"""
-    # Only writes to several shards go through the group log.
+    # Only writes to several shards go through the write-ahead log.
     with FaultyCluster(brokers=brokers, edges=1, shards=4) as cluster:
         edge = cluster.edges[0]
         for error in (errno.EIO, errno.ENOSPC):

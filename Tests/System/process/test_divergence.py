@@ -126,7 +126,7 @@ class DivergenceTests(unittest.TestCase):
                 30,
                 "the status to report the diverged shard",
             )[0]
-            # Kill it, so that the newest messages may be in the group log only.
+            # Kill it, so that the newest messages may be in the write-ahead log only.
             second.kill()
             before = contents(second.data)
             exported = tidings(*advice(text, "export"))

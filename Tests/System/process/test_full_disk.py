@@ -106,7 +106,7 @@ class StandaloneTests(unittest.TestCase):
 
     def test_start(self):
         """A node starts on a disk without a free byte, and a smaller retention makes space"""
-        # The start after a crash releases the space of the group log, but `memory` has none.
+        # The start after a crash releases the space of the write-ahead log, but `memory` has none.
         for stop, durability in ((Node.kill, "memory"), (Node.terminate, "fsync")):
             options = (*SMALL, "--durability", durability)
             with self.subTest(durability), SmallDisk(40) as disk, Node(*options, data=disk.data, shards=16) as node:

@@ -1,6 +1,6 @@
 """Kills a node again and again while clients publish and subscribe, and checks that no acknowledged message is lost.
 
-The nodes have several shards, because only writes to several go through the group log.
+The nodes have several shards, because only writes to several go through the write-ahead log.
 """
 
 import http.client

@@ -10,7 +10,7 @@ import pytest
 
 from harness.cluster import Cluster, is_balanced
 from harness.node import BINARY, Node, until
-from harness.powercut import GroupLog, cut_power, durable_marks
+from harness.powercut import WriteAheadLog, cut_power, durable_marks
 from harness.splitting import split
 from harness.stored import JSON, by_topic, consume, read, run, succeed
 
@@ -82,7 +82,7 @@ def test_one_broker_of_three_becomes_a_new_cluster(tmp_path):
         cursor = edge.publish("state/kitchen", "the last value", method="PUT")["cursor"]
         survivor.kill()
         other.kill()
-        # Now the last value is in the group log only, and no mark says that it was committed.
+        # Now the last value is in the write-ahead log only, and no mark says that it was committed.
         assert cut_power(survivor.data, marks) > 0
         assert not any(
             b"the last value" in path.read_bytes() for path in pathlib.Path(survivor.data).glob("shards/*/*.log")
@@ -176,9 +176,9 @@ def test_each_shard_comes_from_its_newest_replica(remains, tmp_path):
     assert set() < set(restore(tmp_path / "c", "--accept-loss", current)[1]) < set(remains.all)
 
 
-def test_a_damaged_group_log_is_reported_unless_another_broker_is_intact(remains, tmp_path):
+def test_a_damaged_write_ahead_log_is_reported_unless_another_broker_is_intact(remains, tmp_path):
     current, other = remains.copy("current", tmp_path), remains.copy("other", tmp_path)
-    GroupLog(current).path.unlink()
+    WriteAheadLog(current).path.unlink()
     assert f"{current}: group-0.log is damaged" in refuse(
         "--accept-loss", "restore", "--replace", "--data", tmp_path / "data", current
     )

@@ -6,7 +6,7 @@ import Streams
 import TestSupport
 import Testing
 
-@testable import GroupLogs
+@testable import WAL
 @testable import Journal
 @testable import Raft
 @testable import Replica
@@ -97,11 +97,11 @@ import Testing
     try samples.finish()
   }
 
-  @Test("The files of a group log keep their bytes")
-  func formatSamplesOfGroupLog() throws {
-    var samples = try FormatSamples("group-log")
-    samples.check("header", GroupLogFormat.header(epoch: 3, length: 1 << 20))
-    samples.check("mark", GroupLogMark(epoch: 3, round: 4).encoded)
+  @Test("The files of a write-ahead log keep their bytes")
+  func formatSamplesOfWriteAheadLog() throws {
+    var samples = try FormatSamples("write-ahead-log")
+    samples.check("header", WALFormat.header(epoch: 3, length: 1 << 20))
+    samples.check("mark", WALMark(epoch: 3, round: 4).encoded)
     let files: [JournalFileName] = [
       .segment(Offset(11)), .index(Offset(12)), .snapshot(Offset(13)), .mark, .hardState, .doubt, .divergence,
     ]

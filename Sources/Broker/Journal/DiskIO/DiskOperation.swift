@@ -13,7 +13,7 @@ public enum DiskOperation: Hashable, Sendable {
   case reserve(JournalFileName, upTo: Int)
   case write(JournalFileName, at: Int, Bytes)
   case sync(JournalFileName)
-  /// Truncates the file to this length, durably. Afterwards, neither it nor a released file needs the group log.
+  /// Truncates the file to this length, durably. Afterwards, neither it nor a released file needs the write-ahead log.
   case truncate(JournalFileName, to: Int)
   /// Frees the space beyond this length, now or later. A power cut can bring it back. All writes to the file must have
   /// been completed, and only a `truncate` lets it get further ones.

@@ -66,7 +66,7 @@ extension JournalLog {
   /// Saves the Raft term and vote. This is allowed during a reset, too.
   ///
   /// The file is smaller than a sector, so it is overwritten in place, and the votes of all shards share one sync of
-  /// the group log. Replacing it would take two syncs for each shard, and on a slow disk the elections would time out
+  /// the write-ahead log. Replacing it would take two syncs for each shard, and on a slow disk the elections would time out
   /// before the votes are saved.
   public mutating func saveHardState(_ state: HardState, into output: inout JournalOutput) {
     precondition(failure == nil && (damage == nil || isResetting))

@@ -42,7 +42,7 @@ extension JournalLog {
   }
 
   /// Whether a segment is still being closed, and so cannot be shared yet. Until closing has truncated the file, some
-  /// of its writes may exist only in the group log. After a crash, they would be replayed into this journal's directory
+  /// of its writes may exist only in the write-ahead log. After a crash, they would be replayed into this journal's directory
   /// but not into the child's.
   private var isClosingSegment: Bool {
     for index in 0..<pendingBatches.count { if case .close = pendingBatches[index].purpose { return true } }

@@ -96,7 +96,7 @@ extension Recovery {
       deniedSpace = SpaceRequest(segment: number, upTo: reserved, isNewFile: false)
       return false
     }
-    // The replay of the group log takes a write beyond the end of a file for damage, so a power cut must not take the
+    // The replay of the write-ahead log takes a write beyond the end of a file for damage, so a power cut must not take the
     // new size back.
     try disk.perform(.sync(segment.file))
     segments[number].reserved = reserved

@@ -10,7 +10,7 @@ internal import ShardAPI
 /// `ProofRequest` along the same path as its publishes, and the leader confirms it only after a recent commit.
 ///
 /// If nobody publishes, the leader runs a test round instead: a majority of up-to-date voters each write and sync the
-/// log's mark, through the same threads and group log as real entries. Appending a real entry would prove little more.
+/// log's mark, through the same threads and write-ahead log as real entries. Appending a real entry would prove little more.
 /// It would also make the log of an idle shard grow for ever, and once retention deleted those entries, an old cursor
 /// would get a gap notice although no message is missing.
 ///

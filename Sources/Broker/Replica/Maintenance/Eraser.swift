@@ -33,8 +33,8 @@ final class Eraser {
   /// One record of a deleted topic decides. The others are commands, or have names whose hashes collide.
   private static var recordsPerSearch: Int { 64 }
 
-  /// The group log keeps a copy of each write for up to 40 s.
-  private static var timeInGroupLog: TimeSpan { .seconds(45) }
+  /// The write-ahead log keeps a copy of each write for up to 40 s.
+  private static var timeInWriteAheadLog: TimeSpan { .seconds(45) }
 
   private enum Purpose { case searching, erasing, cleaning, surveying }
 
@@ -74,8 +74,8 @@ final class Eraser {
   private var surveyedRules = RetentionRules()
   /// Where the last pass for deleted messages began, until the disk has its result.
   private var erasedFrom: Offset?
-  /// When the group log no longer has anything from before the newest command.
-  private var leavesGroupLogAt = Instant.zero
+  /// When the write-ahead log no longer has anything from before the newest command.
+  private var leavesWriteAheadLogAt = Instant.zero
   /// Set when there is enough to clean, until no segment is worth it.
   var isCleaning = false
 
@@ -94,7 +94,7 @@ final class Eraser {
 
   /// Whether data that the commands so far allow to be erased can still be on the disk.
   func isPending(at now: Instant) -> Bool {
-    store.state.deletions.commands != commands || range != nil || now < leavesGroupLogAt
+    store.state.deletions.commands != commands || range != nil || now < leavesWriteAheadLogAt
       || (erasedFrom != nil && store.log.isReplacingSegment)
   }
 
@@ -185,7 +185,7 @@ final class Eraser {
     commands = deletions.commands
     erasableUpTo = erasable.upperBound
     commandOffset = store.committed
-    leavesGroupLogAt = now + Self.timeInGroupLog
+    leavesWriteAheadLogAt = now + Self.timeInWriteAheadLog
   }
 
   func abandonPass() {

@@ -1,6 +1,6 @@
 internal import Core
 internal import Disks
-internal import GroupLogs
+internal import WAL
 internal import Journal
 internal import Logging
 
@@ -20,11 +20,11 @@ extension Log {
       ["error": LogValue("\(cause)")])
   }
 
-  func logDamage(in replay: GroupLogReplayResult) {
+  func logDamage(in replay: WALReplayResult) {
     for each in replay.damaged {
       let shards = each.shards.map { "\($0)" }.joined(separator: " ")
       error(
-        "group-log",
+        "write-ahead-log",
         "\(each.name) is damaged, so these shards may lack their newest messages. In a cluster, this broker copies them from the others."
           + " Without other replicas, they can be read but refuse publishes: see 'Damage' in docs/operate/operations.md.",
         [
@@ -38,10 +38,10 @@ extension Log {
     switch event {
     case .logFailed(let cause):
       error(
-        "group-log",
-        "The group log cannot be used, so each shard syncs its own files until it can. Publishing is slower, but no data is lost.",
+        "write-ahead-log",
+        "The write-ahead log cannot be used, so each shard syncs its own files until it can. Publishing is slower, but no data is lost.",
         ["error": LogValue(cause)])
-    case .logRestarted: info("group-log", "The group log is in use again.")
+    case .logRestarted: info("write-ahead-log", "The write-ahead log is in use again.")
     case .logReplayed(let replay): logDamage(in: replay)
     case .shortage(let cause):
       warning(

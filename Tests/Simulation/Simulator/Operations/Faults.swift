@@ -33,7 +33,7 @@ public enum FaultKind: String, CaseIterable, Sendable {
   case damagedSnapshot = "damaged snapshot"
   case lostVote = "lost vote"
   case silentDamage = "old file damaged while the broker runs"
-  case damagedGroupLog = "damaged group log"
+  case damagedWriteAheadLog = "damaged write-ahead log"
 }
 
 /// Injects random faults, and ends them after a while.
@@ -119,7 +119,7 @@ extension SimulatedCluster {
     case .damagedState: return damageFileBesideLogs(of: broker)
     case .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote: return damageFile(kind)
     case .silentDamage: return damageOldFile()
-    case .damagedGroupLog: return damageGroupLog()
+    case .damagedWriteAheadLog: return damageWriteAheadLog()
     }
     return true
   }
@@ -279,14 +279,14 @@ extension SimulatedCluster {
     return true
   }
 
-  /// Damages the group log of a broker, which contains its newest writes for all shards. This happens at a random
+  /// Damages the write-ahead log of a broker, which contains its newest writes for all shards. This happens at a random
   /// moment, or at the worst one: another broker is isolated for a while, so that the rest acknowledges messages
   /// without it. Then the rest loses power.
-  private func damageGroupLog() -> Bool {
+  private func damageWriteAheadLog() -> Bool {
     guard let broker = damageableBroker else { return false }
     guard random.below(2) == 0, network.partitions.isEmpty, let lagging = pick(brokers.filter { $0 !== broker }) else {
       _ = crash(broker, cuttingPower: random.below(2) == 0)
-      return corruptGroupLog(of: broker)
+      return corruptWriteAheadLog(of: broker)
     }
     let span = TimeSpan.milliseconds(500 + random.below(4000))
     separate([lagging], from: brokers, for: span)
@@ -298,13 +298,13 @@ extension SimulatedCluster {
         kill(other, cuttingPower: true)
         after(.milliseconds(other === broker ? 100 : 4000 + random.below(4000))) { self.start(other) }
       }
-      _ = corruptGroupLog(of: broker)
+      _ = corruptWriteAheadLog(of: broker)
       if random.below(2) == 0 { after(.milliseconds(300 + random.below(1000))) { self.crashIfInjecting(broker) } }
     }
     return true
   }
 
-  private func corruptGroupLog(of broker: SimulatedMachine) -> Bool {
+  private func corruptWriteAheadLog(of broker: SimulatedMachine) -> Bool {
     // Damage to the mark alone does no harm. The last bytes of the log are the newest writes.
     let choices: [(FaultKind, String, Int)] = [
       (.missingFile, ".log", .max), (.shortFile, ".log", .max), (.bitRot, ".mark", .max), (.bitRot, ".log", .max),

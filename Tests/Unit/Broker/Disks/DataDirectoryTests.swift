@@ -1,7 +1,7 @@
 import Core
 import Disks
 import Glibc
-import GroupLogs
+import WAL
 import Journal
 import Linux
 import Testing
@@ -144,8 +144,8 @@ import Testing
     }
   }
 
-  @Test("A node starts with a damaged group log, keeps the log, and marks all affected shards as in doubt")
-  func damagedGroupLog() throws {
+  @Test("A node starts with a damaged write-ahead log, keeps the log, and marks all affected shards as in doubt")
+  func damagedWriteAheadLog() throws {
     let temporary = TemporaryDirectory()
     do {
       let directory = try open(temporary.path)

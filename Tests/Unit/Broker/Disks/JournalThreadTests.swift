@@ -4,7 +4,7 @@ import Glibc
 import Journal
 import Synchronization
 import Hosting
-import GroupLogs
+import WAL
 import Linux
 import Testing
 
@@ -33,7 +33,7 @@ import Testing
 
   /// Submits batches for a group with a single journal.
   struct Port {
-    let group: JournalGroup
+    let group: JournalSet
 
     @discardableResult
     func submit(_ batches: [DiskBatch]) -> Bool { group.submit(batches.map { JournalBatch(journal: 1, $0) }) }

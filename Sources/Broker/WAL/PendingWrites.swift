@@ -1,7 +1,7 @@
 package import Core
 internal import Journal
 
-/// The writes in a group log that are not in the files yet, for tools that read a data directory without starting a
+/// The writes in a write-ahead log that are not in the files yet, for tools that read a data directory without starting a
 /// node. Changes nothing.
 package struct PendingWrites {
   /// In the order in which they must be applied.
@@ -10,14 +10,14 @@ package struct PendingWrites {
   package private(set) var isDamaged: Bool
 
   /// Reads a log and its mark. Pass nil for a file that does not exist.
-  package init(log: Bytes?, mark: Bytes?) throws(GroupLogVersionError) {
+  package init(log: Bytes?, mark: Bytes?) throws(WALVersionError) {
     guard let log else {
       isDamaged = mark != nil
       return
     }
-    let known = try mark?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogMark.read(bytes) }
-    let contents = try log.withUnsafeBytes { bytes throws(GroupLogVersionError) in
-      try GroupLogContents(of: bytes, mark: known)
+    let known = try mark?.withUnsafeBytes { bytes throws(WALVersionError) in try WALMark.read(bytes) }
+    let contents = try log.withUnsafeBytes { bytes throws(WALVersionError) in
+      try WALContents(of: bytes, mark: known)
     }
     isDamaged = contents.damage != nil
     for each in contents.writes {

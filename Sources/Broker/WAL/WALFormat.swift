@@ -1,7 +1,7 @@
 package import Core
 internal import Journal
 
-/// The file format of a group log, version 2.
+/// The file format of a write-ahead log, version 2.
 ///
 /// ```
 ///     0  header    both copies are written at every reset; one readable copy is enough
@@ -15,7 +15,7 @@ internal import Journal
 ///        24 488 bytes of the round's writes; zeroes after the last
 /// write   0 u16 shard  2 u8 kind of file, 0 after the last  3 u8 zero  4 u32 length  8 u64 file's offset  16 u64 position  24 bytes
 /// ```
-enum GroupLogFormat {
+enum WALFormat {
   static let sector = 512
   static let headerPositions = [0, 4096]
   static let roundsBegin = 8192
@@ -70,7 +70,7 @@ enum GroupLogFormat {
 
   /// The newer copy of the header; nil if both are unreadable. After an interrupted reset the copies may differ. The
   /// newer one then means that the rounds of the older epoch are durable in the files.
-  static func readHeader(of log: UnsafeRawBufferPointer) throws(GroupLogVersionError) -> Header? {
+  static func readHeader(of log: UnsafeRawBufferPointer) throws(WALVersionError) -> Header? {
     var newest: Header?
     for position in headerPositions where log.count >= position + sector {
       let bytes = UnsafeRawBufferPointer(rebasing: log[position..<position + sector])
@@ -80,20 +80,20 @@ enum GroupLogFormat {
     return newest
   }
 
-  private static func decodeHeader(in bytes: UnsafeRawBufferPointer) throws(GroupLogVersionError) -> Header? {
+  private static func decodeHeader(in bytes: UnsafeRawBufferPointer) throws(WALVersionError) -> Header? {
     guard bytes.number(0, UInt64.self) == magic else { return nil }
     let found = bytes.number(12, UInt32.self)
     let sum = bytes.number(8, UInt32.self)
     // The checksum covers the whole sector in every version. So another version can be distinguished from damage.
     guard sum == CRC32C.of(UnsafeRawBufferPointer(rebasing: bytes[12...])) else { return nil }
-    guard found == version else { throw GroupLogVersionError(version: found) }
+    guard found == version else { throw WALVersionError(version: found) }
     guard let length = Int(exactly: bytes.number(24, UInt64.self)) else { return nil }
     return Header(epoch: bytes.number(16, UInt64.self), length: length)
   }
 }
 
 /// The file has a newer format than this release supports. This is not damage, and nothing may be changed.
-package struct GroupLogVersionError: Error, Hashable {
+package struct WALVersionError: Error, Hashable {
   package var version: UInt32
 }
 

@@ -2,7 +2,7 @@ import Core
 import Journal
 import Testing
 
-@testable import GroupLogs
+@testable import WAL
 
 /// A log with three rounds after a power cut. The disk has only what was synced, and the tests check the next start.
 private struct CrashedLog {
@@ -16,9 +16,9 @@ private struct CrashedLog {
 
   init(rounds: Int = 3, marks: Bool = false, length: Int = length) throws {
     for shard in Self.shards { try virtualDisk.perform(.create(Self.segment, reserve: 8192), of: shard) }
-    var settings = GroupLogSettings()
-    settings.length = GroupLogFormat.roundsBegin + (12 << 10)
-    var commits = GroupCommit(files: virtualDisk, settings: settings)
+    var settings = WALSettings()
+    settings.length = WALFormat.roundsBegin + (12 << 10)
+    var commits = RoundCommitter(files: virtualDisk, settings: settings)
     for shard in Self.shards {
       let key = JournalKey(group: 0, journal: shard.index)
       commits.attach(
@@ -46,7 +46,7 @@ private struct CrashedLog {
     Bytes([UInt8](repeating: UInt8(1 + round * 16 + shard.index), count: length))
   }
 
-  func replay() throws(GroupLogError) -> GroupLogReplayResult { try GroupLogReplay.run(virtualDisk) }
+  func replay() throws(WALError) -> WALReplayResult { try WALReplay.run(virtualDisk) }
 
   func contains(_ round: Int, _ shard: ShardID, _ length: Int = length) -> Bool {
     let file = virtualDisk.contents(.journal(shard, Self.segment)) ?? []
@@ -57,11 +57,11 @@ private struct CrashedLog {
 
   func isInDoubt(_ shard: ShardID) -> Bool { virtualDisk.contents(.journal(shard, .doubt)) != nil }
   var sectors: Int {
-    (virtualDisk.contents(Self.log)!.lastIndex { $0 != 0 }! + 1 - GroupLogFormat.roundsBegin + 511) / 512
+    (virtualDisk.contents(Self.log)!.lastIndex { $0 != 0 }! + 1 - WALFormat.roundsBegin + 511) / 512
   }
 }
 
-@Suite("Damaged group logs") struct DamageTests {
+@Suite("Damaged write-ahead logs") struct DamageTests {
   @Test("At the next start, the logged writes of all shards are applied to their files")
   func replay() throws {
     let scene = try CrashedLog()
@@ -79,7 +79,7 @@ private struct CrashedLog {
       let scene = try CrashedLog(rounds: 2)
       try scene.virtualDisk.write(CrashedLog.log, longer, at: 0)
       scene.virtualDisk.powerCutAt = scene.virtualDisk.operations + operation
-      let error = try #require(throws: GroupLogError.self) { try scene.replay() }
+      let error = try #require(throws: WALError.self) { try scene.replay() }
       #expect("\(error)".contains("\(PowerLossDisk.off)"))
       scene.virtualDisk.discardUnsynced()
       scene.virtualDisk.cutPower()
@@ -95,7 +95,7 @@ private struct CrashedLog {
     #expect(sectors == 2 || sectors == 3)
     for mix in 0..<(1 << sectors) - 1 {
       let scene = try CrashedLog()
-      let begin = GroupLogFormat.roundsBegin + 2 * sectors * 512
+      let begin = WALFormat.roundsBegin + 2 * sectors * 512
       scene.virtualDisk.modify(CrashedLog.log) { log in
         for sector in 0..<sectors where mix & 1 << sector == 0 {
           for place in 0..<512 { log[begin + sector * 512 + place] = 0 }
@@ -111,7 +111,7 @@ private struct CrashedLog {
     let sectors = try CrashedLog(rounds: 1).sectors
     for place in stride(from: 0, to: 3 * sectors * 512, by: 37) {
       let scene = try CrashedLog()
-      scene.virtualDisk.modify(CrashedLog.log) { $0[GroupLogFormat.roundsBegin + place] ^= 1 << UInt8(place % 8) }
+      scene.virtualDisk.modify(CrashedLog.log) { $0[WALFormat.roundsBegin + place] ^= 1 << UInt8(place % 8) }
       let finding = try scene.replay()
       #expect(finding.damaged.count == 1 && !finding.inDoubt.isEmpty, "byte \(place)")
       for shard in CrashedLog.shards where !scene.isInDoubt(shard) {
@@ -130,7 +130,7 @@ private struct CrashedLog {
   func flippedBitOfOneShard() throws {
     let scene = try CrashedLog(length: 900)
     // The third sector only contains part of the second shard's 900 bytes.
-    scene.virtualDisk.modify(CrashedLog.log) { $0[GroupLogFormat.roundsBegin + 2 * 512 + 100] ^= 4 }
+    scene.virtualDisk.modify(CrashedLog.log) { $0[WALFormat.roundsBegin + 2 * 512 + 100] ^= 4 }
     #expect(try scene.replay().inDoubt == [ShardID(1)])
     #expect(!scene.isInDoubt(ShardID(0)) && scene.isInDoubt(ShardID(1)) && !scene.isInDoubt(ShardID(2)))
   }
@@ -142,7 +142,7 @@ private struct CrashedLog {
       ("shorter", { $0.modify(CrashedLog.log) { $0.removeLast(4096) } }),
       ("empty", { $0.modify(CrashedLog.log) { $0 = [] } }),
       ("headless", { $0.modify(CrashedLog.log) { for place in [20, 4096 + 20] { $0[place] ^= 1 } } }),
-      ("blank", { $0.modify(CrashedLog.log) { for place in GroupLogFormat.roundsBegin..<$0.count { $0[place] = 0 } } }),
+      ("blank", { $0.modify(CrashedLog.log) { for place in WALFormat.roundsBegin..<$0.count { $0[place] = 0 } } }),
     ]
     for (name, change) in changes {
       let scene = try CrashedLog(marks: true)
@@ -186,7 +186,7 @@ private struct CrashedLog {
     for file in [CrashedLog.log, CrashedLog.mark] {
       let scene = try CrashedLog()
       scene.virtualDisk.modify(file) { bytes in
-        for start in GroupLogFormat.headerPositions {
+        for start in WALFormat.headerPositions {
           bytes[start + 12] = 9
           let sum = bytes[start + 12..<start + 512].withUnsafeBytes { CRC32C.of($0) }
           for byte in 0..<4 { bytes[start + 8 + byte] = UInt8(truncatingIfNeeded: sum >> UInt32(8 * byte)) }
@@ -194,7 +194,7 @@ private struct CrashedLog {
       }
       let before = scene.virtualDisk.fileIDs.map { scene.virtualDisk.contents($0) }
       let operations = scene.virtualDisk.operations
-      do throws(GroupLogError) {
+      do throws(WALError) {
         _ = try scene.replay()
         Issue.record("\(file) was accepted")
       } catch {

@@ -2,7 +2,7 @@ internal import Core
 internal import Journal
 
 /// Checkpoints, which empty the log, and the handling of log failures.
-extension GroupCommit {
+extension RoundCommitter {
   /// Syncs all files that the log has writes for, then empties the log. The order matters.
   ///
   /// An *early* checkpoint is forced by a single file, and ends a short epoch. Clearing the remains of the long epoch
@@ -49,7 +49,7 @@ extension GroupCommit {
   }
 
   /// If the mark cannot be written, the disk may have lost more than that, so the log is given up.
-  mutating func writeMark(of log: GroupLog<Files.Log>) {
+  mutating func writeMark(of log: WriteAheadLog<Files.Log>) {
     do throws(DiskError) {
       try log.writeMark()
     } catch {
@@ -108,7 +108,7 @@ extension DiskError {
   /// blame their own files.
   func caused(by shard: ShardID?) -> DiskError {
     var error = self
-    if let shard { error.operation = "the group log waits for shard \(shard): \(operation)" }
+    if let shard { error.operation = "the write-ahead log waits for shard \(shard): \(operation)" }
     return error
   }
 }

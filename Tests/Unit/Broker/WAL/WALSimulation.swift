@@ -1,10 +1,10 @@
 import Core
 import Journal
 
-@testable import GroupLogs
+@testable import WAL
 
 /// Journals on a simulated disk. They run from one power cut to the next and check what they find after each.
-final class GroupLogSimulation {
+final class WALSimulation {
   /// Which kinds of operations are included.
   struct OperationMix {
     var includesReplacements = true
@@ -13,8 +13,8 @@ final class GroupLogSimulation {
 
   /// Small enough that the log is full every few rounds.
   static let settings = {
-    var settings = GroupLogSettings()
-    settings.length = GroupLogFormat.roundsBegin + (12 << 10)
+    var settings = WALSettings()
+    settings.length = WALFormat.roundsBegin + (12 << 10)
     settings.maximumRoundBytes = 3 << 10
     settings.checkpointAfter = .milliseconds(400)
     return settings
@@ -59,7 +59,7 @@ final class GroupLogSimulation {
 
   /// Writes for `count` rounds, or until the power cut. An orderly end leaves the log empty.
   func write(rounds count: Int, endsOrderly: Bool = false) {
-    var commits = GroupCommit(files: virtualDisk, settings: Self.settings)
+    var commits = RoundCommitter(files: virtualDisk, settings: Self.settings)
     for (number, shard) in Self.shards.enumerated() {
       let disk = PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard)
       commits.attach(ShardWriter(disk: disk, shard: shard, key: JournalKey(group: 0, journal: number)))
@@ -179,8 +179,8 @@ final class GroupLogSimulation {
   }
 
   private func replay() -> String? {
-    do throws(GroupLogError) {
-      _ = try GroupLogReplay.run(virtualDisk)
+    do throws(WALError) {
+      _ = try WALReplay.run(virtualDisk)
     } catch {
       return virtualDisk.isOff ? nil : "the replay fails: \(error)"
     }

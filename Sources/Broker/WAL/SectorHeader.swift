@@ -23,27 +23,27 @@ struct SectorHeader: Equatable {
   @inline(__always) func write(to sector: UnsafeMutableRawPointer, number: Int) {
     sector.storeBytes(of: UInt16(index).littleEndian, toByteOffset: 4, as: UInt16.self)
     sector.storeBytes(of: UInt16(count).littleEndian, toByteOffset: 6, as: UInt16.self)
-    sector.storeBytes(of: (epoch << GroupLogFormat.roundBits | round).littleEndian, toByteOffset: 8, as: UInt64.self)
+    sector.storeBytes(of: (epoch << WALFormat.roundBits | round).littleEndian, toByteOffset: 8, as: UInt64.self)
     sector.storeBytes(of: shards.bits.littleEndian, toByteOffset: 16, as: UInt64.self)
-    let sealed = UnsafeRawBufferPointer(start: sector + 4, count: GroupLogFormat.sector - 4)
+    let sealed = UnsafeRawBufferPointer(start: sector + 4, count: WALFormat.sector - 4)
     sector.storeBytes(
       of: CRC32C.of(sealed, continuing: UInt32(truncatingIfNeeded: number)).littleEndian, as: UInt32.self)
   }
 
   /// The state of the sector at `position`, in a log with this epoch.
   static func state(at position: Int, of log: UnsafeRawBufferPointer, epoch: UInt64) -> State {
-    let sector = UnsafeRawBufferPointer(rebasing: log[position..<position + GroupLogFormat.sector])
+    let sector = UnsafeRawBufferPointer(rebasing: log[position..<position + WALFormat.sector])
     let sum = CRC32C.of(
       UnsafeRawBufferPointer(rebasing: sector[4...]),
-      continuing: UInt32(truncatingIfNeeded: position / GroupLogFormat.sector))
+      continuing: UInt32(truncatingIfNeeded: position / WALFormat.sector))
     let count = Int(sector.number(6, UInt16.self))
     guard sum == sector.number(0, UInt32.self), count > 0 else {
       return sector.allSatisfy { $0 == 0 } ? .unwritten : .damaged
     }
     let stamp = sector.number(8, UInt64.self)
     let seal = SectorHeader(
-      index: Int(sector.number(4, UInt16.self)), count: count, epoch: stamp >> GroupLogFormat.roundBits,
-      round: stamp & (1 << GroupLogFormat.roundBits - 1), shards: ShardSet(bits: sector.number(16, UInt64.self)))
+      index: Int(sector.number(4, UInt16.self)), count: count, epoch: stamp >> WALFormat.roundBits,
+      round: stamp & (1 << WALFormat.roundBits - 1), shards: ShardSet(bits: sector.number(16, UInt64.self)))
     guard seal.index < seal.count, seal.epoch <= epoch else { return .damaged }
     return seal.epoch == epoch ? .written(seal) : .unwritten
   }
@@ -63,21 +63,21 @@ struct RoundBuffer: ~Copyable {
   /// Starts a round of `seal.count` sectors at `position`.
   mutating func begin(_ seal: SectorHeader, at position: Int) {
     bytes.removeAll(keepingCapacity: true)
-    _ = bytes.reserve(seal.count * GroupLogFormat.sector)
+    _ = bytes.reserve(seal.count * WALFormat.sector)
     self.header = seal
-    firstSector = position / GroupLogFormat.sector
+    firstSector = position / WALFormat.sector
     openSector()
   }
 
   private mutating func openSector() {
-    _ = bytes.reserve(GroupLogFormat.sector)
-    bytes.advance(GroupLogFormat.sectorHeaderSize)
-    freeBytes = GroupLogFormat.sectorBody
+    _ = bytes.reserve(WALFormat.sector)
+    bytes.advance(WALFormat.sectorHeaderSize)
+    freeBytes = WALFormat.sectorBody
   }
 
   private mutating func closeSector() {
     let number = firstSector + header.index
-    let start = bytes.count - GroupLogFormat.sector
+    let start = bytes.count - WALFormat.sector
     bytes.withUnsafeMutableBytes { [header] in
       header.write(to: $0.baseAddress.unsafelyUnwrapped + start, number: number)
     }

@@ -1,11 +1,11 @@
 package import Core
 package import Journal
 
-/// Buffers the last bytes of a journal file, which are durable in the group log but not yet written to the file.
+/// Buffers the last bytes of a journal file, which are durable in the write-ahead log but not yet written to the file.
 ///
 /// A round often has a few bytes for each of many shards. One system call per shard would cost more than the sync that
 /// they share. So the writer collects the bytes here, where readers can also find them. If the process is killed, the
-/// next start recovers them from the group log.
+/// next start recovers them from the write-ahead log.
 package struct DelayedWrites: Sendable {
   /// The size of the buffer. When more bytes arrive, they are written to the file.
   package static let capacity = 16 << 10

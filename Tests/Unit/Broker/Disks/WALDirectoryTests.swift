@@ -3,15 +3,15 @@ import Linux
 import Testing
 
 @testable import Disks
-@testable import GroupLogs
+@testable import WAL
 
-@Suite("A group log on the real disk")
-struct GroupLogDirectoryTests {
+@Suite("A write-ahead log on the real disk")
+struct WALDirectoryTests {
   @Test("Rounds of any size follow each other, also within one block and after a reset")
   func rounds() throws {
     let temporary = TemporaryDirectory()
     defer { extendLifetime(temporary) }
-    let directory = GroupLogDirectory(root: try DirectoryHandle(path: temporary.path, in: LinuxFiles()))
+    let directory = WALDirectory(root: try DirectoryHandle(path: temporary.path, in: LinuxFiles()))
     let log = try directory.create(.log(0), length: 1 << 20, start: Bytes("header"))
     for sizes in [[2, 3, 3, 9, 1100, 2], [5, 2]] {
       var expected: [UInt8] = []

@@ -5,23 +5,23 @@ package import Journal
 ///
 /// ```
 /// execute … ─▶ finishRound ─┬─ a rare write to one file, or a large round: sync each file ──────▶ results
-///                            └─ else: all writes to the group log, one sync; write files later ─────▶ results
+///                            └─ else: all writes to the write-ahead log, one sync; write files later ─────▶ results
 /// checkpoint: sync the unsynced files, reset the log ─ when it is full, before a file in it is truncated or removed,
 ///             when it has not been useful for a while, and when the node stops
 /// ```
-package struct GroupCommit<Files: GroupLogFiles> {
+package struct RoundCommitter<Files: WALFiles> {
   package typealias Shard = ShardWriter
 
-  let settings: GroupLogSettings
+  let settings: WALSettings
   let files: Files?
   let thread: Int
   private var journals: [JournalKey: Shard] = [:]
   /// The journals with batches in this round.
   private var roundShards: [Shard] = []
   /// Results that were not fetched yet.
-  private var results: [JournalGroupResults] = []
+  private var results: [JournalSetResults] = []
 
-  var log: GroupLog<Files.Log>?
+  var log: WriteAheadLog<Files.Log>?
   /// The journals with writes in the log's current epoch.
   var loggedShards: [Shard] = []
   /// The journals with `waitingReleases`.
@@ -39,7 +39,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
   package internal(set) var logFailure: DiskError?
 
   /// Creates the log of this writer thread in `files`. If `files` is nil, every file is synced separately.
-  package init(files: Files?, thread: Int = 0, settings: GroupLogSettings = GroupLogSettings(), epoch: UInt64 = 1) {
+  package init(files: Files?, thread: Int = 0, settings: WALSettings = WALSettings(), epoch: UInt64 = 1) {
     self.settings = settings
     self.files = files
     self.thread = thread
@@ -57,7 +57,7 @@ package struct GroupCommit<Files: GroupLogFiles> {
   private mutating func createLog(epoch: UInt64) {
     guard let files else { return }
     do throws(DiskError) {
-      log = try GroupLog.create(in: files, thread: thread, length: settings.length, epoch: epoch)
+      log = try WriteAheadLog.create(in: files, thread: thread, length: settings.length, epoch: epoch)
       logFailure = nil
     } catch {
       logFailure = error
@@ -78,11 +78,11 @@ package struct GroupCommit<Files: GroupLogFiles> {
 
   /// Replays a failed log as the next start would: applies its writes to the files, and removes it. Returns nil if no
   /// log has failed.
-  package mutating func replayFailedLog() throws(DiskError) -> GroupLogReplayResult? {
+  package mutating func replayFailedLog() throws(DiskError) -> WALReplayResult? {
     guard needsReplay, let files else { return nil }
-    let result: GroupLogReplayResult
-    do throws(GroupLogError) {
-      result = try GroupLogReplay.run(files)
+    let result: WALReplayResult
+    do throws(WALError) {
+      result = try WALReplay.run(files)
     } catch {
       switch error {
       case .disk(let cause): throw cause
@@ -193,14 +193,14 @@ package struct GroupCommit<Files: GroupLogFiles> {
     guard !shard.results.isEmpty else { return }
     let known = results.firstIndex { $0.group == shard.key.group }
     if known == nil {
-      results.append(JournalGroupResults(group: shard.key.group))
+      results.append(JournalSetResults(group: shard.key.group))
       results[results.count - 1].results.reserveCapacity(roundShards.count)
     }
     shard.finishRound(into: &results[known ?? results.count - 1].results)
   }
 
   /// Passes on all results since the last call.
-  package mutating func drainResults(_ body: (JournalGroupResults) -> Void) {
+  package mutating func drainResults(_ body: (JournalSetResults) -> Void) {
     for group in results { body(group) }
     results.clear()
   }
@@ -245,10 +245,10 @@ package struct GroupCommit<Files: GroupLogFiles> {
     // are now in use.
     let isFaster =
       round.files == 1 && quickRounds >= settings.quickRounds
-      && round.sectors * GroupLogFormat.sector <= settings.smallRoundBytes
+      && round.sectors * WALFormat.sector <= settings.smallRoundBytes
     let isUseful = round.files > 1 || isFaster
     guard isUseful || round.isLogged else { return }
-    if round.sectors * GroupLogFormat.sector > min(settings.maximumRoundBytes, settings.length / 4) {
+    if round.sectors * WALFormat.sector > min(settings.maximumRoundBytes, settings.length / 4) {
       if round.isLogged { checkpoint() }
       return
     }
@@ -297,11 +297,11 @@ private struct RoundSize {
     }
   }
 
-  var sectors: Int { GroupLogFormat.sectors(writes: writes, bytes: bytes) }
+  var sectors: Int { WALFormat.sectors(writes: writes, bytes: bytes) }
 }
 
 /// The results for one group of journals, in order for each journal.
-package struct JournalGroupResults: Sendable {
+package struct JournalSetResults: Sendable {
   package var group: Int
   package var results: [DiskBatchResult] = []
 }

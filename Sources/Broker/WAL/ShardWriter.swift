@@ -4,7 +4,7 @@ internal import Journal
 /// The files of one journal, as its writer thread uses them. It collects the writes of a round and their results.
 package final class ShardWriter {
   private var disk: any WritableDisk
-  /// The shard's number in the group log. A journal without one is never logged.
+  /// The shard's number in the write-ahead log. A journal without one is never logged.
   let shard: ShardID?
   /// Identifies the journal within the thread.
   let key: JournalKey
@@ -15,7 +15,7 @@ package final class ShardWriter {
   private var resultsBefore: [Int] = []
   /// Files that must be durable at the end of this round, by a sync or through the log.
   private var unsynced: [(file: JournalFileName, answersBefore: Int)] = []
-  /// Files with writes in the current epoch of the group log. Until the next checkpoint, all their writes must be
+  /// Files with writes in the current epoch of the write-ahead log. Until the next checkpoint, all their writes must be
   /// logged too. Otherwise a replay would overwrite newer data with older data.
   private(set) var loggedFiles: [JournalFileName] = []
   /// Files with writes that are neither logged nor synced. Only a sync makes them durable.

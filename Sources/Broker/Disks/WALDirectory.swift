@@ -1,25 +1,25 @@
 internal import Core
-internal import GroupLogs
+internal import WAL
 internal import Journal
 
-/// The group logs in a data directory.
-struct GroupLogDirectory: GroupLogFiles, Sendable {
+/// The write-ahead logs in a data directory.
+struct WALDirectory: WALFiles, Sendable {
   let root: DirectoryHandle
 
-  func list() throws(DiskError) -> [GroupLogName] {
-    var names: [GroupLogName] = []
+  func list() throws(DiskError) -> [WALName] {
+    var names: [WALName] = []
     for (text, size) in try root.entries.list() where size != nil {
-      if let name = GroupLogName(text) { names.append(name) }
+      if let name = WALName(text) { names.append(name) }
       // An unfinished file has no data.
       let isUnfinished = text.hasSuffix(DirectoryHandle.temporarySuffix)
-      if isUnfinished, GroupLogName(String(text.dropLast(DirectoryHandle.temporarySuffix.count))) != nil {
+      if isUnfinished, WALName(String(text.dropLast(DirectoryHandle.temporarySuffix.count))) != nil {
         try root.entries.remove(text)
       }
     }
     return names
   }
 
-  func create(_ name: GroupLogName, length: Int, start: Bytes) throws(DiskError) -> GroupLogHandle {
+  func create(_ name: WALName, length: Int, start: Bytes) throws(DiskError) -> WALHandle {
     let temporary = name.text + DirectoryHandle.temporarySuffix
     let file = try root.create(temporary, .overwrite) { file throws(DiskError) in
       // Write zeroes instead of only reserving space. The first write to a reserved block adds work for the file
@@ -35,21 +35,21 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
       if case .log = name { file.beginSequentialWrites() }
       try rename(temporary, to: name.text)
     }
-    return GroupLogHandle(file: file)
+    return WALHandle(file: file)
   }
 
   private static let chunk = 1 << 20
 
-  func open(_ name: GroupLogName) throws(DiskError) -> GroupLogHandle {
-    GroupLogHandle(file: try root.entries.open(name.text, .write))
+  func open(_ name: WALName) throws(DiskError) -> WALHandle {
+    WALHandle(file: try root.entries.open(name.text, .write))
   }
 
-  func remove(_ name: GroupLogName) throws(DiskError) {
+  func remove(_ name: WALName) throws(DiskError) {
     try root.entries.remove(name.text)
     try root.entries.sync()
   }
 
-  func quarantine(_ name: GroupLogName) throws(DiskError) -> String {
+  func quarantine(_ name: WALName) throws(DiskError) -> String {
     let taken = Set(try root.entries.list().map(\.name))
     let names = (1...Self.maximumDamagedLogs).map { name.text + Self.damagedSuffix + ($0 == 1 ? "" : "-\($0)") }
     // If there are too many damaged logs already, replace the newest one.
@@ -74,8 +74,8 @@ struct GroupLogDirectory: GroupLogFiles, Sendable {
   }
 }
 
-/// An open group log or mark.
-struct GroupLogHandle: GroupLogFile {
+/// An open write-ahead log or mark.
+struct WALHandle: WALFile {
   let file: any File
 
   /// After a failed sync, the page cache can have a round that the disk lacks.

@@ -3,17 +3,17 @@ import Journal
 import TestSupport
 import Testing
 
-@testable import GroupLogs
+@testable import WAL
 
-@Suite("Group logs") struct GroupLogTests {
+@Suite("Write-ahead logs") struct WALTests {
   /// Runs a seed with a power cut at operation `cutAt`, then a second time. Returns the first problem and the number of
   /// operations.
   private func firstProblem(
-    seed: UInt64, cutAt: Int?, mistake: PowerLossDisk.Mistake? = nil, work: GroupLogSimulation.OperationMix = .init()
+    seed: UInt64, cutAt: Int?, mistake: PowerLossDisk.Mistake? = nil, work: WALSimulation.OperationMix = .init()
   ) -> (
     String?, Int
   ) {
-    let simulation = GroupLogSimulation(seed: seed)
+    let simulation = WALSimulation(seed: seed)
     simulation.mix = work
     simulation.virtualDisk.mistake = mistake
     simulation.virtualDisk.cutPower()
@@ -46,7 +46,7 @@ import Testing
   func failAnywhere(seed: UInt64) {
     let (_, operations) = firstProblem(seed: seed, cutAt: nil)
     for operation in 1...operations {
-      let simulation = GroupLogSimulation(seed: seed)
+      let simulation = WALSimulation(seed: seed)
       simulation.virtualDisk.cutPower()
       simulation.virtualDisk.failAt = operation
       simulation.write(rounds: 14, endsOrderly: seed.isMultiple(of: 2))
@@ -59,7 +59,7 @@ import Testing
   @Test("Each deliberate mistake that loses confirmed writes is detected", arguments: PowerLossDisk.Mistake.allCases)
   func mistakes(mistake: PowerLossDisk.Mistake) {
     // All rounds go to the log, so the syncs of the log and of its checkpoints matter.
-    let work = GroupLogSimulation.OperationMix(includesReplacements: false, includesPartialRounds: false)
+    let work = WALSimulation.OperationMix(includesReplacements: false, includesPartialRounds: false)
     for seed in 1...20 as ClosedRange<UInt64> {
       #expect(firstProblem(seed: seed, cutAt: 100, work: work).0 == nil)
     }
@@ -72,7 +72,7 @@ import Testing
   @Test("A write that bypasses the log is overwritten by the replay, and this is detected")
   func bypassedLog() {
     let isNoticed = (1...20 as ClosedRange<UInt64>).contains { seed in
-      let simulation = GroupLogSimulation(seed: seed)
+      let simulation = WALSimulation(seed: seed)
       simulation.mix = .init(includesReplacements: false, includesPartialRounds: false)
       simulation.write(rounds: 3)
       simulation.writeBypassingLog()

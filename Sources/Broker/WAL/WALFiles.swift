@@ -1,32 +1,32 @@
 package import Core
 package import Journal
 
-/// The access to a data directory that group logs and their replay need. `Disks` has the real implementation. The
+/// The access to a data directory that write-ahead logs and their replay need. `Disks` has the real implementation. The
 /// simulation and the tests have implementations with simulated power cuts.
-package protocol GroupLogFiles {
-  associatedtype Log: GroupLogFile
+package protocol WALFiles {
+  associatedtype Log: WALFile
   associatedtype ShardDisk: WritableDisk
 
-  /// Lists the existing group logs and marks.
-  func list() throws(DiskError) -> [GroupLogName]
+  /// Lists the existing write-ahead logs and marks.
+  func list() throws(DiskError) -> [WALName]
   /// Creates a file of `length` bytes that starts with `start` and is otherwise zero. The file is durable, or does not
   /// exist after an error.
-  func create(_ name: GroupLogName, length: Int, start: Bytes) throws(DiskError) -> Log
-  func open(_ name: GroupLogName) throws(DiskError) -> Log
+  func create(_ name: WALName, length: Int, start: Bytes) throws(DiskError) -> Log
+  func open(_ name: WALName) throws(DiskError) -> Log
   /// Removes the file durably. Does nothing if it does not exist.
-  func remove(_ name: GroupLogName) throws(DiskError)
+  func remove(_ name: WALName) throws(DiskError)
   /// Renames a damaged log durably, so that it is no longer used, and returns the new name.
-  func quarantine(_ name: GroupLogName) throws(DiskError) -> String
+  func quarantine(_ name: WALName) throws(DiskError) -> String
   /// The shards that have a directory here.
   func shards() throws(DiskError) -> [ShardID]
   /// The directory of a shard. Creates it if necessary.
   func disk(of shard: ShardID) throws(DiskError) -> ShardDisk
 }
 
-/// The two files of a writer thread's group log.
-package enum GroupLogName: Hashable, Sendable {
+/// The two files of a writer thread's write-ahead log.
+package enum WALName: Hashable, Sendable {
   case log(Int)
-  /// See `GroupLogMark`.
+  /// See `WALMark`.
   case mark(Int)
 
   package var thread: Int {
@@ -51,8 +51,8 @@ package enum GroupLogName: Hashable, Sendable {
   }
 }
 
-/// An open group log, or its mark.
-package protocol GroupLogFile {
+/// An open write-ahead log, or its mark.
+package protocol WALFile {
   func readAll() throws(DiskError) -> Bytes
   func write(_ bytes: UnsafeRawBufferPointer, at position: Int) throws(DiskError)
   func sync() throws(DiskError)
@@ -74,8 +74,8 @@ package protocol WritableDisk: Disk {
   func withDelayedWrites<Result: Sendable>(_ body: (inout DelayedWrites) -> Result) -> Result
 }
 
-/// The sizes and times of a group log.
-package struct GroupLogSettings: Sendable {
+/// The sizes and times of a write-ahead log.
+package struct WALSettings: Sendable {
   /// The size of the log. Everything that is logged is written twice in any case, so a larger log only costs space, and
   /// a smaller one makes checkpoints shorter.
   package var length = 16 << 20

@@ -1,13 +1,13 @@
 import Core
 import Journal
 
-@testable import GroupLogs
+@testable import WAL
 
 /// A simulated disk with a page cache, whose power can be cut at any operation. After a power cut, each sector has any
 /// of the contents that it had since the last sync.
-final class PowerLossDisk: GroupLogFiles {
+final class PowerLossDisk: WALFiles {
   enum FileID: Hashable {
-    case log(GroupLogName)
+    case log(WALName)
     case journal(ShardID, JournalFileName)
 
     var isLog: Bool {
@@ -109,7 +109,7 @@ final class PowerLossDisk: GroupLogFiles {
   }
 
   private func mixedSectors(_ file: File) -> [UInt8] {
-    let sector = GroupLogFormat.sector
+    let sector = WALFormat.sector
     var result = file.durable
     for start in stride(from: 0, to: file.cached.count, by: sector) {
       let touching = file.unsynced.filter { $0.position < start + sector && $0.position + $0.bytes.count > start }
@@ -190,9 +190,9 @@ final class PowerLossDisk: GroupLogFiles {
     return DiskError(.missing, operation: "open", file: name, code: 2)
   }
 
-  // MARK: Group logs
+  // MARK: Write-ahead logs
 
-  struct LogFile: GroupLogFile {
+  struct LogFile: WALFile {
     let virtualDisk: PowerLossDisk
     let id: FileID
 
@@ -231,7 +231,7 @@ final class PowerLossDisk: GroupLogFiles {
     }
   }
 
-  func list() throws(DiskError) -> [GroupLogName] {
+  func list() throws(DiskError) -> [WALName] {
     files.keys.compactMap { place in
       if case .log(let name) = place { name } else { nil }
     }
@@ -241,7 +241,7 @@ final class PowerLossDisk: GroupLogFiles {
     Set(files.keys.compactMap { if case .journal(let shard, _) = $0 { shard } else { nil } }).sorted()
   }
 
-  func quarantine(_ name: GroupLogName) throws(DiskError) -> String {
+  func quarantine(_ name: WALName) throws(DiskError) -> String {
     try performAtomically(.log(name), "rename") {
       quarantined.append(files[.log(name)]?.durable ?? [])
       files[.log(name)] = nil
@@ -249,16 +249,16 @@ final class PowerLossDisk: GroupLogFiles {
     return "kept"
   }
 
-  func create(_ name: GroupLogName, length: Int, start: Bytes) throws(DiskError) -> LogFile {
+  func create(_ name: WALName, length: Int, start: Bytes) throws(DiskError) -> LogFile {
     try performAtomically(.log(name), "create") {
       files[.log(name)] = File(start.array + [UInt8](repeating: 0, count: length - start.count))
     }
     return LogFile(virtualDisk: self, id: .log(name))
   }
 
-  func open(_ name: GroupLogName) throws(DiskError) -> LogFile { LogFile(virtualDisk: self, id: .log(name)) }
+  func open(_ name: WALName) throws(DiskError) -> LogFile { LogFile(virtualDisk: self, id: .log(name)) }
 
-  func remove(_ name: GroupLogName) throws(DiskError) {
+  func remove(_ name: WALName) throws(DiskError) {
     try performAtomically(.log(name), "delete") { files[.log(name)] = nil }
   }
 

@@ -1,24 +1,24 @@
 internal import Core
 internal import Journal
 
-/// The readable content of a group log, and whether durable data is missing.
+/// The readable content of a write-ahead log, and whether durable data is missing.
 ///
 /// A round is durable if all its sectors were written. If a sector was never written, the round was incomplete and was
 /// not confirmed, unless a later round follows it. Any other unreadable sector is damage.
-struct GroupLogContents {
+struct WALContents {
   /// Complete writes in their order, including those next to damage.
   private(set) var writes: [LoggedWrite] = []
   private(set) var rounds = 0
   /// The number of the last round found in this epoch.
   private(set) var lastRound: UInt64 = 0
   private(set) var epoch: UInt64 = 0
-  private(set) var damage: GroupLogDamage?
+  private(set) var damage: WALDamage?
   /// The shards that may have lost data.
   private(set) var affectedShards = ShardSet()
 
   /// Reads a log. `mark` is the content of the file next to it.
-  init(of log: UnsafeRawBufferPointer, mark: GroupLogMark?) throws(GroupLogVersionError) {
-    guard let head = try GroupLogFormat.readHeader(of: log) else {
+  init(of log: UnsafeRawBufferPointer, mark: WALMark?) throws(WALVersionError) {
+    guard let head = try WALFormat.readHeader(of: log) else {
       recordDamage(.noHeader, of: .all)
       return
     }
@@ -29,7 +29,7 @@ struct GroupLogContents {
     if let mark, (mark.epoch, mark.round) > (epoch, lastRound) { recordDamage(.endsEarly, of: .all) }
   }
 
-  private mutating func recordDamage(_ damage: GroupLogDamage, of shards: ShardSet) {
+  private mutating func recordDamage(_ damage: WALDamage, of shards: ShardSet) {
     if self.damage == nil { self.damage = damage }
     affectedShards.formUnion(shards)
   }
@@ -37,10 +37,10 @@ struct GroupLogContents {
   // MARK: Rounds
 
   private mutating func readRounds(_ log: UnsafeRawBufferPointer) {
-    let sector = GroupLogFormat.sector
-    var position = GroupLogFormat.roundsBegin
+    let sector = WALFormat.sector
+    var position = WALFormat.roundsBegin
     var number: UInt64 = 1
-    while position + GroupLogFormat.minimumSectors * sector <= log.count {
+    while position + WALFormat.minimumSectors * sector <= log.count {
       switch round(number, at: position, of: log) {
       case .whole(let count):
         read(position, count, altered: [], of: log)
@@ -77,9 +77,9 @@ struct GroupLogContents {
   }
 
   private func round(_ number: UInt64, at position: Int, of log: UnsafeRawBufferPointer) -> Round {
-    let sector = GroupLogFormat.sector
+    let sector = WALFormat.sector
     var seal: SectorHeader?
-    for index in 0..<GroupLogFormat.minimumSectors {
+    for index in 0..<WALFormat.minimumSectors {
       switch SectorHeader.state(at: position + index * sector, of: log, epoch: epoch) {
       case .unwritten: return .incomplete
       case .written(let found) where found.round == number && found.index == index: seal = found
@@ -103,10 +103,10 @@ struct GroupLogContents {
 
   /// Finds the start of a later round of this epoch.
   private func nextRound(after position: Int, above number: UInt64, in log: UnsafeRawBufferPointer) -> (Int, UInt64)? {
-    let sector = GroupLogFormat.sector
+    let sector = WALFormat.sector
     for sectorPosition in stride(from: position + sector, through: log.count - sector, by: sector) {
       // Compute the checksum only if the other fields match.
-      guard log.number(sectorPosition + 8, UInt64.self) >> GroupLogFormat.roundBits == epoch,
+      guard log.number(sectorPosition + 8, UInt64.self) >> WALFormat.roundBits == epoch,
         log.number(sectorPosition + 4, UInt16.self) == 0
       else {
         continue
@@ -122,21 +122,21 @@ struct GroupLogContents {
   @discardableResult
   private mutating func read(_ position: Int, _ count: Int, altered: [Int], of log: UnsafeRawBufferPointer) -> ShardSet?
   {
-    let body = GroupLogFormat.sectorBody
+    let body = WALFormat.sectorBody
     var stream = ByteBuffer(capacity: count * body)
     for index in 0..<count {
-      let start = position + index * GroupLogFormat.sector + GroupLogFormat.sectorHeaderSize
+      let start = position + index * WALFormat.sector + WALFormat.sectorHeaderSize
       stream.append(UnsafeRawBufferPointer(rebasing: log[start..<start + body]))
     }
     let bytes = stream.freeze()
-    let holes = altered.map { ($0 - position) / GroupLogFormat.sector }
+    let holes = altered.map { ($0 - position) / WALFormat.sector }
     func isWhole(_ range: Range<Int>) -> Bool {
       range.isEmpty || !holes.contains { $0 >= range.lowerBound / body && $0 <= (range.upperBound - 1) / body }
     }
     var lost = ShardSet()
     var start = 0
-    while start + GroupLogFormat.writeHeaderSize <= bytes.count {
-      let end = start + GroupLogFormat.writeHeaderSize
+    while start + WALFormat.writeHeaderSize <= bytes.count {
+      let end = start + WALFormat.writeHeaderSize
       guard isWhole(start..<end) else { return nil }
       let isLast = bytes.withUnsafeBytes { $0[start + 2] == 0 }
       if isLast { return lost }
@@ -157,8 +157,8 @@ struct GroupLogContents {
   }
 }
 
-/// The kinds of damage to a group log.
-package enum GroupLogDamage: Error, Hashable, Sendable {
+/// The kinds of damage to a write-ahead log.
+package enum WALDamage: Error, Hashable, Sendable {
   /// The log is missing, although its mark exists.
   case missing
   /// Both copies of the header are unreadable.
@@ -172,7 +172,7 @@ package enum GroupLogDamage: Error, Hashable, Sendable {
   case endsEarly
 }
 
-extension GroupLogDamage: CustomStringConvertible {
+extension WALDamage: CustomStringConvertible {
   package var description: String {
     switch self {
     case .missing: "the file is missing"

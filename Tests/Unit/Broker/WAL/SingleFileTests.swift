@@ -2,7 +2,7 @@ import Core
 import Journal
 import Testing
 
-@testable import GroupLogs
+@testable import WAL
 
 @Suite("Rounds with a single file")
 struct SingleFileTests {
@@ -15,9 +15,9 @@ struct SingleFileTests {
     let key = JournalKey(group: 0, journal: 0)
     let file = JournalFileName.segment(Offset(1))
     try disk.perform(.create(file, reserve: 12 * length), of: shard)
-    var settings = GroupLogSettings()
+    var settings = WALSettings()
     settings.length = 256 << 10
-    var commits = GroupCommit(files: disk, settings: settings)
+    var commits = RoundCommitter(files: disk, settings: settings)
     commits.attach(ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))
     let bytes = Bytes([UInt8](repeating: 7, count: length))
     for round in 0..<12 {
@@ -27,7 +27,7 @@ struct SingleFileTests {
     }
     #expect(commits.loggedShards.isEmpty != isLogged)
     disk.discardUnsynced()
-    _ = try GroupLogReplay.run(disk)
+    _ = try WALReplay.run(disk)
     #expect(disk.contents(.journal(shard, file))?.count { $0 == 7 } == 12 * length)
   }
 }

@@ -1,14 +1,14 @@
-// with: Tests/Unit/Broker/GroupLogs/PowerLossDisk.swift
+// with: Tests/Unit/Broker/WAL/PowerLossDisk.swift
 // max_len: 4097
 import Core
 import Journal
 
-@testable import GroupLogs
+@testable import WAL
 
 // An input is the number of rounds in the mark, as u8, and then the sectors after the header of the log. The header
 // itself is always valid.
 private let roundsLength = 4096
-private let logLength = GroupLogFormat.roundsBegin + roundsLength
+private let logLength = WALFormat.roundsBegin + roundsLength
 private let fileLength = 4096
 private let segment = JournalFileName.segment(Offset(1))
 private let shards = (0..<3).map { ShardID($0) }
@@ -25,9 +25,9 @@ private func newDisk() -> PowerLossDisk {
 /// Commits three rounds with a write for each shard. Returns the sectors after the header of the log.
 private func committedRounds() -> [UInt8] {
   let disk = newDisk()
-  var settings = GroupLogSettings()
+  var settings = WALSettings()
   settings.length = logLength
-  var commits = GroupCommit(files: disk, settings: settings)
+  var commits = RoundCommitter(files: disk, settings: settings)
   for shard in shards {
     let shardDisk = PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard)
     commits.attach(ShardWriter(disk: shardDisk, shard: shard, key: JournalKey(group: 0, journal: shard.index)))
@@ -41,7 +41,7 @@ private func committedRounds() -> [UInt8] {
     commits.finishRound(at: .zero)
   }
   let log = disk.contents(.log(.log(0))) ?? []
-  return Array(log.dropFirst(GroupLogFormat.roundsBegin))
+  return Array(log.dropFirst(WALFormat.roundsBegin))
 }
 
 @_cdecl("LLVMFuzzerInitialize")
@@ -67,12 +67,12 @@ public func test(_ start: UnsafePointer<UInt8>?, _ count: Int) -> CInt {
 
 /// Writes correct checksums into all sectors that are not empty. Otherwise nearly every sector would count as damaged.
 private func sealSectors(_ rounds: inout [UInt8]) {
-  let sector = GroupLogFormat.sector
+  let sector = WALFormat.sector
   rounds.withUnsafeMutableBytes { memory in
     for start in stride(from: 0, to: roundsLength, by: sector) {
       let bytes = UnsafeRawBufferPointer(rebasing: memory[start..<start + sector])
       guard bytes.contains(where: { $0 != 0 }) else { continue }
-      let number = UInt32((GroupLogFormat.roundsBegin + start) / sector)
+      let number = UInt32((WALFormat.roundsBegin + start) / sector)
       let sum = CRC32C.of(UnsafeRawBufferPointer(rebasing: bytes[4...]), continuing: number)
       memory.storeBytes(of: sum.littleEndian, toByteOffset: start, as: UInt32.self)
     }
@@ -81,13 +81,13 @@ private func sealSectors(_ rounds: inout [UInt8]) {
 
 private func replay(_ rounds: [UInt8], _ markedRounds: UInt8) {
   let disk = newDisk()
-  let header = GroupLogFormat.initialContents(epoch: 1, length: logLength)
-  let mark = GroupLogFormat.duplicated(GroupLogMark(epoch: 1, round: UInt64(markedRounds)).encoded)
+  let header = WALFormat.initialContents(epoch: 1, length: logLength)
+  let mark = WALFormat.duplicated(WALMark(epoch: 1, round: UInt64(markedRounds)).encoded)
   insist(
     (try? disk.create(.log(0), length: logLength, start: Bytes(header.array + rounds))) != nil,
     "the log cannot be created")
-  insist((try? disk.create(.mark(0), length: GroupLogMark.fileSize, start: mark)) != nil, "the mark cannot be created")
-  guard let result = try? GroupLogReplay.run(disk) else { return insist(false, "the replay fails") }
+  insist((try? disk.create(.mark(0), length: WALMark.fileSize, start: mark)) != nil, "the mark cannot be created")
+  guard let result = try? WALReplay.run(disk) else { return insist(false, "the replay fails") }
   insist(!result.damaged.isEmpty || result.rounds >= Int(markedRounds), "a missing round is not detected")
   insist((try? disk.list())?.isEmpty == true, "a log remains after the replay")
   for shard in shards {

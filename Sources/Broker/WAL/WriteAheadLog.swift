@@ -9,7 +9,7 @@ internal import Journal
 ///
 /// A *round* is a group of writes that share one sync. They reach the files only after they are durable in the log. If
 /// a crash interrupts a write to a file, the replay at the next start repeats it completely.
-final class GroupLog<File: GroupLogFile> {
+final class WriteAheadLog<File: WALFile> {
   private let file: File
   /// A small file that shows that the log exists and how far it is durable.
   private let mark: File
@@ -17,9 +17,9 @@ final class GroupLog<File: GroupLogFile> {
   /// Increases with each reset, so that older rounds in the file are ignored.
   private var epoch: UInt64
   /// The position of the next round in `file`.
-  private var position = GroupLogFormat.roundsBegin
+  private var position = WALFormat.roundsBegin
   /// Up to this position, the file can contain rounds of earlier epochs.
-  private var previousEnd = GroupLogFormat.roundsBegin
+  private var previousEnd = WALFormat.roundsBegin
   /// The number of durable rounds in this epoch.
   private var rounds: UInt64 = 0
   private var buffer = RoundBuffer()
@@ -34,20 +34,20 @@ final class GroupLog<File: GroupLogFile> {
   }
 
   /// Creates an empty log. The mark is created last, because it means that the log exists.
-  static func create<Files: GroupLogFiles>(
+  static func create<Files: WALFiles>(
     in files: Files, thread: Int, length: Int, epoch: UInt64
-  ) throws(DiskError) -> GroupLog where Files.Log == File {
+  ) throws(DiskError) -> WriteAheadLog where Files.Log == File {
     let file = try files.create(
-      .log(thread), length: length, start: GroupLogFormat.initialContents(epoch: epoch, length: length))
-    let start = GroupLogFormat.duplicated(GroupLogMark(epoch: epoch, round: 0).encoded)
-    let mark = try files.create(.mark(thread), length: GroupLogMark.fileSize, start: start)
-    return GroupLog(file: file, mark: mark, length: length, epoch: epoch)
+      .log(thread), length: length, start: WALFormat.initialContents(epoch: epoch, length: length))
+    let start = WALFormat.duplicated(WALMark(epoch: epoch, round: 0).encoded)
+    let mark = try files.create(.mark(thread), length: WALMark.fileSize, start: start)
+    return WriteAheadLog(file: file, mark: mark, length: length, epoch: epoch)
   }
 
   /// Whether the file contains messages, even those that no replay needs.
-  var containsMessages: Bool { max(position, previousEnd) > GroupLogFormat.roundsBegin }
+  var containsMessages: Bool { max(position, previousEnd) > WALFormat.roundsBegin }
 
-  func fits(sectors: Int) -> Bool { length - position >= sectors * GroupLogFormat.sector }
+  func fits(sectors: Int) -> Bool { length - position >= sectors * WALFormat.sector }
 
   /// Starts a round of `sectors` sectors with writes of these shards.
   func begin(sectors: Int, shards: ShardSet) {
@@ -69,7 +69,7 @@ final class GroupLog<File: GroupLogFile> {
 
   /// Records in the mark how far the log is durable. After an error, the log must not be used again.
   func writeMark() throws(DiskError) {
-    try Self.writeTwice(GroupLogMark(epoch: epoch, round: rounds).encoded, to: mark)
+    try Self.writeTwice(WALMark(epoch: epoch, round: rounds).encoded, to: mark)
     isMarkStale = false
   }
 
@@ -77,10 +77,10 @@ final class GroupLog<File: GroupLogFile> {
   /// again.
   func reset(clearing: Bool) throws(DiskError) {
     epoch += 1
-    try Self.writeTwice(GroupLogFormat.header(epoch: epoch, length: length), to: file)
+    try Self.writeTwice(WALFormat.header(epoch: epoch, length: length), to: file)
     if clearing { try clearPreviousEpoch() }
     previousEnd = clearing ? position : max(previousEnd, position)
-    position = GroupLogFormat.roundsBegin
+    position = WALFormat.roundsBegin
     rounds = 0
     isMarkStale = false
   }
@@ -102,7 +102,7 @@ final class GroupLog<File: GroupLogFile> {
 
   /// Writes both copies of a header. One readable copy is enough.
   private static func writeTwice(_ sector: Bytes, to file: File) throws(DiskError) {
-    for position in GroupLogFormat.headerPositions {
+    for position in WALFormat.headerPositions {
       try sector.withUnsafeBytes { bytes throws(DiskError) in try file.write(bytes, at: position) }
     }
     try file.sync()

@@ -2,7 +2,7 @@ import Core
 import Journal
 import Testing
 
-@testable import GroupLogs
+@testable import WAL
 
 @Suite("Checkpoints")
 struct CheckpointTests {
@@ -11,10 +11,10 @@ struct CheckpointTests {
     let disk = PowerLossDisk(seed: 1)
     let shards = (0..<7).map { (index: Int) in ShardID(index) }
     let file = JournalFileName.segment(Offset(1))
-    var settings = GroupLogSettings()
+    var settings = WALSettings()
     settings.length = 256 << 10
     settings.concurrentSyncs = limit
-    var commits = GroupCommit(files: disk, settings: settings)
+    var commits = RoundCommitter(files: disk, settings: settings)
     for shard in shards {
       let key = JournalKey(group: 0, journal: shard.index)
       try disk.perform(.create(file, reserve: 1), of: shard)

@@ -1,4 +1,4 @@
-internal import GroupLogs
+internal import WAL
 internal import Hosting
 public import Journal
 
@@ -6,7 +6,7 @@ public import Journal
 /// the thread would wake up for the first of sixteen journals and make a round with only that one.
 ///
 /// It can be used from any thread, but the batches of one journal must be submitted in order.
-public final class JournalGroup: Sendable {
+public final class JournalSet: Sendable {
   private let number: Int
   private let queue: WorkQueue<WriterWork>
   private let listener: JournalListener

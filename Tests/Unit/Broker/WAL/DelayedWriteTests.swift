@@ -2,21 +2,21 @@ import Core
 import Journal
 import Testing
 
-@testable import GroupLogs
+@testable import WAL
 
-@Suite("Writes that are durable in the group log, and reach their files later")
+@Suite("Writes that are durable in the write-ahead log, and reach their files later")
 struct DelayedWriteTests {
   private static let length = 100
   private let disk = PowerLossDisk(seed: 1)
   private let file = JournalFileName.segment(Offset(1))
   private let shards = [ShardID(0), ShardID(1)]
-  private var commits: GroupCommit<PowerLossDisk>
+  private var commits: RoundCommitter<PowerLossDisk>
   private var rounds = 0
 
   init() throws {
-    var settings = GroupLogSettings()
+    var settings = WALSettings()
     settings.length = 1 << 20
-    commits = GroupCommit(files: disk, settings: settings)
+    commits = RoundCommitter(files: disk, settings: settings)
     for shard in shards {
       try disk.perform(.create(file, reserve: 4 * DelayedWrites.capacity), of: shard)
       commits.attach(ShardWriter(disk: directory(shard), shard: shard, key: JournalKey(group: 0, journal: shard.index)))
@@ -84,7 +84,7 @@ struct DelayedWriteTests {
     disk.failAt = disk.operations + 1
     commits.checkpoint()
     disk.failAt = disk.operations + failingOperation
-    let replayed = try? GroupLogReplay.run(disk)
+    let replayed = try? WALReplay.run(disk)
     #expect(replayed == nil)
     #expect(read(0..<200 * Self.length).allSatisfy { $0 == 7 })
   }
@@ -100,7 +100,7 @@ struct DelayedWriteTests {
     commits.stop()
     disk.discardUnsynced()
     #expect(inFiles == [0, 0])
-    _ = try GroupLogReplay.run(disk)
+    _ = try WALReplay.run(disk)
     #expect(inFiles == [10, 10])
   }
 }

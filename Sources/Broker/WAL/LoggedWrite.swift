@@ -23,7 +23,7 @@ struct LoggedWrite: Equatable {
 
   static func append(_ write: FileWrite, of shard: ShardID, to round: inout RoundBuffer) {
     let (kind, offset) = code(of: write.file)
-    withUnsafeTemporaryAllocation(byteCount: GroupLogFormat.writeHeaderSize, alignment: 8) { header in
+    withUnsafeTemporaryAllocation(byteCount: WALFormat.writeHeaderSize, alignment: 8) { header in
       header.storeBytes(of: shard.value.littleEndian, as: UInt16.self)
       header.storeBytes(of: UInt16(kind).littleEndian, toByteOffset: 2, as: UInt16.self)
       header.storeBytes(of: UInt32(write.bytes.count).littleEndian, toByteOffset: 4, as: UInt32.self)

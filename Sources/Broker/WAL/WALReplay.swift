@@ -1,7 +1,7 @@
 package import Core
 package import Journal
 
-/// Applies the writes in group logs to the files of the shards, before any journal is opened.
+/// Applies the writes in write-ahead logs to the files of the shards, before any journal is opened.
 ///
 /// ```
 /// read all logs ─▶ mark shards in doubt ─▶ sync the log ─▶ write and sync the files ─▶ remove the mark ─▶ remove or quarantine the log
@@ -9,16 +9,16 @@ package import Journal
 ///
 /// It can be interrupted at any point and run again. From a damaged log, all readable writes are applied. Shards that
 /// may have lost data are *in doubt* until their logs were rebuilt or an operator has decided otherwise.
-package struct GroupLogReplay<Files: GroupLogFiles> {
+package struct WALReplay<Files: WALFiles> {
   private let files: Files
   private var disks: [ShardID: Files.ShardDisk] = [:]
-  private var result = GroupLogReplayResult()
+  private var result = WALReplayResult()
 
   private init(_ files: Files) { self.files = files }
 
   /// Replays all logs, one after another. No file has writes in two logs.
-  package static func run(_ files: Files) throws(GroupLogError) -> GroupLogReplayResult {
-    var replay = GroupLogReplay(files)
+  package static func run(_ files: Files) throws(WALError) -> WALReplayResult {
+    var replay = WALReplay(files)
     let names = try mappingDiskErrors { () throws(DiskError) in Set(try files.list()) }
     let threads = Set(names.map(\.thread)).sorted()
     // Read all logs before changing anything. If one has a newer format, everything must stay as it is.
@@ -27,7 +27,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
     return replay.result
   }
 
-  private mutating func replay(_ thread: Int, _ names: Set<GroupLogName>) throws(GroupLogError) {
+  private mutating func replay(_ thread: Int, _ names: Set<WALName>) throws(WALError) {
     let contents = try read(thread, names)
     try Self.mappingDiskErrors { () throws(DiskError) in
       if let damage = contents?.damage ?? (contents == nil ? .missing : nil) {
@@ -51,28 +51,28 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
   }
 
   /// Returns nil if only the mark exists, which means that the log is missing.
-  private func read(_ thread: Int, _ names: Set<GroupLogName>) throws(GroupLogError) -> GroupLogContents? {
-    var name = GroupLogName.mark(thread)
+  private func read(_ thread: Int, _ names: Set<WALName>) throws(WALError) -> WALContents? {
+    var name = WALName.mark(thread)
     let (mark, log) = try Self.mappingDiskErrors { () throws(DiskError) in
       let mark = names.contains(.mark(thread)) ? try files.open(.mark(thread)).readAll() : nil
       return (mark, names.contains(.log(thread)) ? try files.open(.log(thread)).readAll() : nil)
     }
-    do throws(GroupLogVersionError) {
-      let known = try mark?.withUnsafeBytes { bytes throws(GroupLogVersionError) in try GroupLogMark.read(bytes) }
+    do throws(WALVersionError) {
+      let known = try mark?.withUnsafeBytes { bytes throws(WALVersionError) in try WALMark.read(bytes) }
       name = .log(thread)
-      return try log?.withUnsafeBytes { bytes throws(GroupLogVersionError) in
-        try GroupLogContents(of: bytes, mark: known)
+      return try log?.withUnsafeBytes { bytes throws(WALVersionError) in
+        try WALContents(of: bytes, mark: known)
       }
     } catch {
       throw .newer(name.text, version: error.version)
     }
   }
 
-  private mutating func reportDamage(_ damage: GroupLogDamage, _ thread: Int, _ doubtful: ShardSet) throws(DiskError) {
+  private mutating func reportDamage(_ damage: WALDamage, _ thread: Int, _ doubtful: ShardSet) throws(DiskError) {
     let shards = try files.shards().filter { doubtful.contains($0) }.sorted()
-    let name = GroupLogName.log(thread).text
+    let name = WALName.log(thread).text
     for shard in shards { try markInDoubt(shard, "\(name) was damaged: \(damage)") }
-    result.damaged.append(GroupLogReplayResult.DamagedLog(name: name, damage: damage, shards: shards))
+    result.damaged.append(WALReplayResult.DamagedLog(name: name, damage: damage, shards: shards))
   }
 
   /// Marks a shard as in doubt. Durable on return.
@@ -92,7 +92,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
   }
 
   /// Applies the writes to the files. Durable on return.
-  private mutating func apply(_ contents: GroupLogContents) throws(DiskError) {
+  private mutating func apply(_ contents: WALContents) throws(DiskError) {
     var sizes: [ShardID: [JournalFileName: Int]] = [:]
     var touched: [(shard: ShardID, file: JournalFileName)] = []
     for (each, length) in zip(contents.writes, Self.lastingLengths(of: contents.writes)) {
@@ -141,7 +141,7 @@ package struct GroupLogReplay<Files: GroupLogFiles> {
     return lengths
   }
 
-  private static func mappingDiskErrors<T>(_ body: () throws(DiskError) -> T) throws(GroupLogError) -> T {
+  private static func mappingDiskErrors<T>(_ body: () throws(DiskError) -> T) throws(WALError) -> T {
     do throws(DiskError) {
       return try body()
     } catch {
@@ -160,7 +160,7 @@ extension FileWrite {
 }
 
 /// The result of the replay.
-package struct GroupLogReplayResult: Sendable {
+package struct WALReplayResult: Sendable {
   /// The number of rounds and of single writes that were applied.
   package var rounds = 0
   package var writes = 0
@@ -170,7 +170,7 @@ package struct GroupLogReplayResult: Sendable {
 
   package struct DamagedLog: Sendable {
     package var name: String
-    package var damage: GroupLogDamage
+    package var damage: WALDamage
     package var shards: [ShardID]
     /// The new name of the damaged log; nil if the log is missing.
     package var quarantinedAs: String?
@@ -178,7 +178,7 @@ package struct GroupLogReplayResult: Sendable {
 }
 
 /// Why the replay failed.
-package enum GroupLogError: Error, Hashable {
+package enum WALError: Error, Hashable {
   /// A newer release wrote the file. Nothing was changed.
   case newer(String, version: UInt32)
   case disk(DiskError)
