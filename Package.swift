@@ -71,14 +71,14 @@ let modules: [Module] = [
     imports: ["Core", "Clocks", "JSON", "Security", "ShardAPI", "Reading", "EdgeKit", "FeatureKit"]),
   Module(path: "Sources/Features/Failures", kind: .plugin, imports: ["Core", "Access", "ShardAPI", "EdgeKit"]),
   Module(
-    path: "Sources/Features/SharedSubscriptions", kind: .plugin,
+    path: "Sources/Features/ConsumerGroups", kind: .plugin,
     imports: ["Core", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Failures"]),
   Module(
     path: "Sources/Protocols/MQTTSessions", kind: .plugin,
-    imports: ["Core", "ShardAPI", "FeatureKit", "MQTT", "SharedSubscriptions"]),
+    imports: ["Core", "ShardAPI", "FeatureKit", "MQTT", "ConsumerGroups"]),
   Module(
     path: "Sources/Features/Inspection", kind: .plugin, heat: .cold,
-    imports: ["Core", "Clocks", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Consumers", "SharedSubscriptions"]),
+    imports: ["Core", "Clocks", "ShardAPI", "Reading", "EdgeKit", "FeatureKit", "Consumers", "ConsumerGroups"]),
   Module(path: "Sources/Features/Streams", kind: .plugin, imports: ["Core", "ShardAPI", "FeatureKit"]),
   Module(
     path: "Sources/Features/ManagedAccess", kind: .plugin,
@@ -107,12 +107,12 @@ let modules: [Module] = [
     path: "Sources/Protocols/API", kind: .plugin, heat: .busy,
     imports: [
       "Core", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence",
-      "SharedSubscriptions", "HTTP", "SSE", "HTTPServer",
+      "ConsumerGroups", "HTTP", "SSE", "HTTPServer",
     ]),
   Module(
     path: "Sources/Protocols/WebSocketAPI", kind: .plugin,
     imports: [
-      "Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence", "SharedSubscriptions",
+      "Core", "JSON", "Access", "ShardAPI", "Reading", "EdgeKit", "Consumers", "Presence", "ConsumerGroups",
       "HTTP",
       "WebSocket", "HTTPServer", "API",
     ]),
@@ -126,7 +126,7 @@ let modules: [Module] = [
     path: "Sources/Protocols/MQTTServer", kind: .plugin, heat: .busy,
     imports: [
       "Core", "Clocks", "JSON", "Security", "Access", "ShardAPI", "Reading", "EdgeKit", "MQTTSessions",
-      "SharedSubscriptions",
+      "ConsumerGroups",
       "MQTT", "HTTP", "WebSocket", "HTTPServer",
     ]),
   Module(
@@ -142,7 +142,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/Protocols/Admin", kind: .plugin, heat: .cold,
     imports: [
-      "Core", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "Consumers", "MQTTSessions", "SharedSubscriptions",
+      "Core", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "Consumers", "MQTTSessions", "ConsumerGroups",
       "HTTP",
       "SSE", "HTTPServer", "API", "CWeb", "ManagedAccess", "FeatureKit", "Inspection", "Clocks", "Reading", "MQTT",
       "Webhooks", "Failures", "CZlib",
@@ -154,7 +154,7 @@ let modules: [Module] = [
     path: "Sources/Programs/Restore", kind: .pure, heat: .cold,
     imports: [
       "Core", "ShardAPI", "Journal", "Shard", "Replica", "MQTT", "FeatureKit", "Consumers", "MQTTSessions",
-      "SharedSubscriptions", "Streams", "Access", "ManagedAccess", "Webhooks", "Presence",
+      "ConsumerGroups", "Streams", "Access", "ManagedAccess", "Webhooks", "Presence",
     ]),
   Module(
     path: "Sources/Cluster/Wire", kind: .pure, heat: .hot, imports: ["Core", "ShardAPI", "Raft", "Gossip", "Placement"]),
@@ -174,7 +174,7 @@ let modules: [Module] = [
     imports: [
       "Core", "Routing", "Hosting", "JSON", "Security", "Access", "ShardAPI", "EdgeKit", "FeatureKit", "Consumers",
       "Presence",
-      "SharedSubscriptions", "MQTTSessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
+      "ConsumerGroups", "MQTTSessions", "Inspection", "Streams", "ManagedAccess", "Webhooks",
       "Failures", "Postgres", "Pusher", "Mercure",
       "Sealing", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin", "Links",
       "Broker", "Logging",
@@ -327,7 +327,7 @@ let moduleTargets: [Target] = modules.map { module in
 let testSupport = ["Core", "TestSupport"]
 /// The tests of shards, replicas and the wire run with all features.
 let features = [
-  "FeatureKit", "Consumers", "Presence", "MQTTSessions", "SharedSubscriptions", "Streams",
+  "FeatureKit", "Consumers", "Presence", "MQTTSessions", "ConsumerGroups", "Streams",
 ]
 
 /// Optimising the tests themselves only pays if they run long simulations.
@@ -362,7 +362,7 @@ let testTargets: [Target] =
     tests("Unit/Base/ShardAPI", ["ShardAPI"]),
     tests("Unit/Edge/Routing", ["Routing", "ShardAPI"]),
     tests("Unit/Edge/Reading", ["Reading", "ShardAPI"]),
-    tests("Unit/Protocols/MQTTSessions", ["MQTTSessions", "SharedSubscriptions", "MQTT", "ShardAPI"]),
+    tests("Unit/Protocols/MQTTSessions", ["MQTTSessions", "ConsumerGroups", "MQTT", "ShardAPI"]),
     tests("Unit/Features/ManagedAccess", ["ManagedAccess", "Access", "Security", "ShardAPI", "FeatureKit"]),
     tests("Unit/Features/Failures", ["Failures", "EdgeKit", "ShardAPI"]),
     tests("Unit/Features/Postgres", ["Postgres", "EdgeKit", "JSON"]),
@@ -394,7 +394,7 @@ let testTargets: [Target] =
         "Edge", "EdgeKit", "HTTPServer", "API", "WebSocketAPI", "DurableStreams", "MQTTServer", "Redis", "Admin",
         "Access", "Clocks", "HTTP", "JSON", "MQTT",
         "WebSocket", "SSE", "ShardAPI", "Reading", "Presence", "Security", "MQTTSessions", "Hosting",
-        "Linux", "Consumers", "SharedSubscriptions", "Streams", "Inspection", "FeatureKit",
+        "Linux", "Consumers", "ConsumerGroups", "Streams", "Inspection", "FeatureKit",
         "Failures",
       ]),
     tests(

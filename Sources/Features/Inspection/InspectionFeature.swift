@@ -2,7 +2,7 @@ internal import Consumers
 internal import Core
 public import FeatureKit
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// The part of the feature that runs in a shard. It needs the features of consumers and groups.
 public var inspectionFeature: any ShardFeature.Type { InspectionFeature.self }

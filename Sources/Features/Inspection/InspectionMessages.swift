@@ -1,7 +1,7 @@
 public import Consumers
 public import Core
 public import ShardAPI
-public import SharedSubscriptions
+public import ConsumerGroups
 
 extension FeatureTag {
   public static let inspection = FeatureTag(22)

@@ -1,7 +1,7 @@
 public import Core
 internal import FeatureKit
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// How far a consumer or a group is behind: the number of messages that wait for it, and the age of the oldest.
 public struct Lag: Coded, Equatable {

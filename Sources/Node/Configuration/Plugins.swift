@@ -16,7 +16,7 @@ internal import Postgres
 internal import Presence
 internal import Pusher
 internal import Redis
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import Streams
 internal import WebSocketAPI
 internal import Webhooks

@@ -8,7 +8,7 @@ internal import ManagedAccess
 internal import Presence
 internal import Shard
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import Streams
 internal import Webhooks
 

@@ -6,7 +6,7 @@ internal import FeatureKit
 internal import MQTTSessions
 internal import ManagedAccess
 internal import Shard
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import Streams
 internal import Webhooks
 

@@ -6,7 +6,7 @@ internal import HTTPServer
 internal import Presence
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// `/v1/events`: the header `Accept` selects a stream, a poll or a long-poll.
 final class Events {

@@ -1,7 +1,7 @@
 public import Core
 public import EdgeKit
 public import JSON
-public import SharedSubscriptions
+public import ConsumerGroups
 
 /// A worker's request to extend or give back one message, over HTTP or on a WebSocket.
 public struct LeaseRequest {

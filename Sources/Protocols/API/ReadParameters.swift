@@ -6,7 +6,7 @@ internal import JSON
 public import Presence
 public import Reading
 internal import ShardAPI
-public import SharedSubscriptions
+public import ConsumerGroups
 
 /// The parameters of a read request, from the query or from a JSON body. Each one is validated as it is parsed, and
 /// errors name the parameter.

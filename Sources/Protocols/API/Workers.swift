@@ -6,7 +6,7 @@ internal import JSON
 internal import Reading
 internal import Security
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// The HTTP API of consumer groups: `/v1/events?group=NAME` joins as a worker, and `/v1/groups/{name}` has what a
 /// worker does with its messages, and resets and deletes the group.

@@ -6,7 +6,7 @@ internal import HTTP
 internal import HTTPServer
 internal import Security
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import Webhooks
 
 /// `/v1/failures/{position}`: resends or discards a message in the dead-letter topic. Both remove it from that topic.

@@ -7,7 +7,7 @@ internal import HTTPServer
 internal import Inspection
 internal import JSON
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// The lists of topics, consumers and groups.
 struct InspectionRoutes {

@@ -6,7 +6,7 @@ internal import HTTPServer
 internal import JSON
 internal import MQTTSessions
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// `/v1/owned`: administrators list and remove the consumers, sessions, groups and idempotency keys that clients have
 /// created.

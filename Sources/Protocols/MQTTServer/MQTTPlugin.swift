@@ -6,7 +6,7 @@ internal import HTTPServer
 public import MQTT
 internal import MQTTSessions
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import Synchronization
 
 /// MQTT 3.1, 3.1.1 and 5.0, on addresses of its own and over WebSocket at `/mqtt`.

@@ -5,7 +5,7 @@ internal import MQTT
 internal import MQTTSessions
 internal import Security
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// User names, passwords and tokens: in CONNECT, and while the client is connected.
 extension MQTTSession {

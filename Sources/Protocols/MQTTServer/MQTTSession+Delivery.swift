@@ -5,7 +5,7 @@ internal import MQTT
 internal import MQTTSessions
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// Messages that are sent to MQTT clients individually: to clients without a shared stream, and while a client catches
 /// up.

@@ -5,7 +5,7 @@ internal import MQTTSessions
 internal import Reading
 internal import Security
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// Handles the SUBSCRIBE and UNSUBSCRIBE packets of MQTT clients.
 extension MQTTService {

@@ -4,7 +4,7 @@ internal import MQTT
 internal import MQTTSessions
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import WebSocket
 
 /// The server side of one MQTT connection. `MQTTChannel` implements the protocol. This class carries out the channel's

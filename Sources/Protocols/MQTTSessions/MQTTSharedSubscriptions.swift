@@ -1,7 +1,7 @@
 public import Core
 public import MQTT
 internal import ShardAPI
-public import SharedSubscriptions
+public import ConsumerGroups
 
 /// One shared subscription of a session.
 public struct MQTTSharedMembership {

@@ -4,7 +4,7 @@ public import EdgeKit
 internal import HTTP
 internal import HTTPServer
 internal import Presence
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import WebSocket
 
 /// The protocol `tidings.v1` at `/v1/ws`.

@@ -4,7 +4,7 @@ internal import EdgeKit
 internal import HTTPServer
 internal import JSON
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import WebSocket
 
 /// The limits of one WebSocket.

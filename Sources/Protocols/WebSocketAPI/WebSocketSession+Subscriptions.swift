@@ -7,7 +7,7 @@ internal import JSON
 internal import Presence
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import WebSocket
 
 /// The subscriptions of a `tidings.v1` client. Each has its own start; when all have caught up, the client receives a

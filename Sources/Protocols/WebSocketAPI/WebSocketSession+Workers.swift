@@ -4,7 +4,7 @@ internal import EdgeKit
 internal import JSON
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// Subscriptions with `group`. Their events carry the `id`, which the acknowledgement needs.
 extension WebSocketSession {

@@ -2,7 +2,7 @@ internal import Core
 internal import EdgeKit
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 internal import WebSocket
 
 /// One `tidings.v1` connection: its subscriptions, and the publishes that wait for their results.

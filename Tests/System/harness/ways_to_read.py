@@ -276,7 +276,7 @@ def group_behind(visit):
         without_members("DELETE", visit.query(f"/v1/groups/{visit.name}"))
 
 
-@way("SharedSubscriptions")
+@way("ConsumerGroups")
 def group_of_workers(visit):
     with (
         group_behind(visit),
@@ -296,7 +296,7 @@ def group_of_workers(visit):
         return visit.collect(receive)
 
 
-@way("SharedSubscriptions")
+@way("ConsumerGroups")
 def shared_subscription(visit):
     with group_behind(visit), connect(visit, access.MQTT_5) as connection:
         connection.answer(wire.subscribe(1, (f"$share/{visit.name}/{visit.filter}", 1)))

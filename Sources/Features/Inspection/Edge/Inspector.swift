@@ -5,7 +5,7 @@ public import EdgeKit
 public import FeatureKit
 internal import Reading
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// Adds an `Inspector` to each event loop.
 public struct InspectionPlugin: Plugin {

@@ -4,7 +4,7 @@ internal import MQTT
 internal import MQTTSessions
 internal import Security
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// Messages that were in flight when a session ended. They are read from the log again and sent in their original order
 /// ([MQTT-4.4.0-1]).

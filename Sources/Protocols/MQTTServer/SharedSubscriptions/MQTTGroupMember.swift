@@ -3,7 +3,7 @@ internal import EdgeKit
 internal import MQTT
 internal import MQTTSessions
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// An MQTT client in a group.
 final class MQTTGroupMember: GroupMember {

@@ -3,7 +3,7 @@ internal import EdgeKit
 internal import MQTT
 internal import MQTTSessions
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// QoS 2 delivery through a shared subscription, for sessions that are stored. A message is sent to a client only after
 /// its session has been saved with it, and after the group has confirmed that no other member has received it.

@@ -3,7 +3,7 @@ internal import EdgeKit
 internal import MQTT
 internal import MQTTSessions
 internal import ShardAPI
-internal import SharedSubscriptions
+internal import ConsumerGroups
 
 /// The MQTT-specific part of shared subscriptions: subscribing, acknowledging, and QoS 2. `GroupService` does the rest.
 final class SharedSubscriptionService {

@@ -19,7 +19,7 @@ import Presence
 import Reading
 import Routing
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 import WebSocketAPI
 import Wire

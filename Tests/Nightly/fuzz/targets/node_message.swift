@@ -5,7 +5,7 @@ import Core
 import MQTTSessions
 import Presence
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 import TestSupport
 import Wire

@@ -5,7 +5,7 @@ import FeatureKit
 import MQTTSessions
 import Shard
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 
 private var tables: FeatureTables {

@@ -5,7 +5,7 @@ import Journal
 import MQTTSessions
 import Presence
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 import Testing
 

@@ -3,7 +3,7 @@ import Core
 import FeatureKit
 import MQTTSessions
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 
 @testable import Shard

@@ -1,6 +1,6 @@
 import Core
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 import Testing
 

@@ -2,7 +2,7 @@ import Consumers
 import Core
 import MQTTSessions
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Shard

@@ -2,7 +2,7 @@ import Core
 import Raft
 import Replica
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Wire

@@ -1,6 +1,6 @@
 import Core
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 
 extension MessageSource {
   mutating func group() -> GroupName { GroupName(name: Bytes(text()), filter: filters(atLeast: 1)[0]) }

@@ -7,7 +7,7 @@ import Placement
 import Raft
 import Replica
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 import Wire
 

@@ -6,7 +6,7 @@ import Presence
 import Raft
 import Replica
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 import TestSupport
 import Testing

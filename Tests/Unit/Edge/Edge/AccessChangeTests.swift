@@ -2,7 +2,7 @@ import Access
 import Core
 import EdgeKit
 import MQTTSessions
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Edge

@@ -12,7 +12,7 @@ import Inspection
 import Presence
 import Redis
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 import WebSocketAPI
 

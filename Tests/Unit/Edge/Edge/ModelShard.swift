@@ -3,7 +3,7 @@ import Core
 import FeatureKit
 import MQTTSessions
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Streams
 
 @testable import Inspection
@@ -102,7 +102,7 @@ final class ModelShard {
         let reply = ShardReply.answer(SessionReply(shard: id, ticket: ticket, result: sessions.handle(operation)))
         if delaysSessionReplies { delayedReplies.append(reply) } else { outbox.append(reply) }
       }
-      if let shared = request.operation(as: SharedSubscriptions.GroupRequest.self) {
+      if let shared = request.operation(as: ConsumerGroups.GroupRequest.self) {
         groupRequests.append(GroupRequest(ticket: ticket, group: shared.group, operation: shared.operation))
         if repliesToGroups { answerGroup(ticket, refusal) }
       }

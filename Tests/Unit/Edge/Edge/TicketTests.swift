@@ -1,7 +1,7 @@
 import Core
 import MQTTSessions
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Edge

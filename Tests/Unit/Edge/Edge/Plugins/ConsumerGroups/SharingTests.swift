@@ -4,7 +4,7 @@ import MQTT
 import MQTTServer
 import MQTTSessions
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Edge

@@ -5,7 +5,7 @@ import TestSupport
 import Testing
 
 @testable import Shard
-@testable import SharedSubscriptions
+@testable import ConsumerGroups
 
 @Suite("Progress of groups in a shard") struct GroupTableTests {
   private let group = GroupName(name: Bytes("workers"), filter: try! Filter("jobs/#"))

@@ -6,7 +6,7 @@ import TestSupport
 import Testing
 
 @testable import Shard
-@testable import SharedSubscriptions
+@testable import ConsumerGroups
 
 @Suite("Assignment of a group's messages") struct GroupAssignmentsTests {
   private func join(_ members: Int = 1, credit: Int = 256, holding: [UInt64] = []) -> GroupMembership {

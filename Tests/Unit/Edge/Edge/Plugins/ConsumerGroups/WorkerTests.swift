@@ -2,7 +2,7 @@ import Core
 import EdgeKit
 import Reading
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Edge

@@ -2,7 +2,7 @@ import Core
 import FeatureKit
 import Journal
 import ShardAPI
-import SharedSubscriptions
+import ConsumerGroups
 import Testing
 
 @testable import Replica

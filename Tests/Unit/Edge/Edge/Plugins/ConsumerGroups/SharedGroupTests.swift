@@ -3,7 +3,7 @@ import EdgeKit
 import ShardAPI
 import Testing
 
-@testable import SharedSubscriptions
+@testable import ConsumerGroups
 
 private final class IdleMember: GroupMember {
   func credit(in group: SharedGroup) -> Int { 0 }

@@ -3,7 +3,7 @@ import FeatureKit
 import ShardAPI
 import Testing
 
-@testable import SharedSubscriptions
+@testable import ConsumerGroups
 
 /// A leader and one worker that has one message at a time. The messages have even offsets.
 private struct Group {
