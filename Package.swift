@@ -199,7 +199,7 @@ let modules: [Module] = [
   Module(
     path: "Sources/System/Linux", kind: .shell, heat: .hot, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
-  Module(path: "Sources/System/Client", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
+  Module(path: "Sources/System/OutgoingHTTP", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
   Module(
     path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(
@@ -207,26 +207,26 @@ let modules: [Module] = [
     imports: [
       "Core", "Clocks", "Hosting", "HTTP", "Access", "Sealing", "Disks", "Links", "EdgeKit", "Logging", "Configuration",
       "Node", "Linux", "TLS",
-      "Client", "SecureLinks", "CPostgres",
+      "OutgoingHTTP", "SecureLinks", "CPostgres",
     ]),
   Module(
     path: "Tests/Tools/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
-  Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration", "Client"]),
+  Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration", "OutgoingHTTP"]),
   Module(
     path: "Sources/Programs/Commands", kind: .shell, heat: .cold,
     imports: [
       "Core", "JSON", "HTTP", "ShardAPI", "Journal", "Replica", "Disks", "Linux", "TLS", "Access",
-      "Configuration", "Client", "Terminal", "Restore", "EdgeKit", "COpenSSL", "CWeb", "Hosting",
+      "Configuration", "OutgoingHTTP", "Terminal", "Restore", "EdgeKit", "COpenSSL", "CWeb", "Hosting",
     ]),
   Module(
     path: "Sources/Programs/tidings", kind: .program, heat: .cold,
     imports: [
-      "Core", "JSON", "HTTP", "Disks", "Linux", "Server", "Access", "Configuration", "Node", "Client", "Terminal",
+      "Core", "JSON", "HTTP", "Disks", "Linux", "Server", "Access", "Configuration", "Node", "OutgoingHTTP", "Terminal",
       "Commands",
     ]),
   Module(
     path: "Tests/Tools/tidings-lab", kind: .program, heat: .cold,
-    imports: ["Core", "Linux", "Configuration", "Client", "Terminal", "Bench", "Simulator"]),
+    imports: ["Core", "Linux", "Configuration", "OutgoingHTTP", "Terminal", "Bench", "Simulator"]),
 ]
 
 let strict: [SwiftSetting] = [
@@ -403,7 +403,7 @@ let testTargets: [Target] =
         "Logging", "Configuration", "Node", "EdgeKit", "Edge", "MQTTServer", "JSON", "MQTT", "Placement", "Hosting",
         "Linux", "Security", "Server", "Replica", "ShardAPI", "FeatureKit", "Links",
       ]),
-    tests("Unit/System/Client", ["Client", "HTTP", "JSON"]),
+    tests("Unit/System/OutgoingHTTP", ["OutgoingHTTP", "HTTP", "JSON"]),
     tests("Unit/Programs/Restore", ["Restore", "Shard", "ShardAPI", "FeatureKit"]),
     tests("Unit/Tools/Bench", ["Bench", "JSON"]),
     // With Node, the program contains every module that has a coded type.

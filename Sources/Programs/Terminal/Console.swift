@@ -1,4 +1,4 @@
-public import Client
+public import OutgoingHTTP
 public import Configuration
 import Core
 import Glibc

@@ -1,5 +1,5 @@
 import Access
-import Client
+import OutgoingHTTP
 import Commands
 import Configuration
 import Core

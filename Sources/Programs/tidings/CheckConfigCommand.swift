@@ -1,4 +1,4 @@
-import Client
+import OutgoingHTTP
 import Commands
 import Configuration
 import Core

@@ -1,4 +1,4 @@
-internal import Client
+internal import OutgoingHTTP
 public import Configuration
 internal import Core
 public import Disks

@@ -1,5 +1,5 @@
 import Bench
-import Client
+import OutgoingHTTP
 import Configuration
 import Core
 import Glibc

@@ -1,4 +1,4 @@
-import Client
+import OutgoingHTTP
 import Configuration
 import Core
 import Glibc

@@ -1,4 +1,4 @@
-package import Client
+package import OutgoingHTTP
 package import Configuration
 import Core
 import Disks

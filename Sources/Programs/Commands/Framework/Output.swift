@@ -1,4 +1,4 @@
-import Client
+import OutgoingHTTP
 package import Configuration
 import Core
 package import JSON

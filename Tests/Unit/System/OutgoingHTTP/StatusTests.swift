@@ -2,7 +2,7 @@ import Core
 import JSON
 import Testing
 
-@testable import Client
+@testable import OutgoingHTTP
 
 @Suite("Status and lists")
 struct StatusTests {

@@ -5,7 +5,7 @@ import HTTP
 import JSON
 import Testing
 
-@testable import Client
+@testable import OutgoingHTTP
 
 @Suite("Publishing from the command line")
 struct PublishTests {

@@ -1,4 +1,4 @@
-import Client
+import OutgoingHTTP
 import Core
 import Testing
 
