@@ -199,7 +199,8 @@ let modules: [Module] = [
   Module(
     path: "Sources/System/Linux", kind: .shell, heat: .hot, imports: ["Core", "Hosting", "Journal", "Disks", "CLinux"]),
   Module(path: "Sources/System/TLS", kind: .shell, imports: ["Core", "Gossip", "Sealing", "COpenSSL"]),
-  Module(path: "Sources/System/OutgoingHTTP", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
+  Module(
+    path: "Sources/System/OutgoingHTTP", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "SSE", "CCurl"]),
   Module(
     path: "Sources/System/SecureLinks", kind: .shell, imports: ["Core", "Sealing", "TLS", "Hosting", "Linux", "Links"]),
   Module(
@@ -211,7 +212,8 @@ let modules: [Module] = [
     ]),
   Module(
     path: "Tests/Tools/Bench", kind: .shell, heat: .cold, imports: ["Core", "JSON", "HTTP", "WebSocket", "CLinux"]),
-  Module(path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration", "OutgoingHTTP"]),
+  Module(
+    path: "Sources/Programs/Terminal", kind: .shell, heat: .cold, imports: ["Core", "Configuration", "OutgoingHTTP"]),
   Module(
     path: "Sources/Programs/Commands", kind: .shell, heat: .cold,
     imports: [

@@ -119,7 +119,7 @@ public final class BrokerLoop {
     jobs = Jobs(slice: settings.jobTime, clock: clock)
     commitSlice = TimeSlice(settings.commitTime, clock: clock)
     leaseClock = LeaseClock(clock: clock, suspendedTime: suspendedTime)
-    journals = store.journals.group { results in postToSelf(.written(results)) }
+    journals = store.journals.makeSet { results in postToSelf(.written(results)) }
   }
 
   /// Opens all shards, one after another. Event loops do this in parallel. Must be called before the first message.

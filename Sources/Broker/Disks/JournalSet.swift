@@ -2,7 +2,7 @@ internal import WAL
 internal import Hosting
 public import Journal
 
-/// A group of journals that submit their writes to the writer thread together and get their results together. Otherwise
+/// A set of journals that submit their writes to the writer thread together and get their results together. Otherwise
 /// the thread would wake up for the first of sixteen journals and make a round with only that one.
 ///
 /// It can be used from any thread, but the batches of one journal must be submitted in order.
@@ -28,7 +28,7 @@ public final class JournalSet: Sendable {
   public func submit(_ work: [JournalBatch], entries: Int = 0) -> Bool {
     guard !work.isEmpty else { return true }
     return queue.add(
-      work.lazy.map { [number] in .batch(JournalKey(group: number, journal: $0.journal), $0.batch) }, size: entries)
+      work.lazy.map { [number] in .batch(JournalKey(set: number, journal: $0.journal), $0.batch) }, size: entries)
   }
 
   /// Removes a journal, if it is attached. When all earlier work is done, its files are closed and no log has writes for
@@ -38,7 +38,7 @@ public final class JournalSet: Sendable {
     queue.add(CollectionOfOne(.detach(key(journal), after: after)))
   }
 
-  private func key(_ journal: Int) -> JournalKey { JournalKey(group: number, journal: journal) }
+  private func key(_ journal: Int) -> JournalKey { JournalKey(set: number, journal: journal) }
 }
 
 /// A batch, and the number of its journal.
@@ -52,7 +52,7 @@ public struct JournalBatch: Sendable {
   }
 }
 
-/// Receives the results for a group of journals.
+/// Receives the results for a set of journals.
 final class JournalListener: Sendable {
   let onResults: @Sendable ([DiskBatchResult]) -> Void
 

@@ -14,7 +14,7 @@ internal import Synchronization
 public final class JournalThread: Sendable {
   private let pace: WriterPace
   private let queue: WorkQueue<WriterWork>
-  private let groups = Mutex(0)
+  private let sets = Mutex(0)
 
   /// Starts the thread, which calls `onEvent`.
   package static func start(
@@ -37,10 +37,10 @@ public final class JournalThread: Sendable {
   /// While no publisher waits for the syncs, the writer makes fewer and larger rounds.
   public func setAwaited(_ isAwaited: Bool) { pace.isAwaited.store(isAwaited, ordering: .relaxed) }
 
-  /// Creates a group of journals for one caller. The closure is called on the writer thread once per round. It should
+  /// Creates a set of journals for one caller. The closure is called on the writer thread once per round. It should
   /// only forward the results.
-  public func group(answered onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) -> JournalSet {
-    let number = groups.withLock { count in
+  public func makeSet(answered onResults: @escaping @Sendable ([DiskBatchResult]) -> Void) -> JournalSet {
+    let number = sets.withLock { count in
       count += 1
       return count - 1
     }

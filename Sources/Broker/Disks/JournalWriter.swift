@@ -23,7 +23,7 @@ final class JournalWriter {
   private var shortageReportedAt: Instant?
   /// When the write-ahead log is tidied, unless work arrives before.
   private var idleAt: Instant?
-  /// The listener of each group.
+  /// The listener of each set of journals.
   private var listeners: [Int: JournalListener] = [:]
   /// The number of rounds since work last arrived in several parts.
   private var roundsAlone = 0
@@ -139,7 +139,7 @@ final class JournalWriter {
       }
       switch part {
       case .attach(let key, let directory, let listener):
-        listeners[key.group] = listener
+        listeners[key.set] = listener
         commits.attach(ShardWriter(disk: JournalDisk(directory: directory), shard: directory.shard, key: key))
       case .batch(let key, let batch):
         if let (rest, shortage) = commits.execute(batch, for: key) {
@@ -171,7 +171,7 @@ final class JournalWriter {
   }
 
   private func deliverResults() {
-    commits.drainResults { group in listeners[group.group]?.onResults(group.results) }
+    commits.drainResults { listeners[$0.set]?.onResults($0.results) }
   }
 }
 

@@ -59,8 +59,8 @@ extension RoundCommitter {
 
   /// Fails the journals of a round that could not be logged. The failed write may have damaged the log. The writes of
   /// older rounds are still in memory, so they can be synced to the files.
-  mutating func handleLogFailure(_ error: DiskError, under group: [Shard]) {
-    for shard in group where shard.shard != nil && !shard.pending.isEmpty { shard.fail(with: error) }
+  mutating func handleLogFailure(_ error: DiskError, under writers: [Shard]) {
+    for shard in writers where shard.shard != nil && !shard.pending.isEmpty { shard.fail(with: error) }
     abandonLog(because: error)
   }
 

@@ -191,9 +191,9 @@ package struct RoundCommitter<Files: WALFiles> {
   private mutating func collectResults(of shard: Shard) {
     // The results of a journal that was detached during the round are already collected.
     guard !shard.results.isEmpty else { return }
-    let known = results.firstIndex { $0.group == shard.key.group }
+    let known = results.firstIndex { $0.set == shard.key.set }
     if known == nil {
-      results.append(JournalSetResults(group: shard.key.group))
+      results.append(JournalSetResults(set: shard.key.set))
       results[results.count - 1].results.reserveCapacity(roundShards.count)
     }
     shard.finishRound(into: &results[known ?? results.count - 1].results)
@@ -201,7 +201,7 @@ package struct RoundCommitter<Files: WALFiles> {
 
   /// Passes on all results since the last call.
   package mutating func drainResults(_ body: (JournalSetResults) -> Void) {
-    for group in results { body(group) }
+    for set in results { body(set) }
     results.clear()
   }
 
@@ -227,20 +227,20 @@ package struct RoundCommitter<Files: WALFiles> {
 
   // MARK: Committing
 
-  private mutating func commit(_ group: [Shard]) {
-    if log != nil { commitThroughLog(group) }
+  private mutating func commit(_ writers: [Shard]) {
+    if log != nil { commitThroughLog(writers) }
     // Write and sync what was not logged.
-    for shard in group { shard.writePending() }
-    if group.count > 1 { for shard in group { shard.startWriteback() } }
-    for shard in group { shard.syncAndConfirm() }
-    for shard in group where shard.needsLog {
+    for shard in writers { shard.writePending() }
+    if writers.count > 1 { for shard in writers { shard.startWriteback() } }
+    for shard in writers { shard.syncAndConfirm() }
+    for shard in writers where shard.needsLog {
       if let failure = shard.failure { return failLog(because: failure.caused(by: shard.shard)) }
     }
   }
 
   /// Writes the round to the log if that saves time or is required.
-  private mutating func commitThroughLog(_ group: [Shard]) {
-    let round = RoundSize(group)
+  private mutating func commitThroughLog(_ writers: [Shard]) {
+    let round = RoundSize(writers)
     // A sync of the log takes half as long as that of a segment, in which the file system must also record which blocks
     // are now in use.
     let isFaster =
@@ -256,16 +256,16 @@ package struct RoundCommitter<Files: WALFiles> {
     if let log, !log.fits(sectors: round.sectors) { checkpoint() }
     guard let log else { return }
     log.begin(sectors: round.sectors, shards: round.shards)
-    for shard in group {
+    for shard in writers {
       guard let id = shard.shard else { continue }
       for write in shard.pending { log.add(write, of: id) }
     }
     do throws(DiskError) {
       try log.commit()
     } catch {
-      return handleLogFailure(error, under: group)
+      return handleLogFailure(error, under: writers)
     }
-    for shard in group where shard.shard != nil && !shard.pending.isEmpty {
+    for shard in writers where shard.shard != nil && !shard.pending.isEmpty {
       if shard.loggedFiles.isEmpty { loggedShards.append(shard) }
       shard.writeLogged()
       shard.startLoggedWriteback(from: settings.writebackBytes)
@@ -282,8 +282,8 @@ private struct RoundSize {
   private var writes = 0
   private var bytes = 0
 
-  init(_ group: [ShardWriter]) {
-    for shard in group {
+  init(_ writers: [ShardWriter]) {
+    for shard in writers {
       guard let id = shard.shard, !shard.pending.isEmpty else { continue }
       shards.insert(id)
       let gathered = shard.pending
@@ -300,21 +300,21 @@ private struct RoundSize {
   var sectors: Int { WALFormat.sectors(writes: writes, bytes: bytes) }
 }
 
-/// The results for one group of journals, in order for each journal.
+/// The results for one set of journals, in order for each journal.
 package struct JournalSetResults: Sendable {
-  package var group: Int
+  package var set: Int
   package var results: [DiskBatchResult] = []
 }
 
 /// Identifies a journal within a writer thread.
 package struct JournalKey: Hashable, Sendable {
-  package var group: Int
+  package var set: Int
   package var journal: Int
 
-  package func hash(into hasher: inout Hasher) { hasher.combine(UInt32(truncatingIfNeeded: group << 16 ^ journal)) }
+  package func hash(into hasher: inout Hasher) { hasher.combine(UInt32(truncatingIfNeeded: set << 16 ^ journal)) }
 
-  package init(group: Int, journal: Int) {
-    self.group = group
+  package init(set: Int, journal: Int) {
+    self.set = set
     self.journal = journal
   }
 }

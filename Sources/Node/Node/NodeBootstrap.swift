@@ -170,7 +170,8 @@ final class NodeBootstrap {
     log.logDamage(in: directory.replayResult)
     if directory.replayResult.rounds > 0 {
       log.info(
-        "write-ahead-log", "The node did not stop cleanly. The newest messages were recovered from the write-ahead log.",
+        "write-ahead-log",
+        "The node did not stop cleanly. The newest messages were recovered from the write-ahead log.",
         ["rounds": LogValue(directory.replayResult.rounds), "writes": LogValue(directory.replayResult.writes)])
     }
     do throws(SystemError) {

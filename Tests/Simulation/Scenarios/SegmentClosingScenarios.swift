@@ -13,7 +13,7 @@ private final class WrittenJournal {
   private var commits: RoundCommitter<WALDirectory>
   private var output = JournalOutput()
   private let root: DirectoryHandle
-  private let key = JournalKey(group: 0, journal: 0)
+  private let key = JournalKey(set: 0, journal: 0)
 
   init() throws {
     root = try DirectoryHandle(path: "/", in: SimulatedFileSystem(disk: disk, operatorFiles: OperatorFiles()))
@@ -103,7 +103,8 @@ struct SegmentClosingScenarios {
     }
   }
 
-  @Test("The segments that a child inherits are complete without the write-ahead log", arguments: [0, 1, 2, 3] as [UInt64])
+  @Test(
+    "The segments that a child inherits are complete without the write-ahead log", arguments: [0, 1, 2, 3] as [UInt64])
   func inherited(seed: UInt64) throws {
     let journal = try WrittenJournal()
     for _ in 0..<4 { journal.append() }

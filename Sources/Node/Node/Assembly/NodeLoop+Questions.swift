@@ -58,7 +58,8 @@ extension NodeLoop {
   func receive(_ message: QuestionMessage) {
     if case .question(let tag, let question) = message.content {
       return edge.answer(tag: tag, question) { [unowned self] answer in
-        send(.routeQuestion(message.reply(answer.map { .answer(loops: UInt16(plan.loopCount), $0) } ?? .failure)), to: 0)
+        send(
+          .routeQuestion(message.reply(answer.map { .answer(loops: UInt16(plan.loopCount), $0) } ?? .failure)), to: 0)
       }
     }
     guard let at = pendingQuestions.firstIndex(where: { $0.number == message.number }),

@@ -165,9 +165,9 @@ final class ClusterService: LinkHost, GossipHost {
     case .request(let shard, let request): port?.edgeLinks.receive(request, for: shard, on: peer.connection)
     case .reply(let edge, let reply):
       guard peer.dialled, Int(edge.value) < plan.loopCount, isValid(reply.shard) else { return }
-      let loopCount = reply.isNewLeader(peer.node) ? 0..<plan.loopCount : Int(edge.value)..<Int(edge.value) + 1
-      for nodeLoop in loopCount {
-        peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), nodeLoop)
+      let loops = reply.isNewLeader(peer.node) ? 0..<plan.loopCount : Int(edge.value)..<Int(edge.value) + 1
+      for loopIndex in loops {
+        peers.post(.brokerReplies([decoded(reply, from: peer.node)], from: peer.node), loopIndex)
       }
     case .sharedPush(let shared):
       guard peer.dialled, isValid(shared.reply.shard) else { return }

@@ -30,13 +30,13 @@ private func committedRounds() -> [UInt8] {
   var commits = RoundCommitter(files: disk, settings: settings)
   for shard in shards {
     let shardDisk = PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard)
-    commits.attach(ShardWriter(disk: shardDisk, shard: shard, key: JournalKey(group: 0, journal: shard.index)))
+    commits.attach(ShardWriter(disk: shardDisk, shard: shard, key: JournalKey(set: 0, journal: shard.index)))
   }
   for round in 0..<3 {
     for shard in shards {
       let write = DiskOperation.write(segment, at: round * 100, Bytes([UInt8](repeating: 7, count: 100)))
       let batch = DiskBatch(ticket: JournalTicket(UInt64(round + 1)), operations: [write, .sync(segment)])
-      commits.execute(batch, for: JournalKey(group: 0, journal: shard.index))
+      commits.execute(batch, for: JournalKey(set: 0, journal: shard.index))
     }
     commits.finishRound(at: .zero)
   }

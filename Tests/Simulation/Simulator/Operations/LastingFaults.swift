@@ -53,7 +53,8 @@ extension FaultKind {
     // Clocks always drift. An edge that stays away is no part of the cluster, and a drain is an operator's wish.
     case .newLeaderKill, .clockDrift, .edgeKill, .edgePause, .drain: []
     // Damage stays by itself, until the broker has repaired it.
-    case .damagedState, .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote, .silentDamage, .damagedWriteAheadLog:
+    case .damagedState, .bitRot, .missingFile, .shortFile, .damagedSnapshot, .lostVote, .silentDamage,
+      .damagedWriteAheadLog:
       []
     }
   }

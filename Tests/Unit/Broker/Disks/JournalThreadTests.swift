@@ -15,12 +15,12 @@ import Testing
     let arrivals = Arrivals()
 
     func attach(_ threads: JournalThread, _ directory: DirectoryHandle) -> Port {
-      let group = threads.group { [self] round in
+      let journals = threads.makeSet { [self] round in
         results.withLock { $0 += round }
         for _ in round { arrivals.arrive() }
       }
-      group.attach(directory, as: 1)
-      return Port(group: group)
+      journals.attach(directory, as: 1)
+      return Port(journals: journals)
     }
 
     func drainResults() -> [DiskBatchResult] {
@@ -31,12 +31,12 @@ import Testing
     }
   }
 
-  /// Submits batches for a group with a single journal.
+  /// Submits batches for a set with a single journal.
   struct Port {
-    let group: JournalSet
+    let journals: JournalSet
 
     @discardableResult
-    func submit(_ batches: [DiskBatch]) -> Bool { group.submit(batches.map { JournalBatch(journal: 1, $0) }) }
+    func submit(_ batches: [DiskBatch]) -> Bool { journals.submit(batches.map { JournalBatch(journal: 1, $0) }) }
   }
 
   static func entry(_ offset: Offset, size: Int = 200) -> ByteBuffer {
@@ -58,12 +58,12 @@ import Testing
     let threads = try JournalThread.start(on: LinuxMachine())
     threads.setAwaited(isAwaited)
     let shard = Shard()
-    let group = threads.group { round in
+    let journals = threads.makeSet { round in
       shard.results.withLock { $0 += round }
       shard.arrivals.arrive()
     }
-    group.attach(directory, as: 1)
-    let port = Port(group: group)
+    journals.attach(directory, as: 1)
+    let port = Port(journals: journals)
     var output = JournalOutput()
     for _ in 0..<count {
       _ = log.append(Self.entry(log.next), into: &output)

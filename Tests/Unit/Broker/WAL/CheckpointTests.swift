@@ -16,7 +16,7 @@ struct CheckpointTests {
     settings.concurrentSyncs = limit
     var commits = RoundCommitter(files: disk, settings: settings)
     for shard in shards {
-      let key = JournalKey(group: 0, journal: shard.index)
+      let key = JournalKey(set: 0, journal: shard.index)
       try disk.perform(.create(file, reserve: 1), of: shard)
       commits.attach(
         ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))

@@ -20,7 +20,7 @@ private struct CrashedLog {
     settings.length = WALFormat.roundsBegin + (12 << 10)
     var commits = RoundCommitter(files: virtualDisk, settings: settings)
     for shard in Self.shards {
-      let key = JournalKey(group: 0, journal: shard.index)
+      let key = JournalKey(set: 0, journal: shard.index)
       commits.attach(
         ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard), shard: shard, key: key))
     }
@@ -30,7 +30,7 @@ private struct CrashedLog {
         let batch = DiskBatch(
           ticket: JournalTicket(UInt64(round + 1)),
           operations: [.write(Self.segment, at: round * length, bytes), .sync(Self.segment)])
-        commits.execute(batch, for: JournalKey(group: 0, journal: shard.index))
+        commits.execute(batch, for: JournalKey(set: 0, journal: shard.index))
       }
       commits.finishRound(at: .zero)
     }

@@ -19,7 +19,7 @@ struct DelayedWriteTests {
     commits = RoundCommitter(files: disk, settings: settings)
     for shard in shards {
       try disk.perform(.create(file, reserve: 4 * DelayedWrites.capacity), of: shard)
-      commits.attach(ShardWriter(disk: directory(shard), shard: shard, key: JournalKey(group: 0, journal: shard.index)))
+      commits.attach(ShardWriter(disk: directory(shard), shard: shard, key: JournalKey(set: 0, journal: shard.index)))
     }
   }
 
@@ -36,7 +36,7 @@ struct DelayedWriteTests {
       let batch = DiskBatch(
         ticket: JournalTicket(UInt64(round + 1)),
         operations: [.write(file, at: round * Self.length, bytes), .sync(file)])
-      for shard in shards { commits.execute(batch, for: JournalKey(group: 0, journal: shard.index)) }
+      for shard in shards { commits.execute(batch, for: JournalKey(set: 0, journal: shard.index)) }
       commits.finishRound(at: .zero)
       commits.drainResults { if $0.results.contains(where: { $0.error != nil }) { isConfirmed = false } }
     }

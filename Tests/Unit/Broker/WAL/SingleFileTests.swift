@@ -12,7 +12,7 @@ struct SingleFileTests {
   func logging(milliseconds: Int, length: Int, isLogged: Bool) throws {
     let disk = PowerLossDisk(seed: 1)
     let shard = ShardID(0)
-    let key = JournalKey(group: 0, journal: 0)
+    let key = JournalKey(set: 0, journal: 0)
     let file = JournalFileName.segment(Offset(1))
     try disk.perform(.create(file, reserve: 12 * length), of: shard)
     var settings = WALSettings()

@@ -62,7 +62,7 @@ final class WALSimulation {
     var commits = RoundCommitter(files: virtualDisk, settings: Self.settings)
     for (number, shard) in Self.shards.enumerated() {
       let disk = PowerLossDisk.ShardDisk(virtualDisk: virtualDisk, shard: shard)
-      commits.attach(ShardWriter(disk: disk, shard: shard, key: JournalKey(group: 0, journal: number)))
+      commits.attach(ShardWriter(disk: disk, shard: shard, key: JournalKey(set: 0, journal: number)))
     }
     var now = Instant.zero
     var ticket = JournalTicket(0)
@@ -72,7 +72,7 @@ final class WALSimulation {
           ticket.value += 1
           return batch(ticket, of: Self.shards[number])
         }
-        for batch in batches { commits.execute(batch, for: JournalKey(group: 0, journal: number)) }
+        for batch in batches { commits.execute(batch, for: JournalKey(set: 0, journal: number)) }
       }
       commits.finishRound(at: now)
       now = now + .milliseconds(random.below(300))
