@@ -21,7 +21,7 @@ jobs:
         with:
           persist-credentials: false
           fetch-depth: 0 # For the tag of the previous release.
-      - run: .github/in-debian Tests/Nightly/nightly ${{ matrix.steps }}
+      - run: .github/in-debian Tests/check ${{ matrix.steps }}
       - name: Keep the logs, and the inputs that crash a fuzzer
         if: failure()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0

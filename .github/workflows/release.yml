@@ -26,7 +26,7 @@ jobs:
           fetch-depth: 0 # For the tag of the previous release.
       - name: Check that the tag is the version
         run: 'grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" cluster/chart/Chart.yaml'
-      - run: .github/in-debian Tests/Nightly/gate ${{ matrix.steps }}
+      - run: .github/in-debian Tests/gate ${{ matrix.steps }}
       - name: Keep the summary and the logs
         if: always()
         uses: actions/upload-artifact@bbbca2ddaa5d8feaa63e36b76fdaad77386f024f # v7.0.0

@@ -71,6 +71,7 @@ def pytest_runtest_makereport(item):
 
 
 def pytest_configure(config):
+    config.addinivalue_line("markers", "slow: the test is too dear for .ci/run, so Tests/search runs it")
     config.addinivalue_line("markers", "alone: the test bounds wall time, so Tests/run runs nothing beside it")
     config.addinivalue_line("markers", "known_long_turn(cause): a node is known to have a long turn in this test")
 

@@ -8,7 +8,7 @@ import Testing
 @testable import Disks
 @testable import Simulator
 
-@Suite("Brokers that come and go", .slow)
+@Suite("Brokers that come and go", .optimised)
 struct BrokerScenarios {
   @Test("A power cut does not bring back the index of truncated entries", arguments: UInt64(1)...8)
   func deletedIndex(seed: UInt64) throws {

@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Clients at the limits", .slow)
+@Suite("Clients at the limits", .optimised)
 struct ClientScenarios {
   @Test("All brokers start again after a consumer with very many topics")
   func largeConsumer() {

@@ -4,7 +4,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Copies and other clusters, with the same secret and network", .slow)
+@Suite("Copies and other clusters, with the same secret and network", .optimised)
 struct CopyScenarios {
   @Test("A copy of all volumes does not call the original, even while its --join does not resolve")
   func copyOfAllVolumes() {

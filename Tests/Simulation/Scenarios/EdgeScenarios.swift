@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("What an edge costs, and how it recovers", .slow)
+@Suite("What an edge costs, and how it recovers", .optimised)
 struct EdgeScenarios {
   @Test("A message crosses the link of an edge once, stored or not", arguments: [1, 8, 32])
   func oneCopy(loops: Int) {

@@ -3,7 +3,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Nodes with many event loops", .slow)
+@Suite("Nodes with many event loops", .optimised)
 struct EventLoopScenarios {
   /// The only shard is on the broker's first event loop, so the others work only for the links of edges.
   private func oneBrokerAndFourEdges(_ plan: inout SimulationPlan) {

@@ -20,7 +20,7 @@ extension SimulatedCluster {
   }
 }
 
-@Suite("Features while shards split", .slow)
+@Suite("Features while shards split", .optimised)
 struct FeatureSplitScenarios {
   private func jobs(_ numbers: Range<Int>) -> [String] { numbers.map { "job \($0)" }.sorted() }
   private func oneShard(_ plan: inout SimulationPlan) { plan.shards = 1 }

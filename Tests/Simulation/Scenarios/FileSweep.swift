@@ -10,7 +10,7 @@ import Testing
 
 /// A list of the files that matter would miss the next one. So this makes a data directory that has used every feature,
 /// and damages whatever it finds there.
-@Suite("Every file, damaged in every way", .slow)
+@Suite("Every file, damaged in every way", .optimised)
 struct FileSweep {
   @Test("A standalone node loses nothing, or says what is wrong and leaves it as it is", arguments: [true, false])
   func standalone(hasCrashed: Bool) throws {

@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("How fresh a read is", .slow)
+@Suite("How fresh a read is", .optimised)
 struct FreshnessScenarios {
   @Test("A read that has waited at a paused leader gets the newest value, or is told that it may be behind")
   func pausedLeader() {

@@ -4,7 +4,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Shared subscriptions while nodes fail", .slow)
+@Suite("Shared subscriptions while nodes fail", .optimised)
 struct GroupScenarios {
   private static let filter = "$share/group/h/#"
   /// After this time, new leaders assign messages again, and those of a failed node have gone to other members.

@@ -8,7 +8,7 @@ import Testing
 ///
 /// The default retention of a day and 16 GiB is scaled down to 12 s and 1 MiB. In those 12 s, each user writes the same
 /// part of the size as it does in a real day.
-@Suite("Honest users outlast the retention", .slow)
+@Suite("Honest users outlast the retention", .optimised)
 struct HonestUserScenarios {
   private static let daySeconds = 12
   private static let size = 1 << 20

@@ -3,7 +3,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("What an administrator sees", .slow)
+@Suite("What an administrator sees", .optimised)
 struct InspectionScenarios {
   @Test("A new leader knows the rate of a topic, and the rate ends with its messages")
   func rates() {

@@ -8,7 +8,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("The limits that select a path", .slow)
+@Suite("The limits that select a path", .optimised)
 struct LimitScenarios {
   /// Why the simulator does not draw these down to 1.
   private static let reasons: KeyValuePairs<String, [String]> = [

@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("MQTT clients while nodes fail", .slow)
+@Suite("MQTT clients while nodes fail", .optimised)
 struct MQTTScenarios {
   @Test("When a leader is killed, each message in flight is acknowledged, stored and delivered once")
   func publishersAtNewLeader() {

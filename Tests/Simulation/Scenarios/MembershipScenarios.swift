@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("What nodes know about brokers that come and go", .slow)
+@Suite("What nodes know about brokers that come and go", .optimised)
 struct MembershipScenarios {
   @Test("After a broker was emptied, no node reports 'healthy' before the broker has all its replicas again")
   func neverHealthyTooEarly() {

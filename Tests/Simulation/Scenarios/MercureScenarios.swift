@@ -3,7 +3,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Mercure while nodes fail", .slow)
+@Suite("Mercure while nodes fail", .optimised)
 struct MercureScenarios {
   private let path = SimulatedMercureClients.path
   private let headers = [SimulatedMercureClients.authorization("subscribe", "*")]

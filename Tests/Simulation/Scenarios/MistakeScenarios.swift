@@ -5,7 +5,7 @@ import Testing
 @testable import Simulator
 
 /// Each story runs in a cluster of strangers, because the checks of the main cluster allow no node to refuse its start.
-@Suite("An operator starts nodes without their rules or their volumes, at random moments", .slow)
+@Suite("An operator starts nodes without their rules or their volumes, at random moments", .optimised)
 struct MistakeScenarios {
   @Test("No node without rules serves what was published through a node with rules")
   func forgottenRules() {

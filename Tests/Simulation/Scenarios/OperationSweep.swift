@@ -12,7 +12,7 @@ import Testing
 ///
 /// Most operations are repetitions, such as the thousandth sync of a segment. So an operation is tried only if its
 /// thread has not come to it in the same way before. `TIDINGS_SWEEP=all` tries each one with each fault.
-@Suite("Every file operation fails", .slow)
+@Suite("Every file operation fails", .optimised)
 struct OperationSweep {
   private struct Operation {
     let number: Int

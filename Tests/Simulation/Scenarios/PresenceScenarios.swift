@@ -4,7 +4,7 @@ import WebSocket
 
 @testable import Simulator
 
-@Suite("Presence while nodes fail", .slow)
+@Suite("Presence while nodes fail", .optimised)
 struct PresenceScenarios {
   @Test("The members of a killed edge leave after ten seconds, and those that are connected elsewhere never do")
   func membersOfKilledEdge() {

@@ -3,7 +3,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Pusher's clients while nodes fail", .slow)
+@Suite("Pusher's clients while nodes fail", .optimised)
 struct PusherScenarios {
   @Test("If an edge dies together with the leader, only its own members are removed, and no event is lost")
   func edgeAndLeaderKilled() {

@@ -3,7 +3,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Deleting topics and removing messages", .slow)
+@Suite("Deleting topics and removing messages", .optimised)
 struct RemovalScenarios {
   @Test("A removed message is gone for every reader, leaves the disks, and the messages around it stay")
   func removal() {

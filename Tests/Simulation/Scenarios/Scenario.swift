@@ -13,8 +13,8 @@ import Testing
 let scenarioSeed = getenv("TIDINGS_SCENARIO_SEED").map { UInt64(String(cString: $0))! } ?? 1
 
 extension Trait where Self == ConditionTrait {
-  /// Every suite of scenarios has this trait.
-  static var slow: Self { .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit") }
+  /// Every suite of scenarios has this trait, so that plain `swift test` skips it.
+  static var optimised: Self { .enabled(if: isStartedByTestsRun, "It needs the optimiser. Run: Tests/run all unit") }
 }
 
 /// Runs a script on three whole brokers and two edges, in virtual time, while clients publish and subscribe. The

@@ -77,7 +77,7 @@ private final class WrittenJournal {
   }
 }
 
-@Suite("Closing a segment", .slow)
+@Suite("Closing a segment", .optimised)
 struct SegmentClosingScenarios {
   @Test("The entry that begins a segment waits for one sync more than the others, and the space is freed later")
   func syncs() throws {

@@ -7,7 +7,7 @@ import Testing
 
 /// In each of these, the simulator also requires that clients are served in time and that the status of every node is
 /// true.
-@Suite("Staying in service", .slow)
+@Suite("Staying in service", .optimised)
 struct ServiceScenarios {
   @Test(
     "A fault that stays on the broker that leads shard 0 stops nobody, and the status names it",

@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("The settings of a cluster", .slow)
+@Suite("The settings of a cluster", .optimised)
 struct SettingsScenarios {
   @Test("A broker with wrong options obeys none of them, and the status names it")
   func wrongOptions() {

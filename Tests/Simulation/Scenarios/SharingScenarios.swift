@@ -3,7 +3,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Users who share a cluster", .slow)
+@Suite("Users who share a cluster", .optimised)
 struct SharingScenarios {
   private static let kilobyte = String(repeating: "x", count: 1000)
 

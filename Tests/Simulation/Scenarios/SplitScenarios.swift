@@ -5,7 +5,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Shards that split", .slow)
+@Suite("Shards that split", .optimised)
 struct SplitScenarios {
   @Test("A plan is cancelled although another change of the settings comes first")
   func cancelledAmongChanges() {

@@ -7,7 +7,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Disks that fail for a while, and damage to old files", .slow)
+@Suite("Disks that fail for a while, and damage to old files", .optimised)
 struct StorageScenarios {
   /// One shard that is idle after the script has filled it. Its files are not checked again, unless the scenario says
   /// so.

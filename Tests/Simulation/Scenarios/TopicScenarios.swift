@@ -4,7 +4,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("Topics while nodes fail", .slow)
+@Suite("Topics while nodes fail", .optimised)
 struct TopicScenarios {
   @Test("A topic is closed while its leader and an edge are killed. Subscribers get all of it once, and then the end")
   func closing() {

@@ -4,7 +4,7 @@ import Testing
 
 @testable import Simulator
 
-@Suite("An upgrade to a release with a new format level", .slow)
+@Suite("An upgrade to a release with a new format level", .optimised)
 struct UpgradeScenarios {
   @Test(
     "Until the upgrade is finished, the new feature is refused and all nodes can go back", arguments: [false, true])

@@ -97,7 +97,7 @@ class RunTests(BrowserTestCase):
 
     def test_thinking_model(self):
         """Behind nginx, two tabs get the exact answer of a Python relay while its node and a leader are killed, and stop reaches it"""
-        # Tests/Nightly/runs.py thinks for 60 s and allows one second. Here the machine is busy.
+        # Tests/Searches/check_runs.py thinks for 60 s and allows one second. Here the machine is busy.
         self.assertLess(thinking_model.run(self.browser, thinking=2, seconds_per_word=0.001), 15)
 
     def test_failing_source(self):

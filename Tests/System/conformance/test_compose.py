@@ -1,6 +1,6 @@
 """No combination of the Compose files, and no command that we print, opens a secured cluster.
 
-Compose only reads its files here. Tests/Nightly/check_compose.py runs the same commands with Docker.
+Compose only reads its files here. Tests/Release/check_compose.py runs the same commands with Docker.
 """
 
 import base64

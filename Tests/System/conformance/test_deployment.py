@@ -215,7 +215,7 @@ class DeploymentTests(unittest.TestCase):
         self.assertEqual(done.returncode, 0, done.stdout[-500:])
 
     def test_chart(self):
-        """The chart's values match its schema, and its version, options and routes are those of the program. Tests/Nightly/kubernetes installs it"""
+        """The chart's values match its schema, and its version, options and routes are those of the program. Tests/Release/kubernetes installs it"""
         values = yaml.safe_load((CHART / "values.yaml").read_text())
         schema = jsonschema.Draft7Validator(json.loads((CHART / "values.schema.json").read_text()))
         schema.validate(values)

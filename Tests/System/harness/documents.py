@@ -87,7 +87,7 @@ class Document:
 
     def __init__(self, path):
         self.path = path
-        # Commands in Tests/Nightly run the blocks that need Docker, root or minutes.
+        # Tests/Release and Tests/Searches run the blocks that need Docker, root or minutes.
         self.blocks = [block for block in blocks(path) if "long" not in block.words]
         self.is_example = EXAMPLES in path.parents
         self.directory = None

@@ -159,7 +159,7 @@ class Node:
             self.group.rmdir()
 
     def collect_long_turns(self):
-        # An unoptimised build is dozens of times slower, and so is that of Tests/Nightly/threads.
+        # An unoptimised build is dozens of times slower, and so is that of Tests/Checks/threads.
         if self.log_path.exists() and pathlib.Path(self.program).parent.name not in ("debug", "threads"):
             long_turns.collect(self.whole_log())
 

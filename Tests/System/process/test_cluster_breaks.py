@@ -1,4 +1,4 @@
-"""Short failures in clusters of real processes. Tests/ClusterFailures has longer ones.
+"""Short failures in clusters of real processes. Tests/Searches/failures has longer ones.
 
 With several shards, every broker leads some and follows others.
 """

@@ -1,6 +1,6 @@
 """The promise, judged by the oracle: a subscriber gets every stored message after its cursor, once and in order. If some are gone, it is told before its cursor passes them.
 
-Tests/Nightly/check_oracle.py plays longer stories, from new seeds.
+Tests/Searches/check_oracle.py plays longer stories, from new seeds.
 """
 
 import os

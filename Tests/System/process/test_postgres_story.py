@@ -1,4 +1,4 @@
-"""Whatever happens to the database, a page is right or loads again. Tests/Nightly/check_postgres.py plays longer stories."""
+"""Whatever happens to the database, a page is right or loads again. Tests/Searches/check_postgres.py plays longer stories."""
 
 import unittest
 

@@ -10,7 +10,7 @@ import pytest
 
 from harness.node import ROOT, until
 
-POWER = ROOT / "Tests/Nightly/power"
+POWER = ROOT / "Tests/Checks/power"
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""The command that runs whole clusters in simulated time. `Tests/run all seeds` and `Tests/Nightly/seeds` search for violations with it."""
+"""The command that runs whole clusters in simulated time. `Tests/run all seeds` and `Tests/search` search for violations with it."""
 
 import os
 import random

@@ -38,10 +38,11 @@ struct FormatTests {
     }
   }
 
-  @Test("Every suite of scenarios is marked as slow, so that plain 'swift test' skips it")
-  func slowScenarios() {
+  @Test("Every suite of scenarios needs the optimiser, so plain 'swift test' skips it")
+  func optimisedScenarios() {
     for file in SourceTree.here.files where file.path.hasPrefix("Tests/Simulation/Scenarios/") {
-      #expect(!file.text.contains("@Suite(") || file.text.contains(", .slow)"), "\(file.path): add the trait .slow")
+      let hasTrait = file.text.contains(", .optimised)")
+      #expect(!file.text.contains("@Suite(") || hasTrait, "\(file.path): add the trait .optimised")
     }
   }
 

@@ -1,0 +1,82 @@
+"""Shared by all scenarios: imports the test harness, prints progress, and reports the result."""
+
+import contextlib
+import json
+import os
+import pathlib
+import signal
+import sys
+import threading
+import time
+
+sys.path.insert(0, str(pathlib.Path(__file__).resolve().parents[2] / "System"))
+
+from harness.cluster import Cluster  # noqa: F401
+from harness.node import until  # noqa: F401
+from harness.sse import SSEStream
+from harness.workload import Workload  # noqa: F401
+
+BEGAN = time.monotonic()
+
+
+def interrupted(*_):
+    raise KeyboardInterrupt
+
+
+# Raise an exception on these signals, so that the scenario stops all processes that it started.
+signal.signal(signal.SIGTERM, interrupted)
+signal.signal(signal.SIGHUP, interrupted)
+
+
+def log(text):
+    print(f"{time.monotonic() - BEGAN:7.2f} s  {text}", flush=True)
+
+
+def topics(name, count):
+    return [f"{name}/{number}" for number in range(count)]
+
+
+class ByteCounter(threading.Thread):
+    """A subscriber that only counts the bytes that it receives, so that it keeps up with megabytes a second."""
+
+    def __init__(self, edge, topic):
+        super().__init__(daemon=True)
+        self.stream = SSEStream(edge.port, f"/v1/events?topic={topic}", host=edge.host).wait_for_start()
+        self.count = 0
+        self.start()
+
+    def run(self):
+        buffer = bytearray(1 << 20)
+        # The nodes are killed at the end.
+        with contextlib.suppress(ConnectionResetError):
+            while count := self.stream.socket.recv_into(buffer):
+                self.count += count
+
+
+def conclude(report, *failures):
+    """Prints the report and returns the exit code. `failures` describes problems other than lost and duplicated messages."""
+    print(report, flush=True)
+    problems = [*failures, *report.problems[:10]]
+    for problem in problems:
+        print(f"  ✘ {problem}", flush=True)
+    is_good = report.is_good and not failures
+    print("no message was lost or duplicated" if is_good else "FAILED", flush=True)
+    note(
+        acknowledged=report.acknowledged,
+        delivered=report.delivered,
+        lost=report.lost,
+        duplicated=report.duplicated,
+        reordered=report.reordered,
+        publish_pause=report.longest_publish_pause,
+        delivery_pause=report.longest_delivery_pause,
+        errors=report.errors,
+        result="passed" if is_good else "FAILED: " + "; ".join(problems[:2]),
+    )
+    return 0 if is_good else 1
+
+
+def note(**result):
+    """Stores the result for `all`, which prints a table of the results."""
+    path = os.environ.get("TIDINGS_SCENARIO_RESULT")
+    if path:
+        pathlib.Path(path).write_text(json.dumps({"seconds": time.monotonic() - BEGAN, **result}))
