@@ -12,6 +12,7 @@ import json
 import pathlib
 import random
 import tempfile
+import sys
 import time
 import types
 import urllib.parse

@@ -148,7 +148,9 @@ class Run(contextlib.ExitStack):
 
 def main():
     parser = argparse.ArgumentParser(
-        prog="Tests/Searches/check_attacks.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="Tests/Searches/check_attacks.py",
+        description=__doc__,
+        formatter_class=argparse.RawDescriptionHelpFormatter,
     )
     parser.add_argument("attacks", nargs="*", help=f"default: {' '.join(ATTACKS)}")
     parser.add_argument("--memory", type=int, nargs="+", default=[256, 512], help="in MiB (default: 256 512)")

@@ -126,9 +126,7 @@ class Probe:
     def __init__(self, node):
         self.client = WebSocket(node.port, headers=[f"Authorization: Bearer {token('ann')}"])
         self.client.subscribe("ann/probe")
-        (loop,) = [
-            path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "loop-0\n"
-        ]
+        (loop,) = [path.parent for path, name in thread_files(node.process.pid, "comm").items() if name == "loop-0\n"]
         self.statistics = open(loop / "schedstat", "rb", buffering=0)
         self.began = None
 

@@ -1,8 +1,6 @@
-"""Shared by all scenarios: imports the test harness, prints progress, and reports the result."""
+"""Shared by the failures in this folder: imports the test harness, prints progress, and reports the result."""
 
 import contextlib
-import json
-import os
 import pathlib
 import signal
 import sys
@@ -23,7 +21,7 @@ def interrupted(*_):
     raise KeyboardInterrupt
 
 
-# Raise an exception on these signals, so that the scenario stops all processes that it started.
+# Raise an exception on these signals, so that the script stops all processes that it started.
 signal.signal(signal.SIGTERM, interrupted)
 signal.signal(signal.SIGHUP, interrupted)
 
@@ -61,22 +59,4 @@ def conclude(report, *failures):
         print(f"  ✘ {problem}", flush=True)
     is_good = report.is_good and not failures
     print("no message was lost or duplicated" if is_good else "FAILED", flush=True)
-    note(
-        acknowledged=report.acknowledged,
-        delivered=report.delivered,
-        lost=report.lost,
-        duplicated=report.duplicated,
-        reordered=report.reordered,
-        publish_pause=report.longest_publish_pause,
-        delivery_pause=report.longest_delivery_pause,
-        errors=report.errors,
-        result="passed" if is_good else "FAILED: " + "; ".join(problems[:2]),
-    )
     return 0 if is_good else 1
-
-
-def note(**result):
-    """Stores the result for `all`, which prints a table of the results."""
-    path = os.environ.get("TIDINGS_SCENARIO_RESULT")
-    if path:
-        pathlib.Path(path).write_text(json.dumps({"seconds": time.monotonic() - BEGAN, **result}))

@@ -95,7 +95,7 @@ def test_gaps_and_backups(tmp_path, source):
 
 
 def test_many_topics_while_the_broker_is_killed():
-    """A slow receiver gets several topics at once, and each in order. Tests/Benchmarks/measure_webhook.py measures the speed"""
+    """A slow receiver gets several topics at once, and each in order"""
     with SlowReceiver(0.2) as slow, Cluster(edges=1) as cluster, concurrent.futures.ThreadPoolExecutor() as pool:
         call(cluster.edges[0], "POST", "load", 201, url=slow.url, topics=["load/#"])
         publishing = pool.submit(publish_steadily, cluster.edges[0], topics=100, rate=500, count=1000)
