@@ -488,7 +488,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
 
         self.each(start)
         node.start()
-        self.each(lambda library: self.assertEqual(library.pending.result(PATIENCE), {"duplicate": False}))
+        self.each(lambda library: self.assertFalse(library.pending.result(PATIENCE)["duplicate"]))
 
     def test_wrong_address(self):
         """An address that is malformed, belongs to another server or has an untrusted certificate fails at once"""
@@ -548,7 +548,7 @@ class ClientTests(clients_cluster.LibrariesTestCase):
             )
             library.balancer.ports = [self.second.port]
             self.assertEqual(
-                (published.result(PATIENCE), taken.result(PATIENCE)[0]["text"]), ({"duplicate": False}, "later")
+                (published.result(PATIENCE)["duplicate"], taken.result(PATIENCE)[0]["text"]), (False, "later")
             )
 
         self.each(check)

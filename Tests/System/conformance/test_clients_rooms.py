@@ -65,7 +65,7 @@ class RoomTests(clients_cluster.AdaptersTestCase):
                     "subscribe", name=library.user, client=client.name, filters=[library.topic], since="earliest"
                 )
                 until(lambda: sum(refusals) >= 2, PATIENCE, "the refusals")
-            self.assertEqual((published.result(PATIENCE), started.result(PATIENCE)), ({"duplicate": False}, None))
+            self.assertEqual((published.result(PATIENCE)["duplicate"], started.result(PATIENCE)), (False, None))
             self.assertEqual(library.call("take", name=library.user, count=1)[0]["text"], "patient")
 
         self.each(check)

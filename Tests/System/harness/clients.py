@@ -82,6 +82,15 @@ class Client:
         """Publishes `text`, `json` or `hex`. Returns whether it was a duplicate."""
         return self.library.call("publish", client=self.name, topic=topic, text=text, **options)["duplicate"]
 
+    def enqueue(self, messages, **options):
+        """Makes a call for each message, and awaits none of them."""
+        name = f"calls-{next(self.library.numbers)}"
+        self.library.call("enqueue", name=name, client=self.name, messages=messages, **options)
+        return Calls(self.library, name)
+
+    def close(self):
+        self.library.call("close", client=self.name)
+
     def history(self, topic, count, **start):
         return self.library.call("history", client=self.name, topic=topic, count=count, **start)
 
@@ -90,6 +99,29 @@ class Client:
         name = f"subscription-{next(self.library.numbers)}"
         self.library.call("subscribe", name=name, client=self.name, filters=filters, **(start or {"since": "earliest"}))
         return Subscription(self.library, name)
+
+
+class Calls:
+    """Publishes that nobody has awaited yet."""
+
+    def __init__(self, library, name):
+        self.library, self.name = library, name
+
+    def cancel(self, index):
+        self.library.call("cancel", name=self.name, index=index)
+
+    def outcomes(self):
+        return self.library.call("outcomes", name=self.name)
+
+    def summary(self):
+        """Waits for all calls. Returns `sent`, `dropped`, or the kind of the error and its outcome, for each."""
+
+        def summarize(value=None, error=None):
+            if error:
+                return f"{error['kind']} {error.get('outcome') or ''}".strip()
+            return "dropped" if value["dropped"] else "sent"
+
+        return [summarize(**each) for each in self.outcomes()]
 
 
 class Subscription:
@@ -154,6 +186,8 @@ class Balancer(socketserver.ThreadingTCPServer):
         super().__init__(("127.0.0.1", 0), None)
         self.ports = ports
         self.loses = None  # The connection is closed in place of a response that contains these bytes.
+        self.lost = 0  # how often that has happened
+        self.accepted = 0  # connections
         self.reading = set()  # the connections that have a stream, or a request without a response
         self.connections = set()
         self.edit = lambda data: data  # sees each piece of a response, and returns what the client gets
@@ -171,6 +205,7 @@ class Balancer(socketserver.ThreadingTCPServer):
                 connection.shutdown(socket.SHUT_RDWR)
 
     def finish_request(self, client, _):
+        self.accepted += 1
         self.connections.add(client)
         for port in self.ports:
             with socket.socket() as server:
@@ -193,7 +228,10 @@ class Balancer(socketserver.ThreadingTCPServer):
             data = source.recv(262_144)
             if not data and source is client and client in self.reading:
                 self.abandoned += 1
-            if not data or (source is server and self.loses and self.loses in data):
+            if not data:
+                return
+            if source is server and (loses := self.loses) and loses in data:
+                self.lost += 1
                 return
             if client in self.silent:
                 continue

@@ -55,15 +55,16 @@ class AdaptersTestCase(unittest.TestCase):
             if name in cls.candidates:
                 with contextlib.suppress(unittest.SkipTest):  # test_adapters.py reports a missing compiler.
                     for variant, command in adapters.build(name).items():
-                        cls.start_adapter(variant, command, adapters.features_in_manual()[name])
+                        cls.start_adapter(variant, command)
         if not cls.started:
             raise adapters.nothing_to_run("no library can run here. test_adapters.py says what is missing.")
 
     @classmethod
-    def start_adapter(cls, name, command, features=None):
+    def start_adapter(cls, name, command):
         library = cls.enterClassContext(Library(name, command, cls.ca_file))
-        library.features = set(library.call("features")) if features is None else features
-        assert library.features <= adapters.features(), f"unknown features: {library.features - adapters.features()}"
+        library.features = set(library.call("features"))
+        unknown = library.features - adapters.features() - adapters.UPCOMING
+        assert not unknown, f"unknown features: {unknown}"
         cls.started.append(library)
 
     def setUp(self):
