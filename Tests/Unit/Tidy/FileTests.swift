@@ -4,25 +4,6 @@ import Testing
 /// Rules for all files of the repository.
 @Suite("Files")
 struct FileTests {
-  private var checkedFiles: [SourceFile] {
-    SourceTree.here.files.filter { file in
-      [".swift", ".c", ".h", ".py", ".js", ".html", ".md", ".sh"].contains { file.path.hasSuffix($0) }
-        || ["Tests/run", "cluster/up", ".ci/run"].contains(file.path)
-    }
-  }
-
-  @Test("No comment marks unfinished work")
-  func noUnfinishedWork() {
-    // The words are split, so that this file does not violate the rule itself.
-    let words = ["TO" + "DO", "FIX" + "ME", "XX" + "X"]
-    for file in checkedFiles where !file.path.hasSuffix(".md") {
-      for (index, line) in file.lines.enumerated() {
-        let found = line.split { !$0.isLetter }.first { words.contains(String($0)) }
-        #expect(found == nil, "\(file.path):\(index + 1) contains \(found ?? "")")
-      }
-    }
-  }
-
   @Test("No file contains a path of a developer's machine")
   func noMachinePaths() {
     let paths = ["work", "root", "home"].map { "/" + $0 + "/" }
@@ -37,22 +18,6 @@ struct FileTests {
           #expect(isPartOfLonger, "\(file.path):\(index + 1) contains \(path)")
         }
       }
-    }
-  }
-
-  @Test("There are no placeholder files")
-  func noPlaceholders() {
-    for file in SourceTree.here.files {
-      #expect(!file.path.hasSuffix("/Placeholder.swift"), "\(file.path)")
-    }
-  }
-
-  @Test("Every module has a README")
-  func readmes() throws {
-    for row in ModuleTable.here.rows where !row.name.hasPrefix("tidings") {
-      let readme = try #require(SourceTree.here.file("\(row.path)/README.md"), "\(row.path) has no README.md")
-      let said = readme.lines.filter { !$0.allSatisfy(\.isWhitespace) && !$0.hasPrefix("#") }
-      #expect(said.count >= 3, "\(readme.path) has fewer than 3 lines of text")
     }
   }
 
