@@ -37,7 +37,7 @@ jobs:
           platform=linux-$(uname -m | sed s/x86_//)
           curl -fsSL -o /usr/local/bin/micromamba "https://github.com/mamba-org/micromamba-releases/releases/download/2.7.0-0/micromamba-$platform"
           chmod +x /usr/local/bin/micromamba
-      - name: Check the format, and run all tests
+      - name: Check the format, and run the tests
         run: .ci/run
       - name: Keep the test logs
         if: always()

@@ -16,14 +16,13 @@ jobs:
       matrix:
         include:
           - { architecture: amd64, runner: ubuntu-24.04, steps: "" }
-          - { architecture: arm64, runner: ubuntu-24.04-arm, steps: system scenarios install }
+          - { architecture: arm64, runner: ubuntu-24.04-arm, steps: protocols samples install }
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 240
     steps:
       - uses: actions/checkout@de0fac2e4500dabe0009e67214ff5f5447ce83dd # v6.0.2
         with:
           persist-credentials: false
-          fetch-depth: 0 # For the tag of the previous release.
       - name: Check that the tag is the version
         run: 'grep -Fx "appVersion: ${GITHUB_REF_NAME#v}" cluster/chart/Chart.yaml'
       - run: .github/in-debian Tests/gate ${{ matrix.steps }}

@@ -1,11 +1,12 @@
 """What holds for all tests with real processes."""
 
 import os
+import random
 import signal
 
 import pytest
 
-from harness import adapters, long_turns, tools
+from harness import adapters, long_turns, processes, search, tools
 
 # A shell starts background jobs with SIGINT ignored. Restore it, because processes that the tests start inherit it.
 signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -37,6 +38,30 @@ def pytest_addoption(parser):
         default=[],
         help="a file, class or test. Unlike --deselect, it does not match tests whose name only begins the same way",
     )
+
+
+@pytest.fixture(scope="module", autouse=True)
+def processes_of_the_file(request):
+    with processes.owning_processes(request.node.nodeid), processes.owning_nodes():
+        yield
+
+
+@pytest.fixture(autouse=True)
+def nodes_of_the_test():
+    with processes.owning_nodes():
+        yield
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item):
+    """Each test draws the same random numbers in every run, unless Tests/search gives it a fresh seed."""
+    random.seed(f"{search.seed()} {item.nodeid}")
+
+
+def pytest_itemcollected(item):
+    """Gives the mark `searched` to the tests that Tests/search runs."""
+    if item.get_closest_marker("slow") or item.get_closest_marker("alone") or search.is_imported_by(item.path):
+        item.add_marker("searched")
 
 
 def pytest_collection_modifyitems(config, items):
@@ -72,7 +97,10 @@ def pytest_runtest_makereport(item):
 
 def pytest_configure(config):
     config.addinivalue_line("markers", "slow: the test is too dear for .ci/run, so Tests/search runs it")
-    config.addinivalue_line("markers", "alone: the test bounds wall time, so Tests/run runs nothing beside it")
+    config.addinivalue_line(
+        "markers", "alone: the test needs an idle machine, so Tests/search runs it, and not .ci/run"
+    )
+    config.addinivalue_line("markers", "searched: Tests/search runs the test; this mark is given automatically")
     config.addinivalue_line("markers", "known_long_turn(cause): a node is known to have a long turn in this test")
 
 

@@ -297,7 +297,7 @@ class Course {
 }
 
 test("in any order of events, gaps and reconnects, a reader gets each stored message once, and is told of a loss first", () => {
-  const first = Number(process.env.SEED ?? Math.floor(Math.random() * 2 ** 31));
+  const first = Number(process.env.SEED ?? process.env.FIRST_SEED ?? 1);
   const courses = process.env.SEED ? 1 : Number(process.env.COURSES ?? 100);
   for (let seed = first; seed < first + courses; seed++) {
     try {

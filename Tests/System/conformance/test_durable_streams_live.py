@@ -12,6 +12,7 @@ import pytest
 
 from harness import tools
 from harness.durable_streams import BYTES, JSON, START, TEXT, Events, StreamTest, names
+from harness.node import until
 
 
 class LifeSpanTests(StreamTest):
@@ -38,16 +39,12 @@ class LifeSpanTests(StreamTest):
             self.assertEqual(self.text(path), "[1]")
         self.assertEqual(self.text(written), "abbbb")
 
-    @pytest.mark.alone
     def test_other_protocols(self):
         """The messages of an expired stream are deleted for everybody"""
         path = self.create({**TEXT, "Stream-TTL": "1"}, "a")
         events = f"/v1/events?topic={path.removeprefix('/v1/streams/')}&since=earliest"
         self.assertEqual(len(self.fetch("GET", events).json()["events"]), 1)
-        deadline = time.monotonic() + 10
-        while self.fetch("GET", events).json()["events"]:
-            self.assertLess(time.monotonic(), deadline, "the messages of the expired stream still exist")
-            time.sleep(0.1)
+        until(lambda: not self.fetch("GET", events).json()["events"], 30, "the messages of the expired stream to go")
 
 
 class LiveTests(StreamTest):

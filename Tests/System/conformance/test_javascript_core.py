@@ -4,13 +4,14 @@ import pathlib
 import re
 import unittest
 
+from harness import search
 from harness.javascript import DEBIAN_MODULES, PACKAGE, run
 
 
 class ModuleTests(unittest.TestCase):
     def test_core(self):
         """JavaScript: the core hands over each stored message once, in any order of events, gaps and reconnects"""
-        run("node", pathlib.Path(__file__).with_name("javascript_core.test.js"))
+        run("env", f"FIRST_SEED={search.seed()}", "node", pathlib.Path(__file__).with_name("javascript_core.test.js"))
 
     def test_bundle(self):
         """JavaScript: the file that nodes serve is made of the present modules"""

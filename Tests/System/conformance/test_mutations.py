@@ -1,6 +1,6 @@
 """Random mutations of valid traffic: the node must not crash, must respond correctly, and must serve other clients.
 
-TIDINGS_MUTATION_SECONDS sets the duration, and TIDINGS_MUTATION_SEED repeats a run.
+TIDINGS_MUTATION_SECONDS sets the duration.
 """
 
 import json
@@ -12,6 +12,7 @@ import time
 
 import pytest
 
+from harness import search
 from harness.frames import (
     BINARY,
     CLOSE,
@@ -30,7 +31,7 @@ from harness.node_test import NodeTest
 from harness.wire import ConnectionEnded, Malformed, Wire, request
 
 SECONDS = float(os.environ.get("TIDINGS_MUTATION_SECONDS", "15"))
-SEED = int(os.environ.get("TIDINGS_MUTATION_SEED", "0")) or random.SystemRandom().randrange(1, 1 << 32)
+SEED = search.seed()
 CURSOR = "v1~0123456789ab~1.5~3.7"
 
 REQUESTS = [

@@ -1,6 +1,6 @@
 """docs/openapi.yaml describes the running node completely and correctly.
 
-Schemathesis generates valid and invalid requests from the document. TIDINGS_OPENAPI_SEED and TIDINGS_OPENAPI_EXAMPLES set the seed and the
+Schemathesis generates valid and invalid requests from the document. TIDINGS_OPENAPI_EXAMPLES sets the
 number of examples. Schemathesis does not test endless responses: WebSockets, the status as a stream, and events as SSE or NDJSON. It
 requests JSON only, its waits are replaced by 0, and it does not follow durable streams. Separate tests cover these cases.
 """
@@ -16,11 +16,11 @@ import tempfile
 from harness.documents import routes_in_source
 from harness.node import ROOT, free_port, until
 from harness.users import TestWithUsers, basic
-from harness import openapi
+from harness import openapi, search
 from harness.node_test import NodeTest
 from harness.wire import Wire, request
 
-SEED = int(os.environ.get("TIDINGS_OPENAPI_SEED", "1"))
+SEED = search.seed()
 EXAMPLES = int(os.environ.get("TIDINGS_OPENAPI_EXAMPLES", "15"))
 CLUSTER = "0123456789ab"  # the cluster in the document's cursors
 SOCKETS = ["/v1/ws", "/mqtt"]

@@ -1,7 +1,6 @@
 """The oracle of process/test_oracle.py judges the libraries that no other story has, such as Java, Dart and Go."""
 
 import contextlib
-import os
 
 from harness import adapters
 from harness.node import ROOT
@@ -10,7 +9,7 @@ from harness.oracle.story import Story
 
 def test_the_libraries_keep_the_promise_across_splits_and_restores():
     with contextlib.ExitStack() as stack:
-        story = Story(int(os.environ.get("TIDINGS_ORACLE_SEED", "1")), stack, ROOT, checks_gaps=True)
+        story = Story(1, stack, ROOT, checks_gaps=True)
         story.add_other_libraries()
         if not story.journals:
             raise adapters.nothing_to_run("the other stories judge these libraries.")

@@ -5,18 +5,17 @@ import ssl
 import time
 import unittest
 
-import pytest
-
 from harness.cluster import Cluster
 from harness.mqtt_publisher import MQTTPublisher, MQTTOverWebSocket
 from harness.node import free_port, until
+from harness.search import time_limit
 from harness.sse import HTTPStream, UnpackingStream
 from harness.websocket import WebSocket
 from harness.workload import Workload
 from harness import downloads, mqtt_packets as mqtt, proxies
 from harness.upload import check_streamed_publish
 
-IMMEDIATE = 2.0  # seconds; much less than any buffering or timeout would cause
+IMMEDIATE = 2  # seconds; much less than any buffering or timeout would cause
 EVENTS = {"Accept": "text/event-stream"}
 
 
@@ -46,7 +45,7 @@ class ProxyTests:
         cls.proxy.send_proxy_protocol().start()
 
     def assert_immediate(self, began):
-        self.assertLess(time.monotonic() - began, IMMEDIATE, f"{self.proxy.file} delays data")
+        self.assertLess(time.monotonic() - began, time_limit(IMMEDIATE), f"{self.proxy.file} delays data")
 
     def stream_lines(self, path, headers):
         stream = HTTPStream(self.proxy.port, path, headers, timeout=5)
@@ -54,7 +53,6 @@ class ProxyTests:
         self.assertEqual(stream.status, 200)
         return (line.decode() for line in stream.lines())
 
-    @pytest.mark.alone
     def test_streams(self):
         """Events and heartbeats of Server-Sent Events, and lines of NDJSON, are forwarded one by one and immediately"""
         lines = self.stream_lines("/v1/events?topic=stream", EVENTS)
@@ -66,7 +64,7 @@ class ProxyTests:
             self.assert_immediate(began)
         began = time.monotonic()
         self.assertTrue(next(line for line in lines if line.startswith(":")))
-        self.assertLess(time.monotonic() - began, 1 + IMMEDIATE)
+        self.assertLess(time.monotonic() - began, time_limit(1 + IMMEDIATE))
         lines = self.stream_lines("/v1/events?topic=stream", {"Accept": "application/x-ndjson"})
         began = time.monotonic()
         self.proxy.publish("stream", "a line")
@@ -86,7 +84,6 @@ class ProxyTests:
         self.addCleanup(proxy.stop)
         check_streamed_publish(proxy.start(), self.cluster.brokers[0], "streamed", pause=3)
 
-    @pytest.mark.alone
     def test_long_polling(self):
         """A long-poll returns as soon as there is a message"""
         cursor = self.proxy.get("/v1/events?topic=poll")[1]["Tidings-Cursor"]
@@ -100,7 +97,6 @@ class ProxyTests:
             self.assertIn(b"200 OK", line.recv(1 << 16))
             self.assert_immediate(began)
 
-    @pytest.mark.alone
     def test_websocket(self):
         """A WebSocket works in both directions"""
         stream = WebSocket(self.proxy.port, timeout=5)
@@ -138,7 +134,6 @@ class ProxyTests:
         until(lambda: len(refusals()) == len(sent), 5, "the refusals")
         self.assertEqual({item["address"].split(":")[0] for item in refusals()}, {"127.0.0.2"})
 
-    @pytest.mark.alone
     def test_mqtt(self):
         """MQTT works over WebSocket, and over TCP if the proxy supports it"""
         for client, other in zip(self.clients("a"), self.clients("b")):

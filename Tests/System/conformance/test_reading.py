@@ -9,6 +9,7 @@ import pytest
 
 from harness.node import until
 from harness.node_test import NodeTest
+from harness.search import time_limit
 from harness.sse import LINES, SSEStream, HTTPStream
 from harness.wire import Wire, request
 from test_publishing import CURSOR, JSON
@@ -234,13 +235,12 @@ class Reading(NodeTest):
 
     # -- Long-poll
 
-    @pytest.mark.alone
     def test_long_poll(self):
         """A long-poll returns as soon as there are events, or 204 after its timeout, always with a cursor"""
         began = time.monotonic()
         idle = self.fetch("GET", "/v1/events?topic=longpoll/%23&wait=1")
         self.assertEqual(idle.status, 204)
-        self.assertTrue(0.9 <= time.monotonic() - began <= 1.6, time.monotonic() - began)
+        self.assertTrue(0.9 <= time.monotonic() - began <= time_limit(1.6), time.monotonic() - began)
         cursor = idle["Tidings-Cursor"]
         self.assertRegex(cursor, CURSOR)
         with Wire(self.port) as wire:
@@ -249,7 +249,7 @@ class Reading(NodeTest):
             began = time.monotonic()
             self.publish("longpoll/a", "news")
             response = wire.response()
-            self.assertLess(time.monotonic() - began, 0.5)
+            self.assertLess(time.monotonic() - began, time_limit(0.5))
             self.assertEqual([event["data"] for event in response.json()["events"]], ["news"])
             self.assertEqual(response["Tidings-Cursor"], response.json()["cursor"])
             cursor = response.json()["cursor"]
@@ -257,7 +257,7 @@ class Reading(NodeTest):
             self.publish("longpoll/b", "was there")
             response = wire.send(request("GET", f"/v1/events?topic=longpoll/%23&wait=30&cursor={cursor}")).response()
             self.assertEqual([event["data"] for event in response.json()["events"]], ["was there"])
-            self.assertLess(time.monotonic() - began, 1)
+            self.assertLess(time.monotonic() - began, time_limit(1))
         tagged = self.fetch(
             "GET",
             f"/v1/events?topic=longpoll/%23&wait=1&cursor={response.json()['cursor']}",

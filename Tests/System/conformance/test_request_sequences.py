@@ -2,9 +2,6 @@
 
 The test knows no expected status. It sends each sequence twice, to two sets of topics, and compares the statuses and what
 was stored. TIDINGS_SEQUENCES sets the length of a run.
-
-The seed is fixed, like those of the simulator: a new one can find something that has nothing to do with the change under
-test. TIDINGS_SEQUENCE_SEED tries another.
 """
 
 import dataclasses
@@ -19,11 +16,11 @@ import time
 
 import yaml
 
-from harness import http2
+from harness import http2, search
 from harness.users import TestWithUsers, basic
 from harness.wire import ConnectionEnded, Wire, fetch, request
 
-SEED = int(os.environ.get("TIDINGS_SEQUENCE_SEED", 2042025684))
+SEED = search.seed(2042025684)
 SEQUENCES = int(os.environ.get("TIDINGS_SEQUENCES", 150))
 OPENAPI = yaml.load((pathlib.Path(__file__).parents[3] / "docs/openapi.yaml").read_text(), yaml.CSafeLoader)
 # Writes to these paths would change the node for all later sequences.
@@ -230,7 +227,7 @@ class RequestSequences(TestWithUsers):
             start = f"cursor={page['cursor']}"
 
     def compare(self, ways, count):
-        print(f"TIDINGS_SEQUENCE_SEED={SEED}")
+        print(f"seed {SEED}")
         seen = set()
         for number in range(count):
             outcomes = []

@@ -16,7 +16,7 @@ import tempfile
 import time
 import urllib.parse
 
-from . import long_turns
+from . import long_turns, processes
 
 ROOT = pathlib.Path(__file__).resolve().parents[3]
 # TIDINGS_BINARY selects another build, for example .build/debug/tidings, which compiles much faster.
@@ -76,6 +76,7 @@ class Node:
         self.process = None
         self.is_paused = False
         self.log_path = pathlib.Path(tempfile.mkstemp(prefix="tidings-log-")[1])
+        processes.adopt(self)
 
     @property
     def address(self):

@@ -18,6 +18,9 @@ def toolchain(program):
     """Returns the variables with which `go`, `dart` or `kotlinc` runs. A machine that cannot get it skips the test."""
     found = subprocess.run([ROOT / "cluster/maintainers/tool", program], capture_output=True, text=True)
     if found.returncode == 3:
+        # Shared cases go on with the other libraries, so Tests/search learns from this file that they have not passed in full.
+        with open(os.environ.get("TEST_LEFT_OUT", os.devnull), "a") as left_out:
+            print(f"the compiler {program}", file=left_out)
         raise unittest.SkipTest(NO_TOOLCHAIN + found.stderr.strip())
     assert found.returncode == 0, found.stderr
     return {"PATH": found.stdout.strip() + os.pathsep + os.environ["PATH"]}

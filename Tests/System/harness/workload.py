@@ -7,6 +7,7 @@ import random
 import threading
 import time
 
+from . import search
 from .subscriber_pool import SubscriberPool
 from .publisher_pool import PublisherPool
 from .node import until
@@ -150,7 +151,7 @@ class Workload:
         With `separate_process`, a separate process publishes, which allows higher rates. `pools` are further subscribers, as (SSE,
         WebSocket) counts; each pool has its own process. `more_publishers` publish to their own topics, in threads.
         """
-        self.seed = random.randrange(1 << 32) if seed is None else seed
+        self.seed = search.seed() if seed is None else seed
         self.edges = list(edges or cluster.edges)
         self.topics = list(topics)
         self.filter = self.topics[0].split("/")[0] + "/#"

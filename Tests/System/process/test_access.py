@@ -17,6 +17,7 @@ import unittest
 import pytest
 
 from harness.access import MQTTPackets
+from harness.barrier import settle
 from harness.cluster import Cluster
 from harness.mqtt import wire
 from harness.node import BINARY, Node, free_port, until
@@ -167,7 +168,7 @@ class AccessTests(unittest.TestCase):
             self.assertIn("line 2", node.wait_for_event("access", "error"))
             self.assertEqual(node.get("/v1/events?topic=orders/1", headers)[0], 200)
             self.set_rules("anyone status\n")
-            until(lambda: node.get("/v1/events?topic=orders/1", headers)[0] == 403, 10, "the new rules")
+            settle(node, shows=lambda node: node.get("/v1/events?topic=orders/1", headers)[0] == 403)
 
     def test_keys_at_a_url(self):
         """The node downloads the keys for tokens from the provider, follows their replacement, and continues while the provider is down"""

@@ -36,6 +36,7 @@ from harness.access import (
 )
 from harness.mqtt import wire
 from harness.node import Node, free_port, until
+from harness.search import time_limit
 
 REQUESTS = (HTTP, HTTP2)
 STREAMS = (SSE, HTTP2_SSE, NDJSON)
@@ -525,12 +526,10 @@ class AccessMatrixTests(unittest.TestCase):
 
         self.for_each([row for row in ROWS if row.is_connected], check)
 
-    @pytest.mark.alone
     def test_rule_is_removed(self):
         """Within two seconds after a rule was removed, subscriptions end and everything else is refused"""
         self.check_change("changed", lambda: self.set_rules("allowed", "expiring", "revoked"), REFUSED)
 
-    @pytest.mark.alone
     def test_user_is_revoked(self):
         """Within two seconds after a user was revoked, subscriptions end, and the user can neither publish nor sign in"""
         revocations = "".join(f"revoke user revoked-{row.name}\n" for row in ROWS)
@@ -559,16 +558,16 @@ class AccessMatrixTests(unittest.TestCase):
                 # Without a subscription, the connection stays open.
                 expected = REFUSED
             elif row.is_connected:
-                self.assertLess(client.wait_for_end() - changed, 2, "the connection ended late")
+                self.assertLess(client.wait_for_end() - changed, time_limit(2), "the connection ended late")
                 client.connection = None
             started = time.monotonic()
             while (outcome := row.attempt(client)) != expected:
-                self.assertLess(started - changed, 2, f"the outcome is still: {outcome}")
+                self.assertLess(started - changed, time_limit(2), f"the outcome is still: {outcome}")
                 started = time.monotonic()
 
         # Only one client asks until the node has the new rules. All at the same time would slow it down.
         first = next(row for row in clients if not row.is_connected)
-        until(lambda: first.attempt(clients[first]) == answer, 2, "the new rules")
+        until(lambda: first.attempt(clients[first]) == answer, time_limit(2), "the new rules")
         self.for_each(list(clients), check)
 
     def waiting_long_polls(self):

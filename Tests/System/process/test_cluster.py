@@ -6,11 +6,10 @@ import shutil
 import time
 import unittest
 
-import pytest
-
 from harness.cluster import Cluster, run_to_exit
 from harness.node import BINARY, until
 from harness.powercut import WriteAheadLog
+from harness.search import time_limit
 from harness.workload import Workload
 
 
@@ -56,7 +55,6 @@ class FailureTests(unittest.TestCase):
     def check(self, report):
         self.assertTrue(report.is_good, f"{report}\n" + "\n".join(report.problems[:10]))
 
-    @pytest.mark.alone
     def test_leader_killed(self):
         """After a leader is killed under load, publishing works again within 5 s, and no subscriber misses a message"""
         with Cluster() as cluster:
@@ -73,7 +71,7 @@ class FailureTests(unittest.TestCase):
                 cluster.wait_healthy()
                 workload.wait_for_publishes()
                 self.check(workload.finish())
-            self.assertLess(again - killed, 5.0)
+            self.assertLess(again - killed, time_limit(5))
 
     def test_every_node_restarted(self):
         """All nodes can be restarted one after another under load. No message is lost, and every publish succeeds in the end"""
@@ -115,7 +113,6 @@ class FailureTests(unittest.TestCase):
                     cluster.wait_healthy()
                 self.check(workload.finish())
 
-    @pytest.mark.alone
     def test_no_quorum(self):
         """Without a majority of brokers, publishes are refused with Retry-After, soon immediately. Stored messages can still be read"""
         with Cluster() as cluster:
@@ -138,8 +135,8 @@ class FailureTests(unittest.TestCase):
                 self.assertIn("Retry-After", headers)
                 return time.monotonic() - began
 
-            self.assertLess(refused(), 9)
-            until(lambda: refused() < 1.0, 10, "an immediate refusal")
+            self.assertLess(refused(), time_limit(9))
+            until(lambda: refused() < time_limit(1), 10, "an immediate refusal")
             self.assertEqual(edge.json("/v1/events?topic=quorum&since=earliest")["events"][0]["data"], "kept")
             until(lambda: edge.status()["cluster"]["state"] == "unavailable", 10, "the status `unavailable`")
             for broker in cluster.brokers[1:]:

@@ -13,8 +13,6 @@ import time
 import unittest
 import unittest.mock
 
-import pytest
-
 from harness.node import BINARY, Node, free_port, until
 from harness.terminal import VARIABLES, on_terminal
 
@@ -523,16 +521,15 @@ class StandaloneTests(unittest.TestCase):
                 client.sendall(bytes.fromhex("101000044d5154540502003c000003616263"))
                 self.assertEqual(client.recv(1)[0] >> 4, 2)
 
-    @pytest.mark.alone
     def test_ready_means_healthy(self):
         """A script that has waited for /readyz finds a healthy node, however soon it asks"""
         with Node("--shards", "64") as node:
             for _ in range(3):
                 self.assertEqual(node.terminate(), 0)
                 node.start(wait=False)
-                deadline = time.monotonic() + 20
+                # Unlike `until`, this loop never pauses.
                 while (reachable(node) or [0])[0] != 200:
-                    self.assertLess(time.monotonic(), deadline, "the node is not ready")
+                    self.assertIsNone(node.process.poll(), "the node has exited")
                 cluster = node.json("/v1/cluster")["cluster"]
                 self.assertEqual(cluster["state"], "healthy", cluster)
 

@@ -9,6 +9,7 @@ import tempfile
 import unittest
 
 from harness.access import create_token
+from harness.barrier import settle
 from harness.cluster import Cluster
 from harness.node import BINARY, Node, until
 from harness.splitting import split
@@ -195,7 +196,7 @@ class AccessTests(unittest.TestCase):
         )
         self.addCleanup(stream.close)
         self.set_rules(self.RULES)
-        until(lambda: self.status("bob", "HEAD", "t/ann/s") == 403, 10, "the new rules")
+        settle(self.node, shows=lambda _: self.status("bob", "HEAD", "t/ann/s") == 403)
         count, last = read_to_end(stream)
         self.assertLess(count, 15_000_000)
         self.assertFalse(last.endswith(b"0\r\n\r\n"), "the response looks complete")

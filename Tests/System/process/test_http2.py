@@ -11,10 +11,9 @@ import unittest
 
 import h2.exceptions
 
-import pytest
-
 from harness.http2 import Connection
 from harness.node import Node, until
+from harness.search import time_limit
 
 
 class HTTP2Tests(unittest.TestCase):
@@ -220,7 +219,6 @@ class HTTP2Tests(unittest.TestCase):
             incomplete.socket.sendall(b"\x00\x00\x01\x01\x01\x00\x00\x00\x01\x82")
             incomplete.until(lambda: incomplete.is_closed)
 
-    @pytest.mark.alone
     def test_stop(self):
         """A node that stops ends the event streams, so that their clients connect to another node"""
         node = Node().start()
@@ -233,4 +231,4 @@ class HTTP2Tests(unittest.TestCase):
         client.until(lambda: client.is_closed)
         self.assertIn(stream, client.ended)
         self.assertEqual(client.goaway, 0)
-        self.assertLess(time.monotonic() - started, 10)
+        self.assertLess(time.monotonic() - started, time_limit(10))

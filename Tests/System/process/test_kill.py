@@ -12,6 +12,7 @@ import threading
 import time
 import unittest
 
+from harness import search
 from harness.cluster import Cluster
 from harness.node import Node, until
 from harness.subscribers import CommandSubscriber, LongPollSubscriber, SSESubscriber, WebSocketSubscriber
@@ -124,7 +125,7 @@ class Batching(Publisher):
 
 class KillTests(unittest.TestCase):
     def setUp(self):
-        self.seed = random.randrange(1 << 32)
+        self.seed = search.seed()
         self.random = random.Random(self.seed)
         self.folder = tempfile.TemporaryDirectory(prefix="tidings-test-")
         self.addCleanup(self.folder.cleanup)

@@ -6,6 +6,7 @@ import pytest
 
 from harness import mqtt_packets
 from harness.advice import follow
+from harness.barrier import settle
 from harness.cluster import Cluster
 from harness.node import until
 from harness.resp import RedisConnection
@@ -21,9 +22,9 @@ def rules(tmp_path):
     return ("--access", str(tmp_path / "rules"))
 
 
-def readiness(node, path="/readyz"):
+def readiness(node):
     with contextlib.suppress(OSError):
-        return node.get(path)[2].decode()
+        return node.get("/readyz")[2].decode()
     return ""
 
 
@@ -32,10 +33,7 @@ def wait_for_lockout(node):
 
     The loops do that after /readyz reports the missing rules, and again if the node learns later who has the rules.
     """
-    until(lambda: "without rules, and the node '" in readiness(node), 60, f"{node.name} to say who has rules")
-    # /readyz/cluster asks every loop. After one answer the news has been sent to all loops, and after two they have read it.
-    for _ in range(2):
-        until(lambda: readiness(node, "/readyz/cluster"), 60, f"all event loops of {node.name} to answer")
+    settle(node, shows=lambda node: "without rules, and the node '" in readiness(node))
 
 
 def assert_refuses(node):

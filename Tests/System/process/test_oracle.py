@@ -3,8 +3,6 @@
 Tests/Searches/check_oracle.py plays longer stories, from new seeds.
 """
 
-import os
-
 import pytest
 
 from harness.oracle.judge import Message, Received, Started, Told, judge, judge_page
@@ -12,7 +10,7 @@ from harness.oracle.story import INTERPRETED, play
 
 
 def test_the_clients_keep_the_promise():
-    report = play(int(os.environ.get("TIDINGS_ORACLE_SEED", "1")), INTERPRETED)
+    report = play(1, INTERPRETED)
     print(report)
     assert not report.faults, str(report)
     assert report.lost > 0, "the story must make subscribers lose messages"

@@ -1,7 +1,6 @@
 """The oracle judges the clients while their cluster is restored four times. See test_oracle.py."""
 
 import contextlib
-import os
 
 from harness.node import ROOT
 from harness.oracle.story import INTERPRETED, Story
@@ -9,7 +8,7 @@ from harness.oracle.story import INTERPRETED, Story
 
 def test_the_clients_keep_the_promise_across_restores():
     with contextlib.ExitStack() as stack:
-        story = Story(int(os.environ.get("TIDINGS_ORACLE_SEED", "1")), stack, ROOT, checks_gaps=True)
+        story = Story(1, stack, ROOT, checks_gaps=True)
         for add in INTERPRETED:
             add(story)
         story.play_restores()

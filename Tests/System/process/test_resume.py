@@ -10,6 +10,7 @@ import time
 import unittest
 import urllib.parse
 
+from harness import search
 from harness.node import Node, until
 from harness.subscribers import LongPollSubscriber, SSESubscriber, WebSocketSubscriber, advance_cursor
 from harness.sse import SSEStream
@@ -24,7 +25,7 @@ def query(filters, **more):
 
 class ResumeTests(unittest.TestCase):
     def setUp(self):
-        self.seed = random.randrange(1 << 32)
+        self.seed = search.seed()
         self.random = random.Random(self.seed)
 
     # Each function reads about `wanted` events from a cursor over its transport. Returns them with the next cursor.

@@ -8,10 +8,12 @@ import time
 import pytest
 
 from harness.access import create_token
+from harness.barrier import settle
 from harness.cluster import Cluster
 from harness.mqtt import wire
 from harness.node import BINARY, Node, free_port, until
 from harness.resp import RedisConnection
+from harness.search import time_limit
 from harness.sse import HTTPStream
 from harness.users import basic
 from harness.websocket import WebSocket, WebSocketClosed
@@ -49,7 +51,6 @@ def signs_in(node, user, password):
     return status == 200
 
 
-@pytest.mark.alone
 def test_all_protocols(access):
     """One request ends the connections of every protocol on another node within two seconds, also those without a subscription, until it is undone"""
     cluster = Cluster(brokers=1, edges=1, options=access, shards=2)
@@ -61,7 +62,7 @@ def test_all_protocols(access):
             for user, name in [("ann", "1"), ("bob", "2"), ("bob", "3")]
         )
         passwords = {"ann": ann, "bob": bob} | create(broker, "lost", "sold")
-        until(lambda: signs_in(edge, "sold", passwords["sold"]), 2, "the new device")
+        until(lambda: signs_in(edge, "sold", passwords["sold"]), time_limit(2), "the new device")
         bystander = wire.Client(mqtt, "other", user="bob", password=other, will=("wills", b"other"))
         for user, request in [
             ("ann", ("POST", "/v1/revocations", {"user": "ann", "reason": "has left"})),
@@ -86,7 +87,7 @@ def test_all_protocols(access):
                 connection.read_all()
             with pytest.raises(WebSocketClosed):
                 socket.receive()
-            assert time.monotonic() - began < 2
+            assert time.monotonic() - began < time_limit(2)
             assert not signs_in(edge, user, passwords[user])
         bystander.expect_nothing()
         bystander.close()
@@ -99,7 +100,7 @@ def test_all_protocols(access):
             {"user": "ann", "reason": "has left", "by": "root"},
         ]
         assert [call(edge, "DELETE", "/v1/revocations?user=ann")["removed"] for _ in range(2)] == [1, 0]
-        until(lambda: signs_in(edge, "ann", ann), 2, "the end of the revocation")
+        until(lambda: signs_in(edge, "ann", ann), time_limit(2), "the end of the revocation")
 
 
 def test_reconnecting_at_once(access):
@@ -114,14 +115,13 @@ def test_reconnecting_at_once(access):
             connection.close()
 
 
-@pytest.mark.alone
 def test_devices(access):
     """Devices have their own permissions, are listed without their secrets, and can use the old secret for a while"""
     port = free_port()
     with Node(*access, "--shards", "2", "--mqtt", f"127.0.0.1:{port}") as node:
         passwords = create(node, *(f"d{number:03}" for number in range(100)), permissions="publish devices/{user}")
         assert len(set(passwords.values())) == 100
-        until(lambda: signs_in(node, "d099", passwords["d099"]), 2, "the new devices")
+        settle(node, shows=lambda node: signs_in(node, "d099", passwords["d099"]))
         assert not signs_in(node, "d001", passwords["d002"])
 
         first = call(node, "GET", "/v1/devices?search=d05&limit=6")
@@ -135,10 +135,10 @@ def test_devices(access):
         device = wire.Client(port, "d", user="d001", password=passwords["d001"])
         assert [device.publish(f"devices/{name}", b"1", 1) for name in ("d001", "d002")] == [0, 0x87]
         call(node, "PUT", "/v1/devices/d001/permissions", {"permissions": "publish devices/d002"})
-        until(lambda: device.publish("devices/d002", b"1", 1) == 0, 2, "the new permission")
+        until(lambda: device.publish("devices/d002", b"1", 1) == 0, time_limit(2), "the new permission")
         assert device.publish("devices/d001", b"1", 1) == 0x87
         new = call(node, "POST", "/v1/devices/d001/secret?grace=1s")["secret"]
-        until(lambda: signs_in(node, "d001", new), 2, "the new secret")
+        until(lambda: signs_in(node, "d001", new), time_limit(2), "the new secret")
         assert (device.packet().code, signs_in(node, "d001", passwords["d001"])) == (0x87, False)
 
         for status, *request in [

@@ -13,8 +13,10 @@ def files():
 
 
 def upper_bounds(function):
-    """Returns the expressions that the function asserts to be less than something."""
+    """Returns the expressions that the function asserts to be less than something other than a `time_limit`."""
     for node in ast.walk(function):
+        if isinstance(node, (ast.Call, ast.Assert)) and "time_limit(" in ast.unparse(node):
+            continue
         method = getattr(getattr(node, "func", None), "attr", None)
         if method in ("assertLess", "assertLessEqual"):
             yield node.args[0]
@@ -62,7 +64,7 @@ def waits_for_log_text(tree):
 
 
 def test_timed_tests_run_alone():
-    """A test that bounds wall time has the mark `alone`. Better still, it bounds a count or CPU time"""
+    """A test that bounds wall time uses `time_limit`, or has the mark `alone`. Better still, it bounds a count or CPU time"""
     assert [f"{name}::{test.name}" for name, tree in files().items() for test in unmarked_timed_tests(tree)] == []
 
 
@@ -71,12 +73,20 @@ def test_no_test_waits_for_a_sentence():
     assert [f"{name}:{call.lineno}" for name, tree in files().items() for call in waits_for_log_text(tree)] == []
 
 
+def test_no_test_draws_a_seed():
+    """Only Tests/search brings fresh seeds. conftest.py seeds the functions of `random`, but cannot reach these"""
+    unseeded = re.compile(r"SystemRandom|\bRandom\(\)|\brandom\.seed\(\)|Math\.random\(")
+    files = [*SYSTEM.glob("*/test_*.py"), *SYSTEM.glob("*/*.test.js"), *SYSTEM.glob("harness/**/*.py")]
+    assert [path.name for path in files if path != pathlib.Path(__file__) and unseeded.search(path.read_text())] == []
+
+
 def test_the_rules_find_violations():
     tree = ast.parse("""
 def check(self): took = time.monotonic() - began; self.assertTrue(1 < took < 2)
 def test_direct(): assert time.monotonic() - began < 2
 def test_through_helper(self): self.check()
 def test_short_wait(): until(is_ready, 2)
+def test_with_limit(): assert time.monotonic() - began < time_limit(2)
 def test_long_wait(): until(is_ready, 20)
 def test_lower_bound(): assert 2 < time.monotonic() - began; until(lambda: "up" in node.log())
 @pytest.mark.alone

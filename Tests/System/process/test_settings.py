@@ -13,6 +13,7 @@ import threading
 import pytest
 
 from harness.advice import follow
+from harness.barrier import settle
 from harness.cluster import Cluster, replica_counts, run_to_exit
 from harness.mqtt import wire
 from harness.node import BINARY, ROOT, Node, free_port, until
@@ -219,7 +220,8 @@ class TestRunningCluster:
             "version": version + 1,
             "settings": DEFAULTS | {"unstored": cluster.nodes[statuses.index(200)].name},
         }
-        until(lambda: all(node.json("/v1/settings") == expected for node in cluster.nodes))
+        settle(*cluster.nodes)
+        assert [node.json("/v1/settings") for node in cluster.nodes] == [expected] * len(cluster.nodes)
 
     def test_open_connections_get_the_new_largest_message(self, edge):
         with (

@@ -27,6 +27,7 @@ class Clone:
             "cluster/lib.sh",
             "Package.swift",
             "Tests/short-run",
+            "Tests/slow-unit-tests",
             "Tests/System/packages",
         ):
             (folder / name).parent.mkdir(parents=True, exist_ok=True)
@@ -192,6 +193,14 @@ def test_costs(clone):
     assert output.endswith("1 passed, 0 failed\n")
 
 
+def test_slow_unit_test(clone):
+    """A Swift test that is listed as slow runs only with `all`"""
+    with_unit_tests(clone, "echo '✔ Test run with 1 test passed after 0.1 seconds.'")
+    (clone.folder / "Tests/slow-unit-tests").write_text("# A comment\nAboutJournal.RecoveryTests/tornTail(\n")
+    assert "no test matches" in clone.fails("Tests/run", "unit")
+    assert clone.start("Tests/run", "all", "unit").communicate(timeout=60)[0].endswith("1 passed, 0 failed\n")
+
+
 def test_old_temporary_folders(clone):
     """A build removes the compiler's old folders and keeps the new ones, also while another build is removing them"""
     temporary = clone.folder / ".build/tmp"
@@ -226,3 +235,17 @@ def test_ci_counts_everything(clone, short_run, full_run, last_line):
     process = clone.start(".ci/run")
     assert process.communicate(timeout=30)[0].splitlines()[-1] == last_line
     assert (process.returncode == 0) == last_line.endswith(" 0 failed")
+
+
+def test_ci_compares_its_cpu_time_with_its_build(clone):
+    """CI ends with the ratio, and passes however high that is"""
+    clone.imitate("cluster/maintainers/format", "exit 0")
+    clone.imitate("cluster/maintainers/tool", "exit 0")
+    clone.imitate(
+        "Tests/run",
+        f"""mkdir -p {clone.folder}/.build/test-logs/short
+        printf '0.0001\\t1\\tbuild\\tquick\\n' >{clone.folder}/.build/test-logs/short/costs.tsv
+        seq 3000000 | tail -n 1; echo 1 passed, 0 failed""",
+    )
+    ratio, counts = clone.start(".ci/run").communicate(timeout=30)[0].splitlines()[-2:]
+    assert float(re.search(r"a ratio of (\d+)", ratio)[1]) > 3 and counts == "3 passed, 0 failed"

@@ -1,33 +1,28 @@
 """The command that runs whole clusters in simulated time. `Tests/run all seeds` and `Tests/search` search for violations with it."""
 
-import os
-import random
 import subprocess
 
 import pytest
 
+from harness import search
 from harness.node import LAB
-
-# Each run of the tests draws other seeds, and the gate draws more.
-REPEATED_SEEDS = int(os.environ.get("REPEATED_SEEDS", "1"))
 
 
 def sim(*words):
     return subprocess.run([LAB, "sim", *words], capture_output=True, text=True)
 
 
-# The seeds differ much in their cost, and other tests share the processors.
-@pytest.mark.timeout(1500)
 def test_the_same_seed_gives_the_same_run_in_every_process():
-    for seed in random.sample(range(1, 61), REPEATED_SEEDS):
-        traces = {sim("--seed", str(seed), "--duration", "30s").stdout.splitlines()[-1] for _ in range(2)}
-        assert len(traces) == 1, f"seed {seed}: {traces}"
-        assert traces.pop().startswith("trace ")
+    seed = search.seed(6)
+    traces = {sim("--seed", str(seed), "--duration", "10s").stdout.splitlines()[-1] for _ in range(2)}
+    assert len(traces) == 1, f"seed {seed}: {traces}"
+    assert traces.pop().startswith("trace ")
 
 
+@pytest.mark.slow
 def test_a_seed_takes_the_same_course_in_a_search_and_alone():
-    search, alone = (sim(*words, "--duration", "10s").stdout for words in (["--seeds", "5..5"], ["--seed", "5"]))
-    assert search[search.index("\nfaults ") :] in alone
+    together, alone = (sim(*words, "--duration", "10s").stdout for words in (["--seeds", "5..5"], ["--seed", "5"]))
+    assert together[together.index("\nfaults ") :] in alone
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from harness.guarded import ADMIN, GuardedNode, bearer, token
 from harness.node import ROOT, until
 from harness.pusher_clients import SHOP
 
-sys.path.insert(0, str(ROOT / "Tests/Searches/costs"))
+sys.path.insert(0, str(ROOT / "Tests/Checks/costs"))
 
 import protocols
 import sequences

@@ -1,6 +1,7 @@
 internal import Glibc
 
-/// `Tests/run` sets this to `few` for the short run, and otherwise to `all`. With plain `swift test`, it is not set.
+/// `Tests/run all` and `Tests/search` set this to `all`, and other runs of `Tests/run` to `few`. With plain
+/// `swift test`, it is not set.
 private let chosenSeeds = getenv("TIDINGS_SEEDS").map { String(cString: $0) }
 
 /// False with plain `swift test`. That does not optimise, so it skips the tests that would take minutes. It also runs

@@ -3,6 +3,7 @@ import Core
 import MQTTSessions
 import ShardAPI
 import ConsumerGroups
+import TestSupport
 import Testing
 
 @testable import Shard
@@ -91,10 +92,9 @@ private struct CommandSource {
 
 @Suite struct StorableStateTests {
   @Test(
-    "Every command is either refused before it is appended or can be applied, and every state that results survives a snapshot"
-  )
-  func reachableStates() throws {
-    let seed = UInt64.random(in: 0...UInt64.max)
+    "Every command is either refused before it is appended or can be applied, and every state that results survives a snapshot",
+    arguments: seedsToRun([1, 2, 3]))
+  func reachableStates(seed: UInt64) throws {
     var source = CommandSource(random: SeededGenerator(seed: seed))
     var log = LogWriter()
     var state = ShardState(tables: .ofFeatures)

@@ -1,6 +1,6 @@
 #!/usr/bin/python3 -B
 """Fills a cluster with a million topics and 100,000 of everything else, and lets each event happen that a node handles by itself.
-usage: Tests/Searches/check_crowd.py [COUNT]
+usage: Tests/Checks/check_crowd.py [COUNT]
 
 Prints the longest turn of each event, in processor time, and the longest wait of a publisher on the crowded edge.
 It fails if a turn exceeds the limit, or if a leader loses its office.

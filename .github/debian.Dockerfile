@@ -1,4 +1,4 @@
-# What Tests/check and Tests/gate need and do not install themselves.
+# What Tests/search, Tests/check and Tests/gate need and do not install themselves.
 FROM swift:6.3.1-bookworm
 COPY --from=mambaorg/micromamba:2.3.2 /bin/micromamba /usr/local/bin/
 COPY --from=docker:28.2.2-cli /usr/local/bin/docker /usr/local/bin/

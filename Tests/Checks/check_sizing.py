@@ -212,7 +212,7 @@ def promises():
 
 def main():
     parser = argparse.ArgumentParser(
-        prog="Tests/Searches/check_sizing.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+        prog="Tests/Checks/check_sizing.py", description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
     )
     parser.add_argument(
         "--memory",

@@ -41,7 +41,7 @@ def chat(node, users, rooms):
 
 def main():
     parser = argparse.ArgumentParser(
-        prog="Tests/Searches/check_chat_users.py",
+        prog="Tests/Checks/check_chat_users.py",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

@@ -41,7 +41,7 @@ def read(node, query, handle):
 
 def main():
     parser = argparse.ArgumentParser(
-        prog="Tests/Searches/check_bad_device.py",
+        prog="Tests/Checks/check_bad_device.py",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

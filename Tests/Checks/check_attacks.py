@@ -148,7 +148,7 @@ class Run(contextlib.ExitStack):
 
 def main():
     parser = argparse.ArgumentParser(
-        prog="Tests/Searches/check_attacks.py",
+        prog="Tests/Checks/check_attacks.py",
         description=__doc__,
         formatter_class=argparse.RawDescriptionHelpFormatter,
     )

@@ -55,7 +55,7 @@ def test_costs_are_measured():
         "connections": {"repeat": 40, "of": [request]},
     }
     done = subprocess.run(
-        [ROOT / "Tests/Searches/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True
+        [ROOT / "Tests/Checks/costs/run", "--play", json.dumps(sequence)], capture_output=True, text=True
     )
     assert re.fullmatch(r"stall \d+ ms, memory [1-9]\d* MiB, written .* for 38\d{3} KiB .*\n", done.stdout), (
         done.stdout + done.stderr
