@@ -11,7 +11,7 @@ from harness.http2 import Connection
 from harness.node_test import NodeTest
 from harness.sse import SSEStream
 from harness.wire import Wire, fetch, request
-from test_socket_protocol import OutgoingHTTP
+from test_socket_protocol import Client
 
 
 class Operations(NodeTest):

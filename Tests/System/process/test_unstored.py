@@ -6,7 +6,7 @@ import subprocess
 import unittest
 
 from harness.cluster import Cluster
-from harness.mqtt import OutgoingHTTP
+from harness.mqtt import Client
 from harness.node import BINARY, Node, free_port, until
 from harness.python_client import tidings
 from harness.resp import RedisConnection, command
