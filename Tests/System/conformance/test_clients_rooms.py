@@ -4,21 +4,40 @@ import base64
 import collections
 import concurrent.futures
 import contextlib
+import http.client
+import itertools
 import json
+import random
+import re
+import threading
 import time
 import urllib.request
 
+import pytest
+
 from harness import clients_cluster
 from harness.access import create_grant
-from harness.clients import PATIENCE, website
+from harness.clients import PATIENCE, LastBytes, website
 from harness.clients_cluster import SECRET, needs, numbers, token
 from harness.node import Node, until
+from harness.splitting import SHARDS, plan
+from harness.sse import SSE, SSEStream
 
 CONNECTIONS = 20
 RULES = f"""anyone status, subscribe open/#, publish open/#
 users connections {CONNECTIONS}, messages 20/s, writes 10MiB/day
-user root server, publish #
+user root server, admin, manage #
 """
+
+
+def is_two_stays(numbers, continues_at, begins_within):
+    """Returns whether the numbers are a piece of the stay that was there, and then a piece of the new stay. Either can be `None`."""
+
+    def is_piece(part, firsts):
+        return not part or (part[0] in firsts and part == list(range(part[0], part[0] + len(part))))
+
+    ends = range(len(numbers)) if begins_within else [len(numbers)]
+    return any(is_piece(numbers[:end], [continues_at]) and is_piece(numbers[end:], begins_within) for end in ends)
 
 
 class RoomTests(clients_cluster.AdaptersTestCase):
@@ -27,19 +46,28 @@ class RoomTests(clients_cluster.AdaptersTestCase):
         super().setUpClass()
         (cls.folder / "secret").write_text(SECRET)
         (cls.folder / "rules").write_text(RULES)
-        options = ("--jwt-secret-file", f"{cls.folder}/secret", "--access", f"{cls.folder}/rules", "--shards", "8")
-        cls.node = cls.enterClassContext(Node(*options))
+        cls.access = ("--jwt-secret-file", f"{cls.folder}/secret", "--access", f"{cls.folder}/rules")
+        cls.node = cls.enterClassContext(Node(*cls.access, "--shards", "8"))
 
     def setUp(self):
         super().setUp()
         self.add_balancers(self.node)
+        self.root = self.bearer(token(user="root"))
         for library in self.libraries.values():
             library.user = f"{self._testMethodName}-{library.name}"
 
-    def publish(self, topics, text):
-        batch = json.dumps([{"topic": topic, "data": text} for topic in topics])
-        answer = self.node.request("POST", "/v1/publish", batch, self.bearer(token(user="root")), PATIENCE)[2]
-        self.assertEqual(json.loads(answer).get("failed"), 0, answer[:500])
+    def publish(self, topics, text, **fields):
+        self.store(self.node, [{"topic": topic, "data": text, **fields} for topic in topics])
+
+    def store(self, node, events):
+        """Repeats the batch while the node is down or splits, which needs events with keys."""
+
+        def is_stored():
+            with contextlib.suppress(OSError):
+                return json.loads(node.request("POST", "/v1/publish", batch, self.root, PATIENCE)[2]).get("failed") == 0
+
+        batch = json.dumps(events)
+        until(is_stored, PATIENCE, "the messages to be stored")
 
     def bearer(self, issued):
         return {"Authorization": f"Bearer {issued}"}
@@ -70,51 +98,238 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("grants", "changing-filters")
-    def test_hundred_rooms(self):
-        """A user with grants for 100 rooms joins and leaves rooms while messages flow, and misses and repeats nothing"""
+    def with_backend(self, library, before_answer):
+        """Returns a client whose user gets a grant for every topic, unless `before_answer(topics)` returns False."""
+
+        def answer(request):
+            topics = json.loads(request[1:])
+            if before_answer(topics) is False:
+                return 500, {}, ""
+            grants = {each: create_grant(SECRET.encode(), library.user, each, 600) for each in topics}
+            return 200, {}, json.dumps({each: grant for each, grant in grants.items() if "forbidden" not in each})
+
+        return library.connect(
+            library.url,
+            token_url=self.enterContext(website(lambda _: (200, {}, token(user=library.user)))).url,
+            grant_url=self.enterContext(website(answer)).url,
+        )
+
+    @needs("rooms")
+    def test_add_and_remove(self):
+        """Each added filter has its own start and its own result, and a subscription can be empty"""
 
         def check(library):
-            def grant(request):
-                grants = {
-                    room: create_grant(SECRET.encode(), library.user, room, 600) for room in json.loads(request[1:])
-                }
-                return 200, {}, json.dumps(grants)
+            new, last, lots = (f"{library.topic}/{name}" for name in ("new", "last", "lots"))
+            for text in numbers(3):
+                self.publish([new, last], text)
+            self.publish([f"{lots}/1", f"{lots}/2"], "value", retain=True)
+            subscription = self.with_backend(library, lambda _: True).subscribe(since=None)
+            invalid, forbidden = subscription.add("open/#/b"), subscription.add(f"{library.user}/forbidden")
+            adds = [subscription.add(new), subscription.add(last, last=2), subscription.add(f"{lots}/+", retained=True)]
+            self.fails("InvalidRequestError", "#", lambda: invalid.result(PATIENCE))
+            self.fails("ForbiddenError", "forbidden", lambda: forbidden.result(PATIENCE))
+            for add in adds:
+                add.result(PATIENCE)
+            self.assertCountEqual(subscription.texts(4), ["1", "2", "value", "value"])
 
-            def receive():
-                while sum(texts[-1] == "end" for texts in received.values()) < 100:
-                    (item,) = subscription.take(1)
-                    received[item["topic"]].append(item["text"])
+            # Neither a filter that is there already nor one that overlaps repeats a message.
+            subscription.add(last, last=2).result(PATIENCE)
+            subscription.add(f"{lots}/1").result(PATIENCE)
+            for text in ("once", "next"):
+                self.publish([new, last, f"{lots}/1"], text)
+                self.assertEqual(subscription.texts(3), [text] * 3)
 
-            rooms = [f"{library.user}/{number}" for number in range(108)]
-            self.publish(rooms, "old")
-            client = library.connect(
-                library.url,
-                token_url=self.enterContext(website(lambda _: (200, {}, token(user=library.user)))).url,
-                grant_url=self.enterContext(website(grant)).url,
-            )
-            subscription = client.subscribe(*rooms[:100], since=None, changes=True)
-            received, cursors = collections.defaultdict(list), {}
-            with concurrent.futures.ThreadPoolExecutor(2) as pool:
-                receiving = pool.submit(receive)
-                for step in range(8):
-                    publishing = pool.submit(self.publish, rooms, str(step))
-                    cursors[rooms[100 + step]] = subscription.call("setFilters", filters=rooms[step + 1 : 101 + step])
-                    publishing.result()
-                self.publish(rooms, "end")
-                receiving.result()
-
-            sent = [*numbers(8), "end"]
-            self.assertEqual({room: received[room] for room in rooms[8:100]}, dict.fromkeys(rooms[8:100], sent))
-            for room in rooms[:8]:
-                self.assertEqual(received[room], sent[:-1][: len(received[room])], room)
-            for room, cursor in cursors.items():
-                past = [item["text"] for item in client.history(room, 50, upTo=cursor)]
-                self.assertEqual((past[:1], past[1:] + received[room]), (["old"], sent), room)
+            for filter in (new, last, f"{lots}/+", f"{lots}/1", "open/never-added"):
+                subscription.call("remove", filter=filter)
+            self.publish([new, last], "while away")
+            subscription.add(new).result(PATIENCE)
+            self.publish([new], "back")
+            self.assertEqual(subscription.texts(1), ["back"])
 
         self.each(check)
 
-    @needs("changing-filters")
+    @needs("rooms")
+    def test_forty_rooms(self):
+        """A phone returns and adds 40 rooms with their last 50 messages. One shard and eight give it the same"""
+        rooms = [f"open/forty/{number}" for number in range(40)]
+
+        def check(library):
+            for node, cursor in cursors.items():
+                subscription = library.connect(node.url).subscribe("open/forty-lobby", cursor=cursor)
+                adds = [subscription.add(room, last=50) for room in rooms]
+                received = collections.defaultdict(list)
+                for item in subscription.take(40 * 50 + 1):
+                    received[item["topic"]].append(item["text"])
+                self.assertEqual(received, dict.fromkeys(rooms, numbers(2, 52)) | {"open/forty-lobby": ["missed"]})
+                for add in adds:
+                    add.result(PATIENCE)
+
+        cursors = {}
+        for node in (self.node, self.enterContext(Node("--shards", "1"))):
+            cursors[node] = node.json("/v1/events?topic=open/forty-lobby")["cursor"]
+            events = [{"topic": room, "data": text} for text in numbers(52) for room in rooms]
+            self.store(node, [*events, {"topic": "open/forty-lobby", "data": "missed"}])
+        self.each(check)
+
+    @needs("rooms")
+    def test_add_while_behind(self):
+        """`add` finishes although the application does not read, and the buffer is full"""
+
+        def check(library):
+            busy, room = f"{library.topic}/busy", f"{library.topic}/room"
+            subscription = library.connect(library.url).subscribe(busy, since=None)
+            self.store(self.node, [{"topic": busy, "data": text} for text in numbers(1_500)])
+            self.publish([room], "before")
+            subscription.add(room, last=1).result(PATIENCE)
+            self.publish([room], "after")
+            items = subscription.take(1_502)
+            self.assertEqual([item["text"] for item in items if item["topic"] == room], ["before", "after"])
+            self.assertEqual([item["text"] for item in items if item["topic"] == busy], numbers(1_500))
+
+        self.each(check)
+
+    @needs("rooms")
+    def test_add_without_grant(self):
+        """A room whose grant hangs or fails holds up neither the rooms that are there nor those that are added"""
+
+        def check(library):
+            def backend(topics):
+                if hanging in topics:
+                    is_asked.set()
+                    is_done.wait(PATIENCE)
+                return failing not in topics or is_done.is_set()
+
+            is_asked, is_done = threading.Event(), threading.Event()
+            self.addCleanup(is_done.set)
+            kept, hanging, failing, good = (f"{library.user}/{name}" for name in ("kept", "hangs", "fails", "good"))
+            subscription = self.with_backend(library, backend).subscribe(kept, since=None)
+            never = subscription.add(hanging)
+            self.assertTrue(is_asked.wait(PATIENCE))
+            late, soon = subscription.add(failing, last=1), subscription.add(good)
+            soon.result(PATIENCE)
+            self.publish([kept, hanging, failing, good], "hello")
+            self.assertCountEqual([item["topic"] for item in subscription.take(2)], [kept, good])
+
+            subscription.call("remove", filter=hanging)
+            self.fails("Cancelled", "", lambda: never.result(PATIENCE))
+            is_done.set()
+            late.result(PATIENCE)
+            self.assertEqual(subscription.take(1)[0]["topic"], failing)
+
+        self.each(check)
+
+    @needs("rooms")
+    def test_set_aside(self):
+        """A room that needs a new grant while the backend fails is set aside, and later continues where it stopped"""
+
+        def check(library):
+            def backend(topics):
+                if aside in topics and is_broken:
+                    has_failed.set()
+                    return False
+
+            kept, aside, is_broken, has_failed = (
+                f"{library.user}/kept",
+                f"{library.user}/aside",
+                False,
+                threading.Event(),
+            )
+            client = self.with_backend(library, backend)
+            subscription = client.subscribe(kept, aside, since=None)
+            waiting = library.send("take", name=subscription.name, count=1)
+            is_broken = True
+            revocation = json.dumps({"user": library.user, "topic": aside})
+            self.assertEqual(self.node.request("POST", "/v1/revocations", revocation, self.root, PATIENCE)[0], 200)
+            self.assertTrue(has_failed.wait(PATIENCE))
+            self.publish([aside], "missed")
+            self.publish([kept], "meanwhile")
+            self.assertEqual(waiting.result(PATIENCE)[0]["text"], "meanwhile")
+            stored = subscription.call("cursor")
+
+            is_broken = False
+            self.assertEqual(subscription.texts(1), ["missed"])
+            self.publish([aside], "live")
+            self.assertEqual(subscription.texts(1), ["live"])
+            self.assertEqual(client.subscribe(aside, cursor=stored).texts(1), ["missed"])
+
+        self.each(check)
+
+    @needs("rooms")
+    def test_stays_in_rooms(self):
+        """Through a failing backend, cuts, kills and splits, each stay in a room is one piece of the log, from its start on"""
+        node = self.enterContext(Node(*self.access, "--shards", "1"))
+        self.add_balancers(node)
+        lobby, *rooms = everywhere = [f"stays/{number}" for number in range(7)]
+        # Each room gets the numbers from 0 on. `stored` of them are stored, and the next one may be.
+        stored, is_over = 0, threading.Event()
+
+        def publish():
+            nonlocal stored
+            while not is_over.wait(0.05):
+                self.store(node, [{"topic": room, "data": str(stored), "key": str(stored)} for room in everywhere])
+                stored += 1
+
+        def start(library):
+            library.random, failures = random.Random(1), random.Random(2)
+            client = self.with_backend(library, lambda _: failures.random() > 0.2)
+            library.subscription, library.next = client.subscribe(since=None), {}
+
+        def change(library, room, leaves, last):
+            """Returns the numbers with which a new stay may begin."""
+            if leaves:
+                library.subscription.call("remove", filter=room)
+            if last is None:
+                return None
+            earliest = stored
+            library.subscription.add(room, **({"last": last} if last else {})).result(PATIENCE)
+            return range(max(0, earliest - last), max(0, stored + 1 - last) + 1)
+
+        def play_round(library):
+            plans = {} if lobby in library.next else {lobby: (False, 0)}
+            for room in rooms:
+                leaves = room in library.next and library.random.random() < 0.6
+                if leaves or room not in library.next:
+                    plans[room] = leaves, library.random.choice([None, 0, 0, 3, 10])
+            with concurrent.futures.ThreadPoolExecutor(len(everywhere)) as pool:
+                starts = dict(zip(plans, pool.map(lambda room: change(library, room, *plans[room]), plans)))
+            present = {room for room in everywhere if starts.get(room, room in library.next)}
+            goal, received = stored + 1, {room: [] for room in everywhere}
+            while any(max(received[room], default=-1) < goal for room in present):
+                (item,) = library.subscription.take(1)
+                received[item["topic"]].append(int(item["text"]))
+            for room, got in received.items():
+                expected = library.next.pop(room, None)
+                self.assertTrue(is_two_stays(got, expected, starts.get(room)), (room, got, expected, starts.get(room)))
+                if room in present:
+                    library.next[room] = got[-1] + 1
+
+        def cut():
+            for _ in range(5):
+                for library in self.libraries.values():
+                    library.balancer.cut()
+                time.sleep(0.03)  # This spreads the cuts over the adds.
+
+        def restart():
+            node.kill()
+            node.start()
+
+        def split_to(count):
+            plan(node, SHARDS, {"to": count}, self.root)
+            until(lambda: not node.json(SHARDS, self.root)["splitting"], PATIENCE, "the split")
+
+        self.each(start)
+        with concurrent.futures.ThreadPoolExecutor(2) as pool:
+            publishing = pool.submit(publish)
+            try:
+                for fault in (cut, lambda: split_to(2), restart, lambda: split_to(4), cut):
+                    failing = pool.submit(fault)
+                    self.each(play_round)
+                    failing.result()
+            finally:
+                is_over.set()
+            publishing.result()
+
+    @needs("rooms")
     def test_added_later(self):
         """An application that starts with a stored cursor and more filters misses nothing, and gets no history of the new ones"""
 
@@ -133,9 +348,9 @@ class RoomTests(clients_cluster.AdaptersTestCase):
 
         self.each(check)
 
-    @needs("changing-filters")
+    @needs("rooms")
     def test_history_of_joined_room(self):
-        """The history up to the cursor of a start or a change ends exactly where the subscription begins, also over several pages"""
+        """The history up to the cursor of a start or an `add` ends exactly where the subscription begins, also over several pages"""
 
         def check(library):
             lobby, room = (f"{library.topic}/{name}" for name in ("lobby", "room"))
@@ -145,9 +360,9 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             for text in past:
                 self.publish([room], text)
             self.publish([lobby], "before")
-            subscription = client.subscribe(lobby, since=None, changes=True)
+            subscription = client.subscribe(lobby, since=None)
             started = subscription.call("cursor")
-            joined = subscription.call("setFilters", filters=[lobby, room])
+            joined = subscription.add(room).result(PATIENCE)
             self.publish([lobby, room], "after")
             self.assertCountEqual([item["topic"] for item in subscription.take(2)], [lobby, room])
             self.assertEqual([item["text"] for item in client.history(lobby, 50, upTo=started)], ["before"])
@@ -182,6 +397,134 @@ class RoomTests(clients_cluster.AdaptersTestCase):
             expect({ann: {"status": "büsy"}, bob: None})
             library.call("unsubscribe", name=bob)
             expect({ann: {"status": "büsy"}})
+
+        self.each(check)
+
+    @pytest.mark.slow
+    @needs("presence", "rooms")
+    def test_idle_presence(self):
+        """An idle member of 100 rooms with 20 members each transfers at most 2 MB an hour, with tokens for ten minutes"""
+        node = self.enterContext(Node(*self.access, "--heartbeat", "3s"))
+        self.add_balancers(node)
+        rooms = [f"idle/{number}" for number in range(100)]
+        # The libraries are members too.
+        for number in range(20 - len(self.libraries)):
+            query = json.dumps({"topics": ["idle/0"], "enter": rooms})
+            headers = SSE | self.bearer(token("idle/#", user=f"other-{number}"))
+            self.keep_present(node, headers, query)
+
+        def enter(library):
+            def issue(_):
+                # The first token is due for renewal when the library has measured for a while.
+                library.issued.append(token(user=library.user, lifetime=600 if library.issued else 90))
+                return 200, {}, library.issued[-1]
+
+            def grant(request):
+                topics = json.loads(request[1:])
+                return 200, {}, json.dumps({t: create_grant(SECRET.encode(), library.user, t, 3_600) for t in topics})
+
+            library.issued = []
+            client = library.connect(
+                library.url,
+                token_url=self.enterContext(website(issue)).url,
+                grant_url=self.enterContext(website(grant)).url,
+            )
+            entering = [
+                library.send("presence", name=room, client=client.name, topic=room, enter=True) for room in rooms
+            ]
+            for each in entering:
+                each.result(PATIENCE)
+
+        def wait_for_members(library):
+            for room in rooms:
+                until(lambda: len(library.call("members", name=room)) == 20, PATIENCE, f"the members of {room}")
+
+        def measure(library):
+            def count(data):
+                sizes.append(len(data))
+                return data
+
+            sizes, began = [], time.monotonic()
+            library.balancer.edit = library.balancer.edit_request = count
+            until(lambda: len(library.issued) > 1, 2 * PATIENCE, "the renewal of the token")
+            time.sleep(7)  # Two more heartbeats are measured.
+            heartbeats = (time.monotonic() - began) / 3
+            # An hour has 144 heartbeats of 25 s, a new token for every 21 of them, and 300 bytes for each new grant.
+            self.assertLess(sum(sizes) / min(heartbeats, 21) * 144 + 100 * 300, 2_000_000)
+            self.assertEqual(node.json("/v1/presence?topic=idle/99", self.bearer(token("idle/#")))["count"], 20)
+
+        for step in (enter, wait_for_members, measure):
+            self.each(step)
+
+    def keep_present(self, node, headers, query):
+        """Keeps a member in its rooms until the end of the case, as a plain EventSource does."""
+
+        def run():
+            request = urllib.request.Request(f"{node.url}/v1/events", query.encode(), headers)
+            with contextlib.suppress(OSError, http.client.HTTPException):  # The node ends with the case.
+                while True:
+                    with urllib.request.urlopen(request, timeout=PATIENCE) as stream:
+                        stream.read()
+
+        threading.Thread(target=run, daemon=True).start()
+
+    @needs("members")
+    def test_members(self):
+        """A backend asks who is in a room"""
+        query = {"topic": "open/members", "enter": "open/members", "memberData": '{"status":"busy"}'}
+        stream = SSEStream(self.node.port, query, SSE | self.bearer(token(user="ann")))
+        self.addCleanup(stream.close)
+        until(lambda: self.node.json("/v1/presence?topic=open/members")["count"], PATIENCE, "the member")
+        expected = {"count": 1, "members": [{"id": "ann", "data": {"status": "busy"}}]}
+        self.each(
+            lambda library: self.assertEqual(
+                library.connect(library.url).call("queryMembers", topic="open/members"), expected
+            )
+        )
+
+    @needs("connection-state")
+    def test_connection_state(self):
+        """The connection state says when a subscription is live, when it is not, and when it is live again"""
+
+        def check(library):
+            def wait_for(state):
+                until(lambda: subscription.call("connectionStates")[-1:] == [state], PATIENCE, f"the state {state}")
+
+            client = library.connect(library.url)
+            subscription = client.subscribe(library.topic)
+            waiting = library.send("take", name=subscription.name, count=2)
+            wait_for("live")
+            library.balancer.ports = []
+            library.balancer.cut()
+            wait_for("connecting")
+            self.publish([library.topic], "missed")
+            library.balancer.ports = [self.node.port]
+            wait_for("live")
+
+            before = subscription.call("connectionStates")
+            subscription.add(f"{library.topic}/room").result(PATIENCE)
+            self.publish([f"{library.topic}/room"], "joined")
+            self.assertEqual([item["text"] for item in waiting.result(PATIENCE)], ["missed", "joined"])
+            self.assertNotIn("connecting", subscription.call("connectionStates")[len(before) :])
+            client.close()
+            wait_for("closed")
+            states = subscription.call("connectionStates")
+            self.assertTrue(all(one != other for one, other in itertools.pairwise(states)), states)
+
+        self.each(check)
+
+    @needs("rooms")
+    def test_breaking_streams(self):
+        """A client backs off if each of its streams breaks just after it has started"""
+
+        def check(library):
+            subscription = library.connect(library.url).subscribe(library.topic)
+            library.send("take", name=subscription.name, count=1)
+            library.balancer.edit = lambda data: LastBytes(data) if re.search(rb'id: v1|"subscribed"', data) else data
+            before = library.balancer.accepted
+            library.balancer.cut()
+            time.sleep(5)  # The time that is measured. The limits of the first six delays add up to 16 s.
+            self.assertLessEqual(library.balancer.accepted - before, 12)
 
         self.each(check)
 

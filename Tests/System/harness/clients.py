@@ -89,7 +89,16 @@ class Client:
         return Calls(self.library, name)
 
     def close(self):
-        self.library.call("close", client=self.name)
+        self.call("close")
+
+    def call(self, op, **arguments):
+        return self.library.call(op, client=self.name, **arguments)
+
+    def state(self, filter, **options):
+        """Returns when the state is first complete."""
+        name = f"state-{next(self.library.numbers)}"
+        self.call("state", name=name, filter=filter, **options)
+        return Subscription(self.library, name)
 
     def history(self, topic, count, **start):
         return self.library.call("history", client=self.name, topic=topic, count=count, **start)
@@ -130,6 +139,10 @@ class Subscription:
 
     def call(self, op, **arguments):
         return self.library.call(op, name=self.name, **arguments)
+
+    def add(self, filter, **start):
+        """Returns a future for the cursor."""
+        return self.library.send("add", name=self.name, filter=filter, **start)
 
     def take(self, count):
         """Returns the next items. There are fewer if the subscription has ended."""

@@ -23,11 +23,11 @@ TEXT = {"Content-Type": "text/plain"}
 PATIENCE = 60
 
 
-def plan(node, path, fields):
+def plan(node, path, fields, headers=None):
     """Repeats the request while the cluster is not ready for it."""
 
     def is_accepted():
-        status, _, body = node.request("POST", path, json.dumps(fields), timeout=PATIENCE)
+        status, _, body = node.request("POST", path, json.dumps(fields), headers, timeout=PATIENCE)
         assert status in (200, 409, 503), body
         return status == 200 or print(body)
 
