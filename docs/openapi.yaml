@@ -119,6 +119,8 @@ paths:
             Tidings-Properties: {description: "The properties, encoded like a query.", schema: {type: string}}
             Tidings-Response-Topic: {description: Percent-encoded., schema: {type: string}}
             Tidings-Correlation-Data: {description: Percent-encoded., schema: {type: string}}
+            Tidings-Head: &head {description: "The offset of the topic's newest message, or 0 if it has none. Send it as `If-Match` to write only if nothing has changed.", schema: {type: integer, minimum: 0}}
+            Tidings-TTL: {description: "The remaining time to live, if the value has one.", schema: {type: string, pattern: '^[0-9]+ms$'}}
             Tidings-Properties-Omitted: {description: "Instead of those three, if they exceed 3 KiB.", schema: {const: "true"}}
             Tidings-Cursor: {$ref: "#/components/headers/Tidings-Cursor"}
             Tidings-Event: {$ref: "#/components/headers/Tidings-Event"}
@@ -130,7 +132,13 @@ paths:
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
-        "404": {$ref: "#/components/responses/NotFound"}
+        "404":
+          description: The topic has no current value.
+          headers:
+            Tidings-Head: *head
+          content:
+            application/problem+json:
+              schema: {$ref: "#/components/schemas/Problem"}
         "408": {$ref: "#/components/responses/TooSlow"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
@@ -343,11 +351,14 @@ paths:
 
         Unknown parameters are rejected.
       parameters:
-        - {name: topic, in: query, description: A filter; can be repeated. Required without `consumer`., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}, example: [orders/42]}
+        - {name: topic, in: query, description: A filter; can be repeated. Required without `consumer` or presence., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}, example: [orders/42]}
         - {name: topics, in: query, description: The same as `topic`., schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
         - {name: cursor, in: query, description: "Resume after this cursor. Takes precedence over `since`, `last` and `retained`.", schema: {$ref: "#/components/schemas/CursorOrNone"}}
-        - {name: added, in: query, description: "One of the filters that the cursor was not made for; can be repeated. It starts near the cursor, and not with its whole history.", schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
-        - {name: lastEventId, in: query, description: The same as `cursor`., schema: {$ref: "#/components/schemas/CursorOrNone"}}
+        - {name: added, in: query, description: "One of the filters that the cursor was not made for; can be repeated. It starts with new messages, or as `last`, `retained` or `addedCursor` says.", schema: {type: array, maxItems: 1024, items: {$ref: "#/components/schemas/Filter"}}}
+        - {name: addedCursor, in: query, description: "The added filters continue after this older cursor. Beyond 1 MiB of messages, they get a gap.", schema: {$ref: "#/components/schemas/Cursor"}}
+        - {name: skipRefused, in: query, description: "Continue without the filters that are invalid or forbidden, and report each. Not with `consumer` or `group`.", schema: {type: boolean, default: false}}
+        - {name: notify, in: query, description: "Further notices that the client wants; can be repeated.", schema: {type: array, items: {$ref: "#/components/schemas/OptionalNotice"}}}
+        - {name: lastEventId, in: query, description: The same as the header `Last-Event-ID`., schema: {$ref: "#/components/schemas/CursorOrNone"}}
         - {name: since, in: query, description: "Where to start: `latest`, `earliest`, a time ago such as `5m`, or an RFC 3339 time.", schema: {$ref: "#/components/schemas/Since"}, example: earliest}
         - {name: last, in: query, description: "Start with the last messages of each topic. Beyond 10,000 messages or 4 MiB in all, a gap with the reason `truncated` comes first. Without `limit`, a poll has all of them.", schema: {type: integer, minimum: 0, maximum: 10000}}
         - {name: newest, in: query, description: "While the subscriber is behind, it gets only the newest message of each topic. Not with `consumer`.", schema: {type: boolean, default: false}}
@@ -553,6 +564,38 @@ paths:
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
+        "414": {$ref: "#/components/responses/TargetTooLong"}
+        "417": {$ref: "#/components/responses/NoSuchExpectation"}
+        "429": {$ref: "#/components/responses/TooMany"}
+        "431": {$ref: "#/components/responses/HeadTooLarge"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
+  /v1/alive:
+    post:
+      operationId: alive
+      tags: [subscribe]
+      summary: Keep an event stream's member present, and renew its token and grants
+      description: Any node accepts it. The stream continues with the token of this request, which must belong to the same user.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [stream]
+              additionalProperties: false
+              properties:
+                stream: {type: string, pattern: '^[0-9]{1,19}-[0-9]{1,9}-[0-9]{1,9}-.+$', description: From the notice `ping` or `auth-expires`.}
+                grants: {type: array, maxItems: 100, items: {type: string}, description: New grants for the stream.}
+            example: {stream: 4711-3-1-node-1}
+      responses:
+        "204": {description: The stream is renewed.}
+        "400": {$ref: "#/components/responses/Malformed"}
+        "401": {$ref: "#/components/responses/Unauthorized"}
+        "403": {$ref: "#/components/responses/Forbidden"}
+        "404": {$ref: "#/components/responses/NotFound"}
+        "408": {$ref: "#/components/responses/TooSlow"}
+        "413": {$ref: "#/components/responses/TooLarge"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}
@@ -2987,6 +3030,7 @@ components:
         head: {type: integer, minimum: 0, description: "Only with 412 for a publish: the topic's newest offset."}
         outcome: {enum: [refused, unknown], description: "Only for a publish. `refused`: the message is not stored. `unknown`: it may be stored."}
         topics: {type: array, minItems: 1, items: {$ref: "#/components/schemas/Filter"}, description: "Only with 401 or 403 for a subscription: the filters of the request that are refused."}
+        refused: {$ref: "#/components/schemas/Refused"}
         retryAfter: {type: integer, minimum: 1, description: "Only for a limit of the account: in how many seconds it has room again."}
         limit: {type: integer, minimum: 1, description: "Only with 413 for a body that is too large: the most bytes that it may have."}
     Topic: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^+#\x00-\x1f\x7f-\x9f]+$', description: At most 1024 bytes.}
@@ -3066,6 +3110,9 @@ components:
         topics: {$ref: "#/components/schemas/OneOrMoreFilters"}
         cursor: {$ref: "#/components/schemas/CursorOrNone"}
         added: {$ref: "#/components/schemas/OneOrMoreFilters"}
+        addedCursor: {$ref: "#/components/schemas/Cursor"}
+        skipRefused: {type: boolean}
+        notify: {anyOf: [{$ref: "#/components/schemas/OptionalNotice"}, {type: array, items: {$ref: "#/components/schemas/OptionalNotice"}}]}
         lastEventId: {$ref: "#/components/schemas/CursorOrNone"}
         since: {$ref: "#/components/schemas/Since"}
         last: {type: integer, minimum: 0, maximum: 10000}
@@ -3174,11 +3221,34 @@ components:
         responseTopic: {type: string}
         correlationData: {type: string}
         correlationData_base64: {type: string, description: "Instead of `correlationData`, if that is not UTF-8."}
-        retained: {const: true}
+        retain: {const: true, description: "The message has set the topic's current value."}
+        retained: {const: true, description: "A current value that is sent at the start. It does not move the cursor."}
+        ttl: {type: string, pattern: '^[0-9]+ms$', description: "The remaining time to live, if the message has one."}
         stored: {const: false, description: "Instead of `position`, if the message is not stored."}
         data: {description: "JSON if the content type is JSON and the payload is valid; otherwise a string."}
         data_base64: {type: string, description: "Instead of `data`, if the payload is not UTF-8."}
       not: {required: [data, data_base64]}
+    OptionalNotice: {enum: [live, stale, ping], description: "`live`: the subscription has caught up. `stale`: a current value may have changed without a message. `ping`: a presence member should call `/v1/alive`."}
+    Stale:
+      type: object
+      required: [type, topics]
+      additionalProperties: false
+      description: Only with `notify=stale`. Load the current values of these filters again.
+      properties:
+        type: {const: tidings.stale}
+        topics: {type: array, items: {$ref: "#/components/schemas/Filter"}}
+    Refused:
+      type: array
+      minItems: 1
+      description: Only with `skipRefused`. The filters and topics that were left out.
+      items:
+        type: object
+        required: [topic, status, detail]
+        additionalProperties: false
+        properties:
+          topic: {type: string}
+          status: {enum: [400, 401, 403, 503]}
+          detail: {type: string}
     Gap:
       type: object
       required: [reason, from, to, topics]
@@ -3196,9 +3266,21 @@ components:
       additionalProperties: false
       description: With `group`, it has `gaps` instead of `gap`, and no `cursor`.
       properties:
-        events: {type: array, maxItems: 1000, items: {$ref: "#/components/schemas/Event"}}
+        events: {type: array, maxItems: 1000, items: &eventOrStale {oneOf: [{$ref: "#/components/schemas/Event"}, {$ref: "#/components/schemas/Stale"}]}}
         cursor: {$ref: "#/components/schemas/Cursor"}
         gap: {$ref: "#/components/schemas/Gap"}
+        refused: {$ref: "#/components/schemas/Refused"}
+        start:
+          type: object
+          required: [topics, events]
+          additionalProperties: false
+          description: With `added`, once the other filters have caught up. The messages with which the added filters begin.
+          properties:
+            topics: {type: array, items: {$ref: "#/components/schemas/Filter"}}
+            events: {type: array, items: *eventOrStale}
+            gap: {$ref: "#/components/schemas/Gap"}
+        started: {const: true, description: "The start of the added filters is complete. Leave out `added` from now on."}
+        live: {const: true, description: "Only with `notify=live`. The response reaches the end of the log."}
         origins:
           type: object
           additionalProperties: {type: string}

@@ -162,6 +162,11 @@ public struct ReadReply: Sendable {
     /// For `ReadStart.last`: the page has only the newest of the wanted messages, because they exceed its size or the
     /// shard's limit on their number. Brokers of 0.4.0 never set it.
     public var isTruncated = false
+    /// A matching current value may have changed after the start of the read, and no message may show that: its topic
+    /// was deleted, a message was removed, or its replacement can expire unread.
+    public var hidesChange = false
+    /// For the current value of a single topic: the offset of that topic's newest message, as `If-Match` needs it.
+    public var head = Offset.zero
     /// What the next read sends as `ReadRequest.known`, once the client has been told of the gap. It is 0 if no loss
     /// lies ahead, and nil if the page is no range of the log.
     public var known: Offset?

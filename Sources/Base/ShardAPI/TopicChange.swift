@@ -78,6 +78,14 @@ public struct TopicChange: Sendable {
   }
 }
 
+extension RecordView {
+  /// Whether the topic's current value may have changed with this record, although subscribers do not get the record.
+  public func hidesChange(at time: WallTime) -> Bool {
+    guard isSilent else { return isExpired(at: time) && !flags.isDisjoint(with: [.retain, .clear]) }
+    return [.delete, .remove].contains(TopicChange(self)?.effect)
+  }
+}
+
 /// Identifies the message that a record removes. The edge has already read that message, so the shard need not read it
 /// from disk.
 public struct MessageRemoval: Hashable, Sendable {

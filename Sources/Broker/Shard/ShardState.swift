@@ -38,6 +38,7 @@ public struct ShardState {
   var forgottenUpTo = Offset.zero
   var forgottenTopics = ForgottenTopics()
   var gapMarks = GapMarks()
+  var hiddenChanges = HiddenChanges()
   private var keyName: [UInt8] = []
 
   /// The memory of a row in the `TopicTable` without its name. A topic that begins with a `TopicChange` has such a row.
@@ -96,11 +97,24 @@ public struct ShardState {
         gapMarks.add(GapMarks.Entry(offset: offset, disguisedFilter: DeletedTopics.disguise(filter)))
       }
     } else {
+      if record.timeToLiveMilliseconds != 0 { noteIfOutlivedByValue(record) }
       topics.apply(record)
       messages += 1
     }
     count(record, parts: parts, isKept: hasChange || !record.isSilent)
     keys.apply(record, name: &keyName)
+  }
+
+  /// Readers skip a message whose time to live has passed. If that message has replaced or cleared a value that would
+  /// have lived longer, such a reader would keep the old value.
+  private mutating func noteIfOutlivedByValue(_ record: RecordView) {
+    guard !record.flags.isDisjoint(with: [.retain, .clear]), let value = topics.retainedValue(record.topic) else {
+      return
+    }
+    let end = WallTime(milliseconds: record.time.milliseconds + Int64(record.timeToLiveMilliseconds))
+    if withExtendedLifetime(value, { !value.recordView.isExpired(at: end) }) {
+      hiddenChanges.add(record.topic, at: record.offset)
+    }
   }
 
   /// Counts a record for its retention rule and its owner. A record that only changes a topic counts with the size 0.
@@ -119,6 +133,7 @@ public struct ShardState {
     guard visibility.add(removal) else { return }
     topics.accounts.deposit(UInt32(Self.removalBytes), underPseudonymOf: record.owner, at: record.offset)
     topics.hideCreator(of: record.topic)
+    hiddenChanges.add(record.topic, at: record.offset)
     deletions.add(bytes: 0, after: Offset(removal.offset.value - 1), at: record.offset, record.time)
     recentDeletions.add(DeletedRecords(offsets: removal.offset...removal.offset), at: record.offset)
     expiry.noteDeleted(bytes: nil, of: record.topic, at: Offset(record.offset.value - 1))
@@ -154,6 +169,7 @@ public struct ShardState {
       recentDeletions.add(DeletedRecords(topic: record.topic), at: offset)
       expiry.noteDeleted(bytes: head?.bytes ?? 0, of: record.topic, at: Offset(offset.value - 1))
       visibility.hiddenUpTo = offset
+      hiddenChanges.add(record.topic, at: offset)
       if let head { forgottenTopics.add(record.topic, endingAt: head.newest) }
       topics.ownedBytes.runs.delete(record.topic, at: offset)
       topics.delete(record.topic)

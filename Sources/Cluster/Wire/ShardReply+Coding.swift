@@ -150,6 +150,8 @@ extension ReadReply.Page: Coded {
       pieces: pieces, upTo: c.value(upTo), committed: c.value(committed), gap: c.optional(gap),
       isCurrentValues: c.flag(isCurrentValues), isBehind: c.flag(isBehind), isLast: c.flag(isLast))
     page.hasMoreValues = c.flag(hasMoreValues)
+    page.hidesChange = c.flag(hidesChange)
+    page.head = c.value(head)
     page.lossAhead = c.value(lossAhead)
     page.known = c.added(1, known)
     page.isTruncated = c.added(2, isTruncated ? true : nil, blank: true) { $0 } ?? false

@@ -110,6 +110,7 @@ public final class EdgeLoop: EdgeState {
     publishing = PublishingService(shardMap: settings.firstShardMap, key: EdgeKey(edge: host.randomNumber()))
     super.init(
       id: edge, settings: settings, node: nodeServices, jobs: Jobs(slice: settings.jobTime, clock: host.readClock))
+    renderer.clock = { [unowned self] in time(of: $0, $1) }
     memory = MemoryBudgets(self)
     pressure = MemoryPressure(self)
     socketMemory = SocketMemory(self)
@@ -201,11 +202,6 @@ public final class EdgeLoop: EdgeState {
 
   /// A throttled password attempt may be checked now.
   public func beginTurn(_ turn: PasswordGate.Turn) { access.beginTurn(turn) }
-
-  /// A client has sent a new token for an event stream, which may belong to another event loop.
-  public func replaceToken(ofStream number: UInt64, by token: Bytes) {
-    access.renewals.replaceToken(ofStream: number, by: token)
-  }
 
   // MARK: Events
 

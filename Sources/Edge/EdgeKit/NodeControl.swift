@@ -26,8 +26,6 @@ public protocol NodeControl: AnyObject {
   func awaitMaintenance(
     within wait: TimeSpan, while isWanted: @escaping () -> Bool, then: @escaping (Result<Bytes, Problem>) -> Void)
 
-  /// Passes a new token to the stream that got `number` from `expectToken`, whichever event loop serves it.
-  func replaceToken(ofStream number: UInt64, by token: Bytes)
   /// Makes all event loops use these lists. With `restricts`, they check their connected clients again.
   func share(_ stored: StoredAccess, restricts: Bool)
   /// Writes a warning to the node's log.

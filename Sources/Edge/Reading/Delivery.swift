@@ -33,8 +33,10 @@ struct Delivery {
     if client.isFull { return false }
     let matches =
       reader.cursors.index(of: aligned)?.matches(record.topic) == true || filters.contains { $0.matches(record.topic) }
-    if matches, !record.isSilent, !record.isExpired(at: client.time(of: record, aligned.shard)) {
-      return deliver(record, aligned)
+    if matches {
+      let time = client.time(of: record, aligned.shard)
+      if !record.isSilent, !record.isExpired(at: time) { return deliver(record, aligned) }
+      if record.hidesChange(at: time) { client.reportHiddenChange { $0.matches(record.topic) } }
     }
     reader.cursors.move(aligned, to: record.offset)
     return true

@@ -430,6 +430,10 @@ open class LogReader {
       return client.continueReading()
     }
     cursors[slot.cursor].update(slot.part, from: page)
+    // This must come before a gap, whose cursor can lie beyond the change.
+    if page.hidesChange, purpose != .probe {
+      client.reportHiddenChange { client.feeds.shardMap.overlaps($0, aligned.shard) }
+    }
     if page.isCurrentValues { return client.continueReading() }
     if let start {
       delivery.reportForeignCursor(of: slot.cursor)

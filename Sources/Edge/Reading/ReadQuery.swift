@@ -6,6 +6,10 @@ public struct ReadQuery {
   public var start: Start
   /// Whether the client wants only the newest message of each topic while it is behind.
   public var wantsNewest: Bool
+  /// For a poll or a replay: messages and values after this cursor are left out.
+  public var end: Cursor?
+  /// For a subscription: the log is known to reach this far, so the client has not caught up before.
+  public var knownEnd: Cursor?
 
   public enum Start: Equatable {
     case latest

@@ -30,6 +30,8 @@ public protocol ReaderClient: AnyObject {
   /// now.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool
   func report(_ gap: SubscriptionGap)
+  /// A current value under these of the client's filters may have changed, and no message shows it.
+  func reportHiddenChange(under isAffected: (Filter) -> Bool)
   /// Tells the client where its new subscriptions start, once that is known. Returns true if a subscription of a
   /// `Subscriber` was announced. For a client with a single fixed subscription, such as an event stream, the result is
   /// always false.

@@ -60,6 +60,10 @@ struct SourceFinder {
     // then waits for it. Otherwise it would ask for one empty page after the other.
     let withoutFeed: MessageSource = cursors[aligned.first].isAtEnd ? .waiting : .shard(.after(offset))
     guard offset <= end else { return withoutFeed }
+    for slot in aligned where cursors[slot].knownEnd > .zero {
+      guard cursors[slot].knownEnd <= end else { return withoutFeed }
+      cursors[slot].knownEnd = .zero
+    }
     if let index = cursors.index(of: aligned) {
       guard let indexFrom = index.coverage(in: shard, feeds) else { return withoutFeed }
       guard offset >= indexFrom else { return .shard(.after(offset)) }

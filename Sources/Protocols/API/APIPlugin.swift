@@ -22,6 +22,11 @@ public struct APIPlugin: Plugin {
     http.add([.get, .head], "/v1/history", [], topics.readHistory)
     http.add([.delete], "/v1/history", [], Removals(authority: registry.actAsNode()).remove)
     http.add([.get, .head], "/v1/presence", [], PresenceQuery.run)
+    http.add([.post], "/v1/alive", [], SignOfLife.receive)
+    let presence: PresenceService = registry.service()
+    registry.answer(StreamRenewal.self) { [unowned edge = registry.edge] renewal, reply in
+      reply(renewal.apply(on: edge, isAlive: presence.noteSignOfLife))
+    }
     http.add([.get, .head], "/v1/subscribers", [], SubscriberQuery(counts: registry.service()).run)
     http.add([.get, .head, .delete], "/v1/consumers/*", [], consumers.showOrDelete)
     http.add([.post], "/v1/consumers/*/ack", [], consumers.acknowledge)

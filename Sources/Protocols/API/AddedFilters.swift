@@ -1,76 +1,75 @@
 internal import Core
-public import EdgeKit
-public import Reading
+internal import EdgeKit
+internal import Reading
 
-/// The filters of a resuming client that its cursor was not made for.
+/// The filters that a client adds to its subscription, with a start of their own.
 ///
-/// A cursor names only the shards of its filters, and a missing shard means the beginning of that shard. A chat that
-/// opens one more room would therefore get the room's whole history, if the room is in another shard. So the node extends
-/// the cursor before the subscription starts:
+/// A client has one cursor, which cannot say that one filter is further than another. So the node first brings all
+/// filters to the same place, the *join*. Streams and polls take the same steps:
 ///
 /// ```
-///   rooms/a in shard 0, kept    0.70 ──▶ 0.70
-///   rooms/b in shard 0, added   0.70 ──▶ 0.70    the place that the subscription has reached
-///   rooms/c in shard 3, added      ? ──▶ 3.912   the end of that shard
+///   kept filters    cursor ── missed messages ──▶ ┐
+///                                                join ── an ordinary subscription to all filters ──▶
+///   added filters   their last messages or values ┘
 /// ```
-public struct AddedFilters {
-  private let query: ReadQuery
-  private let cursor: Cursor
-  private let kept, added: [Filter]
+///
+/// The join is the end of the log in every shard, so the result does not depend on which filters share a shard. The
+/// client gets the join only after the start of the added filters. If its connection breaks earlier, it asks again.
+struct AddedFilters {
+  /// The note in the cursors before the join. An `EventSource` repeats its URL with the last cursor that it has seen,
+  /// and only this note shows whether the `added` in that URL has taken effect.
+  static let cursorNote: StaticString = "~adding:1"
 
-  /// Nil if the query has no cursor, so that all its filters are new anyway.
-  init?(_ added: Set<Filter>, in query: ReadQuery) {
-    guard let cursor = query.start.cursor else { return nil }
-    self.query = query
-    self.cursor = cursor
-    self.added = query.filters.filter(added.contains)
-    kept = query.filters.filter { !added.contains($0) }
-  }
+  /// Nil if all filters are new.
+  let kept: ReadQuery?
+  let added: ReadQuery
 
-  /// Passes the query to `then`, with a cursor that covers all its filters.
-  public func place(for client: Client, then: @escaping (Result<ReadQuery, Problem>) -> Void) {
+  /// The most bytes of messages in the start. `last` has its own limit, and retained messages have none.
+  var maximumBytes: Int { if case .cursor = added.start { RequestLimits.bytesPerResponse } else { .max } }
+
+  /// Whether the start has nothing to deliver.
+  var startsWithNewMessages: Bool { added.start == .latest }
+
+  /// Set if an earlier poll has found the join, and had no room for all retained messages.
+  var earlierJoin: Cursor? { if case .remainingValues(let join, _) = added.start { join } else { nil } }
+
+  /// Finds the join, after the kept filters have caught up to `keptEnd`.
+  func findJoin(after keptEnd: [Position], for client: Client, then: @escaping (Result<Cursor, Problem>) -> Void) {
     let edge = client.context
-    // After a restore, only the kept filters say which shards the numbers in the cursor stand for.
-    let old = kept.isEmpty ? Cursor(cluster: edge.settings.cluster) : edge.translate(cursor, for: kept)
-    // With the cursor of another cluster, all filters get a gap and start again.
-    guard old.cluster == edge.settings.cluster else { return then(.success(query(from: old))) }
-    do { try edge.check(.cursor(old)) } catch { return then(.failure(error)) }
-    guard !edge.isAwaited(old.newestShard) else {
-      return client.awaitShard(old.newestShard) { [unowned client] result in
-        if case .failure(let problem) = result { then(.failure(problem)) } else { place(for: client, then: then) }
-      }
-    }
-
     let map = edge.shardMap
-    let covered = Set(map.shards(of: kept))
-    let elsewhere = added.filter { !covered.isSuperset(of: map.shards(of: $0)) }
-    guard !elsewhere.isEmpty else { return then(.success(query(from: old))) }
+    let covered = Set(map.shards(of: kept?.filters ?? []))
+    func join(_ ends: Cursor) -> Cursor {
+      let reached = Cursor(cluster: ends.cluster, positions: keptEnd)
+      let offsets = covered.union(map.shards(of: added.filters)).sorted().map {
+        Position($0, map.offset(of: $0, in: covered.contains($0) ? reached : ends))
+      }
+      return Cursor(cluster: ends.cluster, positions: map.cursorPositions(offsets))
+    }
+    let elsewhere = added.filters.filter { !covered.isSuperset(of: map.shards(of: $0)) }
+    guard !elsewhere.isEmpty else { return then(.success(join(Cursor(cluster: edge.settings.cluster)))) }
     client.findStart(of: ReadQuery(filters: elsewhere, start: .latest)) { [unowned client] result in
       // A split can have moved further filters out of the covered shards.
-      guard client.context.shardMap.count == map.count else { return place(for: client, then: then) }
-      then(result.map { query(from: extend(old, beyond: covered, to: $0.cursor, map)) })
+      guard edge.shardMap.count == map.count else { return findJoin(after: keptEnd, for: client, then: then) }
+      then(result.map { join($0.cursor) })
     }
   }
 
-  private func extend(_ old: Cursor, beyond covered: Set<ShardID>, to ends: Cursor, _ map: ShardMap) -> Cursor {
-    let offsets = map.shards(of: query.filters).map {
-      Position($0, map.offset(of: $0, in: covered.contains($0) ? old : ends))
-    }
-    var extended = Cursor(cluster: old.cluster, positions: map.cursorPositions(offsets))
-    extended.seen = old.seen
-    return extended
+  /// The start of the added filters. Whatever is newer than the join comes with the ordinary subscription.
+  func start(upTo join: Cursor, _ edge: EdgeContext) -> ReadQuery {
+    var query = added
+    // The join of an earlier poll is from another cluster after a restore.
+    query.end = edge.translate(join, for: added.filters)
+    return query
   }
 
-  private func query(from cursor: Cursor) -> ReadQuery {
-    var placed = query
-    if case .remainingValues(_, let last) = query.start, cursor.cluster == self.cursor.cluster {
-      placed.start = .remainingValues(cursor, after: last)
-    } else if case .remainingValues = query.start {
-      // The restored cluster can have other shards, so all retained messages come again.
-      placed.start = .remainingValues(cursor, after: Position(ShardID(0), .zero))
-    } else {
-      placed.start = .cursor(cursor)
-    }
-    return placed
+  /// The gap with which a start ends if it has not reached the join: because of its size, or because a broker lacks the
+  /// newest messages.
+  func gap(from end: [Position], to join: Cursor, _ edge: EdgeContext) -> SubscriptionGap? {
+    let map = edge.shardMap
+    let lacking = end.filter { $0.offset < map.offset(of: $0.shard, in: join) }
+    guard !lacking.isEmpty else { return nil }
+    return SubscriptionGap(
+      reason: .truncated, from: edge.renderer.text(of: end).text, to: join.description,
+      filters: added.filters.filter { filter in lacking.contains { map.overlaps(filter, $0.shard) } })
   }
 }

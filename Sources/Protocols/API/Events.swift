@@ -24,28 +24,35 @@ final class Events {
     consumers = registry.service()
     presence = registry.service()
     let renderer = registry.edge.renderer
-    func streams(isLines: Bool, _ makeEncoder: (_ isChunked: Bool) -> any EventEncoder) -> Streams {
+    func streams(isLines: Bool, _ makeEncoder: (_ isChunked: Bool, ServerSentEventEncoder.IDs) -> any EventEncoder)
+      -> Streams
+    {
       let both = [false, true].map { isChunked in
         let session = EventStreamProtocol(registry, isLines: isLines, isChunked: isChunked)
-        return EventStream(
-          session: session, format: registry.addFormat(makeEncoder(isChunked), of: session.profile.transport))
+        func format(_ ids: ServerSentEventEncoder.IDs) -> EventFormat {
+          registry.addFormat(makeEncoder(isChunked, ids), of: session.profile.transport)
+        }
+        let live = format(.cursors)
+        let formats = isLines ? (live, live, live) : (live, format(.cursorsBeforeJoin), format(.none))
+        return EventStream(session: session, formats: formats)
       }
       return (both[0], both[1])
     }
-    payloads = streams(isLines: false) { ServerSentEventEncoder(renderer, isJSON: false, isChunked: $0) }
-    wholeEvents = streams(isLines: false) { ServerSentEventEncoder(renderer, isJSON: true, isChunked: $0) }
-    lines = streams(isLines: true) { JSONLineEncoder(renderer, isChunked: $0) }
+    payloads = streams(isLines: false) { ServerSentEventEncoder(renderer, isJSON: false, isChunked: $0, ids: $1) }
+    wholeEvents = streams(isLines: false) { ServerSentEventEncoder(renderer, isJSON: true, isChunked: $0, ids: $1) }
+    lines = streams(isLines: true) { isChunked, _ in JSONLineEncoder(renderer, isChunked: isChunked) }
     polls = Polls(registry)
   }
 
   func read(_ request: Request) throws(Problem) {
     let client = request.client
     let method = request.head.method
-    var parameters = ReadParameters()
+    var parameters = ReadParameters(forSubscription: true)
     try request.parameters { name, value throws(Problem) in try parameters.apply(name, value) }
     let body = request.body
     if method == .post || method == .query { try parameters.parseBody(body.bytes) }
-    try client.context.grants.present(parameters.grants, for: client, requesting: parameters.filters)
+    try parameters.requireValidFilters()
+    try parameters.admit(client)
     let worker = try parameters.workerOptions(at: request.edge.wallTime)
     try parameters.resolveStart(lastEventID: request.field(.lastEventID), now: request.edge.wallTime)
     // No consumer is created for a request that is refused.
@@ -68,16 +75,11 @@ final class Events {
         .badRequest, "enter=TOPIC requires a connection that stays open. Add wait=SECONDS, or accept text/event-stream."
       )
     }
-    try presence.check(parameters.presence, client)
-    guard let name = parameters.consumer else {
-      guard let added = parameters.addedFilters else {
-        return try start(parameters.query, nil, parameters, stream, request)
-      }
-      let placed = request.onSuccess { [self, parameters] (query: ReadQuery) throws(Problem) in
-        try start(query, nil, parameters, stream, request)
-      }
-      return added.place(for: client, then: placed)
+    if stream == nil, parameters.filters.isEmpty, parameters.consumer == nil {
+      throw Problem(.badRequest, "A poll needs topic=FILTER. Only a stream can have presence alone.")
     }
+    try presence.check(parameters.presence, client)
+    guard let name = parameters.consumer else { return try start(parameters.query, nil, parameters, stream, request) }
     let opened = request.onSuccess { [self, parameters] (opened: (consumer: Consumer, isNew: Bool)) throws(Problem) in
       let cursor = opened.consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
       try start(opened.consumer.query, cursor, parameters, stream, request)
@@ -99,7 +101,7 @@ final class Events {
     } else {
       throw Problem(.notAcceptable, "Accept must include text/event-stream, application/x-ndjson or application/json.")
     }
-    return request.isChunked ? streams.chunked : streams.untilClose
+    return (request.isChunked ? streams.chunked : streams.untilClose).sending(parameters.notices)
   }
 
   private func start(
@@ -110,25 +112,58 @@ final class Events {
   {
     guard let stream else { return try polls.start(query, cursor, parameters, request) }
     if request.options.isHead { return stream.session.begin(request) }
-    try request.client.subscribe(to: query, as: stream.format.skipping(query.start.seen), advancing: cursor)
-    let applyPresence = { [presence] in presence.apply(parameters.presence, request.client) }
+    let client = request.client
+    let applyPresence = { [presence] in presence.apply(parameters.presence, client) }
+    func begin(mayCompress: Bool) {
+      if mayCompress {
+        CatchUpStream(request, stream.session, becameLive: applyPresence).begin()
+      } else {
+        stream.session.begin(request)
+      }
+      for filter in parameters.skipped { stream.session.send(.refused(filter), client) }
+      if !mayCompress { applyPresence() }
+    }
+    func wantsCompression(from start: ReadQuery.Start) -> Bool {
+      CatchUpStream.isWanted(by: request, of: stream.session, from: start)
+    }
+
+    if query.filters.isEmpty {
+      // Presence alone. No shared stream brings heartbeats.
+      begin(mayCompress: false)
+      client.setTimer(after: client.context.settings.heartbeat)
+      return stream.session.handle(.caughtUp, client)
+    }
+    if let filters = parameters.addedFilters {
+      let adding = AddingStream(filters: filters, stream: stream, client: client, query: query)
+      try adding.check()
+      let keptStart = filters.kept?.start ?? .latest
+      begin(mayCompress: wantsCompression(from: keptStart == .latest ? filters.added.start : keptStart))
+      return adding.begin()
+    }
+    try client.subscribe(to: query, as: stream.formats.live.skipping(query.start.seen), advancing: cursor)
     // A consumer would get its unacknowledged messages again when it reconnects.
-    let mayCompress = cursor == nil && CatchUpStream.isWanted(by: request, of: stream.session, from: query.start)
-    let starting = StartingStream(request) {
-      if mayCompress { return CatchUpStream(request, stream.session, becameLive: applyPresence).begin() }
-      stream.session.begin(request)
-      applyPresence()
-    }
-    if parameters.addedFilters != nil, case .cursor(let extended) = query.start {
-      // The client needs this cursor for the history of its new topics, also if they are closed.
-      starting.begin()
-      return stream.session.announce(extended, to: request.client)
-    }
-    if query.filters.contains(where: \.hasWildcard) { starting.begin() } else { starting.wait() }
+    let mayCompress = cursor == nil && wantsCompression(from: query.start)
+    let starting = StartingStream(request) { begin(mayCompress: mayCompress) }
+    let mayBeClosed = !query.filters.contains(where: \.hasWildcard)
+    // A response without a body could not name the refused filters.
+    if mayBeClosed, parameters.skipped.isEmpty { starting.wait() } else { starting.begin() }
   }
 }
 
-private struct EventStream {
-  let session: EventStreamProtocol
-  let format: EventFormat
+/// One kind of streaming response.
+struct EventStream {
+  private(set) var session: EventStreamProtocol
+  /// The last two are for `AddingStream`. They differ from the first only in the IDs of server-sent events.
+  private(set) var formats: (live: EventFormat, beforeJoin: EventFormat, start: EventFormat)
+
+  fileprivate func sending(_ notices: OptionalNotices) -> EventStream {
+    var stream = self
+    stream.session = session.sending(notices)
+    if notices.contains(.stale) {
+      stream.formats.live.followsValues = true
+      stream.formats.beforeJoin.followsValues = true
+      stream.formats.start.followsValues = true
+    }
+    return stream
+  }
 }

@@ -16,6 +16,14 @@ final class PollEventEncoder: EventEncoder {
       buffer.append(",")
     }
   }
+
+  func appendStale(_ filters: [Filter], into buffer: inout ByteBuffer) {
+    buffer.appendObject { json in
+      json.member("type", "tidings.stale")
+      json.array("topics", of: filters.map(\.description))
+    }
+    buffer.append(",")
+  }
 }
 
 extension JSONBuilder {

@@ -30,23 +30,110 @@ final class Polls {
     throws(Problem)
   {
     let client = request.client
-    let wait = TimeSpan.seconds(parameters.waitSeconds ?? 0)
+    let wait = TimeSpan.seconds(parameters.addedFilters == nil ? parameters.waitSeconds ?? 0 : 0)
     let poll = PendingPoll(
       request, self, advancing: cursor, waits: wait > .zero,
       sharedFilters: Self.isShareable(parameters, request) ? query.filters : nil)
     poll.seen = query.start.seen
-    var wanted = PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait)
-    wanted.includesAllLastMessages = parameters.wantsAllLastMessages
-    try client.context.polling.start(wanted, for: client, then: { poll.finish($0) })
+    poll.wantsLive = parameters.notices.contains(.live)
+    if !parameters.skipped.isEmpty { poll.skipped = parameters.skipped }
+    var format = format
+    format.followsValues = parameters.notices.contains(.stale)
+    if let filters = parameters.addedFilters {
+      try add(filters, as: format, limit: parameters.limit, poll)
+    } else {
+      var wanted = PollRequest(query, as: format.skipping(query.start.seen), limit: parameters.limit, wait: wait)
+      wanted.includesAllLastMessages = parameters.wantsAllLastMessages
+      try client.context.polling.start(wanted, for: client, then: { poll.finish($0) })
+    }
     if poll.waits { client.speak(poll) }
     presence.apply(parameters.presence, client)
   }
+
+  // MARK: Added filters
+
+  /// The response has the start of the added filters as soon as the kept ones have caught up in it.
+  private func add(_ filters: AddedFilters, as format: EventFormat, limit: Int, _ poll: PendingPoll) throws(Problem) {
+    if let join = filters.earlierJoin { return try collectStart(of: filters, upTo: join, after: nil, format, poll) }
+    func findJoin(after kept: PollResult?) {
+      let found = step(of: poll) { [self] (join: Cursor) throws(Problem) in
+        try collectStart(of: filters, upTo: join, after: kept, format, poll)
+      }
+      filters.findJoin(after: kept?.positions ?? [], for: poll.request.client, then: found)
+    }
+    guard let query = filters.kept else { return findJoin(after: nil) }
+    let wanted = PollRequest(query, as: format.skipping(query.start.seen), limit: limit, wait: .zero)
+    try poll.request.edge.polling.start(wanted, for: poll.request.client) { result in
+      if case .success(let kept) = result, kept.hasCaughtUp { return findJoin(after: kept) }
+      poll.isBeforeJoin = true
+      poll.finish(result)
+    }
+  }
+
+  private func collectStart(
+    of filters: AddedFilters, upTo join: Cursor, after kept: PollResult?, _ format: EventFormat, _ poll: PendingPoll
+  ) throws(Problem) {
+    guard !filters.startsWithNewMessages else { return respond(with: kept, nil, of: filters, join, poll) }
+    let edge = poll.request.edge
+    var wanted = PollRequest(filters.start(upTo: join, edge), as: format, limit: .max, wait: .zero)
+    if case .last = filters.added.start { wanted.includesAllLastMessages = true }
+    let collected = step(of: poll) { [self] (start: PollResult) in respond(with: kept, start, of: filters, join, poll) }
+    try edge.polling.start(wanted, for: poll.request.client) { collected($0.mapError { Problem($0) }) }
+  }
+
+  /// Like `Request.onSuccess`, but a problem also ends the poll's presence.
+  private func step<Value>(of poll: PendingPoll, _ then: @escaping (Value) throws(Problem) -> Void)
+    -> (Result<Value, Problem>) -> Void
+  {
+    { [presence] result in
+      do throws(Problem) { try then(try result.get()) } catch {
+        presence.clientEnded(poll.request.client)
+        poll.request.respond(error)
+      }
+    }
+  }
+
+  private func respond(
+    with kept: PollResult?, _ start: PollResult?, of filters: AddedFilters, _ join: Cursor, _ poll: PendingPoll
+  ) {
+    let request = poll.request
+    presence.clientEnded(request.client)
+    var cursor = join
+    cursor.seen = poll.seen
+    let rest = start?.valuesPosition.map { ReadQuery.Start.valuesMark + $0.description }
+    let gap =
+      start?.gap ?? (rest == nil ? start.flatMap { filters.gap(from: $0.positions, to: join, request.edge) } : nil)
+    let none = ByteBuffer()
+    let body = Bytes.object { json in
+      if let kept { json.member(events: kept.events.bytes) } else { json.member(events: none.bytes) }
+      json.member("cursor", cursor.description + (rest ?? ""))
+      request.edge.renderer.addOrigins(of: join.positions, to: &json)
+      if let gap = kept?.gap { json.object("gap") { $0.members(of: gap) } }
+      json.member(skipped: poll.skipped ?? [])
+      json.object("start") { json in
+        json.array("topics", of: filters.added.filters.map(\.description))
+        if let start { json.member(events: start.events.bytes) } else { json.member(events: none.bytes) }
+        if let gap { json.object("gap") { $0.members(of: gap) } }
+      }
+      if rest == nil { json.member("started", true) }
+    }
+    let isBehind = kept?.isBehind == true || start?.isBehind == true
+    let fields: (inout ByteBuffer) -> Void = { $0.appendBehindField(if: isBehind) }
+    if request.wantsCompression(ofBytes: body.count) {
+      request.respond(compressing: body, caching: { .never }, fields: fields)
+    } else {
+      request.respond(.ok, body, fields: fields)
+    }
+  }
+
+  // MARK: Responses
 
   /// Whether a cache can answer the request in place of the node: its URL alone says where to start, and it changes
   /// nothing.
   private static func isShareable(_ parameters: ReadParameters, _ request: Request) -> Bool {
     guard request.head.method == .get || request.head.method == .head, !request.head.fields.contains(.lastEventID),
-      parameters.consumer == nil, parameters.presence.isEmpty, parameters.addedFilters == nil
+      parameters.consumer == nil, parameters.presence.isEmpty, !parameters.hasAddedFilters,
+      parameters.skipped.isEmpty
     else { return false }
     // A long-poll can end with the cursor that it began with. If its client then repeated the URL, the cache would
     // repeat the response at once, until it expires.
@@ -92,11 +179,11 @@ final class Polls {
   private static func respond(with result: PollResult, to poll: PendingPoll) {
     let (request, waits) = (poll.request, poll.waits)
     let edge = request.edge
-    let (cursor, body) = result.rendered ?? render(result, poll, edge.renderer)
-    result.rendered = (cursor, body)
+    let (cursor, body) = rendering(of: result, for: poll)
     let isInHead = cursor.count <= longestCursorInHead
-    let isEmpty = isInHead && result.count == 0 && result.gap == nil && !result.hasEnded && !result.isUnfinished
-    let isUnchanged = !waits && result.gap == nil && request.knows(tag: cursor.text)
+    let hasNotice = result.gap != nil || poll.skipped != nil || (result.count == 0 && !result.events.isEmpty)
+    let isEmpty = isInHead && result.count == 0 && !hasNotice && !result.hasEnded && !result.isUnfinished
+    let isUnchanged = !waits && !hasNotice && request.knows(tag: cursor.text)
     let status: HTTPStatus = isUnchanged ? .notModified : waits && isEmpty ? .noContent : .ok
     let hasTag = !waits && isInHead
     // Many clients share the body of a live result, so it stays as it is.
@@ -124,6 +211,15 @@ final class Polls {
     }
   }
 
+  /// Polls that have waited for the same messages share one body.
+  private static func rendering(of result: PollResult, for poll: PendingPoll) -> (cursor: Bytes, body: SharedBody) {
+    let renderer = poll.request.edge.renderer
+    guard poll.skipped == nil else { return render(result, poll, renderer) }
+    let rendered = (poll.wantsLive ? result.renderedAsCaughtUp : result.rendered) ?? render(result, poll, renderer)
+    if poll.wantsLive { result.renderedAsCaughtUp = rendered } else { result.rendered = rendered }
+    return rendered
+  }
+
   private static func render(_ result: PollResult, _ poll: PendingPoll, _ renderer: EventRenderer) -> (
     cursor: Bytes, body: SharedBody
   ) {
@@ -137,6 +233,7 @@ final class Polls {
       var longer = ByteBuffer()
       longer.append(cursor)
       notes.writeNotes(into: &longer)
+      if poll.isBeforeJoin { longer.append(AddedFilters.cursorNote) }
       cursor = longer.freeze()
     }
     var body = ByteBuffer(capacity: result.events.count + cursor.count + 256)
@@ -145,6 +242,8 @@ final class Polls {
       json.member("cursor", text: cursor)
       renderer.addOrigins(of: result.positions, to: &json)
       if let gap = result.gap { json.object("gap") { $0.members(of: gap) } }
+      json.member(skipped: poll.skipped ?? [])
+      if poll.wantsLive, result.hasCaughtUp { json.member("live", true) }
       if result.hasEnded { json.member("closed", true) }
     }
     return (cursor, SharedBody(body.freeze()))
@@ -159,7 +258,12 @@ private final class PendingPoll: RequestProtocol {
   @OnDemand private(set) var cursor: StoredCursor?
   /// Nil if the response is only for this request.
   let sharedFilters: [Filter]?
+  /// Nil if no filter was refused.
+  var skipped: [SkippedFilter]?
   let waits: Bool
+  var wantsLive = false
+  /// Whether the client adds filters, and its kept ones are still behind.
+  var isBeforeJoin = false
   var seen: DatabaseSnapshot?
 
   init(_ request: Request, _ polls: Polls, advancing cursor: StoredCursor?, waits: Bool, sharedFilters: [Filter]?) {

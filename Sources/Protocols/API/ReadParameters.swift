@@ -5,6 +5,7 @@ internal import HTTPServer
 internal import JSON
 public import Presence
 public import Reading
+internal import Security
 internal import ShardAPI
 public import ConsumerGroups
 
@@ -32,6 +33,11 @@ public struct ReadParameters {
   /// For a history: the cursor of a subscription, whose messages it leaves out.
   var upTo: Cursor?
   public var presence = PresenceOptions()
+  public private(set) var notices: OptionalNotices = []
+  /// Nil unless the client adds filters to its subscription.
+  private(set) var addedFilters: AddedFilters?
+  /// The filters and topics that were left out, see `admit`.
+  public private(set) var skipped: [SkippedFilter] = []
 
   /// A duration counts back from the time of the request, which is only known at the end.
   private enum Since: Equatable {
@@ -49,7 +55,14 @@ public struct ReadParameters {
   private var count = 0
   private var knownFilters = Set<Filter>()
   private var added = Set<Filter>()
+  private var hasInvalidAddedFilter = false
+  private var addedCursor: Cursor?
   private var cursor: ReadQuery.Start?
+  /// From a parameter. Libraries that imitate `EventSource` add it to their URL in place of the header.
+  private var lastEventID: String?
+  private var skipsRefused = false
+  /// Whether an invalid filter waits for `admit`, because `skipRefused` can follow it.
+  private let isForSubscription: Bool
   private var since: Since?
   private var last: Int?
   private var group: String?
@@ -59,20 +72,19 @@ public struct ReadParameters {
   /// Whether the client has given `limit` and `ack`. Their defaults are different for workers.
   private var hasLimit = false, hasAck = false
 
-  public init() {}
+  public init(forSubscription: Bool = false) { isForSubscription = forSubscription }
 
   /// A poll gets all the messages of `last` in one response, unless it sets a `limit` of its own.
   var wantsAllLastMessages: Bool { if case .last = start { !hasLimit } else { false } }
 
   public var query: ReadQuery { ReadQuery(filters: filters, start: start, wantsNewest: wantsNewest) }
 
-  /// Nil unless the client resumes with filters that its cursor was not made for.
-  public var addedFilters: AddedFilters? { added.isEmpty ? nil : AddedFilters(added, in: query) }
+  public var hasAddedFilters: Bool { !added.isEmpty }
 
   /// Whether the value of this parameter can be an array in JSON.
   public static func isList(_ name: String) -> Bool {
     switch name {
-    case "topic", "topics", "added", "grants", "enter", "presence": true
+    case "topic", "topics", "added", "grants", "enter", "presence", "notify": true
     default: false
     }
   }
@@ -90,26 +102,41 @@ public struct ReadParameters {
         throw Problem(.badRequest, "A subscriber can have at most \(RequestLimits.filters) filters.")
       }
       if value.utf8.starts(with: "$share/".utf8) {
-        throw Problem(
-          .badRequest,
-          "Only MQTT writes a shared subscription as '$share/NAME/FILTER'. Use group=NAME and topic=FILTER.")
+        return try refuse(
+          value, "Only MQTT writes a shared subscription as '$share/NAME/FILTER'. Use group=NAME and topic=FILTER.")
       }
       let filter: Filter
-      do { filter = try Filter(value) } catch {
-        throw Problem(.badRequest, "topic: \(error.description).")
-      }
+      do { filter = try Filter(value) } catch { return try refuse(value, "topic: \(error.description).") }
       guard knownFilters.insert(filter).inserted else { return }
       filters.append(filter)
       weight += filter.weight
       guard weight <= RequestLimits.filterBytes else { throw .tooManyFilters }
     case "added":
-      do { added.insert(try Filter(value)) } catch { throw Problem(.badRequest, "added: \(error.description).") }
+      do { added.insert(try Filter(value)) } catch {
+        hasInvalidAddedFilter = true
+        try refuse(value, "added: \(error.description).")
+      }
+    case "addedCursor":
+      do throws(CursorError) { addedCursor = try ReadQuery.Start(cursor: value).cursor } catch {
+        throw Problem(.badRequest, "addedCursor: \(error.description).")
+      }
+    case "skipRefused":
+      guard value == "true" || value == "false" else {
+        throw Problem(.badRequest, "skipRefused must be 'true' or 'false'.")
+      }
+      skipsRefused = value == "true"
+    case "notify":
+      guard let notice = OptionalNotices(named: value) else {
+        throw Problem(.badRequest, "notify must be 'live', 'stale' or 'ping'. Repeat it for more than one.")
+      }
+      notices.insert(notice)
     case "upTo":
       do throws(CursorError) { upTo = try ReadQuery.Start(cursor: value).cursor } catch {
         throw Problem(.badRequest, "upTo: \(error.description).")
       }
     case "cursor", "lastEventId", "lastEventID", "last-event-id":
       if value.isEmpty { return }
+      guard name == "cursor" || !isForSubscription else { return lastEventID = value }
       do throws(CursorError) { cursor = try ReadQuery.Start(cursor: value) } catch {
         throw Problem(.badRequest, "\(error.description).")
       }
@@ -188,8 +215,9 @@ public struct ReadParameters {
           .badRequest, "before must be the position of a message, such as 3.17, but it is '\(value.prefix(64))'.")
       }
     case "grant", "grants": grants.append(Bytes(value))
-    case "enter": try presence.addTopicToEnter(value)
-    case "presence": try presence.addTopicToWatch(value)
+    case "enter", "presence":
+      do { _ = try Topic(value) } catch { return try refuse(value, "\(name): \(error.description).") }
+      if name == "enter" { try presence.addTopicToEnter(value) } else { try presence.addTopicToWatch(value) }
     case "member": try presence.setMemberID(value)
     case "memberData": try presence.setMemberData(Bytes(value).bytes)
     // Datastar sends the state of its page with every request.
@@ -198,6 +226,63 @@ public struct ReadParameters {
     default:
       throw Problem(.badRequest, "Unknown parameter '\(name.prefix(64))'.")
     }
+  }
+
+  private mutating func refuse(_ text: String, _ detail: String) throws(Problem) {
+    guard isForSubscription else { throw Problem(.badRequest, detail) }
+    guard !skipped.contains(where: { $0.text.utf8.elementsEqual(text.utf8) }) else { return }
+    guard skipped.count < RequestLimits.filters else { throw .tooManyFilters }
+    skipped.append(SkippedFilter(text, .badRequest, detail))
+  }
+
+  /// Throws the problem of the first invalid filter, unless the client wants it skipped.
+  public func requireValidFilters() throws(Problem) {
+    guard skipsRefused else {
+      if let invalid = skipped.first { throw Problem(invalid.kind, invalid.detail) }
+      return
+    }
+    guard consumer == nil, group == nil else {
+      throw Problem(.badRequest, "skipRefused cannot be combined with consumer or group, whose filters never change.")
+    }
+  }
+
+  /// Presents the grants. With `skipRefused`, it moves what the client may not read to `skipped`, and throws only if
+  /// nothing is left.
+  public mutating func admit(_ client: Client) throws(Problem) {
+    guard skipsRefused else { return try client.context.grants.present(grants, for: client, requesting: filters) }
+    let wanted = (filters + (presence.topicsToEnter + presence.topicsToWatch).map { Filter($0) }).distinct
+    var grantProblem: Problem?
+    do { try client.context.grants.present(grants, for: client, requesting: wanted) } catch {
+      guard error.isAboutAccess || error.kind == .unavailable else { throw error }
+      grantProblem = error
+    }
+    let refused = wanted.filter { !client.allows(.subscribe, $0.bytes) }
+    if let first = refused.first {
+      // One entry in the refusal log stands for the request.
+      let problem = grantProblem ?? client.accessProblem("You may not subscribe to '\(first)'.", topic: first.bytes)
+      // The problem of the grants lists no filters unless all grants were examined.
+      let isFinal = grantProblem?.refusedFilters.isEmpty != true
+      let reason = grantProblem.map { " " + $0.detail } ?? (problem.kind == .unauthorized ? " Sign in first." : "")
+      skipped += refused.map {
+        isFinal
+          ? SkippedFilter($0.description, problem.kind, "You may not subscribe to '\($0)'.\(reason)")
+          : SkippedFilter($0.description, .unavailable, "Not all grants could be checked. Try again.\(reason)")
+      }
+      remove(Set(refused))
+    }
+    guard let first = skipped.first else { return }
+    if presence.topicsToEnter.isEmpty { (presence.memberID, presence.memberData) = (nil, nil) }
+    guard filters.isEmpty, presence.isEmpty else { return }
+    var problem = Problem(first.kind, first.detail)
+    problem.skippedFilters = skipped
+    problem.refusedFilters = first.kind == .unavailable ? [] : refused
+    throw first.kind == .badRequest ? problem : problem.asRecorded
+  }
+
+  private mutating func remove(_ refused: Set<Filter>) {
+    filters.removeAll(where: refused.contains)
+    presence.topicsToEnter.removeAll { refused.contains(Filter($0)) }
+    presence.topicsToWatch.removeAll { refused.contains(Filter($0)) }
   }
 
   /// Parses the parameters of a request about a consumer or a group, and returns `owner`.
@@ -232,12 +317,12 @@ public struct ReadParameters {
       return nil
     }
     guard filters.count == 1 else { throw Problem(.badRequest, "A group has exactly one topic=FILTER.") }
-    guard consumer == nil, cursor == nil, last == nil, !retained, !wantsNewest, presence.isEmpty,
-      !(hasAck && acknowledgesAutomatically)
+    guard consumer == nil, cursor == nil, lastEventID == nil, last == nil, !retained, !wantsNewest, presence.isEmpty,
+      added.isEmpty, notices.isEmpty, !(hasAck && acknowledgesAutomatically)
     else {
       throw Problem(
         .badRequest,
-        "group cannot be combined with consumer, cursor, last, retained, newest, presence or ack=auto.")
+        "group cannot be combined with consumer, cursor, last, retained, added, newest, notify, presence or ack=auto.")
     }
     return GroupWorker.Options(
       group: group, filter: filters[0], limit: hasLimit ? limit : 1, ackWait: ackWait ?? RequestLimits.defaultAckWait,
@@ -255,6 +340,11 @@ public struct ReadParameters {
 
   /// Parses the members of a JSON object. Topics can be arrays.
   mutating func parseBody(_ body: RawSpan) throws(Problem) {
+    try Self.forEachParameter(in: body) { name, value throws(Problem) in try apply(name, value) }
+  }
+
+  /// Passes each member of a JSON object to `apply` as the text that it would have in a URL.
+  static func forEachParameter(in body: RawSpan, _ apply: (String, String) throws(Problem) -> Void) throws(Problem) {
     if let error = JSONValidator.validate(body) {
       throw Problem(.badRequest, "The body is not JSON: \(error.description).")
     }
@@ -263,7 +353,7 @@ public struct ReadParameters {
       while let member = try members.next() {
         let name = try JSONText.name(of: member, in: body)
         if name == "memberData" {
-          try presence.setMemberData(body.extracting(member.value))
+          try apply(name, body.text(member.value))
           continue
         }
         if member.kind == .array, Self.isList(name) {
@@ -292,9 +382,39 @@ public struct ReadParameters {
 
   /// Determines the start after all parameters have been parsed. A cursor takes precedence, because reconnecting
   /// clients add it to their original URL.
-  public mutating func resolveStart(lastEventID: String?, now: WallTime) throws(Problem) {
+  public mutating func resolveStart(lastEventID header: String?, now: WallTime) throws(Problem) {
+    try checkCombination()
+    // The start that was meant for added filters must not apply to the others, also if all added ones were refused.
+    let isAdding = !added.isEmpty || hasInvalidAddedFilter
+    if let id = header?.isEmpty == false ? header : lastEventID { try resume(atEventID: id) }
+    if cursor?.seen != nil, consumer != nil {
+      throw Problem(
+        .badRequest, "A consumer cannot begin at a cursor of tidings.cursor(). Subscribe without consumer.")
+    }
+    let ownStart: ReadQuery.Start? = retained ? .current : last.map { .last($0) } ?? addedCursor.map { .cursor($0) }
+    let sinceStart = since?.start(at: now) ?? .latest
+    if isAdding, [last != nil, retained, addedCursor != nil].count(where: \.self) > 1 {
+      throw Problem(.badRequest, "Added filters have one start. Use only one of last, retained and addedCursor.")
+    }
+    if !isAdding, cursor == nil, [since != nil, last != nil, retained].count(where: \.self) > 1,
+      !(retained && since == .start(.latest))
+    {
+      throw Problem(.badRequest, "since, last and retained cannot be combined. Use only one of them.")
+    }
+    start = cursor ?? (isAdding ? nil : ownStart) ?? sinceStart
+
+    let (new, kept) = (filters.filter(added.contains), filters.filter { !added.contains($0) })
+    guard !new.isEmpty else { return }
+    var addedStart = ownStart ?? .latest
+    if case .remainingValues = start { addedStart = start }
+    addedFilters = AddedFilters(
+      kept: kept.isEmpty ? nil : ReadQuery(filters: kept, start: start, wantsNewest: wantsNewest),
+      added: ReadQuery(filters: new, start: addedStart, wantsNewest: wantsNewest))
+  }
+
+  private func checkCombination() throws(Problem) {
     try presence.checkCombination()
-    if filters.isEmpty, consumer == nil {
+    if filters.isEmpty, consumer == nil, presence.isEmpty || !isForSubscription {
       throw Problem(.badRequest, "Add topic=FILTER at least once. '+' matches one level, '#' all remaining levels.")
     }
     if wantsNewest, consumer != nil {
@@ -307,36 +427,22 @@ public struct ReadParameters {
     if let missing = added.first(where: { !knownFilters.contains($0) }) {
       throw Problem(.badRequest, "The added filter '\(missing.description.prefix(64))' must also be listed as a topic.")
     }
-    if let lastEventID, !lastEventID.isEmpty {
-      // An `EventSource` repeats its URL, and the cursor in this header covers all filters of that URL.
-      if cursor != nil { added = [] }
-      let seen = cursor?.seen
-      do throws(CursorError) { cursor = try ReadQuery.Start(cursor: lastEventID) } catch {
-        throw Problem(.badRequest, "Last-Event-ID: \(error.description).")
-      }
-      // The IDs of events lack the snapshot, but an `EventSource` repeats its URL.
-      if case .cursor(var resumed) = cursor, resumed.seen == nil {
-        resumed.seen = seen
-        cursor = .cursor(resumed)
-      }
+    if addedCursor != nil, added.isEmpty, !hasInvalidAddedFilter {
+      throw Problem(.badRequest, "addedCursor requires added=FILTER.")
     }
-    if cursor?.seen != nil, consumer != nil {
-      throw Problem(
-        .badRequest, "A consumer cannot begin at a cursor of tidings.cursor(). Subscribe without consumer.")
+  }
+
+  /// An `EventSource` repeats its original URL, and adds the last ID that it has seen.
+  private mutating func resume(atEventID id: String) throws(Problem) {
+    let seen = cursor?.seen
+    do throws(CursorError) { cursor = try ReadQuery.Start(cursor: id) } catch {
+      throw Problem(.badRequest, "Last-Event-ID: \(error.description).")
     }
-    if let cursor {
-      start = cursor
-      return
+    // The IDs of events lack the snapshot.
+    if case .cursor(var resumed) = cursor, resumed.seen == nil {
+      resumed.seen = seen
+      cursor = .cursor(resumed)
     }
-    if [since != nil, last != nil, retained].filter({ $0 }).count > 1, !(retained && since == .start(.latest)) {
-      throw Problem(.badRequest, "since, last and retained cannot be combined. Use only one of them.")
-    }
-    if retained {
-      start = .current
-    } else if let last {
-      start = .last(last)
-    } else if let since {
-      start = since.start(at: now)
-    }
+    if !id.hasSuffix(AddedFilters.cursorNote.description) { added = [] }
   }
 }

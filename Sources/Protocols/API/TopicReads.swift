@@ -35,7 +35,12 @@ final class TopicReads {
           .notFound,
           "This topic has no current value. Set one with PUT, or read its messages at /v1/events or /v1/history.")
         problem.isBehind = page.isBehind
-        throw problem
+        return request.respond(problem) { buffer in
+          HTTPFieldEncoder.field("Tidings-Head", text: page.head.description, into: &buffer)
+          if request.options.isCrossOrigin {
+            HTTPFieldEncoder.field("Access-Control-Expose-Headers", "Tidings-Head", into: &buffer)
+          }
+        }
       }
       value.withUnsafeBytes {
         respond(with: RecordView(trusting: $0.baseAddress.unsafelyUnwrapped), in: value, page, shard, request)
@@ -76,6 +81,10 @@ final class TopicReads {
         buffer.append(httpDate: record.time)
         buffer.append("\r\n")
         HTTPFieldEncoder.field("Tidings-Position", text: position.description, into: &buffer)
+        HTTPFieldEncoder.field("Tidings-Head", text: page.head.description, into: &buffer)
+        if let timeToLive = request.edge.renderer.remainingTimeToLive(of: record, shard) {
+          HTTPFieldEncoder.field("Tidings-TTL", text: timeToLive, into: &buffer)
+        }
         HTTPFieldEncoder.field(
           "Tidings-Cursor", text: request.edge.renderer.text(of: [shardMap.position(shard, page.upTo)]).text,
           into: &buffer)
@@ -208,7 +217,16 @@ final class TopicReads {
         request.respond(.ok, body, fields: fields)
       }
     }
-    let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: end, limit: limit)
-    request.client.ask(shard, .history(history), then: respond)
+    func ask(before: Offset?) {
+      let history = HistoryRequest(topic: Topic(trusting: filter.bytes), before: before, limit: limit)
+      request.client.ask(shard, .history(history), then: respond)
+    }
+    guard endsAtCursor, let lastOffset, lastOffset > .zero else { return ask(before: end) }
+    // A history follows links from each message to the previous one. A cursor rarely names a message of this topic, and
+    // the walk would then begin at the newest one. The next message after the cursor is a nearer place to begin.
+    let found = request.onSuccess { (page: ReadReply.Page) in
+      ask(before: page.pieces.offsetBeforeFirstRecord?.next ?? end)
+    }
+    request.client.read(.keptMessages([filter], after: lastOffset, maximumBytes: 1), from: shard, then: found)
   }
 }

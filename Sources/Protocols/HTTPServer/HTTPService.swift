@@ -201,10 +201,12 @@ extension ResponseOptions {
   /// For a response with `appendPropertyFields`. All other responses would only be longer with these.
   public static var exposedHeadersOfValue: StaticString {
     """
-    ETag, Tidings-Behind, Tidings-Correlation-Data, Tidings-Cursor, Tidings-Event, Tidings-Position, Tidings-Properties, \
-    Tidings-Properties-Omitted, Tidings-Response-Topic, Tidings-Sender
+    ETag, Tidings-Behind, Tidings-Correlation-Data, Tidings-Cursor, Tidings-Event, Tidings-Head, Tidings-Position, \
+    Tidings-Properties, Tidings-Properties-Omitted, Tidings-Response-Topic, Tidings-Sender, Tidings-TTL
     """
   }
+
+  public var isCrossOrigin: Bool { origin != nil }
 
   /// `exposing` names the headers that the pages of other origins may read.
   public func appendCrossOrigin(exposing headers: StaticString = exposedHeaders, into buffer: inout ByteBuffer) {
@@ -236,6 +238,7 @@ extension JSONBuilder {
     // The messages of a batch have no headers of their own.
     if problem.limit != nil, let seconds = problem.retryAfterSeconds { member("retryAfter", seconds) }
     member(refused: problem.refusedFilters)
+    member(skipped: problem.skippedFilters)
     switch problem.cause {
     case .headMoved(let head), .topicClosed(let head): value("head") { $0.append(decimal: head.value) }
     default: break

@@ -25,19 +25,17 @@ enum SessionCookie {
       throw Problem(
         .badRequest, "The token has \(token.count) bytes. Browsers store cookies of up to \(maximumBytes) bytes.")
     }
-    var stream: UInt64?
+    var stream: StreamID?
     try request.parameters { name, value throws(Problem) in
-      stream = name == "stream" ? UInt64(value) : nil
+      stream = name == "stream" ? StreamID(value) : nil
       if stream == nil {
         throw Problem(.badRequest, "The only parameter is 'stream', with the value from the event 'auth-expires'.")
       }
     }
-    if let stream { edge.node.replaceToken(ofStream: stream, by: token) }
-    send(
-      token.text,
-      maximumAge: client.access.identity.expiresAt.map {
-        max(0, ($0.milliseconds - edge.wallTime.milliseconds) / 1000)
-      }, request)
+    let age = client.access.identity.expiresAt.map { max(0, ($0.milliseconds - edge.wallTime.milliseconds) / 1000) }
+    guard let stream else { return send(token.text, maximumAge: age, request) }
+    // If the stream cannot be renewed, it ends with its old token. The browser then needs the cookie to reconnect.
+    StreamRenewal.send(to: stream, grants: [], with: request) { _ in send(token.text, maximumAge: age, request) }
   }
 
   /// `DELETE /v1/session`: removes the cookie.

@@ -82,6 +82,10 @@ final class WebSocketEventEncoder: EventEncoder {
       json.members(of: gap)
     }
   }
+
+  func appendStale(_ filters: [Filter], into buffer: inout ByteBuffer) {
+    buffer.append(operation: "stale") { $0.array("topics", of: filters.map(\.description)) }
+  }
 }
 
 extension ByteBuffer {

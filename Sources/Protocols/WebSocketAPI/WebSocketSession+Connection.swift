@@ -149,6 +149,7 @@ extension WebSocketSession: ClientProtocol {
       if let outcome = error.outcome { json.member("outcome", outcome.rawValue) }
       if let seconds = error.retryAfterSeconds { json.member("retryAfter", seconds) }
       json.member(refused: error.refusedFilters)
+      json.member(skipped: error.skippedFilters)
     }
   }
 

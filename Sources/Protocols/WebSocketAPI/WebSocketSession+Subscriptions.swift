@@ -15,8 +15,10 @@ internal import WebSocket
 extension WebSocketSession: Subscriber {
   var namesSubscriptions: Bool { true }
 
+  func outlastsClosedTopics(_ name: String) -> Bool { pending.valueFollowers.contains(name) }
+
   private func readParameters(in text: RawSpan) throws(JSONError) -> Result<ReadParameters, Problem> {
-    var parameters = ReadParameters()
+    var parameters = ReadParameters(forSubscription: true)
     var members = JSONObjectReader(text)
     while let member = try members.next() {
       let name = try JSONText.name(of: member, in: text)
@@ -41,6 +43,7 @@ extension WebSocketSession: Subscriber {
       }
       do { try parameters.apply(name, value) } catch { return .failure(error) }
     }
+    do { try parameters.requireValidFilters() } catch { return .failure(error) }
     return .success(parameters)
   }
 
@@ -62,11 +65,14 @@ extension WebSocketSession: Subscriber {
     case .failure(let problem): return refuse(problem)
     }
     if !parameters.presence.isEmpty { return refuse(Problem(.badRequest, ReadParameters.presenceElsewhere)) }
+    if parameters.hasAddedFilters {
+      return refuse(Problem(.badRequest, "added is only for /v1/events. Send another 'subscribe' for the new filters."))
+    }
     guard let id, !id.isEmpty else {
       return refuse(Problem(.badRequest, "A subscription requires an 'id', which the client chooses."))
     }
-    do { try edge.grants.present(parameters.grants, for: client, requesting: parameters.filters) } catch {
-      return sendError(client, OperationError(ofGrant: error), id: id)
+    do { try parameters.admit(client) } catch {
+      return sendError(client, error.skippedFilters.isEmpty ? .init(ofGrant: error) : .init(skippingAll: error), id: id)
     }
     guard worker(id) == nil else { return sendError(client, .idInUse, id: id) }
     do throws(Problem) {
@@ -79,27 +85,13 @@ extension WebSocketSession: Subscriber {
     } catch { return refuse(error) }
     do { try parameters.resolveStart(lastEventID: nil, now: time) } catch { return refuse(error) }
     if let consumer = parameters.consumer { return subscribe(as: consumer, parameters, id, client) }
-    if let added = parameters.addedFilters { return subscribe(to: parameters.filters, with: added, id, client) }
-    subscribe(to: parameters.query, id, advancing: nil, client)
-  }
-
-  private func subscribe(to filters: [Filter], with added: AddedFilters, _ id: Bytes, _ client: Client) {
-    do { try client.subscriptions.check(filters, as: id.text, hasStoredCursor: false) } catch {
-      return send(error, id, client)
-    }
-    isFindingStart = true
-    added.place(for: client) { [self] result in
-      isFindingStart = false
-      switch result {
-      case .failure(let problem): sendError(client, OperationError(problem), id: id)
-      case .success(let query): subscribe(to: query, id, advancing: nil, client)
-      }
-      runDeferred(client)
-    }
+    for filter in parameters.skipped { send("refused", id: id, client) { $0.members(of: filter) } }
+    subscribe(to: parameters.query, id, parameters.notices, advancing: nil, client)
   }
 
   private func subscribe(
-    to query: ReadQuery, _ id: Bytes, advancing stored: (cursor: StoredCursor, isNew: Bool)?, _ client: Client
+    to query: ReadQuery, _ id: Bytes, _ notices: OptionalNotices,
+    advancing stored: (cursor: StoredCursor, isNew: Bool)?, _ client: Client
   ) {
     let before = pending.loads
     if query.start.seen != nil || !before.isEmpty {
@@ -110,8 +102,14 @@ extension WebSocketSession: Subscriber {
         return sendError(client, OperationError(code: "bad-request", detail: error.detail), id: id)
       }
     }
-    do { try client.subscriptions.subscribe(to: query, as: id.text, advancing: stored) } catch {
+    // The edge asks for the format while it subscribes.
+    let isNewFollower = notices.contains(.stale) && pending.valueFollowers.insert(id.text).inserted
+    do {
+      try client.subscriptions.subscribe(to: query, as: id.text, advancing: stored)
+      if notices.contains(.live) { pending.awaitingLive.append(id) }
+    } catch {
       pending.loads = before
+      if isNewFollower { pending.valueFollowers.remove(id.text) }
       send(error, id, client)
     }
   }
@@ -135,7 +133,7 @@ extension WebSocketSession: Subscriber {
       case .failure(let problem): sendError(client, OperationError(problem), id: id)
       case .success(let (consumer, isNew)):
         let cursor = consumer.storedCursor(acknowledgingAutomatically: parameters.acknowledgesAutomatically)
-        subscribe(to: consumer.query, id, advancing: (cursor, isNew), client)
+        subscribe(to: consumer.query, id, parameters.notices, advancing: (cursor, isNew), client)
       }
       runDeferred(client)
     }
@@ -152,13 +150,29 @@ extension WebSocketSession: Subscriber {
   }
 
   func unsubscribe(_ id: Bytes?, _ client: Client) {
-    if let id, !pending.loads.isEmpty { pending.loads.remove(id.text) }
+    if let id { forget(subscription: id.text) }
     guard let id, removeWorkers(where: { other, _ in other == id }) || client.subscriptions.unsubscribe(id.text) else {
       // This is no refusal: a correct client's request can cross the notice that its subscription is closed.
       let detail = "There is no subscription with this 'id'."
       return sendError(client, OperationError(code: "no-such-id", detail: detail, refusal: nil), id: id)
     }
     send("unsubscribed", id: id, client)
+  }
+
+  private func forget(subscription name: String) {
+    guard !pending.isUnused else { return }
+    pending.loads.remove(name)
+    pending.valueFollowers.remove(name)
+    pending.awaitingLive.removeAll { $0.text == name }
+  }
+
+  private func reportLive(_ client: Client) {
+    guard !pending.awaitingLive.isEmpty else { return }
+    // A subscription can have lost all its filters meanwhile.
+    for id in exchange(&pending.awaitingLive, with: [])
+    where client.subscriptions.cursors.contains(subscription: id.text) {
+      send("live", id: id, client)
+    }
   }
 
   /// Runs the operations that waited for a subscription to be complete.
@@ -191,11 +205,13 @@ extension WebSocketSession: Subscriber {
           edge.renderer.addOrigins(of: positions, to: &json)
         }
       }
-    case .joinedStream: client.clearTimer()
+    case .joinedStream:
+      client.clearTimer()
+      reportLive(client)
     case .leftStream: client.setTimer(after: edge.settings.heartbeat)
     case .caughtUp: runDeferred(client)
     case .closed(let name):
-      if !pending.loads.isEmpty { pending.loads.remove(name) }
+      forget(subscription: name)
       send("closed", id: Bytes(name), client)
     case .revoked(let filters):
       removeWorkers { filters.contains($1.options.filter) }
@@ -210,6 +226,13 @@ extension WebSocketSession: Subscriber {
 }
 
 extension OperationError {
+  /// With `skipRefused`, no filter was left.
+  fileprivate init(skippingAll problem: Problem) {
+    self.init(problem, fallback: problem.kind == .unavailable ? "unavailable" : "bad-request")
+    refusedFilters = problem.refusedFilters
+    skippedFilters = problem.skippedFilters
+  }
+
   fileprivate static var idInUse: OperationError {
     OperationError(code: "id-in-use", detail: "This 'id' is already in use. Unsubscribe it first.")
   }

@@ -39,10 +39,14 @@ final class WebSocketSession {
     /// The subscriptions with `group`, which last until the client ends them.
     var workers: [(id: Bytes, worker: GroupWorker)] = []
     var loads = Loads()
+    /// The subscriptions with `notify: stale`.
+    var valueFollowers: Set<String> = []
+    /// The subscriptions with `notify: live` that have not caught up yet.
+    var awaitingLive: [Bytes] = []
 
     var isUnused: Bool {
       publishes.isEmpty && acknowledgements == 0 && deferredOperations.isEmpty && signInReference == nil
-        && workers.isEmpty && loads.isEmpty
+        && workers.isEmpty && loads.isEmpty && valueFollowers.isEmpty && awaitingLive.isEmpty
     }
     var isFull: Bool { payloadBytes >= RequestLimits.unansweredBytes }
 
@@ -80,8 +84,8 @@ final class WebSocketSession {
   var isSigningIn = false
   /// Whether further input waits until publishes have their results.
   var isWaitingForResults = false
-  /// Whether a subscription waits for its consumer, or for the start of its added filters. Meanwhile further
-  /// `subscribe` and `unsubscribe` operations wait, and the existing subscriptions continue.
+  /// Whether a subscription waits for its consumer. Meanwhile further `subscribe` and `unsubscribe` operations wait,
+  /// and the existing subscriptions continue.
   var isFindingStart = false
   var subscriptionMemory = CompactCursors()
   @OnDemand var pending: Pending
@@ -121,7 +125,11 @@ final class WebSocketSession {
 
   var formats: WebSocketFormats { wantsBinary ? service.binaryFrames : service.textFrames }
   var pageEncoder: (any PageEncoder)? { wantsPages && isCompressed ? formats.pageEncoder : nil }
-  var format: EventFormat { pending.loads.apply(to: isCompressed ? formats.compressed : formats.plain) }
+  var format: EventFormat {
+    var format = isCompressed ? formats.compressed : formats.plain
+    format.followsValues = !pending.valueFollowers.isEmpty
+    return pending.loads.apply(to: format)
+  }
 }
 
 /// An error in an operation of a client.
@@ -135,6 +143,7 @@ struct OperationError {
   var refusal: RefusalReason? = .invalid
   /// Only for subscriptions.
   var refusedFilters: [Filter] = []
+  var skippedFilters: [SkippedFilter] = []
   /// Only for the limits of an account.
   var retryAfterSeconds: Int?
 }

@@ -151,7 +151,7 @@ class AccessTests(unittest.TestCase):
 
             device.answer(wire.publish("$tidings/auth", new["Authorization"].split()[1], 1, 2, version=wire.V311))
             for stream in streams:
-                number = re.search(rb'"stream":"(\d+)"', self.read_until(stream, b'"}\n'))[1].decode()
+                number = re.search(rb'"stream":"([^"]+)"', self.read_until(stream, b'"}\n'))[1].decode()
                 self.assertEqual(node.request("POST", f"/v1/session?stream={number}", headers=new)[0], 204)
             until(lambda: self.ended(unchanged), 20, "the end of the stream whose token was not replaced")
             node.publish("orders/1", "later", self.header("writer"))

@@ -1,8 +1,11 @@
-"""A client that never looks into its cursor adds filters. The kept ones miss nothing, and the added ones replay no history."""
+"""A client adds filters to its subscription. The kept ones miss nothing, and the added ones begin where their start says."""
 
+import concurrent.futures
 import contextlib
+import itertools
 import json
 import random
+import threading
 import urllib.parse
 
 import pytest
@@ -10,7 +13,7 @@ import pytest
 from harness import downloads
 from harness.node import Node
 from harness.splitting import split
-from harness.sse import LINES, HTTPStream, SSEStream
+from harness.sse import LINES, HTTPStream, SSEStream, UnpackingStream
 from harness.websocket import WebSocket
 
 
@@ -24,11 +27,62 @@ def query(**parameters):
     return urllib.parse.urlencode(parameters, doseq=True)
 
 
-def first_cursor(node, **body):
-    with SSEStream(node.port, "/v1/events", method="POST", body=json.dumps(body)) as stream:
-        cursor, _, data = stream.event()
-    assert data is None, "the cursor must come before any message"
-    return cursor
+class Addition:
+    """The three parts of a response with `added`. The events are dictionaries, and a gap has the type `gap`."""
+
+    def __init__(self):
+        self.missed, self.start, self.cursor = [], [], None
+
+
+def add_by_stream(node, transport, **body):
+    result = Addition()
+    part = result.missed
+    more = {"method": "POST", "body": json.dumps(body | {"format": "json"})}
+    if transport == "ndjson":
+        stream = HTTPStream(node.port, "/v1/events", LINES, **more)
+    else:
+        stream = (SSEStream if transport == "sse" else UnpackingStream)(node.port, "/v1/events", **more)
+    with stream:
+        while not result.cursor:
+            if transport == "ndjson":
+                event = json.loads(stream.read_line())
+                name, event = next(iter(event.items())) if len(event) == 1 else ("message", event)
+            else:
+                name, data = stream.kind_and_data()
+                name, event = name.removeprefix("tidings."), json.loads(data)
+            if name == "starting":
+                part = result.start
+            elif name == "started":
+                result.cursor = event["cursor"]
+            else:
+                part.append(event | {"type": name})
+    return result
+
+
+def add_by_polls(node, **body):
+    result = Addition()
+    while not result.cursor:
+        status, _, text = node.request("POST", "/v1/events", json.dumps(body | {"limit": 7}))
+        assert status == 200, text
+        page = json.loads(text)
+        for part, source in ((result.missed, page), (result.start, page.get("start", {"events": []}))):
+            part += ([source["gap"] | {"type": "gap"}] if "gap" in source else []) + source["events"]
+        body["cursor"] = page["cursor"]
+        result.cursor = page["cursor"] if page.get("started") else None
+    return result
+
+
+def add(node, transport="sse", *, kept=(), added, **more):
+    body = {"topics": [*kept, *added], "added": added, **more}
+    return add_by_polls(node, **body) if transport == "poll" else add_by_stream(node, transport, **body)
+
+
+def texts(events):
+    """Returns the data of each topic, in order."""
+    found = {}
+    for event in events:
+        found.setdefault(event["topic"], []).append(event["data"])
+    return found
 
 
 def poll(node, limit, **parameters):
@@ -47,39 +101,38 @@ def history(node, topic, cursor):
     return texts[::-1]
 
 
-def test_an_added_filter_replays_no_history_in_any_shard(node):
-    rooms = [f"old/{number}" for number in range(24)]
-    downloads.publish(node, [{"topic": room, "data": "old"} for room in rooms], 100)
-    cursor = node.publish("lobby", "seen")["cursor"]
-    node.publish("lobby", "missed")
-    assert len(poll(node, 100, topic=["lobby", *rooms], cursor=cursor)[0]) > 10, "without added, shards start again"
-    for added in (rooms, ["old/+"], rooms[:1]):
-        events, _ = poll(node, 100, topic=["lobby", *added], added=added, cursor=cursor)
-        assert [event["data"] for event in events] == ["missed"]
-    assert poll(node, 100, topic=rooms, added=rooms, cursor=cursor)[0] == []
+TRANSPORTS = ["sse", "ndjson", "gzip", "poll"]
 
-    with contextlib.closing(WebSocket(node.port)) as socket:
-        socket.send({"op": "subscribe", "id": 1, "topics": ["lobby", *rooms], "added": rooms, "cursor": cursor})
-        socket.message("subscribed")
-        node.publish("old/5", "new")
-        assert sorted(socket.message("event")["data"] for _ in range(2)) == ["missed", "new"]
+
+@pytest.mark.parametrize("shards", [1, 8])
+def test_a_returning_phone_gets_the_same_on_any_number_of_shards(shards):
+    rooms = [f"rooms/{number}" for number in range(40)]
+    with Node(shards=shards) as node:
+        cursor = node.publish("lobby", "seen")["cursor"]
+        messages = [{"topic": room, "data": str(n), "retain": n == 2} for n in range(8) for room in ["lobby", *rooms]]
+        downloads.publish(node, messages, 200)
+        missed = {"lobby": list("01234567")}
+        starts = [({}, ""), ({"last": 5}, "34567"), ({"retained": True}, "2")]
+        for transport, added, (start, expected) in itertools.product(TRANSPORTS, (rooms, ["rooms/+"]), starts):
+            result = add(node, transport, kept=["lobby"], added=added, cursor=cursor, **start)
+            assert texts(result.missed) == missed
+            assert texts(result.start) == {room: list(expected) for room in rooms if expected}
+            assert poll(node, 100, topic=["lobby", *added], cursor=result.cursor)[0] == []
 
 
 @pytest.mark.parametrize("seed", [1, 2, 3])
 def test_a_slow_reader_changes_its_rooms_while_the_log_is_split(seed):
-    """The history and the subscription together have each message of a room once, and in order"""
+    """Each stay in a room gets one piece of its log, which begins with the last three messages"""
     chance = random.Random(seed)
     published = {f"rooms/{number}": [] for number in range(12)}
-    seen = {"rooms/0": []}
+    seen, skipped = {}, {}
 
-    def read(limit):
-        events, next_cursor = poll(node, limit, topic=list(seen), cursor=cursor)
-        for event in events:
-            seen[event["topic"]].append(event["data"])
-        return next_cursor
+    def take(events):
+        for room, more in texts(events).items():
+            seen[room] += more
 
     with Node() as node:
-        cursor = first_cursor(node, topics=list(seen))
+        cursor = ""
         for step in range(24):
             batch = [
                 {"topic": room, "data": f"{step}.{n}"} for n, room in enumerate(chance.choices(list(published), k=12))
@@ -89,54 +142,141 @@ def test_a_slow_reader_changes_its_rooms_while_the_log_is_split(seed):
                 published[message["topic"]].append(message["data"])
             if step in (4, 10, 16):
                 split(node, to=2 ** (step // 6 + 1))
-            # The reader falls behind, so its cursor is often from before a split.
-            cursor = read(chance.choice([1, 2, 30]))
-            kept = chance.sample(list(seen), chance.randint(max(0, len(seen) - 2), len(seen)))
+            if seen:
+                # The reader falls behind, so its cursor is often from before a split.
+                events, cursor = poll(node, chance.choice([1, 2, 30]), topic=list(seen), cursor=cursor)
+                take(events)
             added = [room for room in chance.sample(list(published), 2) if room not in seen]
-            if not added:
+            if not added or step % 3 == 1:
                 continue
-            cursor = first_cursor(node, topics=kept + added, added=added, cursor=cursor)
-            seen = {room: seen[room] for room in kept} | {room: history(node, room, cursor) for room in added}
-            assert all(texts == published[room][: len(texts)] for room, texts in seen.items())
-        cursor = read(1000)
-        assert seen == {room: published[room] for room in seen}
+            kept = chance.sample(list(seen), chance.randint(max(0, len(seen) - 2), len(seen)))
+            seen = {room: seen[room] for room in kept} | {room: [] for room in added}
+            skipped |= {room: max(0, len(published[room]) - 3) for room in added}
+            result = add(node, chance.choice(TRANSPORTS), kept=kept, added=added, last=3, cursor=cursor)
+            take(result.missed + result.start)
+            cursor = result.cursor
+            assert seen == {room: published[room][skipped[room] :] for room in seen}
 
 
-def test_rooms_that_are_closed_have_their_whole_history(node):
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_a_start_meets_the_live_messages_of_a_busy_room(node, transport):
+    room = f"busy/{transport}"
+    stop, count = threading.Event(), 0
+
+    def publish():
+        nonlocal count
+        while not stop.is_set() and count < 900:
+            downloads.publish(node, [{"topic": room, "data": str(count + n)} for n in range(3)])
+            count += 3
+
+    node.publish(room, "-1")
     cursor = node.publish("hall", "seen")["cursor"]
-    for room in (f"finished/{number}" for number in range(8)):
-        downloads.publish(node, [{"topic": room, "data": "last", "close": True}])
-        # A second client finds the edge knowing that the topic is closed.
-        for _ in range(2):
-            assert "last" in history(node, room, first_cursor(node, topics=[room], added=[room], cursor=cursor))
+    with concurrent.futures.ThreadPoolExecutor() as threads:
+        publisher = threads.submit(publish)
+        try:
+            results = [add(node, transport, kept=["hall"], added=[room], last=4, cursor=cursor) for _ in range(8)]
+        finally:
+            stop.set()
+        publisher.result()
+    for result in results:
+        numbers = [int(event["data"]) for event in result.start + poll(node, 1000, topic=room, cursor=result.cursor)[0]]
+        assert (numbers, len(result.start) <= 4) == (list(range(numbers[0], count)), True)
 
 
-def test_ndjson_begins_with_the_cursor_too(node):
-    rooms = [f"lines/{number}" for number in range(8)]
-    downloads.publish(node, [{"topic": room, "data": "old"} for room in rooms])
-    target = query(topic=["hall", *rooms], added=rooms, cursor=node.publish("hall", "seen")["cursor"])
-    with HTTPStream(node.port, target, LINES) as stream:
-        cursor = json.loads(stream.read_line())["started"]["cursor"]
-    downloads.publish(node, [{"topic": room, "data": "new"} for room in rooms])
-    assert [event["data"] for event in poll(node, 100, topic=["hall", *rooms], cursor=cursor)[0]] == ["new"] * 8
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_a_room_that_was_set_aside_continues_or_gets_a_gap(node, transport):
+    room = f"aside/{transport}"
+    stopped = node.publish(room, "seen")["cursor"]
+    node.publish(room, "missed")
+    cursor = node.publish("hall", "seen")["cursor"]
+    result = add(node, transport, kept=["hall"], added=[room], addedCursor=stopped, cursor=cursor)
+    assert texts(result.start) == {room: ["missed"]}
+
+    for _ in range(3):
+        node.publish(room, "x" * 600_000)
+    result = add(node, transport, kept=["hall"], added=[room], addedCursor=stopped, cursor=cursor)
+    gaps = [(event["reason"], event["topics"]) for event in result.start if event.get("type") == "gap"]
+    assert gaps == [("truncated", [room])]
+    assert poll(node, 100, topic=["hall", room], cursor=result.cursor)[0] == []
 
 
-def test_an_event_source_repeats_its_url_and_misses_nothing(node):
-    rooms = [f"repeated/{number}" for number in range(8)]
-    target = query(topic=["hall", *rooms], added=rooms, cursor=node.publish("hall", "seen")["cursor"])
-    with SSEStream(node.port, target) as stream:
-        last = stream.wait_for_start().id
-    downloads.publish(node, [{"topic": room, "data": room} for room in rooms])
-    with SSEStream(node.port, target, {"Last-Event-ID": last}) as stream:
-        assert sorted(stream.kind_and_data()[1] for _ in rooms) == rooms
+def test_polls_bring_many_retained_messages_in_several_responses(node):
+    cursor = node.publish("hall", "seen")["cursor"]
+    for number in range(5):
+        node.publish(f"large/{number}", "x" * 400_000, method="PUT")
+    result = add(node, "poll", kept=["hall"], added=["large/+"], retained=True, cursor=cursor)
+    assert sorted(event["topic"] for event in result.start) == [f"large/{number}" for number in range(5)]
 
 
-def test_with_the_cursor_of_another_cluster_all_filters_start_again(node):
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_a_room_that_is_closed_has_its_start(node, transport):
+    room = f"finished/{transport}"
+    downloads.publish(node, [{"topic": room, "data": "last", "close": True}])
+    # The second client finds the edge knowing that the topic is closed.
+    for _ in range(2):
+        assert [event.get("data") for event in add(node, transport, added=[room], last=5).start] == ["last", None]
+
+
+def test_overlapping_filters_deliver_a_new_message_once(node):
+    cursor = node.publish("both/1", "seen")["cursor"]
+    with SSEStream(node.port, query(topic=["both/1", "both/+"], added="both/+", cursor=cursor)) as stream:
+        assert [stream.kind_and_data()[0] for _ in range(2)] == ["tidings.starting", "tidings.started"]
+        downloads.publish(node, [{"topic": "both/1", "data": text} for text in ("one", "two")])
+        assert [stream.kind_and_data()[1] for _ in range(2)] == ["one", "two"]
+
+
+@pytest.mark.parametrize("has_cursor", [True, False])
+def test_an_event_source_repeats_its_url_after_any_event(node, has_cursor):
+    """The start applies until it is complete, and never afterwards"""
+    hall, rooms = f"repeated/{has_cursor}", [f"repeated/{has_cursor}/{number}" for number in range(8)]
+    cursor = node.publish(hall, "seen")["cursor"] if has_cursor else ""
+    downloads.publish(node, [{"topic": room, "data": text} for text in ("old", "last") for room in rooms], 16)
+    target = query(topic=[hall, *rooms], added=rooms, last=1, cursor=cursor)
+
+    def read(last_id):
+        """Returns the messages up to `live`, and for each ID whether it is from after the start."""
+        with SSEStream(node.port, target + "&notify=live", {"Last-Event-ID": last_id} if last_id else {}) as stream:
+            messages, ids, has_started = [], {}, False
+            while (event := stream.event())[1] != "tidings.live":
+                has_started |= event[1] == "tidings.started"
+                ids[event[0]] = has_started
+                messages += [event[2]] if event[2] and not event[1] else []
+            return sorted(messages), ids
+
+    messages, ids = read(None)
+    assert (messages, set(ids.values())) == (["last"] * 8, {False, True})
+    downloads.publish(node, [{"topic": topic, "data": "new"} for topic in [hall, *rooms]])
+    downloads.publish(node, [{"topic": room, "data": "newer"} for room in rooms])
+    for last_id, has_started in ids.items():
+        assert read(last_id)[0] == ["new"] * (9 if has_started else 1) + ["newer"] * 8
+
+
+def test_with_the_cursor_of_another_cluster_only_the_kept_filters_start_again(node):
     foreign = "v1~0123456789ab~0.5"
-    node.publish("foreign/b", "old")
-    page = node.json(f"/v1/events?topic=foreign/a&topic=foreign/b&added=foreign/b&cursor={foreign}")
-    assert (page["gap"]["reason"], [event["data"] for event in page["events"]]) == ("foreign", ["old"])
+    downloads.publish(node, [{"topic": f"foreign/{name}", "data": name} for name in "ab"])
+    result = add(node, kept=["foreign/a"], added=["foreign/b"], cursor=foreign)
+    gap, *events = result.missed
+    assert (gap["reason"], gap["topics"], texts(events), result.start) == (
+        "foreign",
+        ["foreign/a"],
+        {"foreign/a": ["a"]},
+        [],
+    )
     assert history(node, "foreign/b", foreign) == []
+
+
+def test_a_history_ends_where_the_added_room_begins(node):
+    downloads.publish(node, [{"topic": topic, "data": str(n)} for n in range(20) for topic in ("paged", "hall")])
+    cursor = add(node, added=["paged"]).cursor
+    assert history(node, "paged", cursor) == [str(n) for n in range(20)]
+    downloads.publish(node, [{"topic": topic, "data": "new"} for topic in ("hall", "paged", "paged")])
+    assert history(node, "paged", cursor) == [str(n) for n in range(20)]
+
+
+def test_a_websocket_is_told_to_subscribe_again_instead(node):
+    with contextlib.closing(WebSocket(node.port)) as socket:
+        socket.send({"op": "subscribe", "id": 1, "topics": ["a", "b"], "added": ["b"]})
+        assert "another 'subscribe'" in socket.message("error")["detail"]
 
 
 def test_no_cache_keeps_the_answer_because_it_depends_on_the_moment(node):
@@ -150,6 +290,10 @@ def test_no_cache_keeps_the_answer_because_it_depends_on_the_moment(node):
         ("events?topic=a&added=b", "must also be listed as a topic"),
         ("events?topic=a&added=a/%23/b", "added:"),
         ("events?topic=a&added=a&consumer=billing", "cannot be combined"),
+        ("events?topic=a&added=a&last=1&retained=true", "Use only one"),
+        ("events?topic=a&addedCursor=v1~0123456789ab", "requires added"),
+        ("events?topic=a&skipRefused=true&consumer=billing", "cannot be combined"),
+        ("events?topic=a&notify=all", "notify must be"),
         ("events?topic=a&upTo=v1~0123456789ab", "only for /v1/history"),
         ("history?topic=a&upTo=3.17", "upTo: this is not a cursor"),
     ],

@@ -172,16 +172,14 @@ def test_a_filter_is_added_to_a_cursor_whose_split_was_lost(back_up, restored):
         for topic in TOPICS:
             node.publish(topic, f"{topic} new")
         for kept, added in zip(TOPICS, TOPICS[1:]):
-            query = f"topic={kept}&topic={added}&added={added}&cursor={cursors[kept]}"
-            with SSEStream(node.port, query) as stream:
-                start = stream.wait_for_start().id
-            history = node.json(f"/v1/history?topic={added}&upTo={start}")["events"]
-            delivered = resume(node, start, kept, added)
-            assert delivered.count(f"{kept} new") == 1
-            of_added = [event["data"] for event in reversed(history)] + [
-                text for text in delivered if added in text.split()
-            ]
-            assert (of_added, "saved" in delivered) == (["saved", f"{added} new"], False)
+            query = f"topic={kept}&topic={added}&added={added}&last=5"
+            events, page = [], {"cursor": cursors[kept]}
+            while "started" not in page:
+                page = node.json(f"/v1/events?{query}&cursor={page['cursor']}")
+                events += [event["data"] for event in page["events"]]
+            start = [event.get("data") for event in page["start"]["events"]]
+            assert (events, start, "gap" in page["start"]) == ([f"{kept} new"], ["saved", f"{added} new"], False)
+            assert "gap" not in node.json(f"/v1/events?topic={kept}&topic={added}&cursor={page['cursor']}")
 
 
 def test_an_old_stream_offset_or_if_match_never_means_a_new_message(back_up, restored):

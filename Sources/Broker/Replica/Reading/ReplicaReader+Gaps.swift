@@ -21,6 +21,7 @@ extension ReplicaReader {
     }
     var page = ReadReply.Page(pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap)
     page.known = gap?.to ?? start < store.state.newestLoss ? store.committed : .zero
+    page.hidesChange = scan.cursor != nil && store.state.hidesChange(matching: scan.filters.filters, after: start)
     return page
   }
 }

@@ -134,12 +134,15 @@ final class ReplicaReader {
     // `upTo` was chosen now. If the replica is behind now, the page is too, even if the replica is elected during the
     // search.
     let wasBehind = context.isBehind
+    // Read before the search. A head that is newer than the value would let a conditional write replace an unseen one.
+    let head = request.filters.count == 1 ? request.filters[0].bytes.withUnsafeBytes(store.state.topics.newest) : .zero
     run(search, for: requester, since: context.now, context, into: &output) { [unowned self] found, context, output in
       var page = ReadReply.Page(
         pieces: found.values, upTo: upTo, committed: store.committed, isCurrentValues: true,
         isBehind: wasBehind || context.isBehind,
         isLast: (upTo == store.committed || isBeforeEnding) && store.state.topics.areClosed(request.filters))
       page.hasMoreValues = found.hasMore
+      page.head = head
       answer(requester, .success(page), into: &output)
     }
   }

@@ -33,6 +33,11 @@ extension ShardState {
     max(expiry.expiredUpTo, forgottenUpTo, visibility.deletedTopics.newest, gapMarks.newest)
   }
 
+  /// See `ReadReply.Page.hidesChange`.
+  public func hidesChange(matching filters: [Filter], after cursor: Offset) -> Bool {
+    hiddenChanges.hasAny(matching: filters, after: cursor)
+  }
+
   /// The gap with which the page must begin. `trimmed` is set by a replica that lacks the beginning of the page,
   /// because it has freed a full disk without an entry in the log.
   public func gap(before page: ScannedPage, trimmedUpTo trimmed: Offset = .zero) -> ReadGap? {

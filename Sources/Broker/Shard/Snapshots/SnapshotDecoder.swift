@@ -83,6 +83,7 @@ public struct SnapshotDecoder: ~Copyable {
       guard !hasHeader else { throw ShardStateError.malformedSnapshot("duplicate header") }
       hasHeader = true
       state.applied = Offset(try reader.u64())
+      state.hiddenChanges = HiddenChanges(knownAfter: state.applied)
       state.time = try reader.time()
       state.messages = try reader.u64()
       let sweeps = try reader.u64()

@@ -15,7 +15,9 @@ extension ShardState {
 
   /// About the memory of the whole state.
   public var estimatedBytes: Int {
-    let ofTopics = topics.memory + visibility.memory + leases.memory + forgottenTopics.memory + recentDeletions.memory
+    let ofTopics =
+      topics.memory + visibility.memory + leases.memory + forgottenTopics.memory + recentDeletions.memory
+      + hiddenChanges.memory
     return ofTopics + expiry.memory + keys.memory + tables.memory + nonMessages.memory + gapMarks.memory
   }
 

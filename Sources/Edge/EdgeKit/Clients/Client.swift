@@ -151,6 +151,11 @@ public protocol ClientCommands: ClientState {
   var subscriptions: any SubscriptionCommands { get }
   /// Starts the only subscription of a client.
   func subscribe(to query: ReadQuery, as format: EventFormat, advancing cursor: StoredCursor?) throws(Problem)
+  /// Writes what the query finds up to the present end of the log, at the client's pace, and joins no live stream. Beyond
+  /// `maximumBytes` of messages, it ends early. `then` gets the positions that it has reached. A failure is an event of
+  /// the subscription instead.
+  func replay(_ query: ReadQuery, as format: EventFormat, maximumBytes: Int, then: @escaping ([Position]) -> Void)
+    throws(Problem)
   /// Finds out where a query starts and whether it has a gap, and delivers nothing. Subscriptions continue meanwhile.
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void)
   /// Waits briefly while the shard `isAwaited`. Call it before you interpret a position yourself; subscriptions and
@@ -158,6 +163,8 @@ public protocol ClientCommands: ClientState {
   func awaitShard(_ shard: ShardID, then: @escaping (Result<Void, Problem>) -> Void)
   /// Throws unless the budgets cover a subscription to these filters alone.
   func checkBudget(for filters: [Filter]) throws(Problem)
+  /// Throws unless the budget for wildcards covers a live subscription to these filters.
+  func checkShapes(of filters: [Filter]) throws(Problem)
 
   /// Ends the only subscription.
   func stopReading()

@@ -27,6 +27,8 @@ public struct Problem: Error {
   public var outcome: PublishOutcome?
   /// Only for subscriptions: the filters of the request that the client may not read.
   public var refusedFilters: [Filter] = []
+  /// Only for a client that has asked to skip refused filters, if none is left.
+  public var skippedFilters: [SkippedFilter] = []
   /// Only for a body that is too large: the most bytes that it may have.
   public var sizeLimit: UInt32?
   /// Whether it is in the `RefusalLog`.
@@ -146,6 +148,20 @@ extension Problem {
       self.init(.conflict, "The shard has refused the request.")
     }
     cause = error
+  }
+}
+
+/// A filter or a topic that a subscription leaves out, because its client has asked to continue without refused ones.
+public struct SkippedFilter: Sendable {
+  /// As the client has sent it. It may not be a valid filter.
+  public let text: String
+  public let kind: Problem.Kind
+  public let detail: String
+
+  public init(_ text: String, _ kind: Problem.Kind, _ detail: String) {
+    self.text = text
+    self.kind = kind
+    self.detail = detail
   }
 }
 

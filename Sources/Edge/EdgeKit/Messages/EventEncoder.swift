@@ -4,6 +4,9 @@ public import Reading
 /// The wire format of messages, see `Registry.addFormat`.
 public struct EventFormat: Hashable, Sendable {
   package let index: UInt8
+  /// Whether the client keeps a copy of current values. It is told when that copy may be stale, see
+  /// `EventEncoder.appendStale`. Its subscription outlasts closed topics, which can still be deleted.
+  public var followsValues = false
   package private(set) var selection: MessageSelection?
 
   package init(index: UInt8) { self.index = index }
@@ -19,7 +22,11 @@ public struct EventFormat: Hashable, Sendable {
     return format
   }
 
-  package var withoutSelection: EventFormat { EventFormat(index: index) }
+  package var withoutSelection: EventFormat {
+    var format = self
+    format.selection = nil
+    return format
+  }
 
   @inline(__always) package func includes(_ record: RecordView) -> Bool { selection?.accepts(record) ?? true }
 }
@@ -75,6 +82,8 @@ public protocol EventEncoder: AnyObject {
   func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer)
   /// `positions` is where the stream continues. If nothing is appended, the client is disconnected.
   func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer)
+  /// Only for a format that `followsValues`. A current value under these filters may have changed without a message.
+  func appendStale(_ filters: [Filter], into buffer: inout ByteBuffer)
 }
 
 extension EventEncoder {
@@ -88,6 +97,10 @@ extension EventEncoder {
   public func appendHeartbeat(_ positions: [Position]?, into buffer: inout ByteBuffer) {}
 
   public func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {}
+
+  public func appendStale(_ filters: [Filter], into buffer: inout ByteBuffer) {
+    preconditionFailure("this encoder cannot be used for a format that follows values")
+  }
 }
 
 /// What a record tells its subscribers.

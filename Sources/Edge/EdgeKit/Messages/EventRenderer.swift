@@ -17,6 +17,8 @@ public final class EventRenderer {
   /// reference counts all event loops would contend for.
   private var inherited: [Offset]
   private var attempt: Int?
+  /// The current time by the clock of a record's shard. Without a clock, no time has passed.
+  package var clock: (RecordView, ShardID) -> WallTime = { record, _ in record.time }
 
   package init(cluster: ClusterID, shardMap: ShardMap) {
     self.shardMap = shardMap
@@ -121,7 +123,9 @@ public final class EventRenderer {
     if let type = kind.reservedType { return json.plainText("type") { $0.append(type) } }
     if !record.type.isEmpty { json.member("type", text: record.type) }
     if !record.contentType.isEmpty { json.member("datacontenttype", text: record.contentType) }
+    if flags.contains(.retain) { json.member("retain", true) }
     if kind == .currentValue { json.member("retained", true) }
+    if let timeToLive = remainingTimeToLive(of: record.view, shard) { json.member("ttl", timeToLive) }
     guard withData else { return }
     if flags.contains(.json) {
       json.value("data") { $0.append(compacting: payload) }
@@ -130,6 +134,14 @@ public final class EventRenderer {
     } else {
       json.member("data", text: payload)
     }
+  }
+
+  /// A text such as `29950ms`, which a publisher can send again. Nil if the message does not expire.
+  public func remainingTimeToLive(of record: RecordView, _ shard: ShardID) -> String? {
+    let whole = Int64(record.timeToLiveMilliseconds)
+    guard whole > 0 else { return nil }
+    let age = clock(record, shard).milliseconds - record.time.milliseconds
+    return "\(min(whole, max(1, whole - age)))ms"
   }
 
   /// Appends `{"topic","cursor","position","time","duplicate"}`, or `{"topic","stored","time"}` for the offset 0.

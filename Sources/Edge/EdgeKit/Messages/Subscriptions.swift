@@ -19,12 +19,15 @@ public protocol Subscriber: AnyObject {
   var otherFilters: [Filter] { get }
   /// Whether messages may be read for the client now. When that changes, call `continueReading`.
   func canRead(_ client: Client) -> Bool
+  /// Whether the subscription with this name continues although all its topics are closed.
+  func outlastsClosedTopics(_ name: String) -> Bool
 }
 
 extension Subscriber {
   public var pageEncoder: (any PageEncoder)? { nil }
   public var otherFilters: [Filter] { [] }
   public func canRead(_ client: Client) -> Bool { true }
+  public func outlastsClosedTopics(_ name: String) -> Bool { false }
 }
 
 /// The subscriptions of one `Subscriber`. No command takes longer because there are many.
@@ -190,10 +193,12 @@ public final class PollResult {
   public package(set) var isBehind = false
   /// Whether the time was up while the poll was reading. Its positions matter, even without a message.
   public package(set) var isUnfinished = false
+  /// Whether the result reaches the end of the log.
+  public package(set) var hasCaughtUp = false
   /// Whether the messages arrived while the poll was waiting.
   public package(set) var isLive = false
-  /// For the protocol, so that it renders a result once.
-  public var rendered: (cursor: Bytes, body: SharedBody)?
+  /// For the protocol, so that it renders a result once. Some clients want to be told that they have caught up.
+  public var rendered, renderedAsCaughtUp: (cursor: Bytes, body: SharedBody)?
 
   package init() {}
 }

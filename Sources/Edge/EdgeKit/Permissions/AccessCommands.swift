@@ -20,8 +20,11 @@ public protocol SignInCommands: AnyObject {
 
 /// New tokens for clients that cannot send, such as event streams.
 public protocol RenewalCommands: AnyObject {
-  /// Returns the secret number with which another client can pass on a new token, see `NodeControl.replaceToken`.
-  func expectToken(for client: Client) -> UInt64
+  func streamID(of client: Client) -> StreamID
+  /// Nil unless this event loop serves the stream.
+  func client(of stream: StreamID) -> Client?
+  /// Continues with this token as soon as it is accepted for the same user. A refused token changes nothing.
+  func replaceToken(of client: Client, by token: Bytes)
   /// Discards the stream's new token because it was refused. The client can send another.
   func discardToken(of client: Client)
 }

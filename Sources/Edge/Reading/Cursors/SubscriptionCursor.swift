@@ -77,6 +77,11 @@ extension LogReader {
       }
       self.init(filters: query.filters, subscriptionID: subscriptionID, shardCursors: shardCursors)
       wantsNewest = query.wantsNewest
+      if let end = query.knownEnd {
+        for (index, part) in shardCursors.enumerated() {
+          self.shardCursors[index].knownEnd = shardMap.offset(of: part.shard, in: end)
+        }
+      }
       if case .remainingValues(let cursor, let last) = query.start, cursor.cluster == cluster {
         for index in shardCursors.indices where shardCursors[index].shard >= last.shard {
           self.shardCursors[index].values = PendingValues(
@@ -174,23 +179,31 @@ extension LogReader {
     /// Whether nothing can follow the last page, because its topics are closed.
     public private(set) var isLast = false
     /// An edge has a cursor for each subscription, and few have any of these. So they share one pointer.
-    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?)?
+    @OnDemand private var held: (page: ReadReply.Page?, values: PendingValues?, knownEnd: Offset)?
 
     /// A page that was read and not delivered completely: the other shards do not know their start yet, or the messages
     /// are being merged.
     public internal(set) var heldPage: ReadReply.Page? {
       get { held?.page }
-      set { hold(newValue, values) }
+      set { hold(newValue, values, knownEnd) }
     }
 
     /// The current values that the client has yet to receive. They come before all messages after `offset`.
     public var values: PendingValues? {
       get { held?.values }
-      set { hold(heldPage, newValue) }
+      set { hold(heldPage, newValue, knownEnd) }
     }
 
-    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?) {
-      held = page == nil && values == nil ? nil : (page, values)
+    /// The log reached this far when the current values were read; 0 if that no longer matters. A value that was
+    /// replaced meanwhile is left out, and the feed may not have brought its replacement yet. So the client has all
+    /// values only from here on.
+    var knownEnd: Offset {
+      get { held?.knownEnd ?? .zero }
+      set { hold(heldPage, values, newValue) }
+    }
+
+    private mutating func hold(_ page: ReadReply.Page?, _ values: PendingValues?, _ knownEnd: Offset) {
+      held = page == nil && values == nil && knownEnd == .zero ? nil : (page, values, knownEnd)
       let valueBytes = values?.byteCount ?? 0
       heldBytes = UInt32(clamping: valueBytes + (page?.byteCount ?? 0))
     }
@@ -226,6 +239,7 @@ extension LogReader {
       guard page.isCurrentValues else { return }
       values = PendingValues(page, after: values?.after ?? .zero)
       isAtEnd = offset == page.committed
+      if !isAtEnd, !isLast { knownEnd = page.committed }
     }
 
     /// Moves to the end of the held page if it has no messages left. Returns whether it did.

@@ -205,9 +205,12 @@ public final class PresenceService: TopicHolder {
     scheduleTimer()
   }
 
+  /// For a client that cannot send on its connection, and has shown in another request that it is there.
+  public func noteSignOfLife(of client: Client) { clients[client.key]?.probedAt = nil }
+
   /// TCP needs minutes to notice that a client has gone, and behind a proxy it never does. So each check asks for a
-  /// sign of life, and the next one ends the connection if there was none. A client that cannot send shows that it is
-  /// there by connecting again. Returns false if no check is due.
+  /// sign of life, and the next one ends the connection if there was none. A client that cannot send answers with a
+  /// separate request, or connects again. Returns false if no check is due.
   private func runNextCheck() -> Bool {
     guard let (time, key) = checks.first, time <= edge.runningTime else { return false }
     checks.removeFirst()

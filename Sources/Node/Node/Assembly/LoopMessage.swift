@@ -67,7 +67,6 @@ enum LoopMessage: Sendable {
   indirect case passwordTurn(PasswordGate.Turn)
   /// For the first event loop: this node has become the leader of a shard.
   case announceLeadership(ShardID)
-  indirect case replaceToken(ofStream: UInt64, by: Bytes)
   /// Stop: disconnect the clients and close the shards.
   case close
 }

@@ -106,10 +106,6 @@ extension NodeLoop: NodeServices {
 
   func deliver(_ turn: PasswordGate.Turn) { send(.passwordTurn(turn), to: Int(turn.loop)) }
 
-  func replaceToken(ofStream number: UInt64, by token: Bytes) {
-    for loopIndex in 0..<plan.loopCount { send(.replaceToken(ofStream: number, by: token), to: loopIndex) }
-  }
-
   func share(_ stored: StoredAccess, restricts: Bool) {
     plan.edge.access.replace(stored, restricts: restricts)
     for loopIndex in 0..<plan.loopCount { send(.accessChanged, to: loopIndex) }

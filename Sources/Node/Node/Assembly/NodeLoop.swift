@@ -398,7 +398,6 @@ final class NodeLoop: EventLoopApplication {
     case .rulesDemandChanged: edge.lockOutClients(because: plan.missingRules)
     case .credentialsChecked(let number, let result): edge.credentialsChecked(number, result)
     case .passwordTurn(let turn): edge.beginTurn(turn)
-    case .replaceToken(let number, let token): edge.replaceToken(ofStream: number, by: token)
     case .adminCommand(let command, let name, let page):
       clusterService?.membership.runAdminCommand(command, on: name, for: page)
     case .adminResult(let ticket, let result): answer(ticket, result)

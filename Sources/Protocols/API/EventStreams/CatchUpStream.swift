@@ -89,8 +89,9 @@ final class CatchUpStream: ClientProtocol {
       sendEventsUncompressed(client)
       return becameLive()
     }
-    let cursor = client.context.renderer.text(of: client.positions(onlyKnown: false))
-    stream.sendCursor(client)
+    let positions = client.positions(onlyKnown: false)
+    let cursor = client.context.renderer.text(of: positions)
+    stream.sendCursor(positions, client)
     let notice = Notice("reconnect") { json in
       json.member("detail", "You have caught up. Connect again now, with your cursor and without catch-up=gzip.")
       json.member("cursor", text: cursor)

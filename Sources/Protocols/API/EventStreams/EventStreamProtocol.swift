@@ -6,8 +6,8 @@ internal import JSON
 internal import SSE
 public import Security
 
-/// An endless response: server-sent events or NDJSON. It keeps no state, so all clients with the same format share one
-/// object.
+/// An endless response: server-sent events or NDJSON. All clients with the same format share one object,
+/// unless they have asked for further notices.
 ///
 /// In HTTP/1.1 each message is one chunk. A shared stream consists of complete chunks, and a chunk contains nothing
 /// that is specific to one subscriber. So a client always joins or leaves it between two chunks.
@@ -22,6 +22,8 @@ public final class EventStreamProtocol: ClientProtocol {
   public let isChunked: Bool
   let isLines: Bool
   private let privilege: Permissions.Privilege?
+  /// `live` is removed when it was sent.
+  private var wanted: OptionalNotices = []
 
   /// The stream ends when the client loses the `privilege`.
   public init(_ registry: Registry, isLines: Bool = false, isChunked: Bool, for privilege: Permissions.Privilege? = nil)
@@ -30,6 +32,16 @@ public final class EventStreamProtocol: ClientProtocol {
     self.isLines = isLines
     self.isChunked = isChunked
     self.privilege = privilege
+  }
+
+  private init(like other: EventStreamProtocol, wanting wanted: OptionalNotices) {
+    (profile, isLines, isChunked, privilege) = (other.profile, other.isLines, other.isChunked, other.privilege)
+    self.wanted = wanted
+  }
+
+  /// The protocol for one client that has asked for these notices.
+  func sending(_ notices: OptionalNotices) -> EventStreamProtocol {
+    notices.isDisjoint(with: [.live, .ping]) ? self : EventStreamProtocol(like: self, wanting: notices)
   }
 
   public func receive(_ input: inout MutableRawSpan, from client: Client) -> Int { input.byteCount }
@@ -67,7 +79,9 @@ public final class EventStreamProtocol: ClientProtocol {
     case .notice(let notice): send(notice, client)
     case .signedIn(.refused): client.context.renewals.discardToken(of: client)
     case .accessExpires(let time):
-      send(.expires(at: time, stream: client.context.renewals.expectToken(for: client)), client)
+      send(.expires(at: time, stream: client.context.renewals.streamID(of: client)), client)
+    case .probe where wanted.contains(.ping):
+      send(Notice("ping") { $0.member("stream", client.context.renewals.streamID(of: client).description) }, client)
     case .silent where !client.context.isDraining:
       if !isLines {
         client.write(asChunk: isChunked) { SSEEncoder.append(retryMilliseconds: Self.renewalMilliseconds, into: &$0) }
@@ -86,26 +100,33 @@ public final class EventStreamProtocol: ClientProtocol {
   /// `StartingStream`.
   public func handle(_ event: SubscriptionEvent, _ client: Client) {
     switch event {
-    case .started: sendCursor(client)
+    case .started: sendCursor(client.positions(onlyKnown: false), client)
+    case .caughtUp where wanted.contains(.live):
+      wanted.remove(.live)
+      send(Notice("live") { _ in }, client)
     case .revoked(let filters): send(.revoked(filters.map(\.bytes)), client)
     default: client.handleByDefault(event)
     }
   }
 
   /// With an event that contains only an ID, the client can resume from a place at which it has received no message.
-  func sendCursor(_ client: Client) {
+  func sendCursor(_ positions: [Position], note: StaticString = "", _ client: Client) {
     guard !isLines else { return }
-    let positions = client.positions(onlyKnown: false)
     client.write(asChunk: isChunked) { buffer in
-      ServerSentEventEncoder.appendID(positions, client.context.renderer, into: &buffer)
+      ServerSentEventEncoder.appendID(positions, note: note, client.context.renderer, into: &buffer)
       buffer.append(UInt8(ascii: "\n"))
     }
   }
 
-  /// Tells the client a cursor that it cannot know. In NDJSON, which has no IDs, that takes a notice.
-  func announce(_ cursor: Cursor, to client: Client) {
-    if isLines { return send(Notice("started") { $0.member("cursor", cursor.description) }, client) }
-    client.write(asChunk: isChunked) { $0.append(text: "id: \(cursor)\n\n") }
+  /// The notice has the cursor as its ID, so that an `EventSource` gets either both or neither. The ID then follows
+  /// alone, for clients that take no cursor from a notice.
+  func send(_ notice: Notice, movingTo cursor: Cursor, _ client: Client) {
+    guard !isLines else { return send(notice, client) }
+    client.write(asChunk: isChunked) { buffer in
+      buffer.append(text: "id: \(cursor)\n")
+      buffer.append(event: notice)
+      buffer.append(text: "id: \(cursor)\n\n")
+    }
   }
 
   /// Sends the delay after which an SSE client should reconnect when the stream ends.
@@ -116,14 +137,6 @@ public final class EventStreamProtocol: ClientProtocol {
   }
 
   func send(_ notice: Notice, _ client: Client) {
-    client.write(asChunk: isChunked) { buffer in
-      if isLines {
-        buffer.appendObject { $0.member(notice.name, json: notice.object) }
-      } else {
-        buffer.append(text: "event: tidings.\(notice.name)\ndata: ")
-        buffer.append(notice.object)
-      }
-      buffer.append(isLines ? "\n" : "\n\n")
-    }
+    client.write(asChunk: isChunked) { isLines ? $0.append(line: notice) : $0.append(event: notice) }
   }
 }

@@ -31,9 +31,17 @@ final class JSONLineEncoder: EventEncoder {
   }
 
   func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {
-    buffer.append(asChunk: isChunked) { buffer in
-      buffer.appendObject { $0.object("gap") { $0.members(of: gap) } }
-      buffer.append("\n")
-    }
+    buffer.append(asChunk: isChunked) { $0.append(line: Notice("gap") { $0.members(of: gap) }) }
+  }
+
+  func appendStale(_ filters: [Filter], into buffer: inout ByteBuffer) {
+    buffer.append(asChunk: isChunked) { $0.append(line: .stale(filters)) }
+  }
+}
+
+extension ByteBuffer {
+  mutating func append(line notice: Notice) {
+    appendObject { $0.member(notice.name, json: notice.object) }
+    append("\n")
   }
 }

@@ -8,38 +8,55 @@ internal import SSE
 
 /// Encodes messages as server-sent events. The ID of each is the subscriber's cursor. An unstored message has none.
 final class ServerSentEventEncoder: EventEncoder {
-  let carriesCursor = true
+  enum IDs {
+    case cursors
+    /// With `AddedFilters.cursorNote`.
+    case cursorsBeforeJoin
+    /// For the start of added filters, from which no client can resume.
+    case none
+  }
+
+  let carriesCursor: Bool
   let hasHeartbeats = true
   private let renderer: EventRenderer
   /// Whether the data is the whole event as JSON, instead of the payload.
   private let isJSON: Bool
   private let isChunked: Bool
+  /// What follows the cursor in each ID.
+  private let note: StaticString
 
-  init(_ renderer: EventRenderer, isJSON: Bool, isChunked: Bool) {
+  init(_ renderer: EventRenderer, isJSON: Bool, isChunked: Bool, ids: IDs = .cursors) {
+    carriesCursor = ids != .none
+    note = ids == .cursorsBeforeJoin ? AddedFilters.cursorNote : ""
     self.renderer = renderer
     self.isJSON = isJSON
     self.isChunked = isChunked
   }
 
-  static func appendID(_ positions: [Position], _ renderer: EventRenderer, into buffer: inout ByteBuffer) {
+  static func appendID(
+    _ positions: [Position], note: StaticString, _ renderer: EventRenderer, into buffer: inout ByteBuffer
+  ) {
     buffer.append("id: ")
     renderer.appendCursor(positions, into: &buffer)
+    buffer.append(note)
     buffer.append(UInt8(ascii: "\n"))
   }
 
   /// The head begins a chunk, and the message ends it.
   @inline(__always) func appendHead(cursor: RawSpan, before length: Int, into buffer: inout ByteBuffer) {
-    let count = "id: \n".utf8.count + cursor.byteCount + length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
+    let idLength = "id: \n".utf8.count + cursor.byteCount + note.utf8CodeUnitCount
+    let count = idLength + length - HTTPChunkEncoder.chunkEnd.utf8CodeUnitCount
     if isChunked { HTTPChunkEncoder.chunkStart(count: count, into: &buffer) }
     buffer.append("id: ")
     buffer.append(cursor)
+    if note.utf8CodeUnitCount > 0 { buffer.append(note) }
     buffer.append(UInt8(ascii: "\n"))
   }
 
   func appendMessage(
     _ record: RecordSpan, _ shard: ShardID, at time: WallTime, isCurrent: Bool, into buffer: inout ByteBuffer
   ) {
-    let hasHead = !isCurrent && !record.isUnstored
+    let hasHead = carriesCursor && !isCurrent && !record.isUnstored
     buffer.append(asChunk: isChunked && !hasHead) { buffer in
       record.forEachEvent(isCurrent: isCurrent) { appendEvent($0, record, shard, into: &buffer) }
     }
@@ -99,17 +116,27 @@ final class ServerSentEventEncoder: EventEncoder {
       buffer.append(":\n")
       // The empty line must be omitted without an ID: some clients treat it as an event without data.
       guard let positions else { return }
-      Self.appendID(positions, renderer, into: &buffer)
+      Self.appendID(positions, note: note, renderer, into: &buffer)
       buffer.append(UInt8(ascii: "\n"))
     }
   }
 
   func appendGap(_ gap: SubscriptionGap, _ positions: [Position], into buffer: inout ByteBuffer) {
     buffer.append(asChunk: isChunked) { buffer in
-      Self.appendID(positions, renderer, into: &buffer)
-      buffer.append("event: tidings.gap\ndata: ")
-      buffer.appendObject { $0.members(of: gap) }
-      buffer.append("\n\n")
+      if carriesCursor { Self.appendID(positions, note: note, renderer, into: &buffer) }
+      buffer.append(event: Notice("gap") { $0.members(of: gap) })
     }
+  }
+
+  func appendStale(_ filters: [Filter], into buffer: inout ByteBuffer) {
+    buffer.append(asChunk: isChunked) { $0.append(event: .stale(filters)) }
+  }
+}
+
+extension ByteBuffer {
+  mutating func append(event notice: Notice) {
+    append(text: "event: tidings.\(notice.name)\ndata: ")
+    append(notice.object)
+    append("\n\n")
   }
 }

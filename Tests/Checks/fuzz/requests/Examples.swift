@@ -39,6 +39,7 @@ let examples = [
   ws 1 {"op":"presence","enter":["a"],"watch":["a"],"member":"m<1,0:x>","data":{"n":1}}
   http 0 GET /v1/presence?topic=a
   http 0 GET /v1/subscribers?topic=a
+  http 0 GET /v1/events?topic=a&topic=t/%23&added=a&last=2&skipRefused=true&notify=live&notify=stale
   ws 1 {"op":"unsubscribe","id":1}
   """#,
   #"""

@@ -354,7 +354,6 @@ final class FuzzedNode: EdgeHost, SocketHost, NodeServices, ShardTransport {
   func webPoster(to url: String) -> any WebPoster { preconditionFailure("the node has no plug-in that posts") }
   func database(urlFile: String) -> any Database { preconditionFailure("the node reads no database") }
   func share(_ stored: StoredAccess, restricts: Bool) {}
-  func replaceToken(ofStream number: UInt64, by token: Bytes) {}
   var passwordGate: (any SharedPasswordGate)? { nil }
   func deliver(_ turn: PasswordGate.Turn) {}
   func check(_ credentials: CredentialCheck, number: UInt32, for edge: EdgeLoopID) {}

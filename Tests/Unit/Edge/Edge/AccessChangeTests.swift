@@ -157,7 +157,7 @@ struct TokenRenewalTests {
     let other = try harness.connect(sending: request("/v1/events?topic=orders/1", eventStream, cookie))
     harness.advance(by: .seconds(40))
     #expect(text(client.received).ranges(of: "event: tidings.auth-expires\ndata: {\"at\":\"").count == 1)
-    let stream = try #require(text(client.received).firstMatch(of: /"stream":"(\d+)"/)).1
+    let stream = try #require(text(client.received).firstMatch(of: /"stream":"([^"]+)"/)).1
     _ = try fixture.status(
       post("/v1/session?stream=\(stream)", "", cookie, try fixture.bearer(user, expiresIn: seconds)))
     publishAfterExpiry()

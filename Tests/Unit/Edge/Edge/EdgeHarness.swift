@@ -268,7 +268,6 @@ final class FakeNodeServices: NodeServices {
     }
   }
   func share(_ stored: StoredAccess, restricts: Bool) { edge?.setStoredAccess(stored, restricts: restricts) }
-  func replaceToken(ofStream number: UInt64, by token: Bytes) { edge?.replaceToken(ofStream: number, by: token) }
   func warn(_ event: String, _ message: String, _ fields: KeyValuePairs<String, LogValue>) {}
   func webPoster(to url: String) -> any WebPoster { preconditionFailure("the harness has no plug-in that posts") }
   func database(urlFile: String) -> any Database { preconditionFailure("the harness reads no database") }

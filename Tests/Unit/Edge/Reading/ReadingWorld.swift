@@ -153,6 +153,8 @@ final class ReadingWorld: ReaderClient {
   func report(_ gap: SubscriptionGap) {
     if let part = gap.shardGap { gaps.append(ReadGapInShard(shard: part.shard, gap: part.gap)) }
   }
+  func reportHiddenChange(under isAffected: (Filter) -> Bool) {}
+
   func announceStart() -> Bool { reader?.hasSubscriptions == true && reader?.announceStarts() != [] }
   func continueReading() {}
 }

@@ -159,6 +159,8 @@ final class SplittingWorld: ReaderClient {
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool { false }
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool { true }
   func report(_ gap: SubscriptionGap) { gaps.append(gap) }
+  func reportHiddenChange(under isAffected: (Filter) -> Bool) {}
+
   func announceStart() -> Bool { reader.hasSubscriptions && !reader.announceStarts().isEmpty }
   func continueReading() {}
 }

@@ -65,7 +65,7 @@ extension Connection {
   /// `Subscriptions.continueWithAllowedTopics` for the only subscription of a client.
   func continueWithAllowedTopics() -> Bool {
     edge.reading.readIndividually(self)
-    guard let old = reader, let format = old.format else { return false }
+    guard let old = reader, case .subscribe(let format) = old.goal else { return false }
     let lost = old.filters.filter { !allows(.subscribe, $0.bytes) }
     guard old.storedCursor == nil || lost.isEmpty, old.cursors.canContinue(without: lost) else { return false }
     sendNewest(old)

@@ -217,6 +217,7 @@ final class Fanout {
   func deliver(_ record: RecordView, _ shard: ShardID, now: Instant, wallTime: WallTime) {
     let wallTime = time(of: record, shard, now: now, wallTime: wallTime)
     if record.isSilent {
+      if record.hidesChange(at: wallTime) { reportHiddenChange(by: record, shard) }
       if TopicChange(record)?.effect == .delete {
         feeds[shard.index].deleteMessages(of: record.topic, upTo: record.previous)
         hasDeletions = true
@@ -237,6 +238,7 @@ final class Fanout {
     // The message expired on its way.
     if record.isExpired(at: wallTime) {
       if let closed { recheckMembers(of: closed) }
+      if record.hidesChange(at: wallTime) { reportHiddenChange(by: record, shard) }
       return feeds[shard.index].advance(to: record.offset)
     }
     if !publishers.isEmpty { detachPublisher(of: record) }
@@ -365,14 +367,50 @@ final class Fanout {
 
   @inline(__always) private func noteAppended(_ record: RecordView, to audience: Audience, _ rendered: RenderedMessages)
   {
-    if audience.hasWaiters, !audience.hasResponsesDue {
-      audience.hasResponsesDue = true
-      audiencesToAnswer.append(audience.index)
-    }
+    answerWaitersSoon(of: audience)
     rendered.transport.deliveries += audience.members.count
     rendered.transport.payloadBytes += record.payload.count * audience.members.count
     if audience.stream.oldestUnsent == nil { audience.stream.oldestUnsent = record.time }
     if observer != nil { observe(record, in: audience) }
+  }
+
+  @inline(__always) private func answerWaitersSoon(of audience: Audience) {
+    guard audience.hasWaiters, !audience.hasResponsesDue else { return }
+    audience.hasResponsesDue = true
+    audiencesToAnswer.append(audience.index)
+  }
+
+  /// Call this before the feed advances to the record.
+  @inline(never) private func reportHiddenChange(by record: RecordView, _ shard: ShardID) {
+    var found: [UInt32] = []
+    trie.match(record.topic, into: &found)
+    for index in found.distinct {
+      guard let audience = audiences[Int(index)] else { continue }
+      appendStale(to: audience, shard, at: record.offset) { $0.matches(record.topic) }
+    }
+  }
+
+  /// A feed has missed a change, and its shard does not say of which topic.
+  func reportHiddenChange(in shard: ShardID) {
+    for case let audience? in audiences where audience.shardIndices[shard.index] >= 0 {
+      appendStale(to: audience, shard, at: feeds[shard.index].upTo) { shardMap.overlaps($0, shard) }
+    }
+  }
+
+  /// This is for the members and waiters. The audience's readers meet the change in the recent pushes, or in a page.
+  private func appendStale(to audience: Audience, _ shard: ShardID, at offset: Offset, for isAffected: (Filter) -> Bool)
+  {
+    guard audience.format.followsValues, !audience.members.isEmpty || audience.hasWaiters else { return }
+    let rendered = self[audience.format]
+    let cursor = cursor(of: audience)
+    if audience.stream.isEmpty { audience.stream.begin(shards: cursor.count, arena: &rendered.arena) { cursor[$0] } }
+    scratch.removeAll()
+    let filters = audience.own.map { Array($0.all) } ?? audience.filters
+    rendered.encoder.appendStale(filters.filter(isAffected), into: &scratch)
+    audience.stream.append(scratch.withUnsafeBytes { rendered.arena.store($0) }, arena: &rendered.arena)
+    audience.stream.mark(shard: Int(audience.shardIndices[shard.index]), offset: offset)
+    answerWaitersSoon(of: audience)
+    markDirty(audience)
   }
 
   @inline(never) private func observe(_ record: RecordView, in audience: Audience) {

@@ -26,6 +26,27 @@ extension Connection {
     edge.reading.start(reader, on: self, format: format)
   }
 
+  func replay(_ query: ReadQuery, as format: EventFormat, maximumBytes: Int, then: @escaping ([Position]) -> Void)
+    throws(Problem)
+  {
+    guard readingState == .nothing else { throw Problem(.conflict, "This connection has a subscription.") }
+    try requireAccess(to: query.filters)
+    try edge.check(query.start)
+    let replay = Replay(format, maximumBytes: maximumBytes, then: then)
+    let reader = Reader(goal: .replay(replay), cursors: [edge.makeCursor(for: query)])
+    reader.hasAnnouncedStart = true
+    reader.hasOutput = true
+    reader.end = query.end
+    wantsNewest = query.wantsNewest
+    edge.reading.start(reader, on: self, format: nil)
+  }
+
+  func finish(_ replay: Replay, _ reader: Reader) {
+    sendNewest(reader)
+    stopReading()
+    replay.then(reader.positions)
+  }
+
   func findStart(of query: ReadQuery, then: @escaping (Result<SubscriptionStart, Problem>) -> Void) {
     do { try edge.check(query.start) } catch { return then(.failure(error)) }
     if let cursor = query.start.cursor, cursor.cluster == cluster, edge.isAwaited(cursor.newestShard) {
@@ -160,11 +181,20 @@ extension Connection: ReaderClient {
 
   func deliver(_ record: RecordView, _ cursors: LogReader.AlignedCursors) -> Bool {
     guard let reader else { return false }
+    if isBeyondEnd(record, cursors.shard, of: reader) { return true }
+    if reader.replay?.admit(record) == false {
+      reader.noteResponse(hasRoom: false)
+      return false
+    }
     // Polls and `wantsNewest` collect messages first, so they apply the selection here. Otherwise `append` applies it.
     if reader.poll != nil || wantsNewest, (reader.poll?.format ?? reader.format)?.includes(record) == false {
       return true
     }
     return mayHaveWaiting ? deliverAmongWaiting(record, cursors, reader) : deliverNow(record, cursors, reader)
+  }
+
+  @inline(__always) private func isBeyondEnd(_ record: RecordView, _ shard: ShardID, of reader: Reader) -> Bool {
+    reader.end.map { record.offset > edge.shardMap.offset(of: shard, in: $0) } ?? false
   }
 
   @inline(__always) func deliverNow(_ record: RecordView, _ cursors: LogReader.AlignedCursors, _ reader: Reader) -> Bool
@@ -176,7 +206,7 @@ extension Connection: ReaderClient {
 
   func deliverAll(_ records: UnsafeRawBufferPointer, _ cursors: LogReader.AlignedCursors) -> Bool {
     // A selection can take too long for a whole page.
-    !mayHaveWaiting && reader?.format?.selection == nil && append(records, cursors)
+    !mayHaveWaiting && reader?.format?.selection == nil && reader?.end == nil && append(records, cursors)
   }
 
   /// While a client catches up, it gets the same messages as its audience, in its own output.
@@ -238,6 +268,7 @@ extension Connection: ReaderClient {
   /// A current value has no position in the log, so a stream that breaks here starts again from the beginning.
   func deliverCurrent(_ record: RecordView, _ shard: ShardID) -> Bool {
     guard let reader else { return false }
+    if isBeyondEnd(record, shard, of: reader) { return true }
     sendNewest(reader)
     if let poll = reader.poll { return edge.polls.add(record, shard, isCurrent: true, to: poll, reader, self) }
     guard let format = reader.format, !deliversItself else {
@@ -273,13 +304,25 @@ extension Connection: ReaderClient {
     if output.own.count == before { closeWhenSent() }
   }
 
+  func reportHiddenChange(under isAffected: (Filter) -> Bool) {
+    guard let reader, let format = reader.poll?.format ?? reader.format, format.followsValues else { return }
+    let filters = reader.filters.filter(isAffected).distinct
+    let encoder = edge.fanout[format].encoder
+    if let poll = reader.poll { return encoder.appendStale(filters, into: &poll.result.events) }
+    beginOutput(of: reader)
+    write { encoder.appendStale(filters, into: &$0) }
+  }
+
+  /// Whether no message can follow, so that the only subscription of the client ends.
+  func isFinished(_ reader: Reader) -> Bool { !reader.followsValues && edge.fanout.areClosed(reader.filters) }
+
   func announceStart() -> Bool {
     guard let reader, reader.format != nil else { return false }
     guard reader.hasSubscriptions else {
       reportOnlyStart(of: reader)
       guard !reader.hasAnnouncedStart, reader.isResolved else { return false }
       // If all topics are closed and nothing was sent, no message can follow, so the client needs no start position.
-      guard reader.hasOutput || !edge.fanout.areClosed(reader.filters) else { return false }
+      guard reader.hasOutput || !isFinished(reader) else { return false }
       reader.hasAnnouncedStart = true
       beginOutput(of: reader)
       sendNewest(reader)
@@ -336,7 +379,7 @@ extension Connection: ReaderClient {
     if reader.format == .individual {
       report(.caughtUp)
       if self.reader === reader { edge.reading.park(reader, self) }
-    } else if !edge.fanout.areClosed(reader.filters) {
+    } else if !isFinished(reader) {
       beginOutput(of: reader)
       if traits.contains(.encodesOutput) { session.finishEncoding(self) }
       guard self.reader === reader else { return }

@@ -40,7 +40,9 @@ final class Poll {
   func collectExcerpt() { excerpt.take()?.append(to: result) }
 
   /// Call this when the result has no message and no gap.
-  fileprivate func dropEmptyResult() { if collected?.isBehind == false { collected = nil } }
+  fileprivate func dropEmptyResult() {
+    if collected?.isBehind == false { collected = nil } else { collected?.hasCaughtUp = false }
+  }
 
   var hasMessages: Bool { excerpt != nil || collected?.count ?? 0 > 0 }
 
@@ -102,9 +104,9 @@ final class PollService: EdgeService, PollCommands {
     let poll = Poll(request, at: edge.now, then: then)
     if poll.waits { try connection.checkShapes(of: request.query.filters) }
     connection.wantsNewest = request.query.wantsNewest
-    edge.reading.start(
-      Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)]), on: connection,
-      format: poll.waits ? poll.format : nil)
+    let reader = Reader(goal: .poll(poll), cursors: [edge.makeCursor(for: request.query)])
+    reader.end = request.query.end
+    edge.reading.start(reader, on: connection, format: poll.waits ? poll.format : nil)
   }
 
   /// Returns false if the result is full. Current values are limited only by their size.
@@ -134,10 +136,12 @@ final class PollService: EdgeService, PollCommands {
 
   func caughtUp(_ poll: Poll, _ reader: Reader, _ connection: Connection) {
     let result = poll.result
+    result.hasCaughtUp = true
     result.hasEnded =
-      poll.waits ? fanout.areClosed(reader.filters) : reader.cursors[0].shardCursors.allSatisfy(\.isLast)
+      poll.waits
+      ? connection.isFinished(reader) : !reader.followsValues && reader.cursors[0].shardCursors.allSatisfy(\.isLast)
     // The rules may have changed since the request was checked.
-    guard result.count == 0, result.gap == nil, !result.hasEnded, let audience = reader.audience,
+    guard result.count == 0, result.events.isEmpty, result.gap == nil, !result.hasEnded, let audience = reader.audience,
       let deadline = poll.deadline, deadline > now, !edge.isDraining, !connection.peerHasShutDown,
       connection.usesOnlyAllowedTopics
     else { return finish(poll, reader, connection) }
@@ -192,6 +196,7 @@ final class PollService: EdgeService, PollCommands {
       let reader = stopWaiting(connection), let poll = reader.poll
     else { return }
     moveToFeeds(reader)
+    poll.result.hasCaughtUp = true
     finish(poll, reader, connection)
   }
 
@@ -298,7 +303,8 @@ final class PollService: EdgeService, PollCommands {
     }
     result.count = audience.stream.messages(from: position)
     result.positions = zip(audience.shards, fanout.cursor(of: audience)).map { Position($0, $1) }
-    result.hasEnded = fanout.areClosed(audience.filters)
+    result.hasEnded = !audience.format.followsValues && fanout.areClosed(audience.filters)
+    result.hasCaughtUp = true
     result.hasSelectionEnded = audience.hasSelectionEnded
     result.isLive = true
     return result

@@ -243,6 +243,7 @@ final class PushService: EdgeService {
     case .failed: break
     case .page(let push):
       counters.reads += 1
+      if case .success(let page) = reply.result, page.hidesChange { fanout.reportHiddenChange(in: reply.shard) }
       fanout.hasDeletions = true
       waiting.insert((.missed(push), 0), at: 0)
     case .expired:

@@ -11,6 +11,8 @@ final class Reader: LogReader {
     case subscribe(EventFormat)
     /// Collect the messages for one response.
     case poll(Poll)
+    /// Write the messages up to the end of the log, and then stop.
+    case replay(Replay)
   }
 
   /// How the reader relates to its audience, and so what wakes it.
@@ -20,7 +22,7 @@ final class Reader: LogReader {
   ///                  └─▶ the client joins the stream, or gets its response
   /// ```
   enum Place {
-    /// A poll that does not wait has no audience. Only its pages wake it.
+    /// A replay, and a poll that does not wait, have no audience. Only their pages wake them.
     case alone
     /// It gets an audience with this format at the end of the turn.
     case joining(EventFormat)
@@ -53,6 +55,8 @@ final class Reader: LogReader {
   /// Whether `Registry.subscriptionChanged` has yet to hear where the only subscription of the client starts.
   var hasUnreportedStart = false
   var newest: NewestMessages?
+  /// See `ReadQuery.end`.
+  @OnDemand var end: Cursor?
 
   init(goal: Goal, cursors: [SubscriptionCursor]) {
     self.goal = goal
@@ -70,7 +74,18 @@ final class Reader: LogReader {
     }
   }
 
-  var format: EventFormat? { if case .subscribe(let format) = goal { format } else { nil } }
+  /// The format in which the reader writes to the client's output. Nil for a poll.
+  var format: EventFormat? {
+    switch goal {
+    case .subscribe(let format): format
+    case .replay(let replay): replay.format
+    case .poll: nil
+    }
+  }
+
+  var replay: Replay? { if case .replay(let replay) = goal { replay } else { nil } }
+
+  var followsValues: Bool { (poll?.format ?? format)?.followsValues == true }
 
   var poll: Poll? { if case .poll(let poll) = goal { poll } else { nil } }
 
@@ -79,4 +94,24 @@ final class Reader: LogReader {
   var receivesUnstored: Bool { format.map { $0 != .individual || hasSubscriptions } ?? poll?.receivesUnstored ?? false }
 
   var positions: [Position] { zip(shards, offsets(of: shards)).map { Position($0, $1) } }
+}
+
+/// See `Client.replay`.
+final class Replay {
+  let format: EventFormat
+  let then: ([Position]) -> Void
+  private var remainingBytes: Int
+
+  init(_ format: EventFormat, maximumBytes: Int, then: @escaping ([Position]) -> Void) {
+    self.format = format
+    self.then = then
+    remainingBytes = maximumBytes
+  }
+
+  /// Counts a message, and returns false if earlier ones have used up the limit.
+  func admit(_ record: RecordView) -> Bool {
+    guard remainingBytes > 0 else { return false }
+    remainingBytes -= record.length
+    return true
+  }
 }

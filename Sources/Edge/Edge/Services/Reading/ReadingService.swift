@@ -148,7 +148,9 @@ extension ReadingService {
     switch outcome {
     case .waiting: suspend(reader, of: connection)
     case .awaitsSplit: awaitSplit(for: reader, connection)
-    case .responseFull: if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
+    case .responseFull:
+      if let poll = reader.poll { edge.polls.finish(poll, reader, connection) }
+      if let replay = reader.replay { connection.finish(replay, reader) }
     case .caughtUp: finishCatchingUp(reader, of: connection)
     }
   }
@@ -194,6 +196,8 @@ extension ReadingService {
     connection.dropsUnstored = false
     if let poll = reader.poll {
       edge.polls.caughtUp(poll, reader, connection)
+    } else if let replay = reader.replay {
+      connection.finish(replay, reader)
     } else if reader.audience?.isBarred == true {
       waitForFeed(reader, connection)
     } else if let subscriptions = connection.subscriptionSet {
@@ -205,7 +209,7 @@ extension ReadingService {
 
   func fail(_ reader: Reader, _ error: ShardError, _ connection: Connection) {
     switch reader.goal {
-    case .subscribe: connection.report(.failed(error))
+    case .subscribe, .replay: connection.report(.failed(error))
     case .poll(let poll): edge.polls.finish(poll, reader, connection, error: error)
     }
   }

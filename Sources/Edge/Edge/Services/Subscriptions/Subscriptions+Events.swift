@@ -35,6 +35,7 @@ extension Subscriptions {
       }
     }
     let ended = candidates.filter { edge.fanout.areClosed($0.filters) }.map(\.name).distinct
+      .filter { !subscriber.outlastsClosedTopics($0) }
     guard !ended.isEmpty else { return }
     edge.storedCursors.acknowledgeWritten(connection)
     remove(ended)

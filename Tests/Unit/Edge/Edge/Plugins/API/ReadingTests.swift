@@ -36,6 +36,25 @@ struct ReadingTests {
     #expect(harness.shards.map(\.reads) == reads)
   }
 
+  @Test("An added filter's start follows the missed messages, and only the cursor after it covers both filters")
+  func addedFilter() throws {
+    let harness = try EdgeHarness()
+    let (kept, added) = (harness.topic(in: 0), harness.topic(in: 1))
+    let cursor = harness.cursor([harness.publish(kept, "seen")])
+    harness.publish(added, "too old")
+    harness.publish(added, "last")
+    harness.publish(kept, "missed")
+    let target = "/v1/events?topic=\(kept)&topic=\(added)&added=\(added)&last=1&notify=live&cursor=\(cursor)"
+    let client = try harness.connect(sending: request(target, eventStream))
+    harness.publish(added, "new")
+    let events = client.events()
+    #expect(
+      events.map { $0.type.hasPrefix("tidings.") ? $0.type : $0.data } == [
+        "missed", "tidings.starting", "last", "tidings.started", "tidings.live", "new",
+      ])
+    #expect(events.map { $0.id.hasSuffix("~adding:1") } == [true, true, true, false, false, false])
+  }
+
   @Test("Overlapping filters deliver a message once")
   func overlap() throws {
     let harness = try EdgeHarness()

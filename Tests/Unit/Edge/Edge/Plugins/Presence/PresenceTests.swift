@@ -217,6 +217,25 @@ struct PresenceTests {
     }
   }
 
+  @Test("A stream's member stays while its own user answers the pings", arguments: ["ann", "bob"])
+  func answeredPings(sender: String) throws {
+    let fixture = try AccessFixture("users subscribe r")
+    let harness = fixture.harness
+    let client = try harness.connect(
+      sending: request("/v1/events?enter=r&presence=r&notify=ping", eventStream, try fixture.bearer("ann")))
+    var statuses: Set<Int?> = []
+    for _ in 0..<4 {
+      harness.advance(by: harness.edge.settings.heartbeat + .milliseconds(200))
+      for ping in client.events().filter({ $0.type == "tidings.ping" }).suffix(1) {
+        statuses.insert(try fixture.status(post("/v1/alive", ping.data, try fixture.bearer(sender))))
+      }
+    }
+    let stays = sender == "ann"
+    #expect(statuses == [stays ? 204 : 404])
+    #expect(client.hasEnded != stays)
+    #expect(harness.shard(of: "r").presentMembers == (stays ? 1 : 0))
+  }
+
   @Test("A stream that is due for its renewal while the node drains is not told to connect again at once")
   func renewalWhileDraining() throws {
     let harness = try EdgeHarness()

@@ -1,0 +1,181 @@
+"""What a client needs to keep a copy of current values, and to change one with compare-and-set."""
+
+import contextlib
+import itertools
+import json
+import time
+import urllib.parse
+
+import pytest
+
+from harness.node import Node, until
+from harness.splitting import split
+from harness.sse import LINES, HTTPStream, SSEStream
+from harness.websocket import WebSocket
+
+
+@pytest.fixture(scope="module")
+def node():
+    with Node(shards=2) as node:
+        yield node
+
+
+def by_sse(node, parameters):
+    with SSEStream(node.port, "/v1/events", method="POST", body=json.dumps(parameters | {"format": "json"})) as stream:
+        while True:
+            name, data = stream.kind_and_data()
+            event = json.loads(data)
+            yield "event" if "topic" in event else name.removeprefix("tidings."), event
+
+
+def by_ndjson(node, parameters):
+    with HTTPStream(node.port, "/v1/events", LINES, method="POST", body=json.dumps(parameters)) as stream:
+        for event in map(json.loads, stream.lines()):
+            yield ("event", event) if "topic" in event else next(iter(event.items()))
+
+
+def by_websocket(node, parameters):
+    with contextlib.closing(WebSocket(node.port)) as socket:
+        socket.send({"op": "subscribe", "id": 1} | parameters)
+        socket.message("subscribed")
+        while True:
+            event = socket.message()
+            yield event["op"], event
+
+
+def by_poll(node, parameters):
+    while True:
+        status, _, body = node.request("POST", "/v1/events", json.dumps(parameters), timeout=40)
+        assert status == 200, body
+        page = json.loads(body)
+        if "gap" in page:
+            yield "gap", page["gap"]
+        for event in page["events"]:
+            yield "event" if "topic" in event else "stale", event
+        if page.get("live") and "wait" not in parameters:
+            yield "live", {}
+            parameters = parameters | {"wait": 30}
+        parameters = parameters | {"cursor": page["cursor"]}
+
+
+TRANSPORTS = {"sse": by_sse, "ndjson": by_ndjson, "websocket": by_websocket, "poll": by_poll}
+
+
+def follow(node, transport, topic, **start):
+    """Yields the name and the object of each event and notice."""
+    parameters = {"topics": [topic], "notify": ["live", "stale"], **(start or {"retained": True})}
+    return contextlib.closing(TRANSPORTS[transport](node, parameters))
+
+
+def until_live(notices):
+    return list(itertools.takewhile(lambda notice: notice[0] != "live", notices))
+
+
+def put(node, topic, text, ttl=None):
+    return node.publish(topic, text, {"Tidings-TTL": ttl} if ttl else None, method="PUT")
+
+
+def delete(node, topic, _):
+    assert node.request("DELETE", f"/v1/streams/{topic}?force=true")[0] == 204
+
+
+def remove(node, topic, position):
+    assert (
+        node.request("DELETE", f"/v1/history?{urllib.parse.urlencode({'topic': topic, 'position': position})}")[0]
+        == 204
+    )
+
+
+def replace_briefly(node, topic, _):
+    put(node, topic, "brief", "1ms")
+    until(lambda: node.get(f"/v1/topics/{topic}")[0] == 404)
+
+
+def end_of(node, topic):
+    return node.json(f"/v1/events?topic={topic}")["cursor"]
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+def test_events_say_what_sets_a_value_and_for_how_long(node, transport):
+    began = time.monotonic()
+    put(node, f"{transport}/lots/1", "old", "1h")
+    with follow(node, transport, f"{transport}/lots/+") as notices:
+        [(_, value)] = until_live(notices)
+        passed = 3_600_000 - int(value["ttl"].removesuffix("ms"))
+        assert (value["retain"], value["retained"], 0 < passed <= (time.monotonic() - began) * 1000 + 5) == (True,) * 3
+        put(node, f"{transport}/lots/1", "new")
+        node.publish(f"{transport}/lots/1", "a remark")
+        marks = [{"retain", "retained", "ttl"} & set(next(notices)[1]) for _ in range(2)]
+        assert marks == [{"retain"}, set()]
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+@pytest.mark.parametrize("change", [delete, remove])
+def test_a_live_subscriber_hears_when_the_value_of_a_closed_topic_goes(node, transport, change):
+    topic = f"{transport}/closed/{change.__name__}"
+    position = put(node, topic, "final")["position"]
+    node.publish(topic, "", {"Tidings-Close": "true"})
+    with follow(node, transport, topic) as notices:
+        assert until_live(notices)[0][1]["data"] == "final"
+        change(node, topic, position)
+        name, notice = next(notices)
+        assert (name, notice["topics"]) == ("stale", [topic])
+
+
+@pytest.mark.parametrize("transport", TRANSPORTS)
+@pytest.mark.parametrize("change", [delete, remove, replace_briefly])
+def test_a_subscriber_that_was_offline_hears_of_it_too(node, transport, change):
+    group = f"offline-{transport}-{change.__name__}"
+    position = put(node, f"{group}/1", "seen")["position"]
+    cursor = end_of(node, "%23")
+    change(node, f"{group}/1", position)
+    with follow(node, transport, f"{group}/+", cursor=cursor) as notices:
+        assert [notice["topics"] for name, notice in until_live(notices) if name == "stale"][:1] == [[f"{group}/+"]]
+    for topic, start in ((f"other-{group}/+", cursor), (f"{group}/+", end_of(node, "%23"))):
+        with follow(node, transport, topic, cursor=start) as notices:
+            assert until_live(notices) == []
+
+
+def test_other_subscribers_get_no_notice(node):
+    put(node, "plain/1", "seen")
+    with SSEStream(node.port, "topic=plain/%2B") as stream, follow(node, "sse", "plain/+") as notices:
+        stream.wait_for_start()
+        until_live(notices)
+        delete(node, "plain/1", None)
+        node.publish("plain/1", "next")
+        assert (next(notices)[0], stream.kind_and_data()) == ("stale", ("message", "next"))
+
+
+def test_a_value_that_is_renewed_before_it_expires_causes_no_reload(node):
+    cursor = put(node, "pulse/1", "1", "1h")["cursor"]
+    put(node, "pulse/1", "2", "1h")
+    with follow(node, "poll", "pulse/1", cursor=cursor) as notices:
+        assert [name for name, _ in until_live(notices)] == ["event"]
+
+
+def test_a_deletion_is_remembered_through_a_split_and_a_restart():
+    with Node() as node:
+        cursors = {f"lots/{number}": put(node, f"lots/{number}", "seen")["cursor"] for number in range(4)}
+        for topic in cursors:
+            delete(node, topic, None)
+        split(node, to=2)
+        node.terminate()
+        node.start()
+        for topic, cursor in cursors.items():
+            with follow(node, "poll", topic, cursor=cursor) as notices:
+                assert "stale" in dict(until_live(notices))
+
+
+def test_a_read_returns_the_version_that_a_conditional_write_needs(node):
+    path = "/v1/topics/counter"
+    steps = [
+        (lambda: None, 404),
+        (lambda: node.publish("counter", "not retained"), 200),
+        (lambda: node.request("DELETE", path), 404),
+        (lambda: delete(node, "counter", None), 404),
+    ]
+    for step, expected in steps:
+        step()
+        status, headers, _ = node.get(path)
+        condition = {"If-Match": headers["Tidings-Head"]}
+        assert [status, *(node.request("PUT", path, "1", condition)[0] for _ in range(2))] == [expected, 200, 412]
