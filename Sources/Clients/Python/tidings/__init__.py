@@ -2,6 +2,7 @@
 
 from ._blocking import Client, Subscription
 from ._client import AsyncClient
+from ._drafts import Published
 from ._errors import (
     AddressError,
     AuthenticationError,
@@ -9,14 +10,15 @@ from ._errors import (
     ForbiddenError,
     InvalidRequestError,
     LimitError,
+    NotSentError,
     PositionGoneError,
+    QueueFullError,
     RunTakenError,
     TidingsError,
     TopicClosedError,
     UnavailableError,
 )
 from ._messages import Gap, Message
-from ._publishing import Published
 from ._runs import Piece, Run, RunError
 from ._subscription import AsyncSubscription
 from ._tokens import create_grant, create_token
@@ -40,10 +42,12 @@ __all__ = [
     "LimitError",
     "Member",
     "Message",
+    "NotSentError",
     "Piece",
     "PositionGoneError",
     "Presence",
     "Published",
+    "QueueFullError",
     "Relayed",
     "Run",
     "RunError",

@@ -3,6 +3,7 @@
 import asyncio
 import concurrent.futures
 import inspect
+import logging
 import os
 import threading
 from collections.abc import Callable, Coroutine
@@ -69,6 +70,43 @@ def block_to_the_end(coroutine: Coroutine[Any, Any, None]) -> None:
 def in_background(coroutine: Coroutine[Any, Any, T]) -> asyncio.Future[T]:
     """Runs a coroutine on the background loop, for a caller on another loop."""
     return asyncio.wrap_future(asyncio.run_coroutine_threadsafe(coroutine, background_loop()))
+
+
+class _ThreadFuture(concurrent.futures.Future[T]):
+    """Logs an error that nobody has looked at, as the futures of asyncio do."""
+
+    def __init__(self, source: asyncio.Future[T]) -> None:
+        super().__init__()
+        self._unseen: BaseException | None = None
+        source.add_done_callback(self._copy)
+        self.add_done_callback(lambda own: own.cancelled() and source.get_loop().call_soon_threadsafe(source.cancel))
+
+    def _copy(self, source: asyncio.Future[T]) -> None:
+        if source.cancelled() or not self.set_running_or_notify_cancel():
+            return
+        if error := source.exception():
+            self._unseen = error
+            self.set_exception(error)
+        else:
+            self.set_result(source.result())
+
+    def exception(self, timeout: float | None = None) -> BaseException | None:
+        error = super().exception(timeout)
+        self._unseen = None
+        return error
+
+    def result(self, timeout: float | None = None) -> T:
+        self.exception(timeout)
+        return super().result()
+
+    def __del__(self) -> None:
+        if self._unseen:
+            logging.getLogger("tidings").error("A call has failed, and nobody has read its result: %s", self._unseen)
+
+
+def for_threads(future: asyncio.Future[T]) -> concurrent.futures.Future[T]:
+    """Returns a future that other threads can wait for and cancel. Call this on the loop of `future`."""
+    return _ThreadFuture(future)
 
 
 def bound_to(loop: asyncio.AbstractEventLoop, function: Any) -> Any:

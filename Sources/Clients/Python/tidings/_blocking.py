@@ -1,5 +1,6 @@
 """The client for plain code. It runs an `AsyncClient` on a background thread."""
 
+import concurrent.futures
 import contextlib
 import datetime
 import functools
@@ -7,12 +8,13 @@ import os
 import ssl
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Unpack
 
-from ._background import block_on, block_to_the_end
+from ._background import block_on, block_to_the_end, for_threads
 from ._client import AsyncClient
+from ._drafts import Published, PublishOptions
 from ._following import RELOAD_PAUSE, PlainLoad, as_change, load_on_this_thread
 from ._messages import Gap, Message
-from ._publishing import Published
 from ._runs import START_WITHIN, Run
 from ._subscription import AsyncSubscription, OnRefused
 from ._transport import OnRetry
@@ -89,43 +91,19 @@ class Client:
         """Closes the connections. See `AsyncClient.aclose`."""
         block_on(self._client.aclose())
 
-    def publish(
-        self,
-        topic: str,
-        data: object,
-        *,
-        type: str | None = None,
-        content_type: str | None = None,
-        key: str | None = None,
-        ttl: float | None = None,
-        retain: bool = False,
-        if_match: str | None = None,
-        close: bool = False,
-        lease: float | None = None,
-        stored: bool = True,
-        properties: Mapping[str, str | Sequence[str]] | None = None,
-        response_topic: str | None = None,
-        correlation_data: bytes | None = None,
-    ) -> Published:
+    def publish(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> Published:
         """Publishes a message, and returns when it is on disk. See `AsyncClient.publish`."""
-        return block_on(
-            self._client.publish(
-                topic,
-                data,
-                type=type,
-                content_type=content_type,
-                key=key,
-                ttl=ttl,
-                retain=retain,
-                if_match=if_match,
-                close=close,
-                lease=lease,
-                stored=stored,
-                properties=properties,
-                response_topic=response_topic,
-                correlation_data=correlation_data,
-            )
-        )
+        return block_on(self._client.publish(topic, data, **options))
+
+    def enqueue(
+        self, topic: str, data: object, **options: Unpack[PublishOptions]
+    ) -> concurrent.futures.Future[Published]:
+        """Queues a message, and returns a future for its result. See `AsyncClient.enqueue`."""
+
+        async def enqueue() -> concurrent.futures.Future[Published]:
+            return for_threads(self._client.enqueue(topic, data, **options))
+
+        return block_on(enqueue())
 
     def subscribe(
         self,

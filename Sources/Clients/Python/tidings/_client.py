@@ -15,15 +15,17 @@ from collections.abc import (
     Mapping,
     Sequence,
 )
+from typing import Unpack
 
 from ._background import bound_to, in_background
 from ._callbacks import OnOwnThread
+from ._drafts import Encoded, Published, PublishOptions, draft_of
 from ._following import LOAD_TIMEOUT, RELOAD_PAUSE, as_change, subscribe_after_load
 from ._grants import Grants
 from ._history import delete_topic, read_history, remove_message
 from ._messages import Message
 from ._polling import Poller
-from ._publishing import Draft, Properties, Published, Publisher, new_key
+from ._publishing import Publisher
 from ._runs import START_WITHIN, Run, read_run
 from ._subscription import AsyncSubscription, OnRefused
 from ._tokens import Token, as_list, name_of
@@ -73,6 +75,7 @@ class AsyncClient:
 
     async def aclose(self) -> None:
         """Closes the connections. Unfinished runs first tell their readers that they have failed. Calls in progress raise `TidingsError`.
+        So wait for the results of `enqueue` first.
 
         Workers first finish their running jobs, so do not wait for this call in a handler.
         """
@@ -81,52 +84,29 @@ class AsyncClient:
             if self._writers:
                 await in_background(self._writers.close())
         finally:
+            self._publisher.close()
             await self._transport.close()
 
-    async def publish(
-        self,
-        topic: str,
-        data: object,
-        *,
-        type: str | None = None,
-        content_type: str | None = None,
-        key: str | None = None,
-        ttl: float | None = None,
-        retain: bool = False,
-        if_match: str | None = None,
-        close: bool = False,
-        lease: float | None = None,
-        stored: bool = True,
-        properties: Mapping[str, str | Sequence[str]] | None = None,
-        response_topic: str | None = None,
-        correlation_data: bytes | None = None,
-    ) -> Published:
+    async def publish(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> Published:
         """Publishes text, bytes, or any other value as JSON, and returns when the message is on disk.
 
         All attempts use one idempotency key, so the message is stored once. `ttl` is in seconds. `retain` makes the message the topic's
         current value. `if_match` is the position that the topic's newest message must have, or "0" for none. `close` makes this the
         topic's last message; with empty text and no type, it only closes the topic. With `lease`, the node closes the topic as `failed`
         after that many seconds without a message or a renewal; with empty text and no type, this only renews the lease.
-        With `stored=False`, the message only reaches subscribers that are waiting now, and a repeated attempt can deliver it twice.
+        With `stored=False`, the message only reaches subscribers that are waiting now. It is sent once, or `dropped`.
         `close` and `lease` need the permission `manage`.
         Subscribers on every transport get `properties` (such as `traceparent`), `response_topic` and `correlation_data`.
         With OpenTelemetry, the message has the `traceparent` of the current span, unless you pass one.
         """
-        draft = Draft(
-            topic,
-            data,
-            type=type,
-            content_type=content_type,
-            key=new_key() if key is None else key,
-            ttl=ttl,
-            retain=retain,
-            if_match=if_match,
-            close=close,
-            lease=lease,
-            stored=stored,
-            properties=Properties(properties or {}, response_topic, correlation_data),
-        )
-        return await self._publisher.publish(draft)
+        return await self._publisher.publish(draft_of(topic, data, **options))
+
+    def enqueue(self, topic: str, data: object, **options: Unpack[PublishOptions]) -> asyncio.Future[Published]:
+        """Like `publish`, but returns at once, with a future for the result. The messages of a topic are stored in the order of the calls.
+
+        If 32 MiB of messages are waiting, the future fails with `QueueFullError`, where `publish` would wait for room.
+        """
+        return self._publisher.enqueue(Encoded(draft_of(topic, data, **options)))
 
     async def subscribe(
         self,

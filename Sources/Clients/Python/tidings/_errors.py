@@ -25,6 +25,14 @@ class LimitError(UnavailableError):
     """In how many seconds the account has room again."""
 
 
+class NotSentError(TidingsError):
+    """A message was not stored, because an earlier message of its topic has an unknown outcome, or the client was closed."""
+
+
+class QueueFullError(TidingsError):
+    """A message was not sent, because 32 MiB of messages are waiting already."""
+
+
 class AddressError(TidingsError):
     """The address is not that of a Tidings node, or its certificate is not trusted."""
 

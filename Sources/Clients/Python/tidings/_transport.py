@@ -28,7 +28,7 @@ from ._errors import (
     TopicClosedError,
     UnavailableError,
 )
-from ._grants import Action, GrantCache, Grants, needing_grants
+from ._grants import Action, GrantCache, Grants, SharedCallError, needing_grants
 from ._sleep import SleepWatch, SleptError
 from ._tokens import Token, TokenCache, as_list
 
@@ -86,7 +86,7 @@ class Transport:
         self._grants = GrantCache(grants, timeout, self.spawn) if grants else None
         self._on_retry = on_retry
         self._timeout = timeout
-        self._retry_for = retry_for
+        self.retry_for = retry_for
         # With a limit here, requests that hang would block all others.
         limits = httpx.Limits(max_connections=None, max_keepalive_connections=4 * MAX_REQUESTS)
         self._turns = asyncio.Semaphore(MAX_REQUESTS)
@@ -180,87 +180,92 @@ class Transport:
         attempt: Callable[[str, Credentials], Coroutine[Any, Any, T]],
         topics: Sequence[str],
         *,
-        action: Action = "subscribe",
         renews: Renewal = "all",
         forever: bool = False,
         takes_turns: bool = False,
     ) -> T:
         """Calls `attempt` with the address of a node and the credentials, until it succeeds. After a refusal, it tries once with new ones."""
-        deadline = time.monotonic() + self._retry_for
-        # The monotonic clock does not count the time for which the machine sleeps, but the node's clock does.
-        key_expiry = time.time() + LONGEST_RETRY if action == "publish" else math.inf
+        deadline = time.monotonic() + self.retry_for
         failures = 0
-        wrong_addresses: set[int] = set()
-        is_uncertain = has_renewed = False
-        try:
-            while True:
-                token = None
-                grants: dict[str, str] = {}
-                index = self._current
-                try:
-                    grants = await self._get_grants(topics, action, is_shared=renews == "token")
-                    async with self._turn() if takes_turns else contextlib.nullcontext():
-                        index = self._current  # Only now, because an earlier turn may have found that a node hangs.
-                        token = await self._get_token()
-                        return await self.run(
-                            attempt(self._urls[index], Credentials(token, tuple(filter(None, grants.values()))))
-                        )
-                except (AuthenticationError, ForbiddenError):
-                    if (
-                        has_renewed
-                        or renews == "nothing"
-                        or not (isinstance(self._token, TokenCache) or (grants and renews == "all"))
-                    ):
-                        raise
-                    if isinstance(self._token, TokenCache):
-                        self._token.discard(token)
-                    if self._grants and renews == "all":
-                        self._grants.discard(grants)
-                    has_renewed = True
-                    continue
-                except (UnavailableError, AddressError) as error:
-                    failure = error
-                if (
-                    isinstance(failure, LimitError)
-                    and not forever
-                    and time.monotonic() + failure.retry_after > deadline
-                ):
-                    raise failure
-                is_uncertain |= failure.outcome == "unknown"
-                has_renewed = False
-                failures += 1
-                if isinstance(failure, AddressError):
-                    wrong_addresses.add(index)
-                    # Once a node has answered, this is more likely a proxy that has no node at the moment.
-                    if len(wrong_addresses) == len(self._urls) and not self._has_reached_node:
-                        raise failure
-                if index == self._current:  # Otherwise another request has moved on already.
-                    self._current = (index + 1) % len(self._urls)
-                delay = self._delay(failures, failure)
-                if not forever:
-                    if time.monotonic() >= deadline and failures >= len(self._urls):
-                        last = UnavailableError(
-                            f"{failure} Gave up after {self._retry_for:g} s. Check the address and the cluster, and try again."
-                        )
-                        last.status = failure.status
-                        raise last from failure.__cause__
-                    delay = max(0, min(delay, deadline - time.monotonic()))
-                if await self._pause(failure, delay):
-                    failures = 0  # The network is often back a moment after the machine.
-                if is_uncertain and time.time() > key_expiry:
-                    raise UnavailableError(
-                        f"{failure} Gave up, because a retry this late could store the message twice."
-                    )
-        except TidingsError as error:
-            if is_uncertain:
-                error.outcome = "unknown"
-            raise
+        wrong_addresses: set[str] = set()
+        has_renewed = False
+        while True:
+            token = None
+            grants: dict[str, str] = {}
+            url = self.url
+            try:
+                grants = await self.grants(topics, "subscribe", is_shared=renews == "token")
+                async with self._turn() if takes_turns else contextlib.nullcontext():
+                    url = self.url  # Only now, because an earlier turn may have found that a node hangs.
+                    token = await self.token()
+                    return await self.run(attempt(url, Credentials(token, tuple(filter(None, grants.values())))))
+            except (AuthenticationError, ForbiddenError):
+                if has_renewed or renews == "nothing" or not self.discard(token, grants if renews == "all" else {}):
+                    raise
+                has_renewed = True
+                continue
+            except (UnavailableError, AddressError) as error:
+                failure = error
+            if not forever and is_beyond(failure, deadline):
+                raise failure
+            has_renewed = False
+            failures += 1
+            if self.is_wrong_address(failure, url, wrong_addresses):
+                raise failure
+            self.fail_over(url)
+            delay = self.delay(failures, failure)
+            if not forever:
+                if time.monotonic() >= deadline and failures >= self.address_count:
+                    raise self.given_up(failure)
+                delay = max(0, min(delay, deadline - time.monotonic()))
+            if await self.pause(failure, delay):
+                failures = 0  # The network is often back a moment after the machine.
+
+    @property
+    def url(self) -> str:
+        """The address that requests go to now."""
+        return self._urls[self._current]
+
+    @property
+    def address_count(self) -> int:
+        return len(self._urls)
+
+    @property
+    def has_grants(self) -> bool:
+        return self._grants is not None
+
+    def fail_over(self, failed_url: str) -> None:
+        if failed_url == self.url:  # Otherwise another request has moved on already.
+            self._current = (self._current + 1) % len(self._urls)
+
+    def is_wrong_address(self, failure: TidingsError, url: str, wrong_addresses: set[str]) -> bool:
+        """Notes an address that is not a node's, and returns whether no other is left to try."""
+        if not isinstance(failure, AddressError):
+            return False
+        wrong_addresses.add(url)
+        # Once a node has answered, this is more likely a proxy that has no node at the moment.
+        return wrong_addresses >= set(self._urls) and not self._has_reached_node
+
+    def discard(self, token: str | None, grants: Mapping[str, str]) -> bool:
+        """Forgets credentials that a node has refused. Returns whether the next attempt can have others."""
+        if isinstance(self._token, TokenCache):
+            self._token.discard(token)
+        if self._grants:
+            self._grants.discard(grants)
+        return isinstance(self._token, TokenCache) or bool(grants)
+
+    def given_up(self, failure: TidingsError) -> UnavailableError:
+        last = UnavailableError(
+            f"{failure} Gave up after {self.retry_for:g} s. Check the address and the cluster, and try again."
+        )
+        last.status, last.outcome, last.__cause__ = failure.status, failure.outcome, failure.__cause__
+        return last
 
     async def back_off(self, failure: TidingsError, failures: int) -> None:
         """Reports a failure that is not that of a request, and waits until the next attempt is due."""
-        await self._pause(failure, self._delay(failures, failure))
+        await self.pause(failure, self.delay(failures, failure))
 
-    async def _pause(self, failure: TidingsError, delay: float) -> bool:
+    async def pause(self, failure: TidingsError, delay: float) -> bool:
         """Returns whether the machine has slept meanwhile."""
 
         async def sleep() -> None:
@@ -284,7 +289,7 @@ class Transport:
             except Exception:  # The request may be that of many subscriptions, which must continue.
                 log.exception("The on_retry function has failed.")
 
-    def _delay(self, failures: int, failure: TidingsError) -> float:
+    def delay(self, failures: int, failure: TidingsError) -> float:
         """Returns a random delay, so that clients that fail together do not retry together."""
         # Retry-After says nothing about the other nodes, so they are tried first.
         if isinstance(failure, (_BusyError, LimitError)) and failures % len(self._urls) == 0:
@@ -309,8 +314,8 @@ class Transport:
         if not task.cancelled():
             task.exception()  # Otherwise asyncio logs the error of a step whose caller was cancelled.
 
-    async def _get_grants(self, filters: Sequence[str], action: Action, is_shared: bool) -> dict[str, str]:
-        if not self._grants or not (topics := needing_grants(filters, await self._get_token(), action)):
+    async def grants(self, filters: Sequence[str], action: Action, is_shared: bool = False) -> dict[str, str]:
+        if not self._grants or not (topics := needing_grants(filters, await self.token(), action)):
             return {}
         try:
             return await self.run(self._grants.get(topics))
@@ -320,11 +325,11 @@ class Transport:
             if is_shared:
                 self._report_retry(failure, 0)
                 raise SharedGrantError from error
-            if isinstance(error, NETWORK_ERRORS):
+            if isinstance(error, (*NETWORK_ERRORS, SharedCallError)):
                 raise failure from error
             raise
 
-    async def _get_token(self) -> str | None:
+    async def token(self) -> str | None:
         if not isinstance(self._token, TokenCache):
             return self._token
         try:
@@ -400,6 +405,16 @@ class _BusyError(UnavailableError):
     retry_after = 0
 
 
+def retry_after(failure: TidingsError) -> int:
+    """Returns the seconds that a node or a proxy has asked to wait."""
+    return failure.retry_after if isinstance(failure, (_BusyError, LimitError)) else 0
+
+
+def is_beyond(failure: TidingsError, deadline: float) -> bool:
+    """Returns whether this is a limit that has room again only after the deadline."""
+    return isinstance(failure, LimitError) and time.monotonic() + failure.retry_after > deadline
+
+
 def _checked_url(text: str) -> str:
     try:
         url = httpx.URL(text)
@@ -433,8 +448,8 @@ def _error(url: str, path: str, response: httpx.Response) -> TidingsError:
     return refusal(url, path, response.status_code, problem, response.headers.get("Retry-After", ""))
 
 
-def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_after: str = "") -> TidingsError:
-    """Returns the exception for a request, or for one message of a batch. Only a node sends a `problem`."""
+def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], header: str = "") -> TidingsError:
+    """Returns the exception for a request, or for one message of a batch. Only a node sends a `problem`. `header` is Retry-After."""
     detail = problem.get("detail") or f"{httpx.codes.get_reason_phrase(status)}."
     error: TidingsError
     if status in (408, 425, 429) or (status >= 500 and status not in (501, 505)):
@@ -442,9 +457,9 @@ def refusal(url: str, path: str, status: int, problem: Mapping[str, Any], retry_
         if isinstance(problem.get("retryAfter"), int):
             error = LimitError(*error.args)
             error.retry_after = problem["retryAfter"]
-        elif retry_after.isdecimal() and int(retry_after) > 0:
+        elif header.isdecimal() and int(header) > 0:
             error = _BusyError(*error.args)
-            error.retry_after = int(retry_after)
+            error.retry_after = int(header)
         if status >= 500 and problem.get("outcome") != "refused":
             error.outcome = "unknown"
     elif status == 401:

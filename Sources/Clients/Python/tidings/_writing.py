@@ -13,6 +13,7 @@ from collections.abc import Awaitable, Callable
 from typing import Any, Literal, TypeVar
 
 from ._background import background_loop
+from ._drafts import TEXT, Draft, Properties, encode
 from ._errors import (
     ConflictError,
     InvalidRequestError,
@@ -24,7 +25,7 @@ from ._errors import (
 )
 from ._messages import Message
 from ._polling import Poller
-from ._publishing import TEXT, Draft, Properties, Publisher, encode
+from ._publishing import Publisher
 from ._runs import FIRST_EVENT, JOINED, OMITTED, PROGRESS, STARTED, Piece, RunError, queued_at
 from ._subscription import AsyncSubscription
 from ._transport import LONGEST_RETRY, Transport, log
@@ -479,6 +480,7 @@ class Writers:
             for task in (await asyncio.wait(tasks, timeout=GRACE))[1]:
                 task.cancel()
         if self._link:
+            self._link.publisher.close()
             await self._link.transport.close()
 
 

@@ -11,14 +11,14 @@ import urllib.request
 import tidings
 
 clients, subscriptions, notes, newest_items, sources, waits = {}, {}, {}, {}, {}, {}
-workers = {}
+workers, calls = {}, {}
 TLS = ssl.create_default_context()  # Each client would take long to load its own.
 
 
 async def features():
     return (
         "catch-up addresses own-ca retry-reports message-cursors newest grants partial-refusal changing-filters signing "
-        "consumers load moderation workers"
+        "consumers load moderation workers queue cancel"
     ).split()
 
 
@@ -52,10 +52,42 @@ async def reset():
         await clients.popitem()[1].aclose()
 
 
-async def publish(client, topic, text=None, json=None, hex=None, responseTopic=None, correlation=None, **options):
-    options |= {"response_topic": responseTopic, "correlation_data": correlation and bytes.fromhex(correlation)}
-    data = bytes.fromhex(hex) if hex else json if text is None else text
-    return {"duplicate": (await clients[client].publish(topic, data, **options)).duplicate}
+def arguments_of(topic, text=None, json=None, hex=None, size=None, correlation=None, **options):
+    names = {"responseTopic": "response_topic", "ifMatch": "if_match"}
+    options = {names.get(name, name): value for name, value in options.items()}
+    data = "x" * size if size else bytes.fromhex(hex) if hex else json if text is None else text
+    return {"topic": topic, "data": data, "correlation_data": correlation and bytes.fromhex(correlation), **options}
+
+
+async def result_of(call):
+    published = await call
+    return {"duplicate": published.duplicate, "dropped": published.dropped, "position": published.position}
+
+
+async def publish(client, **message):
+    return await result_of(clients[client].publish(**arguments_of(**message)))
+
+
+async def enqueue(name, client, messages, interval=None):
+    calls[name] = []
+    for message in messages:
+        calls[name].append(clients[client].enqueue(**arguments_of(**message)))
+        if interval:
+            await asyncio.sleep(interval)
+
+
+async def outcomes(name):
+    await asyncio.wait(calls[name])
+    cancelled = {"error": {"kind": "Cancelled", "message": ""}}
+    return [cancelled if call.cancelled() else await reply_for(result_of(call)) for call in calls[name]]
+
+
+async def cancel(name, index):
+    calls[name][index].cancel()
+
+
+async def close(client):
+    await clients[client].aclose()
 
 
 async def subscribe(name, client, filters, continues=False, changes=False, **start):
@@ -195,14 +227,17 @@ async def awaitWork(name):
         workers[name].result()
 
 
-async def run(id, op, **arguments):
+async def reply_for(work):
     try:
-        reply = {"value": await globals()[op](**arguments)}
+        return {"value": await work}
     except tidings.TidingsError as error:
-        reply = {
+        return {
             "error": {"kind": type(error).__name__, "message": str(error), "outcome": error.outcome, "key": error.key}
         }
-    print(json.dumps({"id": id, **reply}), flush=True)
+
+
+async def run(id, op, **arguments):
+    print(json.dumps({"id": id, **await reply_for(globals()[op](**arguments))}), flush=True)
 
 
 async def main():
