@@ -3,7 +3,7 @@
 openapi: 3.1.0
 info:
   title: Tidings
-  version: 0.6.0
+  version: 0.7.0
   license: {name: Apache-2.0, identifier: Apache-2.0}
   description: |
     Publish and subscribe to messages over HTTP/1.1 or HTTP/2.

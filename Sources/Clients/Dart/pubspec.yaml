@@ -1,5 +1,5 @@
 name: tidings
-version: 0.6.0
+version: 0.7.0
 description: >-
   The client for the Tidings publish/subscribe server. It resumes subscriptions after a sleep or a change of network,
   and retries publishes without duplicates.

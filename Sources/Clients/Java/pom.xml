@@ -5,7 +5,7 @@
 
   <groupId>tidings</groupId>
   <artifactId>tidings-client</artifactId>
-  <version>0.6.0</version>
+  <version>0.7.0</version>
   <name>Tidings for Java</name>
   <description>The client of the Tidings publish/subscribe server, for Android and the JVM.</description>
 

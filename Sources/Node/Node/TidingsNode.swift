@@ -11,7 +11,7 @@ internal import Logging
 ///                                      └─────────── a cluster was found or formed ◀────────────┘
 /// ```
 public final class TidingsNode {
-  public static let version = "0.6.0"
+  public static let version = "0.7.0"
 
   private let configuration: NodeConfiguration
   private let host: any Host

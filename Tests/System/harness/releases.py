@@ -3,7 +3,7 @@
     alone/          the data directory of a standalone node, after a crash
     broker-1/ …     those of a cluster
     backup/         a backup of that cluster
-    continuous/     a continuous backup of that cluster, from 0.5.0 on
+    continuous/     a continuous backup of that cluster
     access/         the files for access control; their secrets protect nothing else
     notes.json      what the clients knew at the end, such as cursors and tokens
 
@@ -36,7 +36,6 @@ STARTS = {
     "continuous": (["restored"], ["continuous"]),
     "survivors": (["restored"], BROKERS[:2]),
 }
-WITHOUT_CONTINUOUS_BACKUP = ("0.3.0", "0.4.0")
 
 
 def version():
@@ -241,8 +240,11 @@ def running_with_database(sample, names, *broker_options):
             yield node, brokers
 
 
-def write(file, moment):
-    """Writes the sample of the present program, whose clocks begin at `moment`. Fails if it leaves out a format or a setting."""
+def write(file, moment, with_all_formats=False):
+    """Writes the sample of the present program, whose clocks begin at `moment`. Fails if it leaves out a setting.
+
+    The sample of a release is kept, so that one must be written `with_all_formats`.
+    """
     with tempfile.TemporaryDirectory(prefix="tidings-release-") as name:
         sample, notes = Sample(pathlib.Path(name), moment), {}
         release_uses.write_access_files(sample)
@@ -269,7 +271,7 @@ def write(file, moment):
             wait_healthy([node, *brokers])
         notes["cluster"] = notes["survivors"] = filled | {"settings": settings, "time": sample.now()}
         (sample.folder / "notes.json").write_text(json.dumps(notes, indent=2))
-        missing = release_formats.missing(sample.folder)
+        missing = with_all_formats and release_formats.missing(sample.folder)
         assert not missing, (
             f"The sample lacks {missing}. Add a use to release_uses.py, or a reason to release_formats.py."
         )

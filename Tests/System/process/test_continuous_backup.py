@@ -249,19 +249,6 @@ def test_the_permission_backup_reads_everything_and_changes_nothing(tmp_path):
             assert node.request(method, path, "{}", {"Authorization": f"Bearer {keeper}"})[0] == 403
 
 
-def test_it_waits_for_the_end_of_an_upgrade(tmp_path):
-    options = unpack("0.4.0", tmp_path)
-    succeed("backup", "--verify", tmp_path / "backup")
-    with (
-        Node(*options, data=str(tmp_path / "alone")) as node,
-        Backup(tmp_path / "continuous", node) as backup,
-    ):
-        until(lambda: "tidings upgrade finish" in backup.output(), 30, "the advice")
-        succeed("upgrade", "finish", "--url", node.url)
-        backup.catch_up()
-    succeed("backup", "--verify", tmp_path / "continuous")
-
-
 def test_s3_with_lost_answers_a_full_store_and_a_second_command(store):
     place = "s3://bucket/some/path"
     with Node("--shards", "2") as node, Backup(place, node, **store.variables) as backup:
@@ -392,29 +379,20 @@ def unpack(release, folder):
     return "--access", f"{folder}/rules"
 
 
-def test_a_place_of_0_5_0_refuses_a_copy_and_is_continued_by_a_successor(tmp_path):
-    options, place = unpack("0.5.0", tmp_path), tmp_path / "continuous"
+def test_a_place_of_0_6_0_is_continued_with_a_new_base(tmp_path):
+    options, place = unpack("0.6.0", tmp_path), tmp_path / "continuous"
+
+    def levels():
+        return [path.read_text().split()[2] for path in sorted(place.glob("manifest-*[0-9a-f]"))]
+
+    assert levels() == ["4"]
     succeed("restore", "--copy", "staging", "--data", tmp_path / "copy", place)
     succeed("restore", "--replace", "--data", tmp_path / "successor", place)
     with Node(*options, data=str(tmp_path / "copy")) as copy:
         assert "does not replace it" in refusal("backup", "--continuous", place, "--url", copy.url)
     with Node(*options, data=str(tmp_path / "successor")) as node, Backup(place, node, "--keep", "3650d") as backup:
         backup.catch_up()
-    assert len(periods(place)) == 2
-
-
-def test_the_end_of_an_upgrade_brings_a_new_base(tmp_path):
-    place = tmp_path / "place"
-
-    def levels():
-        return [path.read_text().split()[2] for path in sorted(place.glob("manifest-*[0-9a-f]"))]
-
-    with Node(*unpack("0.5.0", tmp_path), data=str(tmp_path / "alone")) as node, Backup(place, node) as backup:
-        backup.catch_up()
-        assert levels() == ["3"]
-        succeed("upgrade", "finish", "--url", node.url)
-        until(lambda: len(levels()) == 2, 30, "a new base")
-        assert levels()[1] > "3" and backup.metric("holes_total") == 0
+    assert len(periods(place)) == 2 and levels() == ["4", "5"]
 
 
 def test_a_base_that_leaves_no_room_for_the_log_is_given_up(store):

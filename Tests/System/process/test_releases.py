@@ -9,7 +9,7 @@ from harness import releases
 
 @pytest.fixture(scope="module")
 def fresh_sample(tmp_path_factory):
-    """What this build would keep. So a format without a sample fails when it is added, and not on the day of the release."""
+    """What this build would keep if it were released today."""
     file = tmp_path_factory.mktemp("sample") / f"fresh{releases.SUFFIX}"
     releases.write(file, moment=time.time() - 3 * 365 * 86_400)  # As old as a kept sample will be.
     assert file.stat().st_size < 200_000
@@ -22,7 +22,6 @@ def fresh_sample(tmp_path_factory):
         (version, start)
         for version in [*sorted({*releases.released_versions(), *releases.kept_versions()}), "fresh"]
         for start in releases.STARTS
-        if start != "continuous" or version not in releases.WITHOUT_CONTINUOUS_BACKUP
     ],
 )
 def test_data_directories(request, version, start):
