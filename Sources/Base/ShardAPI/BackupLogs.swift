@@ -23,7 +23,7 @@ public struct BackupLogs: Coded {
   }
 
   public static let blanks = [
-    Self(cluster: .blank, name: "", ancestors: [], level: .first, shardMap: .blank, time: .blank, logs: [])
+    Self(cluster: .blank, name: "", ancestors: [], level: .baseline, shardMap: .blank, time: .blank, logs: [])
   ]
 
   /// The most shards in one request.

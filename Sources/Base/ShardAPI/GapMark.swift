@@ -5,7 +5,7 @@ public import Core
 ///
 /// An ordinary message could not do this: a topic can refuse messages, and nobody knows all the topics that readers are
 /// waiting for. The mark has a system topic, so clients cannot write one. It goes to every shard that its filter
-/// covers, and not to the shard of that system topic. Release 0.3.0 stores marks but ignores them.
+/// covers, and not to the shard of that system topic.
 public enum GapMark {
   public static let topic = Bytes("$tidings/gap")
 

@@ -76,7 +76,7 @@ public enum ShardError: Error, Sendable, Equatable {
   /// was written.
   case memoryFull
   /// The publisher's owner has as many bytes in the log as its retention rule allows. Nothing was written.
-  case ownerFull
+  indirect case userLimitReached(UserLimitRefusal)
   /// The shard can no longer write. The text gives the cause.
   case journalFailed(String)
   /// The requested data is in a damaged part of the log. The text says where.
@@ -104,8 +104,6 @@ public enum ShardError: Error, Sendable, Equatable {
   /// The shard was split before it answered. The sender gets this when its edge has the new map, and asks again. An
   /// attempt may have had its effect, as with every request that a router repeats.
   case split
-  /// The same as `ownerFull`, with its numbers. Edges of 0.4.0 would explain it wrongly, so it needs `FormatLevel.third`.
-  indirect case userLimitReached(UserLimitRefusal)
 }
 
 /// The details that a publisher gets when it has reached the limit `/user` of a retention rule.
@@ -131,7 +129,7 @@ extension ShardError {
   public var isRetryable: Bool {
     switch self {
     case .notLeader, .electing, .noQuorum, .unknownOutcome, .journalFailed: true
-    case .invalid, .memoryFull, .ownerFull, .userLimitReached: false
+    case .invalid, .memoryFull, .userLimitReached: false
     case .headMoved, .topicClosed, .incomplete, .diskFull, .damaged, .overloaded, .feature: false
     case .quotaExceeded, .retryTooLate, .tooManyReads, .split: false
     }
@@ -160,7 +158,7 @@ public struct ReadReply: Sendable {
     /// Further current values follow those of this page. `ReadStart.values` reads them.
     public var hasMoreValues = false
     /// For `ReadStart.last`: the page has only the newest of the wanted messages, because they exceed its size or the
-    /// shard's limit on their number. Brokers of 0.4.0 never set it.
+    /// shard's limit on their number.
     public var isTruncated = false
     /// A matching current value may have changed after the start of the read, and no message may show that: its topic
     /// was deleted, a message was removed, or its replacement can expire unread.
@@ -170,8 +168,6 @@ public struct ReadReply: Sendable {
     /// What the next read sends as `ReadRequest.known`, once the client has been told of the gap. It is 0 if no loss
     /// lies ahead, and nil if the page is no range of the log.
     public var known: Offset?
-    /// Unused since 0.4.0. It keeps its place on links.
-    package var lossAhead = Offset.zero
     /// Other replicas may have newer messages. The page comes from a leader without a lease, or from another replica
     /// because no leader is known.
     public var isBehind: Bool
@@ -224,24 +220,18 @@ public struct ReadGap: Sendable, Equatable {
   public var to: Offset
   /// The number of messages in the range that match the filters, or nil if it is unknown.
   public var skipped: UInt64?
-  /// On links, the first list has at most `longestShortList` filters. A longer one was added later, so there are two.
   private var filters: [Filter] = []
-  private var manyFilters: [Filter]?
 
-  private static let longestShortList = 16
   /// With more bytes of filters, the page might not fit into a frame of its link. The gap then applies to all filters.
   private static let mostBytesOfFilters = 512 << 10
 
   /// Those of the read's filters that may have lost messages; nil if all of them.
-  public var lostFilters: [Filter]? { manyFilters ?? (filters.isEmpty ? nil : filters) }
+  public var lostFilters: [Filter]? { filters.isEmpty ? nil : filters }
 
   /// Without `filters`, the gap applies to all filters of the read.
   public init(reason: Reason, from: Offset, to: Offset, skipped: UInt64? = nil, filters: [Filter] = []) {
-    if filters.count <= Self.longestShortList {
-      self.filters = filters
-    } else if filters.reduce(0, { $0 + MemoryLayout<UInt32>.size + $1.bytes.count }) <= Self.mostBytesOfFilters {
-      manyFilters = filters
-    }
+    let bytes = filters.reduce(0) { $0 + MemoryLayout<UInt32>.size + $1.bytes.count }
+    if bytes <= Self.mostBytesOfFilters { self.filters = filters }
     self.reason = reason
     self.from = from
     self.to = to
@@ -253,17 +243,11 @@ extension ReadGap: Coded {
   public static let blanks = [ReadGap(reason: .expired, from: .zero, to: .zero)]
 
   public func coded(by c: Coder) -> ReadGap {
-    // Release 0.5.0 would end the link at a fifth reason. It skips the addition, and reports `deleted` as it always has.
-    let reasons: [Reason] = [.expired, .foreign, .future, .deleted]
-    var gap = ReadGap(
-      reason: reasons[c.number(reasons.firstIndex(of: reason) ?? reasons.count - 1, atMost: reasons.count - 1)],
-      from: Offset(c.number(from.value)), to: c.value(to),
-      skipped: c.optional(skipped, blank: 0, c.number), filters: c.list(filters, atMost: Self.longestShortList))
-    gap.manyFilters = c.added(1, manyFilters, blank: []) { c.list($0, atMost: Self.mostBytesOfFilters) }
-    if gap.reason == .deleted, c.added(2, reason == .restored ? true : nil, blank: true, c.flag) == true {
-      gap.reason = .restored
-    }
-    return gap
+    let reasons = Reason.allCases
+    return ReadGap(
+      reason: reasons[c.number(reasons.firstIndex(of: reason)!, atMost: reasons.count - 1)],
+      from: Offset(c.number(from.value)), to: c.value(to), skipped: c.optional(skipped, blank: 0, c.number),
+      filters: c.list(filters, atMost: Self.mostBytesOfFilters))
   }
 }
 

@@ -151,7 +151,7 @@ public enum ReadStart: Sendable, Hashable {
   /// No messages, but one record whose payload says what the rules of retention have deleted.
   case expiry
   /// No messages, but one record whose payload is the committed entries after this offset, of all kinds. If the log has
-  /// lost some, the payload lacks them or has `erased` entries. It needs `FormatLevel.third`.
+  /// lost some, the payload lacks them or has `erased` entries.
   case entries(after: Offset)
 }
 
@@ -163,8 +163,6 @@ public struct ReadRequest: Sendable {
   /// Messages that the shard had already lost when its log ended at this offset are not reported as a gap again; see
   /// `Cursor.known`.
   public var known: Offset
-  /// Unused since 0.4.0. It keeps its place on links.
-  package var due = Offset.zero
   /// For `last`. The router sets it.
   public var progress: BackwardProgress?
 

@@ -58,7 +58,7 @@ public final class DataDirectory: Sendable {
     let copies = try Self.readState(in: root, upTo: level)
     repairedProblem = copies.newest == nil ? nil : copies.problem
     var version = copies.newest ?? StateCopies.Version(number: 0, state: fresh)
-    if copies.problem != nil {
+    if copies.problem != nil || copies.isBelowBaseline {
       version.number += 1
       try Self.mappingDiskErrors(path) { [root] () throws(DiskError) in
         // An earlier start may have been killed right after it had created the directory.

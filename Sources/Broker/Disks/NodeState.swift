@@ -64,7 +64,7 @@ public struct NodeState: Equatable, Sendable {
   public var openedSince: UInt64?
 
   /// Nothing in the directory is of a higher level.
-  public var level: FormatLevel { settings?.level ?? .first }
+  public var level: FormatLevel { settings?.level ?? .baseline }
 
   /// The state of a new directory. With a cluster, the node is standalone and stores all its shards.
   public init(node: NodeID, cluster: ClusterID?, shardMap: ShardMap) {

@@ -28,6 +28,8 @@ package struct StateCopies {
   let newest: Version?
   /// What is wrong with the file that does not have the newest version, as a sentence without a full stop.
   let problem: String?
+  /// Whether release 0.6.0 would still open a file. It must not, once this program has written to the directory.
+  private(set) var isBelowBaseline = false
 
   /// Reads both files. Changes nothing.
   init(in root: DirectoryHandle, upTo level: FormatLevel) throws(DataDirectoryError) {
@@ -45,6 +47,7 @@ package struct StateCopies {
       }
       if let file, let version = try Self.decode(file, of: root.path, upTo: level) {
         intact.append((name, version))
+        if let header = Self.header(of: file), header.level < .baseline { isBelowBaseline = true }
       } else {
         problems.append("\(name) is \(file == nil ? "missing" : "damaged")")
         if file == nil { missing += 1 }
@@ -64,14 +67,21 @@ package struct StateCopies {
   package static func decode(_ file: Bytes, of path: String, upTo level: FormatLevel) throws(DataDirectoryError)
     -> Version?
   {
-    guard let content = ChecksummedFile.decode(magic, file) else { return nil }
-    guard let header = try? Coder.decodeFirst(FormatLevel.self, from: content.bytes) else {
-      return nil
-    }
-    do throws(FormatLevelError) { try header.value.requireSupport(upTo: level) } catch {
+    guard let header = header(of: file) else { return nil }
+    let version = try? Version(decoding: header.rest)
+    // Until a broker knew its cluster's settings, release 0.6.0 wrote the lowest level, which says nothing about the data.
+    if let version, header.level < .oldestReadable, version.state.settings?.areUnknown != false { return version }
+    do throws(FormatLevelError) { try header.level.requireSupport(upTo: level) } catch {
       throw .unsupportedFormat(path, error)
     }
-    return try? Version(decoding: content.slice(header.length..<content.count))
+    return version
+  }
+
+  private static func header(of file: Bytes) -> (level: FormatLevel, rest: Bytes)? {
+    guard let content = ChecksummedFile.decode(magic, file),
+      let level = try? Coder.decodeFirst(FormatLevel.self, from: content.bytes)
+    else { return nil }
+    return (level.value, content.slice(level.length..<content.count))
   }
 
   /// Durable on return. After an error, each file can have this version or its earlier one.

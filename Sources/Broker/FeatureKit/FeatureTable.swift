@@ -147,7 +147,7 @@ public struct FeatureTables {
 }
 
 extension FeatureTable {
-  public static func level(of command: Command) -> FormatLevel { .first }
+  public static func level(of command: Command) -> FormatLevel { .baseline }
   public mutating func limit(to memory: ShardMemory) {}
 
   package func decode(command: FeatureMessage) throws(CodingError) -> FeatureMessage {

@@ -137,7 +137,7 @@ extension ShardFeature {
 
   public static var grace: TimeSpan? { nil }
   public static var shorterGraces: [GracePeriod] { [] }
-  public static var level: FormatLevel { .first }
+  public static var level: FormatLevel { .baseline }
 
   public func handle(_ event: EdgeEvent, _ shard: ShardContext<Table>) {}
   public func handle(_ event: EdgeEvent, after grace: GracePeriod, _ shard: ShardContext<Table>) {}

@@ -60,7 +60,7 @@ final class ReplicaStore {
   /// The retention rules that the settings demand of this shard. The rules in force are in `state`.
   var rules: RetentionRules {
     // A shard without events keeps a single rule, which is cheaper to apply.
-    let separatesEvents = state.expiry.rules.separatesEvents || (state.expiry.eventBytes > 0 && cluster.level >= .third)
+    let separatesEvents = state.expiry.rules.separatesEvents || state.expiry.eventBytes > 0
     if let wantedRules, wantedRules.separatesEvents == separatesEvents { return wantedRules }
     let rules = RetentionRules(cluster, for: shard, in: map, separatesEvents: separatesEvents)
     wantedRules = rules

@@ -9,7 +9,7 @@ public enum ShardCommand: Sendable {
   /// Allows all replicas to erase deleted messages up to this offset from their disks.
   case eraseDeleted(upTo: Offset, bytes: UInt64)
   /// A command for the table of a feature. The shares of the table's `Quota` do not apply to a server. For what an
-  /// anonymous client creates, see `AccountID.stored(at:)`.
+  /// anonymous client creates, see `AccountID.stored`.
   case feature(FeatureTag, FeatureMessage, isForServer: Bool = false, anonymousAccount: AccountID? = nil)
   /// Removes things that clients have created, at the request of an administrator.
   case removeOwned(OwnedSelection)
@@ -27,7 +27,7 @@ public enum ShardCommand: Sendable {
   indirect case count(Census)
   /// Gives some of the topics to a new shard.
   indirect case split(ShardSplit)
-  /// Begins one of the `DoubtfulTimes`. This and the following commands need `FormatLevel.second`.
+  /// Begins one of the `DoubtfulTimes`.
   case doubtTime(since: WallTime)
   /// Ends it, at the time of the entry.
   case trustTime

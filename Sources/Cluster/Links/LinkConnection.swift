@@ -34,7 +34,7 @@ final class LinkConnection {
   /// The identity of the other node, after it was accepted.
   var hello: NodeHello?
   /// The newest level that both nodes support.
-  var level = FormatLevel.first
+  var level = FormatLevel.baseline
 
   /// Received bytes of an incomplete frame.
   var incompleteInput = ByteBuffer()

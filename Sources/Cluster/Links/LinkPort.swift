@@ -252,7 +252,7 @@ public final class LinkPort {
   /// Adds the message to the end of its lane.
   @discardableResult
   func enqueue(_ message: NodeMessage, on connection: LinkConnection) -> Bool {
-    if let heartbeat = AttachmentHeartbeat(message), connection.level >= NodeMessage.attachmentHeartbeats([]).level {
+    if let heartbeat = AttachmentHeartbeat(message) {
       hold(heartbeat, on: connection)
       return true
     }

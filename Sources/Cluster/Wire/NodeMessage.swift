@@ -67,12 +67,10 @@ public enum NodeMessage: Sendable {
   /// A link does not send the message unless both of its ends support this level.
   @inlinable public var level: FormatLevel {
     switch self {
-    case .attachmentHeartbeats: .fourth
     // Every node that can open a link knows these.
-    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .request, .reply, .sharedPush, .gossipRequest,
-      .gossipReply,
-      .formation, .statusRequest, .statusReply, .order, .question, .settings, .shardMap:
-      .first
+    case .hello, .disconnect, .ping, .pong, .replica, .heartbeats, .attachmentHeartbeats, .request, .reply, .sharedPush,
+      .gossipRequest, .gossipReply, .formation, .statusRequest, .statusReply, .order, .question, .settings, .shardMap:
+      .baseline
     }
   }
 

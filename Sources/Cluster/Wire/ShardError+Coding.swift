@@ -4,10 +4,8 @@ public import ShardAPI
 extension ShardError: Coded {
   public static let blanks: [Self] = [
     .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .memoryFull, .journalFailed(""), .damaged(""),
-    .invalid(""),
-    .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
-    .retryTooLate, .ownerFull,
-    .tooManyReads, .split, .userLimitReached(UserLimitRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
+    .invalid(""), .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
+    .retryTooLate, .tooManyReads, .split, .userLimitReached(UserLimitRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
   ]
 
   public func coded(by c: Coder) -> Self {
@@ -29,12 +27,11 @@ extension ShardError: Coded {
       c.kind(13, .feature(c.value(tag), code: c.number(code), number: c.number(number)))
     case .quotaExceeded: c.kind(14, self)
     case .retryTooLate: c.kind(15, self)
-    case .ownerFull: c.kind(16, self)
-    case .tooManyReads: c.kind(17, self)
-    case .split: c.kind(18, self)
+    case .tooManyReads: c.kind(16, self)
+    case .split: c.kind(17, self)
     case .userLimitReached(let refusal):
       c.kind(
-        19,
+        18,
         .userLimitReached(
           UserLimitRefusal(
             ownBytes: c.number(refusal.ownBytes), size: c.number(refusal.size),

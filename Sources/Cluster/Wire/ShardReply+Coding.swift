@@ -43,7 +43,7 @@ private struct ReplyHead: Coded {
     func fields(of reply: ReadReply) -> ReadReply {
       var coded = ReadReply(
         shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: .blank, c.value))
-      coded.progress = c.added(1, reply.progress)
+      coded.progress = c.optional(reply.progress)
       return coded
     }
     func fields(of reply: HistoryReply) -> HistoryReply {
@@ -53,7 +53,7 @@ private struct ReplyHead: Coded {
       var coded = HistoryReply(
         shard: .blank, ticket: ticket(reply.ticket), result: c.result(reply.result, blank: []) { $0 },
         isBehind: c.flag(reply.isBehind))
-      coded.progress = c.added(1, reply.progress)
+      coded.progress = c.optional(reply.progress)
       return coded
     }
     switch reply {
@@ -152,9 +152,8 @@ extension ReadReply.Page: Coded {
     page.hasMoreValues = c.flag(hasMoreValues)
     page.hidesChange = c.flag(hidesChange)
     page.head = c.value(head)
-    page.lossAhead = c.value(lossAhead)
-    page.known = c.added(1, known)
-    page.isTruncated = c.added(2, isTruncated ? true : nil, blank: true) { $0 } ?? false
+    page.known = c.optional(known)
+    page.isTruncated = c.flag(isTruncated)
     return page
   }
 }

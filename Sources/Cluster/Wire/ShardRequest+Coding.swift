@@ -116,8 +116,7 @@ extension Coder {
     var coded = InterestChange(
       add: filters(change.add), remove: filters(change.remove), restarts: flag(change.restarts),
       seen: value(change.seen))
-    // The addition has no content, so that there is only one way to say no.
-    coded.pausesPushes = added(1, change.pausesPushes ? true : nil, blank: true) { $0 } ?? false
+    coded.pausesPushes = flag(change.pausesPushes)
     return coded
   }
 
@@ -125,8 +124,7 @@ extension Coder {
     var request = ReadRequest(
       filters: list(read.filters, atMost: WireLimits.elements), start: value(read.start),
       maximumBytes: number(read.maximumBytes, atMost: WireLimits.pageBytes), known: clientOffset(read.known))
-    request.due = clientOffset(read.due)
-    request.progress = added(1, read.progress)
+    request.progress = optional(read.progress)
     return request
   }
 
@@ -134,7 +132,7 @@ extension Coder {
     var request = HistoryRequest(
       topic: value(history.topic), before: optional(history.before, blank: .zero, clientOffset),
       limit: number(history.limit, atMost: WireLimits.historyRecords))
-    request.progress = added(1, history.progress)
+    request.progress = optional(history.progress)
     return request
   }
 }

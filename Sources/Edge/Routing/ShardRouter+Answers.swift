@@ -201,7 +201,7 @@ extension ShardRouter {
       if !routes[index].refusedBy.contains(leader) { routes[index].nextAttemptAt = now }
       remember(broker, index)
       changeLeader(index, to: leader, into: &output)
-    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .ownerFull, .userLimitReached, .split: break
+    case .electing, .overloaded, .tooManyReads, .invalid, .memoryFull, .userLimitReached, .split: break
     case .noQuorum:
       remember(broker, index)
       // If all connected brokers report this, waiting does not help.

@@ -12,8 +12,7 @@ public enum GroupPush: Sendable {
   case finished(GroupName, [Offset])
   /// The group was removed or reset. An edge that has members joins again.
   case ended(GroupName)
-  /// The leader has accepted `GroupOperation.changeLease` for a message of this edge. Like `dismissed`, it answers an
-  /// operation of `FormatLevel.fourth`.
+  /// The leader has accepted `GroupOperation.changeLease` for a message of this edge.
   case leaseChanged(GroupName, Offset, attempt: Int, LeaseChange)
   case dismissed(GroupName, worker: String)
 }

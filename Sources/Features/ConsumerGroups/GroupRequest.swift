@@ -39,10 +39,9 @@ public enum GroupOperation: Sendable {
   /// memory, so a new leader starts again at 0.
   ///
   /// The edge also sends it before dead-lettering a message for a worker. It then fails with `notInProgress` unless the
-  /// message was delivered and is not done. A leader of version 0.3.0 accepts any message.
+  /// message was delivered and is not done.
   case countFailure([Offset])
   case reopen(Offset)
-  /// This and the following operations need `FormatLevel.fourth`.
   case create(after: Offset)
   /// Fails with `notInProgress` or `attemptIsOver`.
   case changeLease(Offset, attempt: Int, LeaseChange)

@@ -70,10 +70,6 @@ public struct GroupTable: RowTable {
 
   public init() {}
 
-  public static func level(of command: GroupCommand) -> FormatLevel {
-    if case .create = command { .fourth } else { .first }
-  }
-
   /// Only `open` and `create` have an effect on a group that does not exist.
   public mutating func apply(_ command: GroupCommand, at offset: Offset, time: WallTime) -> Result<Void, ShardError> {
     switch command {

@@ -274,7 +274,7 @@ final class RelayRound {
     case .refused(let error):
       switch error {
       // These concern one message, so a later one of its topic may be stored already.
-      case .headMoved, .topicClosed, .invalid, .memoryFull, .ownerFull, .userLimitReached, .quotaExceeded, .feature:
+      case .headMoved, .topicClosed, .invalid, .memoryFull, .userLimitReached, .quotaExceeded, .feature:
         refused.append((row.stamp, Problem(error).detail))
       default: reasonToWait = Problem(error)
       }

@@ -29,7 +29,7 @@ public struct Webhook: Sendable {
   /// How many failed attempts send a message to the dead-letter topic. 0 means never. See `Retries`.
   public var attempts = 10
   /// A held webhook posts nothing, and its messages wait in the log. Only a restore sets this, and an administrator
-  /// clears it. It needs `FormatLevel.third`, because an older node would post.
+  /// clears it.
   public var isHeld = false
   /// The key of the signatures.
   public var secret: Bytes

@@ -20,7 +20,7 @@ package enum Setting: String, CaseIterable, Sendable {
   /// The setting cannot be changed before the cluster has this level, because older nodes would not obey it.
   package var level: FormatLevel {
     switch self {
-    case .retention, .topicRetention, .unstored, .maximumMessage, .replicas, .replaceAfter, .durability: .first
+    case .retention, .topicRetention, .unstored, .maximumMessage, .replicas, .replaceAfter, .durability: .baseline
     }
   }
 

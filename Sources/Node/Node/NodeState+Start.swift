@@ -16,9 +16,7 @@ extension NodeState {
   }
 
   /// Returns the old and the new settings if a start with these options could lower the retention.
-  ///
-  /// Release 0.3.0 promised that an option takes effect without confirmation, so that holds until the upgrade from
-  /// 0.3.0 is finished. A restored directory refuses such options altogether.
+  /// A restored directory has no `optionDigests` yet, and refuses such options altogether.
   package func lowerRetention(by configuration: NodeConfiguration) -> (old: ClusterSettings, new: ClusterSettings)? {
     guard cluster != nil, origin != .cluster else { return nil }
     guard var stored = StoredSettings(self) else {
@@ -26,7 +24,7 @@ extension NodeState {
       let starts = hasCreatedShards && configuration.givenSettings.contains(.topicRetention)
       return starts ? (ClusterSettings.unknown, configuration.settings) : nil
     }
-    guard !optionDigests.isEmpty, stored.settings.level >= .second else { return nil }
+    guard !optionDigests.isEmpty else { return nil }
     let old = stored.settings
     stored.obey(configuration)
     return stored.settings.mayKeepLess(than: old) ? (old, stored.settings) : nil

@@ -213,7 +213,7 @@ extension Restoration {
     progress.unreleased = []
     // The numbers are in idempotency keys, and a shard that was copied later can have higher ones than the session.
     progress.lastNumber = max(progress.lastNumber, base.value)
-    if receivesExactlyOnce, level >= .fourth { progress.doubtfulIdentifiers = .max }
+    if receivesExactlyOnce { progress.doubtfulIdentifiers = .max }
   }
 
   private func shardCursors(_ old: MQTTSessionProgress.SubscriptionCursor, of filters: [Filter])

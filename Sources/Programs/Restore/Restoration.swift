@@ -19,10 +19,9 @@ public final class Restoration {
   let keepsPositions: Bool
   /// The ID of the new cluster.
   public let cluster: ClusterID
-  private let parent: ClusterID?
+  private let parent: ClusterID
   private let replacesParent: Bool
   private let restoredAt: WallTime
-  let level: FormatLevel
   var targets: [RestoredState]
   /// The last offset that each new shard has used.
   var ends: [Offset]
@@ -37,15 +36,14 @@ public final class Restoration {
   /// Set this before `write`. Webhooks that were held in the backup stay held in any case.
   public var holdsWebhooks = false
 
-  /// `sources` are all shards of the backup, in order. `parent` is the ID of their cluster, if the backup names it.
+  /// `sources` are all shards of the backup, in order. `parent` is the ID of their cluster.
   public init(
-    _ sources: [ShardBackup], of parent: ClusterID?, from oldShards: ShardMap, to wanted: ShardMap,
+    _ sources: [ShardBackup], of parent: ClusterID, from oldShards: ShardMap, to wanted: ShardMap,
     _ settings: ClusterSettings, replacesParent: Bool, at now: WallTime, random: UInt64
   )
     throws(TopicError)
   {
     self.oldShards = oldShards
-    level = settings.level
     keepsPositions = oldShards.splits.elementsEqual(wanted.splits) { $0.parent == $1.parent && $0.test == $1.test }
     // Other shards get logs of their own, and inherit nothing.
     let splits =
@@ -57,10 +55,10 @@ public final class Restoration {
     }
     map = OffsetMap(oldShards)
     self.sources = sources
-    self.parent = parent ?? sources.lazy.compactMap(\.clusterOfCursors).first
+    self.parent = parent
     self.replacesParent = replacesParent
     restoredAt = now
-    if let parent = self.parent, replacesParent, keepsPositions {
+    if replacesParent, keepsPositions {
       cluster = ClusterID(restoredFrom: parent, random: random)
     } else {
       cluster = ClusterID(random)
@@ -102,7 +100,7 @@ public final class Restoration {
 
   /// Adds the old cluster to the ancestors of the new one.
   public func addParent(to settings: inout ClusterSettings) {
-    let ancestor = Ancestor(cluster: parent ?? .blank, end: base, shardCount: parent == nil ? 0 : oldShards.count)
+    let ancestor = Ancestor(cluster: parent, end: base, shardCount: oldShards.count)
     settings.descend(from: ancestor, keepingPositions: keepsPositions)
     settings.noteRestore(at: restoredAt, replacingParent: replacesParent)
   }

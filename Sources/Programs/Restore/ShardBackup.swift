@@ -62,12 +62,6 @@ public final class ShardBackup {
   /// The newest settings of the cluster that the shard knew.
   public var settings: ClusterSettings? { state.settings }
 
-  /// The cluster that stored cursors name. A backup from before release 0.5.0 has its ID nowhere else.
-  var clusterOfCursors: ClusterID? {
-    state.tables[ConsumerTable.self].all.first?.cursor.cluster
-      ?? state.tables[WebhookTable.self].all.first?.progress.cursor.cluster
-  }
-
   /// Returns the next message, which is valid until the next call.
   func next() throws -> RecordView? {
     while true {

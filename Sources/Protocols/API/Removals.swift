@@ -34,15 +34,8 @@ struct Removals {
         request.edge.shardMap.holds(position, in: shard)
       else { return proceed(result.map { record in record.withRecord { ErasureAnswer(removing: $0) } }) }
       let question = FeatureRequest(ErasureRequest.message(topic, position.offset), .forClient)
-      client.ask(shard, .feature(question), explaining: Self.explain, then: proceed)
+      client.ask(shard, .feature(question), then: proceed)
     }
-  }
-
-  /// Keeps the status of 0.3.0 until the upgrade is finished. A release without `FormatLevel.first` can delete this.
-  private static func explain(_ error: ShardError) -> Problem {
-    guard case .invalid(let reason) = error else { return Problem(error) }
-    return Problem(
-      .notFound, "This topic has no message at this position. An expired one cannot be erased yet: \(reason).")
   }
 
   private func follow(_ answer: ErasureAnswer, at position: Position, on topic: Bytes, _ request: Request)

@@ -68,9 +68,6 @@ enum Backup {
     let (asked, isFailing) = try logQuery(of: request)
     if isFailing { watch.noteFailure() }
     let wanted = asked.filter { $0.shard.index < edge.shardMap.count }
-    guard edge.clusterSettings.level >= .third else {
-      throw Problem(.conflict, "A continuous backup needs \(FormatLevel.third.requirement).")
-    }
     guard !wanted.isEmpty else {
       throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
     }

@@ -66,12 +66,7 @@ final class StreamRequest {
 
   func eraseExpired(then: @escaping () -> Void) {
     let question = FeatureRequest(ErasureRequest.expired(Filter(Topic(trusting: topic))), .forClient)
-    let answer = waiting { (_: ErasureAnswer) in then() }
-    client.ask(edge.shard(of: topic), .feature(question)) { (result: Result<ErasureAnswer, Problem>) in
-      // Keeps the status of 0.3.0 until the upgrade is finished. A release without `FormatLevel.first` can delete this.
-      if case .failure(let problem) = result, case .invalid = problem.cause { return answer(.success(.nothing)) }
-      answer(result)
-    }
+    client.ask(edge.shard(of: topic), .feature(question), then: waiting { (_: ErasureAnswer) in then() })
   }
 
   func read(_ topic: Bytes, after offset: Offset, maximumBytes: Int, then: @escaping (ReadReply.Page) -> Void) {

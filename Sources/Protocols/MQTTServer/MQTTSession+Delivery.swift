@@ -142,7 +142,7 @@ extension MQTTSession {
   /// Stores a gap with the session. If the connection breaks now, the client receives the notification again over the
   /// next one.
   func rememberGap(_ gap: ReadGap, of shard: ShardID, _ client: Client) {
-    persistence?.trackGap(gap, of: shard, at: edge.clusterSettings.level)
+    persistence?.trackGap(gap, of: shard)
     mqtt.sessions.progressChanged(self, client)
   }
 

@@ -116,7 +116,7 @@ extension MQTTPublishOutcome {
       switch refusal {
       case .diskFull: self = .refusedTemporarily(.quotaExceeded, "The disk is full, or has no free inodes.")
       case .invalid: self = .refused(.implementationSpecificError, "The message exceeds a limit.")
-      case .memoryFull, .ownerFull, .userLimitReached: self = .refused(.quotaExceeded, Problem(refusal).detail)
+      case .memoryFull, .userLimitReached: self = .refused(.quotaExceeded, Problem(refusal).detail)
       case .keysFull: self = .refusedTemporarily(.quotaExceeded, Problem(refusal).detail)
       case .topicClosed: self = .refused(.implementationSpecificError, "The topic is closed. Publish to another topic.")
       case .damaged, .headMoved, .incomplete, .feature, .quotaExceeded:

@@ -9,10 +9,8 @@ extension MQTTSessionPersistence {
   static let maximumPendingGaps = 64
   private static let gapReasons: [ReadGap.Reason] = [.expired, .foreign, .future, .deleted, .restored]
 
-  public func trackGap(_ gap: ReadGap, of shard: ShardID, at level: FormatLevel = .newest) {
-    // An edge of 0.5.0 would drop a stored notice whose reason it does not know.
-    let known = gap.reason == .restored && level < .fourth ? .deleted : gap.reason
-    guard isDurable, let reason = MQTTSessionPersistence.gapReasons.firstIndex(of: known) else { return }
+  public func trackGap(_ gap: ReadGap, of shard: ShardID) {
+    guard isDurable, let reason = MQTTSessionPersistence.gapReasons.firstIndex(of: gap.reason) else { return }
     if pendingGaps.count == MQTTSessionPersistence.maximumPendingGaps { pendingGaps.removeFirst() }
     let kept = MQTTSessionProgress.Gap(
       reason: UInt8(reason), shard: shard.value, from: gap.from.value, to: gap.to.value, skipped: gap.skipped)

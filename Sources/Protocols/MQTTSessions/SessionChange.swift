@@ -20,8 +20,7 @@ public struct SessionWill: Hashable, Sendable {
   public var record: Bytes
   /// In seconds.
   public var delay: UInt32
-  /// When the client connected. Set only for a will with a `WillIdentity`. It affects the outcome of no command, and
-  /// nodes of version 0.3.0 drop it.
+  /// When the client connected. Set only for a will with a `WillIdentity`. It affects the outcome of no command.
   var connectedAt: WallTime?
 
   public init(record: Bytes, delay: UInt32) {

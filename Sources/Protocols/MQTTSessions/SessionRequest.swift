@@ -12,7 +12,7 @@ public enum SessionOperation: Sendable {
   /// For administrators. Both are answered with `found`.
   case search(SessionSearch)
   case find(Bytes)
-  /// Asks which connected clients have this will. A broker of 0.3.0 refuses it.
+  /// Asks which connected clients have this will.
   case holders(WillIdentity)
 }
 

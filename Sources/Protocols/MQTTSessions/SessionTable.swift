@@ -40,7 +40,7 @@ public struct SessionTable: FeatureTable {
     public var number: UInt64
     public var client: Bytes
     public var record: Bytes
-    /// It decides no command, and nodes of 0.3.0 drop it.
+    /// It decides no command.
     var late: LateWill?
 
     var amount: Quota.Amount { Quota.Amount(bytes: StoredSession.baseSize + client.count + record.count) }

@@ -182,7 +182,7 @@ extension ShardError {
     case .topicClosed: "topic-closed"
     case .diskFull: "disk-full"
     case .memoryFull: "memory-full"
-    case .ownerFull, .userLimitReached: "user-full"
+    case .userLimitReached: "user-full"
     case .journalFailed, .notLeader, .electing, .noQuorum, .unknownOutcome, .retryTooLate, .split: "unavailable"
     case .damaged: "damaged"
     case .invalid: "bad-request"

@@ -238,8 +238,8 @@ def test_bad_backups_and_used_directories_change_nothing(original, tmp_path):
             change("manifest", lambda data: b"tidings backup 99\nrelease 7.1.0\nanything\n"),
         ),
         (
-            "development version",
-            change("manifest", lambda data: b"tidings backup 1\nrelease 0.2.0\n" + data.split(b"\n", 2)[2]),
+            "use it with release 0.6.0 first",
+            change("manifest", lambda data: b"tidings backup 3\nrelease 0.5.0\n" + data.split(b"\n", 2)[2]),
         ),
     ]:
         shutil.copytree(original.backup, tmp_path / "copy", dirs_exist_ok=True)

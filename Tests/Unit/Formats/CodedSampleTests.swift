@@ -6,7 +6,7 @@ import Testing
 @testable import Presence
 
 @Suite struct CodedSampleTests {
-  @Test("Every coded type has samples of all its cases and fields, and their bytes still mean the same")
+  @Test("The samples of the coded types still mean the same")
   func formatSamples() throws {
     let found = CodedTypes()
     #expect(found.generic == ["ListOperation", "ListAnswer", "Item"], "add the uses of the new generic type below")

@@ -184,6 +184,7 @@ import Testing
     state.nonMessages = NonMessageEntries(runs: [.init(first: Offset(9), last: Offset(10))], knownAfter: Offset(8))!
     var settings = ClusterSettings.unknown
     (settings.maximumMessage, settings.replicas, settings.replaceAfter) = (2000, 5, .seconds(20))
+    settings.level = .oldestReadable
     state.settings = settings
     state.deletions.waiting = .init(first: Offset(23), last: Offset(24), bytes: 25, since: WallTime(milliseconds: 26))
     state.deletions.erasable = Offset(21)...Offset(22)

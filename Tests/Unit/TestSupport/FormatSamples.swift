@@ -19,6 +19,9 @@ public struct FormatSamples {
   /// Marks a sample with a part that an older release writes, and this one skips.
   private static let onlyRead = "only-read"
 
+  /// Only a release adds samples, because a format can change until then.
+  private static var addsSamples: Bool { ProcessInfo.processInfo.environment["TIDINGS_ADD_SAMPLES"] != nil }
+
   private let path: String
   private let text: String
   private var unchecked: [String: [Sample]] = [:]
@@ -42,8 +45,8 @@ public struct FormatSamples {
     if kept.contains(where: { $0.bytes != bytes }) { problems.append("\(name) has changed to \(bytes.sample)") }
   }
 
-  /// For generated values, which may change: the kept bytes must still mean the same, and cover what the examples have.
-  public mutating func check(_ name: String, examples: [Bytes], _ roundTrip: RoundTrip) throws {
+  /// For generated values, which may change: the kept bytes must still mean the same. New samples come from the examples.
+  public mutating func check(_ name: String, examples: @autoclosure () throws -> [Bytes], _ roundTrip: RoundTrip) throws {
     let kept = unchecked.removeValue(forKey: name) ?? []
     for sample in kept {
       do {
@@ -56,7 +59,8 @@ public struct FormatSamples {
         }
       } catch { problems.append("\(name) \(sample.bytes.sample) cannot be decoded: \(error)") }
     }
-    let candidates = try examples.map { Sample(bytes: $0, fields: SampleFields(of: try roundTrip($0).value).all) }
+    guard Self.addsSamples else { return }
+    let candidates = try examples().map { Sample(bytes: $0, fields: SampleFields(of: try roundTrip($0).value).all) }
     let covered = Set(kept.flatMap(\.fields).map(SampleFields.subject))
     guard kept.isEmpty || !covered.isSuperset(of: candidates.flatMap(\.fields).map(SampleFields.subject)) else {
       return
@@ -64,14 +68,13 @@ public struct FormatSamples {
     missing += Self.choose(from: candidates, beside: kept).map { (name, $0) }
   }
 
-  /// Throws if something has changed or has no sample. With `TIDINGS_ADD_SAMPLES`, it appends the missing ones.
+  /// Throws if something has changed. With `TIDINGS_ADD_SAMPLES`, it appends the samples that are missing.
   public func finish() throws {
-    var problems = problems + unchecked.keys.sorted().map { "\($0) has samples, but no longer exists" }
-    if problems.isEmpty, ProcessInfo.processInfo.environment["TIDINGS_ADD_SAMPLES"] != nil {
+    let problems = problems + unchecked.keys.sorted().map { "\($0) has samples, but no longer exists" }
+    if problems.isEmpty, Self.addsSamples {
       let lines = missing.map { ([$0.name, $0.sample.bytes.sample] + $0.sample.fields).joined(separator: " ") + "\n" }
       return try (text + lines.joined()).write(toFile: path, atomically: true, encoding: .utf8)
     }
-    problems += Set(missing.map(\.name)).sorted().map { "\($0) lacks samples" }
     guard !problems.isEmpty else { return }
     throw MismatchError(description: (["See the README beside \(path)."] + problems).joined(separator: "\n"))
   }

@@ -13,12 +13,11 @@ public struct Ancestor: Hashable, Sendable {
   /// A cluster remembers this many generations, and forgets the oldest first.
   public static let maximumCount = 8
 
-  /// It is blank if the backup did not contain the ID.
   public var cluster: ClusterID
   /// The messages of the ancestor are before this offset, and those of the restored cluster after it.
   public var end: Offset
   /// The number of shards in the backup. It is 0 if the ancestor's cursors cannot be used, because a restore has changed
-  /// the positions, or the ID is unknown.
+  /// the positions.
   public var shardCount: Int
 
   public init(cluster: ClusterID, end: Offset, shardCount: Int) {
@@ -70,9 +69,7 @@ extension ClusterSettings {
   public var isCopy: Bool { restoredAt != nil && replacedCount == 0 }
 
   /// The ancestors whose edges and whose backup this cluster may take over, the parent first.
-  public var predecessors: [ClusterID] {
-    ancestors.prefix(restoredAt == nil ? ancestors.count : replacedCount).map(\.cluster)
-  }
+  public var predecessors: [ClusterID] { ancestors.prefix(replacedCount).map(\.cluster) }
 
   /// Whether this cluster takes the place of `cluster`: a predecessor, or another successor of a predecessor.
   public func replaces(_ cluster: ClusterID) -> Bool { predecessors.contains(where: cluster.continues) }

@@ -41,8 +41,12 @@ public struct ClusterSettings: Hashable, Sendable {
 
   /// The version is 1 in a new cluster, and 0 on a broker that has lost its copy.
   public var version: UInt64 = 1
-  /// The format level never goes down.
-  public var level = FormatLevel.first
+  /// The format level never goes down. Settings that release 0.6.0 has stored count as having the baseline.
+  public var level: FormatLevel {
+    get { max(storedLevel, .baseline) }
+    set { storedLevel = newValue }
+  }
+  private var storedLevel = FormatLevel.baseline
   public var retention = Limits(age: .seconds(24 * 3600), bytes: 16 << 30)
   /// The first rule that matches a topic applies.
   public var rules: [Rule] = []
@@ -62,7 +66,7 @@ public struct ClusterSettings: Hashable, Sendable {
   public var waitsForDisk = true
   /// The clusters from which this one was restored, the parent first. Only a restore changes the list.
   public var ancestors: [Ancestor] = []
-  /// When `tidings restore` made this cluster. Nil if release 0.5.0 did, which did not tell a successor from a copy.
+  /// When `tidings restore` made this cluster. Nil if the cluster was not restored.
   public var restoredAt: WallTime?
   /// How many of the first `ancestors` this cluster replaces. A copy replaces none, and its successor only the copy.
   public var replacedCount = 0
@@ -79,6 +83,9 @@ public struct ClusterSettings: Hashable, Sendable {
     settings.retention = Limits()
     return settings
   }
+
+  /// Whether these settings only stand in for those that the broker has yet to learn. See `unknown`.
+  public var areUnknown: Bool { version == 0 }
 
   /// The split that creates the next shard, if one is planned and may begin. Its offset is not known yet.
   public func nextSplit(after map: ShardMap) -> ShardMap.Split? {
@@ -124,7 +131,7 @@ extension ClusterSettings: Coded {
     }
     var settings = self
     settings.version = c.number(version)
-    settings.level = c.value(level)
+    settings.storedLevel = c.value(storedLevel)
     settings.retention = limits(retention)
     settings.rules = c.list(rules, atMost: Self.maximumFilters, blank: Rule(.blank, Limits())) {
       Rule(c.value($0.filter), limits($0.limits))

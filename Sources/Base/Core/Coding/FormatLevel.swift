@@ -14,27 +14,23 @@ public struct FormatLevel: Sendable {
     self.release = release
   }
 
-  @inlinable public static var first: FormatLevel { FormatLevel(1, since: "0.3.0") }
-  @inlinable public static var second: FormatLevel { FormatLevel(2, since: "0.4.0") }
-  @inlinable public static var third: FormatLevel { FormatLevel(3, since: "0.5.0") }
-  @inlinable public static var fourth: FormatLevel { FormatLevel(4, since: "0.6.0") }
-  public static var newest: FormatLevel { fourth }
-  /// The levels that a link of this program can have: those of this release and the previous one. The cluster itself
-  /// can be at any level up to the `newest`.
-  public static var supported: ClosedRange<FormatLevel> { third...newest }
+  /// Every node of this program has at least this level, so what the level includes needs no check.
+  @inlinable public static var baseline: FormatLevel { FormatLevel(5, since: "0.7.0") }
+  public static var newest: FormatLevel { baseline }
+  /// The levels that a link of this program can have.
+  public static var supported: ClosedRange<FormatLevel> { baseline...newest }
+  /// Directories and backups of this level are still read, and have the `baseline` from then on.
+  public static var oldestReadable: FormatLevel { FormatLevel(4, since: "0.6.0") }
 
   /// Checks that a program whose newest level is `own` can read something of this level.
   public func requireSupport(upTo own: FormatLevel = .newest) throws(FormatLevelError) {
-    guard isReleased, self <= own else { throw FormatLevelError(found: self, own: own) }
+    guard self >= .oldestReadable, self <= own else { throw FormatLevelError(found: self, own: own) }
   }
 
   /// The end of the error message "… needs", for a feature of this level that is used before the upgrade is finished.
   public var requirement: String {
     "format level \(number): run release \(release) or newer on all nodes, and then 'tidings upgrade finish'"
   }
-
-  /// False for the development versions 0.1 and 0.2. They stored unrelated format numbers in the same field.
-  fileprivate var isReleased: Bool { !release.hasPrefix("0.1.") && !release.hasPrefix("0.2.") }
 }
 
 extension FormatLevel: Comparable, Hashable {
@@ -44,7 +40,7 @@ extension FormatLevel: Comparable, Hashable {
 }
 
 extension FormatLevel: Coded {
-  public static let blanks = [first]
+  public static let blanks = [baseline]
   /// The encoding never changes, so that every release can read the level of newer data.
   public static let canGrow = false
   public static let maximumReleaseLength = 32
@@ -60,7 +56,10 @@ public struct FormatLevelError: Error, Hashable, Sendable, CustomStringConvertib
   let own: FormatLevel
 
   public var description: String {
-    guard found.isReleased else { return "is from the development version \(found.release), which no release can read" }
+    guard found > own else {
+      return "has the format of release \(found.release), which this program no longer reads;"
+        + " use it with release \(FormatLevel.oldestReadable.release) first, and run 'tidings upgrade finish' there"
+    }
     return "has format level \(found.number), which needs release \(found.release) or newer;"
       + " this program supports levels up to \(own.number)"
   }

@@ -43,7 +43,7 @@ public struct ShardMemory: Equatable, Sendable {
   /// While the command of an anonymous client is applied, the account that is charged for it. Nil between commands.
   public var anonymousAccount: AccountID?
   /// Whether accounts replace their own idempotency keys when the table is nearly full, instead of evicting the keys of
-  /// others. It changes which keys replicas keep, so it needs `FormatLevel.third`.
+  /// others. It changes which keys replicas keep.
   public var protectsKeys = false
 
   public init(bytes: Int, shards: Int = 1) {

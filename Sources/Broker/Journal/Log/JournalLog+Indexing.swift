@@ -17,8 +17,8 @@ extension Segment {
   var topicsFile: JournalFileName { .topics(first, version: version) }
   var files: [JournalFileName] { [file, indexFile] + (topics.mayHaveFile ? [topicsFile] : []) }
 
-  /// Identifies the content of a closed segment, because its file name does not: release 0.3.0 does not know the topic
-  /// index, and leaves a stale one in place when it replaces a log.
+  /// Identifies the content of a closed segment, because its file name does not. An index that was made for other
+  /// content, such as one that an operator has copied here, would make reads skip messages.
   var identity: UInt64 {
     let times = [firstTime, latestTime].map { UInt64(truncatingIfNeeded: $0.milliseconds) }
     return ([identity(of: 0..<end), last.value] + times).map(\.littleEndian).withUnsafeBytes { StableHash.of($0) }

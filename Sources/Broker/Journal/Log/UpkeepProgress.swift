@@ -3,8 +3,8 @@ public import Core
 /// How far a replica has got with erasing and checking its log, saved so that this work resumes after a restart. Losing
 /// it only costs time.
 ///
-/// It is stored after the `DurableMark` in the same slot, and includes that mark's checksum. Release 0.3.0 reads and
-/// writes only the mark. So if that release changes the log, its first mark invalidates the saved progress.
+/// It is stored after the `DurableMark` in the same slot, and includes that mark's checksum. So a write that is cut
+/// off after the mark cannot pair the new mark with the progress of an old one.
 public struct UpkeepProgress: Equatable, Sendable {
   private static var size: Int { ChecksummedFile.headerSize + 40 }
 

@@ -13,10 +13,10 @@ final class FeatureSet {
   fileprivate let all: [(tag: FeatureTag, requirement: ShardRequirement, feature: any ShardFeature)]
   /// The grace periods of the features that remember edges.
   let graces: [(feature: FeatureTag, grace: GracePeriod)]
-  /// The features that the first release does not have.
+  /// The features that need more than the baseline.
   private let later: [(tag: FeatureTag, level: FormatLevel)]
   /// The cluster and the data directory have at least this level. Asking the directory takes a lock.
-  private var usableLevel = FormatLevel.first
+  private var usableLevel = FormatLevel.baseline
   /// The features that receive `turnEnded`.
   fileprivate var turnObservers: [FeatureTag] = []
   /// For each feature, whether it receives the next tick.
@@ -35,7 +35,7 @@ final class FeatureSet {
     self.reader = reader
     all = role.settings.features.map { ($0.tag, $0.requirement, $0.init()) }
     graces = role.settings.features.flatMap { feature in feature.graces.map { (feature.tag, $0) } }
-    later = role.settings.features.filter { $0.level > .first }.map { ($0.tag, $0.level) }
+    later = role.settings.features.filter { $0.level > .baseline }.map { ($0.tag, $0.level) }
     needsTick = all.map { _ in true }
     let reserved: [FeatureTag] = [
       .keys, .attachment, SettingsRequest.feature, ProofRequest.feature, ErasureRequest.feature,
@@ -196,9 +196,8 @@ struct ReplicaFeatureHost: FeatureHost {
       then(.failure(refusal))
       return nil
     }
-    let level = [FormatLevel.third, .second].first { refusal(below: $0) == nil } ?? .first
     return writer.addCommand(
-      .feature(feature, command, isForServer: account.isServer, anonymousAccount: account.stored(at: level)),
+      .feature(feature, command, isForServer: account.isServer, anonymousAccount: account.stored),
       for: purpose, then: then)
   }
 

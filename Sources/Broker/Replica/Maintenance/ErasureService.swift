@@ -20,8 +20,7 @@ struct ErasureService {
       switch try encoded.message.decode(as: ErasureRequest.self) {
       case .message(let topic, let offset): find(offset, of: topic)
       // Also if nothing has expired: the commands of a deleted consumer or session leave the disk only with an erasure.
-      case .expired(let filter) where host.refusal(below: .second) == nil: erase(filter)
-      case .expired(let filter): erase(filter, ifExpiredFrom: Offset(1))
+      case .expired(let filter): erase(filter)
       }
     } catch { reply(.failure(.invalid("\(error)"))) }
   }
@@ -55,7 +54,6 @@ struct ErasureService {
 
   private func erase(_ filter: Filter, ifExpiredFrom offset: Offset) {
     guard store.state.expiry.mayHaveExpired(filter, from: offset) else { return reply(.success(.nothing)) }
-    if let refusal = host.refusal(below: .second) { return reply(.failure(refusal)) }
     erase(filter)
   }
 

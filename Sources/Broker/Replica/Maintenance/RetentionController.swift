@@ -92,8 +92,7 @@ final class RetentionController {
     let areNeeded =
       current.version > 0 || !store.cluster.rules.isEmpty || store.state.expiry.eventBytes >= Self.fewEventBytes
     if isOutdated, areNeeded || store.state.expiry.isDue(at: role.time, under: wanted) {
-      let isSupported = !wanted.separatesEvents || features.host.refusal(below: .third) == nil
-      if isSupported, !store.state.expiry.isChanging { propose(.useRules(wanted)) }
+      if !store.state.expiry.isChanging { propose(.useRules(wanted)) }
     } else if let census = removeValidCensus() {
       propose(.count(census))
     } else if isOutdated {
@@ -109,7 +108,7 @@ final class RetentionController {
   private var doubtCommand: ShardCommand? {
     let isOpen = store.state.expiry.doubts.isOpen
     guard let since = role.timeDoubtedSince else { return isOpen ? .trustTime : nil }
-    return isOpen || features.host.refusal(below: .second) != nil ? nil : .doubtTime(since: since)
+    return isOpen ? nil : .doubtTime(since: since)
   }
 
   private func removeValidCensus() -> Census? {

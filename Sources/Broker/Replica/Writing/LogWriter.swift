@@ -167,8 +167,7 @@ final class LogWriter {
     var memory = memory
     let newest = proposedMemory ?? store.state.memory
     // A command takes an offset, so `protectsKeys` is turned on only when there are many keys.
-    memory.protectsKeys =
-      newest.protectsKeys || (protectingKeys && store.cluster.level >= .third && role.settings.savedLevel() >= .third)
+    memory.protectsKeys = newest.protectsKeys || protectingKeys
     guard memory != newest else { return }
     proposedMemory = memory
     commandBatch.add(.limitMemory(memory)) { [unowned self, memory] _ in

@@ -91,7 +91,7 @@ struct PublishAdmission {
         case .ownerFull:
           store.counters.refused += 1
           let numbers = gate.userLimitRefusal(of: record, at: stamped, over: &store.state)
-          outcome = .refused(store.cluster.level >= .third ? .userLimitReached(numbers) : .ownerFull)
+          outcome = .refused(.userLimitReached(numbers))
         case .keysFull:
           store.counters.refused += 1
           outcome = .refused(.keysFull)

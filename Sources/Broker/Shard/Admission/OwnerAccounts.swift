@@ -29,9 +29,6 @@ struct OwnerAccounts {
 
   /// The name under which an owner is charged for state that outlasts its messages. The real name must be erased from
   /// the disk together with those messages.
-  ///
-  /// Only the leader's admission looks at single accounts, so a replica of 0.4.0, which keeps the names, does not differ
-  /// in any outcome.
   static func pseudonym(of owner: UnsafeRawBufferPointer) -> Bytes {
     let prefix = "hash:"
     guard !owner.isEmpty, !owner.starts(with: prefix.utf8) else { return Bytes(copying: owner) }

@@ -4,8 +4,8 @@ public import Core
 /// The last offset of each deleted topic, so that a reader whose cursor is before that offset gets a gap.
 ///
 /// A name can be personal data, and must leave the disk with its messages. So each level is replaced by a hash, which a
-/// filter can still be compared with. Release 0.4.0 stored only a CRC of each level. A user can choose a name with the CRC
-/// of another user's, and would then learn of that user's deletions. So newer entries also have a digest of each level.
+/// filter can still be compared with. `disguisedName` has a CRC of each level, which is enough for erasing. But a user
+/// could choose a name with the CRC of another user's, and learn of that user's deletions. So gaps depend on digests.
 public struct DeletedTopics {
   public struct Entry {
     /// The newest message of the topic when it was deleted.
@@ -13,14 +13,11 @@ public struct DeletedTopics {
     /// The deletion.
     public let cause: Offset
     public let disguisedName: Bytes
-    /// Whether `levels` are digests. Otherwise the entry is from release 0.4.0, and they are the CRCs of its name.
-    let hasDigests: Bool
+    /// The digest of each level. An entry that a snapshot has without digests counts for every filter.
     let levels: [UInt64]
 
-    init(last: Offset, cause: Offset, disguisedName: Bytes, digests: [UInt64] = []) {
-      (self.last, self.cause, self.disguisedName) = (last, cause, disguisedName)
-      hasDigests = !digests.isEmpty
-      levels = hasDigests ? digests : disguisedName.text.split(separator: "/").map { UInt64($0, radix: 36) ?? 0 }
+    init(last: Offset, cause: Offset, disguisedName: Bytes, digests: [UInt64]) {
+      (self.last, self.cause, self.disguisedName, levels) = (last, cause, disguisedName, digests)
     }
 
     init(_ topic: UnsafeRawBufferPointer, last: Offset, cause: Offset) {
@@ -30,21 +27,19 @@ public struct DeletedTopics {
     }
   }
 
-  /// A filter, as it is compared with one kind of entries.
+  /// A filter, as it is compared with the entries.
   private struct Pattern {
-    let hasDigests: Bool
     /// Nil stands for `+`.
     let levels: [UInt64?]
     /// Whether `#` follows the levels.
     let isOpen: Bool
 
-    init(_ filter: UnsafeRawBufferPointer, hasDigests: Bool) {
+    init(_ filter: UnsafeRawBufferPointer) {
       let all = DeletedTopics.split(filter)
       let isOpen = all.last?.elementsEqual("#".utf8) == true
-      (self.hasDigests, self.isOpen) = (hasDigests, isOpen)
+      self.isOpen = isOpen
       levels = all.dropLast(isOpen ? 1 : 0).map { level -> UInt64? in
-        if level.elementsEqual("+".utf8) { return nil }
-        return hasDigests ? DeletedTopics.digest(of: level) : UInt64(CRC32C.of(level))
+        level.elementsEqual("+".utf8) ? nil : DeletedTopics.digest(of: level)
       }
     }
 
@@ -52,12 +47,11 @@ public struct DeletedTopics {
     var prefixKey: UInt64 {
       let literal = levels.prefix { $0 != nil }.compactMap { $0 }
       let isExact = !isOpen && literal.count == levels.count
-      return DeletedTopics.key(of: literal.prefix(isExact ? .max : DeletedTopics.longestPrefix), hasDigests: hasDigests)
+      return DeletedTopics.key(of: literal.prefix(isExact ? .max : DeletedTopics.longestPrefix))
     }
 
     func matches(_ entry: Entry) -> Bool {
-      guard entry.hasDigests == hasDigests,
-        isOpen ? entry.levels.count >= levels.count : entry.levels.count == levels.count
+      guard isOpen ? entry.levels.count >= levels.count : entry.levels.count == levels.count
       else { return false }
       for index in levels.indices { if let level = levels[index], level != entry.levels[index] { return false } }
       return true
@@ -79,6 +73,9 @@ public struct DeletedTopics {
   /// The highest `last` and `cause` under each name and under each of its first prefixes, including the empty one. Most
   /// filters need only this lookup. For lookups only.
   private var newestByPrefix: [UInt64: (last: Offset, cause: Offset)] = [:]
+
+  /// The highest `last` and `cause` of the entries without digests.
+  private var newestOfAnyTopic = (last: Offset.zero, cause: Offset.zero)
 
   /// Sorted by `last`. No page is empty.
   private(set) var pages: [[Entry]] = []
@@ -106,13 +103,13 @@ public struct DeletedTopics {
   /// A filter such as `users/+/inbox` can need a comparison with each entry. Each takes one of the `steps`. When none are
   /// left, the result is an upper bound.
   func lastMessage(matching filter: Filter, after cursor: Offset, known: Offset, steps: inout Int) -> Offset {
-    var result = Offset.zero
-    for hasDigests in [true, false] where newestByPrefix[Self.key(of: [], hasDigests: hasDigests)] != nil {
-      let pattern = filter.bytes.withUnsafeBytes { Pattern($0, hasDigests: hasDigests) }
-      guard let bound = newestByPrefix[pattern.prefixKey], bound.last > cursor, bound.cause > known else { continue }
-      result = max(result, lastMessage(matching: pattern, after: cursor, upTo: bound.last, known: known, steps: &steps))
+    guard !isEmpty else { return .zero }
+    let ofAnyTopic = newestOfAnyTopic.last > cursor && newestOfAnyTopic.cause > known ? newestOfAnyTopic.last : .zero
+    let pattern = filter.bytes.withUnsafeBytes { Pattern($0) }
+    guard let bound = newestByPrefix[pattern.prefixKey], bound.last > cursor, bound.cause > known else {
+      return ofAnyTopic
     }
-    return result
+    return max(ofAnyTopic, lastMessage(matching: pattern, after: cursor, upTo: bound.last, known: known, steps: &steps))
   }
 
   private func lastMessage(
@@ -135,6 +132,9 @@ public struct DeletedTopics {
       let old = newestByPrefix[key] ?? (last: .zero, cause: .zero)
       newestByPrefix[key] = (max(old.last, entry.last), max(old.cause, entry.cause))
     }
+    if entry.levels.isEmpty {
+      newestOfAnyTopic = (max(newestOfAnyTopic.last, entry.last), max(newestOfAnyTopic.cause, entry.cause))
+    }
     count += 1
     newestCause = max(newestCause, entry.cause)
     guard !isEmpty else { return pages = [[entry]] }
@@ -152,16 +152,17 @@ public struct DeletedTopics {
     if pages[0].isEmpty { pages.removeFirst() }
     // If the oldest entry is the newest one under a prefix, it is the only one.
     for key in Self.keys(of: oldest) where newestByPrefix[key]?.last == oldest.last { newestByPrefix[key] = nil }
+    if newestOfAnyTopic.last == oldest.last { newestOfAnyTopic = (.zero, .zero) }
     return oldest
   }
 
   private static func keys(of entry: Entry) -> [UInt64] {
     let lengths = Array(0..<min(entry.levels.count, longestPrefix + 1)) + [entry.levels.count]
-    return lengths.map { key(of: entry.levels.prefix($0), hasDigests: entry.hasDigests) }
+    return lengths.map { key(of: entry.levels.prefix($0)) }
   }
 
-  private static func key(of levels: ArraySlice<UInt64>, hasDigests: Bool) -> UInt64 {
-    levels.reduce(KeyedHash.of(hasDigests ? UInt64(1) : 0)) { KeyedHash.of($0 ^ $1) }
+  private static func key(of levels: ArraySlice<UInt64>) -> UInt64 {
+    levels.reduce(KeyedHash.of(UInt64(0))) { KeyedHash.of($0 ^ $1) }
   }
 
   private static func split(_ name: UnsafeRawBufferPointer) -> [UnsafeRawBufferPointer] {

@@ -7,7 +7,7 @@ internal import Core
 /// table stores only hashes: one of the topic, and one of each of its first prefixes, for wildcard filters.
 ///
 /// Every answer is an upper bound. A collision or a full table can cause a needless gap notice, but never hides one. No
-/// command depends on the table, so a replica of release 0.3.0, which lacks it, stays consistent with the others.
+/// command depends on the table, so replicas stay consistent even if their tables differ.
 struct ForgottenTopics {
   struct Entry {
     let hash: UInt64

@@ -385,7 +385,7 @@ extension Expiry: Coded {
     expiry.expiredUpTo = c.value(expiredUpTo)
     let none = DoubtfulTimes()
     expiry.doubts = c.added(1, doubts.isEmpty ? nil : doubts, blank: none) { $0.coded(by: c) } ?? none
-    // Snapshots of 0.4.0 have an addition with the tag 2, which is skipped. Never use that tag again.
+    // The next addition needs the tag 3, because stored snapshots can have an unused one with the tag 2.
     c.require(expiry.accounts.count == expiry.rules.all.count, .outOfBounds)
     return expiry
   }

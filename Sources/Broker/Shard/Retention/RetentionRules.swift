@@ -34,7 +34,7 @@ public struct RetentionRules: Equatable, Sendable {
   /// Whether the events that nodes write about clients are limited separately, so that they evict no message of an
   /// application. Each of the `EventTopics` then has a rule of its own. Announcements cannot have their own rule,
   /// because they are on the application's topics. Instead, they do not count for the size of their rule, and have an
-  /// additional limit. This needs `FormatLevel.third`.
+  /// additional limit.
   public private(set) var separatesEvents = false
 
   /// Creates rules that keep everything.

@@ -233,7 +233,7 @@ public struct SnapshotDecoder: ~Copyable {
       guard topics == state.topics.count, keys == state.keys.count, items == featureItems else {
         throw ShardStateError.malformedSnapshot("wrong number of topics, keys or items of features")
       }
-      // A restore and 0.3.0 write no table of the topics that they have forgotten.
+      // A restore writes no table of the topics that it has forgotten.
       if state.forgottenTopics.buckets.isEmpty {
         state.forgottenTopics.unknownUpTo = max(state.forgottenUpTo, state.visibility.deletedTopics.newest)
       }

@@ -75,7 +75,7 @@ public struct SnapshotEncoder {
           continue
         }
         for entry in state.visibility.deletedTopics.pages[page] {
-          if entry.hasDigests {
+          if !entry.levels.isEmpty {
             SnapshotEncoder.writeItem(.digests, into: &buffer) { buffer in
               for digest in entry.levels { buffer.append(littleEndian: digest) }
             }

@@ -16,7 +16,7 @@ internal import Core
 /// start        topic, u64 offset after which its messages begin
 /// lease        topic, u32 milliseconds, i64 renewed, the creator if any
 /// deposit      owner, u32 bytes, u64 offset; oldest first
-/// digests      u64 digest of each level of the deleted topic in the next item; release 0.4.0 writes none
+/// digests      u64 digest of each level of the deleted topic in the next item
 /// deleted      disguised name of a deleted topic, u64 offset of its last message, u64 offset of the deletion
 /// ended        u64 unknown up to, then u64 hash and u64 offset of each entry in one bucket of `ForgottenTopics`
 /// gapMarks     u64 forgotten up to, then u64 offset and disguised filter of each mark; only if there are any

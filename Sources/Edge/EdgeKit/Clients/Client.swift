@@ -222,7 +222,7 @@ extension ClientCommands {
   /// The account that is charged for this client's work.
   public var account: Account {
     Account(
-      access: access, network: address.network, level: loop.clusterSettings.level, isEnforced: loop.isAccessEnforced)
+      access: access, network: address.network, isEnforced: loop.isAccessEnforced)
   }
 
   /// Throws for an anonymous client. Only a user may change state that others rely on; reading needs no user.

@@ -77,12 +77,6 @@ extension Problem {
         .insufficientStorage,
         "The quota for topics and current values in this shard is used up. A user can have 10 % of their memory, and 0.1 %"
           + " once 75 % is in use. Nothing was stored. Use existing topics, delete some, or clear current values.")
-    case .ownerFull:
-      self.init(
-        .insufficientStorage,
-        "You have reached the limit '/user' of this topic's retention rule. Nothing was stored. Try again when some of your"
-          + " messages have expired.")
-      limit = .user
     case .userLimitReached(let refusal):
       let (own, size) = (Int(clamping: refusal.ownBytes), Int(clamping: refusal.size))
       let advice =
@@ -191,7 +185,7 @@ extension ShardError {
     case .headMoved, .topicClosed, .incomplete, .diskFull, .overloaded, .tooManyReads, .notLeader, .electing, .noQuorum,
       .feature, .quotaExceeded:
       .refused
-    case .invalid, .memoryFull, .ownerFull, .userLimitReached: .refused
+    case .invalid, .memoryFull, .userLimitReached: .refused
     // A failed write may have reached the disk.
     case .unknownOutcome, .retryTooLate, .journalFailed, .damaged, .split: .unknown
     }

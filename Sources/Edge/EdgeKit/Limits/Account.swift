@@ -15,11 +15,10 @@ public import ShardAPI
 public struct Account {
   /// The account without limits, for work that no client has caused, that writes nothing, or whose clients were charged
   /// before.
-  public static var node: Account { Account(access: nil, network: .unknown, level: .first, isEnforced: false) }
+  public static var node: Account { Account(access: nil, network: .unknown, isEnforced: false) }
 
   let access: ClientAccess?
   let network: RemoteAddress
-  let level: FormatLevel
   /// Whether the node has access control.
   let isEnforced: Bool
 
@@ -40,9 +39,6 @@ public struct Account {
   /// The owner in the key of each stored message. It is charged for `/user`, topics, current values and keys.
   public var messageOwner: Owner {
     guard let access, isEnforced else { return .implicit }
-    // Edges of 0.4.0 use the guest token as the owner. Until the upgrade is finished, this edge must too, or a retry at
-    // another edge would not be recognized.
-    guard level >= .third else { return access.owner }
     if access.isAnonymous { return .anonymous }
     // The node's own clients, such as the relay from PostgreSQL, must not share an account with anonymous ones.
     return access.identity.isSignedIn ? access.owner : .implicit

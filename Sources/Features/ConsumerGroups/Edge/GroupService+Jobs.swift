@@ -16,7 +16,6 @@ extension GroupService {
     of position: Position, attempt: Int, _ change: LeaseChange, in name: GroupName, _ client: Client,
     then: @escaping (Result<Void, Problem>) -> Void
   ) throws(Problem) {
-    try requireUpgrade(for: "Extending or giving back a message")
     let operation = ShardRequest.Operation.group(
       name, .changeLease(position.offset, attempt: attempt, change.withStorableReason), routing: .forClient)
     awaitShards(of: [position], in: name, client, orFail: then) { [self] in
@@ -48,7 +47,6 @@ extension GroupService {
   public func dismiss(
     worker id: String, of name: GroupName, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) throws(Problem) {
-    try requireUpgrade(for: "Leaving a group by request")
     ask(about: name, client, then: then) { _, _ in .dismiss(worker: id) }
   }
 
@@ -56,7 +54,6 @@ extension GroupService {
   func create(
     _ name: GroupName, at start: ReadQuery.Start, _ client: Client, then: @escaping (Result<Void, Problem>) -> Void
   ) throws(Problem) {
-    try requireUpgrade(for: "A group with 'since'")
     client.findStart(of: ReadQuery(filters: [name.filter], start: start)) { [self] result in
       switch result {
       case .failure(let problem): then(.failure(problem))
@@ -79,13 +76,7 @@ extension GroupService {
   }
 
   /// Whether this edge is stopping, and the leaders can keep the messages of its workers.
-  var handsOverLeases: Bool { edge.isDraining && isUpgraded }
-
-  private var isUpgraded: Bool { edge.clusterSettings.level >= .fourth }
-
-  private func requireUpgrade(for action: String) throws(Problem) {
-    guard isUpgraded else { throw Problem(.badRequest, "\(action) needs \(FormatLevel.fourth.requirement).") }
-  }
+  var handsOverLeases: Bool { edge.isDraining }
 }
 
 extension LeaseChange {

@@ -52,7 +52,7 @@ final class RosterPublisher {
     if case .refused(let error) = result.outcome {
       switch error {
       // One topic must not stop the rosters of all others.
-      case .topicClosed, .invalid, .memoryFull, .ownerFull, .userLimitReached, .quotaExceeded, .feature:
+      case .topicClosed, .invalid, .memoryFull, .userLimitReached, .quotaExceeded, .feature:
         if error == .memoryFull || Problem(error).limit != nil { leftOut.add() }
         edge.record(error, ofRecordOf: owner)
         let reason = Problem(error).detail

@@ -50,7 +50,7 @@ final class KnowledgeSaver {
 
   init(_ plan: NodePlan) {
     self.plan = plan
-    level = plan.store?.directory.state.level ?? .first
+    level = plan.store?.directory.state.level ?? .baseline
     saved = plan.hasCluster ? plan.store.map { ClusterKnowledge($0.directory.state) } : nil
   }
 

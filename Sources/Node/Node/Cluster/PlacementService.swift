@@ -29,7 +29,7 @@ final class PlacementService {
     if transfers.awaitsOutcome { transfers.observe(peers.reports.fresh(at: now).flatMap(\.replicas), at: now) }
     guard own.shards.contains(where: { $0.id == MembershipService.shard && $0.isLeader }) else { return control = nil }
     let settings = plan.settings.current
-    guard settings != .unknown else { return }
+    guard !settings.areUnknown else { return }
     let policy = PlacementPolicy(replicas: settings.replicas, replaceAfter: settings.replaceAfter)
     var (since, controller) = control ?? (now, PlacementController(policy: policy))
     controller.policy = policy

@@ -15,7 +15,7 @@ final class SettingsService {
   private(set) var announced: ClusterSettings
   /// The highest format level that entries from other nodes can have. It includes the level that this node has
   /// announced, because a leader does not send new settings to a node whose hello already has them.
-  private(set) var levelOfPeers = FormatLevel.first
+  private(set) var levelOfPeers = FormatLevel.baseline
   /// The links that this node has opened.
   private var dialledLinks: [ConnectionID] = []
 

@@ -42,8 +42,8 @@ extension NodeReport: Coded {
           freeBytes: c.number($0.freeBytes), isFull: c.flag($0.isFull), emptyLogBytes: c.number($0.emptyLogBytes),
           bytesForLogs: c.number($0.bytesForLogs), mostShards: c.number($0.mostShards))
       }, unproven: c.list(unproven, atMost: unlimited), newestLevel: c.value(newestLevel),
-      lacksRules: c.added(1, lacksRules ? true : nil, blank: true, c.flag) ?? false, erasure: c.added(2, erasure),
-      rulesFrom: c.added(3, rulesFrom, blank: "") { c.text($0, atMost: unlimited) })
+      lacksRules: c.flag(lacksRules), erasure: c.optional(erasure),
+      rulesFrom: c.optional(rulesFrom, blank: "") { c.text($0, atMost: unlimited) })
   }
 }
 

@@ -73,10 +73,10 @@ struct NodeReport: Sendable {
   /// See `PublishingEvidence`.
   var unproven: [ShardID] = []
   /// The newest format level that the node's release supports.
-  var newestLevel = FormatLevel.first
+  var newestLevel = FormatLevel.baseline
   /// See `AccessGuard`.
   var lacksRules = false
-  /// Nil on an edge, and from a release before 0.5.0.
+  /// Nil on an edge.
   var erasure: ErasureReport?
   /// The name of the node whose rules this node lacks, if it is known.
   var rulesFrom: String?

@@ -101,7 +101,7 @@ final class BackupWriter {
   private let timeout: TimeSpan
   private var cluster: (id: ClusterID, shardMap: ShardMap)?
   /// The highest of all pages, because an upgrade can be finished during the backup.
-  private var level = FormatLevel.first
+  private var level = FormatLevel.baseline
   private var pending: [Bytes] = []
   private var pendingBytes = 0
   private var written: [String] = []
@@ -151,11 +151,8 @@ final class BackupWriter {
       ends.append(end)
     }
     for index in ends.indices { try copyMessages(of: index, upTo: ends[index], &manifest.shards[index]) }
-    if try retrying(for: timeout, client.hasAccessControl) {
-      manifest.shards[0].state.append(try write(Bytes(), named: id + BackupManifest.securedSuffix))
-    }
-    if let cluster { manifest.shardMap = cluster.shardMap }
-    manifest.cluster = cluster?.id
+    manifest.hadAccessControl = try retrying(for: timeout, client.hasAccessControl)
+    if let cluster { (manifest.cluster, manifest.shardMap) = cluster }
     manifest.level = level
     return manifest
   }

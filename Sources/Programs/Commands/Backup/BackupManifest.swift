@@ -11,12 +11,13 @@ struct BackupError: Error, Equatable, CustomStringConvertible {
 /// The list of a backup's files. It is written last, so a backup without it is incomplete.
 ///
 /// ```
-/// tidings backup 1         the `FormatLevel` of the cluster; every later format begins with these two lines
-/// release 0.3.0
+/// tidings backup 5         the `FormatLevel` of the cluster; every later format begins with these two lines
+/// release 0.7.0
 /// time 2026-01-31T12:00:00.000Z
 /// shards BASE64            the encoded `ShardMap`
-/// cluster ID               from `FormatLevel.third` on, because older releases refuse a new kind of line
-/// name BASE64              the name of the cluster, in a single backup from `FormatLevel.fourth` on
+/// cluster ID
+/// name BASE64              the name of the cluster, in a single backup
+/// access on                if the cluster had access control
 /// shard START              one for each shard, in order; retention had deleted the messages up to START
 /// state NAME SHA-256       the parts of its snapshot
 /// messages NAME SHA-256    the parts of its records
@@ -38,18 +39,14 @@ struct BackupManifest {
 
   static let name = "manifest"
   static let damage = BackupError("the file '\(name)' is damaged; use another backup")
-  /// Ends the name of an empty part of the first state if the cluster had access control. Release 0.3.0 would refuse a
-  /// new kind of line, and must still restore the backups of a cluster that can go back.
-  static let securedSuffix = "-secured"
 
   var level: FormatLevel
   var time: String
   var shardMap = ShardMap.blank
-  var cluster: ClusterID?
+  var cluster = ClusterID.blank
   var clusterName: String?
+  var hadAccessControl = false
   var shards: [Shard] = []
-
-  var hadAccessControl: Bool { shards.first?.state.contains { $0.name.hasSuffix(Self.securedSuffix) } == true }
 
   static func checksum(of bytes: Bytes) -> String {
     var digest = [UInt8](repeating: 0, count: 32)
@@ -63,12 +60,13 @@ struct BackupManifest {
     Base64.append(encoded: shardMap.encodedWithinLimits().bytes, into: &map)
     var text = "tidings backup \(level.number)\nrelease \(level.release)\ntime \(time)\n"
     text += "shards \(map.freeze().text)\n"
-    if let cluster, level >= .third { text += "cluster \(cluster)\n" }
-    if let clusterName, level >= .fourth {
+    text += "cluster \(cluster)\n"
+    if let clusterName {
       var name = ByteBuffer()
       Base64.append(encoded: Bytes(clusterName).bytes, into: &name)
       text += "name \(name.freeze().text)\n"
     }
+    if hadAccessControl, level >= .baseline { text += "access on\n" }
     for shard in shards {
       text += "shard \(shard.start)\n"
       for part in shard.state { text += "state \(part.name) \(part.checksum)\n" }
@@ -98,8 +96,12 @@ extension BackupManifest {
     }
     do throws(CodingError) { shardMap = try ShardMap(decoding: map.freeze()) } catch { throw damaged }
     for words in lines[4..<lines.count - 1] {
-      if words.count == 2, words[0] == "cluster" {
-        cluster = ClusterID(words[1])
+      if words.count == 2, words[0] == "cluster", let id = ClusterID(words[1]) {
+        cluster = id
+        continue
+      }
+      if words == ["access", "on"] {
+        hadAccessControl = true
         continue
       }
       if words.count == 2, words[0] == "name" {
@@ -117,6 +119,8 @@ extension BackupManifest {
         words[1].allSatisfy({ $0.isASCII && ($0.isLetter || $0.isNumber || $0 == "-") })
       else { throw damaged }
       let part = Part(name: words[1], checksum: words[2])
+      // Release 0.6.0 has an empty part with this name in place of the line `access on`.
+      if part.name.hasSuffix("-secured") { hadAccessControl = true }
       switch words[0] {
       case "state": shards[shards.count - 1].state.append(part)
       case "expiry": shards[shards.count - 1].expiry.append(part)

@@ -10,8 +10,7 @@ import Terminal
 
 /// The shards that a restore reads.
 struct RestoreSource {
-  /// Nil for a backup that does not say which cluster it is of.
-  let cluster: ClusterID?
+  let cluster: ClusterID
   let shards: [ShardBackup]
   let shardMap: ShardMap
   let time: String
@@ -19,13 +18,13 @@ struct RestoreSource {
   /// The copies in data directories.
   var savedSettings: [ClusterSettings] = []
   /// That of a backup. If an upgrade was finished after shard 0 was copied, its settings have a lower one.
-  var level = FormatLevel.first
+  var level = FormatLevel.baseline
   /// Nil if the cluster had no name, or the backup lacks it.
   var name: String?
 
   /// nil if all copies are lost.
   var settings: ClusterSettings? {
-    (savedSettings + shards.compactMap(\.settings)).filter { $0 != .unknown }.max { $0.version < $1.version }
+    (savedSettings + shards.compactMap(\.settings)).filter { !$0.areUnknown }.max { $0.version < $1.version }
   }
 }
 
@@ -160,8 +159,6 @@ enum RestoreCommand {
     let old = source.shardMap.completed()
     var settings = source.settings ?? .unknown
     settings.level = max(settings.level, source.level)
-    // An older release must refuse the directory, because its nodes would post.
-    if options.holdsWebhooks { settings.level = max(settings.level, .third) }
     options.setRules(in: &settings)
     let restoration = try Restoration(
       source.shards, of: source.cluster, from: old, to: options.map(replacing: old), settings,

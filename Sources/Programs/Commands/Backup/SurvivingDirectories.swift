@@ -13,6 +13,7 @@ struct SurvivingDirectories {
     "if most brokers are lost for good, stop the others and run 'tidings restore --data NEW --replace DIR…' with their data directories"
 
   private let directories: [(files: OfflineDirectory, state: NodeState)]
+  private let cluster: ClusterID
   private let savedMap: ShardMap
   /// Whether the target of the restore is one of these directories.
   private(set) var includesTarget = false
@@ -45,6 +46,7 @@ struct SurvivingDirectories {
       directories.append((files, state))
     }
     self.directories = directories
+    cluster = directories.first?.state.cluster ?? .blank
     savedMap = directories.map(\.state.shardMap).max { $0.version < $1.version } ?? .blank
   }
 
@@ -112,7 +114,7 @@ struct SurvivingDirectories {
     let time = shards.map(\.time).max() ?? WallTime(milliseconds: 0)
     let copies = directories.compactMap(\.state.settings)
     return RestoreSource(
-      cluster: directories.first?.state.cluster, shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
+      cluster: cluster, shards: shards.map(\.backup), shardMap: shardMap, time: time.timestamp,
       hadAccessControl: directories.contains { $0.state.access == .onThisNode || $0.state.access == .onOtherNodes },
       savedSettings: copies, name: directories.lazy.compactMap(\.state.clusterName).first)
   }

@@ -23,7 +23,7 @@ package enum RetentionQuestion {
       messages = "messages, which cannot be counted (\(error))"
     }
     Console.show(warning: "\(Setting.retentionOptions(of: new, against: old)) deletes \(messages)", hint: "")
-    let areLost = old.version == ClusterSettings.unknown.version
+    let areLost = old.areUnknown
     let keeping = areLost ? "higher limits" : "\(Setting.retentionOptions(of: old, against: new)) as before"
     try consent.require(hint: "accept this with --yes, or start the node with \(keeping)") {
       "Delete the messages? You cannot undo this."

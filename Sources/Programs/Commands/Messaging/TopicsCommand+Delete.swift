@@ -40,8 +40,8 @@ extension TopicsCommand {
     for topic in topics { if try deletion.delete(topic) { count += 1 } }
     for filter in filters {
       do throws(ClientError) { try deletion.eraseExpired(matching: filter) } catch {
-        // The user may manage only some of the topics, or the upgrade from 0.3.0 is not finished.
-        guard case .rejected(let problem) = error, [400, 401, 403].contains(problem.status) else { throw error }
+        // The user may manage only some of the topics.
+        guard case .rejected(let problem) = error, [401, 403].contains(problem.status) else { throw error }
         Console.show(warning: "expired messages of \(filter) can stay on the disks: \(error)", hint: "")
       }
     }

@@ -27,8 +27,7 @@ public struct PlaceOwner: Sendable, Equatable {
     guard candidate.cluster != cluster else { return self }
     guard !predecessors.contains(candidate.cluster) else { throw .replaced(candidate.cluster, by: cluster) }
     let family = Array(predecessors) + [cluster]
-    // The ID of an ancestor is blank if its backup did not contain the ID.
-    let replaced = candidate.ancestors.filter { $0 != .blank }
+    let replaced = candidate.ancestors
     guard let restoredAt = candidate.restoredAt, replaced.contains(where: family.contains) else {
       throw .notSuccessor(candidate.cluster, of: cluster)
     }
@@ -50,12 +49,11 @@ public struct PlaceOwner: Sendable, Equatable {
 extension PlaceOwner {
   /// The first owner of an empty place.
   init(first cluster: BackupLogs) {
-    let replaced = cluster.restoredAt == nil ? [] : cluster.ancestors
     self.init(
-      cluster: cluster.cluster, since: cluster.restoredAt ?? WallTime(milliseconds: 0), predecessors: Set(replaced))
+      cluster: cluster.cluster, since: cluster.restoredAt ?? WallTime(milliseconds: 0), predecessors: Set(cluster.ancestors))
   }
 
-  /// The owner of a place without a record, as release 0.5.0 wrote it: the cluster that has written last. The names of
+  /// The owner of a place whose file `owner` was deleted: the cluster that has written last. The names of
   /// the bases say that even if every log file is damaged. Nil if the place has nothing to restore.
   init?(of bases: [BaseName], newest chain: LogChain?) {
     guard let cluster = chain?.cluster ?? bases.last?.cluster,

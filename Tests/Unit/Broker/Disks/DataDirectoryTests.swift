@@ -114,6 +114,41 @@ import Testing
     #expect(access(temporary.path + "/lock", F_OK) != 0)
   }
 
+  /// Stores a state as a program of this level does, and returns the content of its files.
+  private func store(_ settings: ClusterSettings?, at level: FormatLevel, in path: String) throws -> Bytes {
+    var state = NodeState(node: NodeID(1), cluster: nil, shardMap: ShardMap(1))
+    state.settings = settings
+    state.settings?.level = level
+    let version = StateCopies.Version(number: 1, state: state)
+    let file = ChecksummedFile.encode("TIDENODE", Bytes(joining: [try level.encoded(), try version.encoded()]))
+    for name in DataDirectory.stateNames { write(file, to: "\(path)/\(name)") }
+    return file
+  }
+
+  @Test("A directory of a release before 0.6.0 is refused, and stays as it is")
+  func tooOld() throws {
+    let temporary = TemporaryDirectory()
+    _ = try open(temporary.path)
+    let file = try store(ClusterSettings(), at: FormatLevel(3, since: "0.5.0"), in: temporary.path)
+    #expect(failure(temporary.path)?.description.contains("use it with release 0.6.0 first") == true)
+    for name in DataDirectory.stateNames { #expect(try contents("\(temporary.path)/\(name)") == file) }
+  }
+
+  @Test(
+    "A directory of 0.6.0 opens, also without settings, and 0.6.0 refuses it from then on",
+    arguments: [ClusterSettings(), .unknown, nil])
+  func upgrade(settings: ClusterSettings?) throws {
+    let temporary = TemporaryDirectory()
+    _ = try open(temporary.path)
+    let level = settings?.areUnknown == false ? FormatLevel.oldestReadable : FormatLevel(1, since: "")
+    _ = try store(settings, at: level, in: temporary.path)
+    #expect(try open(temporary.path).state.level == .baseline)
+    for name in DataDirectory.stateNames {
+      let file = try contents("\(temporary.path)/\(name)")
+      #expect(throws: DataDirectoryError.self) { try StateCopies.decode(file, of: "", upTo: .oldestReadable) }
+    }
+  }
+
   @Test("A newer format, a lost state, the state of another node and a file instead of a directory are reported")
   func refusals() throws {
     let temporary = TemporaryDirectory()
@@ -124,8 +159,6 @@ import Testing
     let refusal = try #require(failure(temporary.path))
     #expect("\(refusal)".contains("needs release 3.1.0 or newer") && "\(refusal)".contains("nothing was changed"))
     #expect(try contents(paths[0]) == newer)
-    write(ChecksummedFile.encode("TIDENODE", Bytes([1, 0, 0, 0, 5, 0, 0, 0] + "0.2.0".utf8)), to: paths[0])
-    #expect(failure(temporary.path)?.description.contains("the development version 0.2.0") == true)
 
     let other = TemporaryDirectory()
     let stranger = NodeState(node: NodeID(1), cluster: nil, shardMap: ShardMap(1))

@@ -111,7 +111,7 @@ private struct GrownTable: FeatureTable {
 
   var memory: Int { 0 }
 
-  static func level(of command: Increment) -> FormatLevel { command.name == Bytes("new") ? next : .first }
+  static func level(of command: Increment) -> FormatLevel { command.name == Bytes("new") ? next : .baseline }
 
   func apply(_ command: Increment, at offset: Offset, time: WallTime) -> Result<Counter, ShardError> {
     .success(Counter(name: command.name, value: 1))

@@ -164,8 +164,8 @@ struct HousekeepingTests {
     #expect(harness.readBytes == 0)
   }
 
-  @Test("A mark of release 0.3.0 ends the progress that was saved in its slot")
-  func olderRelease() {
+  @Test("A write that is cut off after the mark ends the progress that was saved in its slot")
+  func progressOfOlderMark() {
     var mark = DurableMark()
     mark.progress.erasures = 1
     var slot = mark.encoded().array

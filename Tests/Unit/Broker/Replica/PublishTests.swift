@@ -66,7 +66,7 @@ import Testing
   @Test(
     "The log limits and protects idempotency keys before it has many, however they arrive", arguments: [1, 40, 2000])
   func manyKeys(perBatch: Int) throws {
-    let harness = try Harness { $0.cluster.level = .third }
+    let harness = try Harness()
     harness.publish((0..<2000).map { _ in Draft("a") })
     harness.settle()
     #expect(harness.replica.committed == Offset(2000), "messages without keys need no limit")
@@ -86,7 +86,7 @@ import Testing
 
   @Test("A shard with little memory protects its idempotency keys before the longest ones can fill their table")
   func longKeys() throws {
-    let harness = try Harness { $0.cluster.level = .third }
+    let harness = try Harness()
     harness.replica.service.writer.memory = ShardMemory(bytes: ShardMemory.smallestShare)
     harness.publish((0..<400).map { Draft("a", key: "\($0)") })
     harness.settle()

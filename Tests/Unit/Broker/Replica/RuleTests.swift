@@ -151,7 +151,6 @@ struct RuleTests {
   @Test("The age of a message with a doubtful time counts from the end of the doubt, also under a new rule")
   func doubtfulTime() throws {
     let harness = try makeHarness([:])
-    harness.settings.cluster.level = .second
     try harness.use(["a/#": age(20)])
     func stored() throws -> [String] { try harness.read(["#"], after: .zero).messages.map(\.topic) }
     harness.publish([Draft("a/old")])

@@ -134,13 +134,11 @@ private struct GatedShard {
 
   /// Returns whether the attacker, the office and a user can add a row after the attacker has added all that it can,
   /// each with a new guest token. `create` returns whether the table has accepted a name.
-  private func roomAfterFlood<Table: FeatureTable>(
-    _ empty: Table, storing stored: (AccountID) -> AccountID?, create: (inout Table, String) -> Bool
-  ) throws -> [Bool] {
+  private func roomAfterFlood<Table: FeatureTable>(_ empty: Table, create: (inout Table, String) -> Bool) throws -> [Bool] {
     var table = empty
     func add(_ name: String, from account: AccountID?) -> Bool {
       var memory = ShardMemory(bytes: 32 << 20)
-      memory.anonymousAccount = account.flatMap(stored)
+      memory.anonymousAccount = account?.stored
       table.limit(to: memory)
       return create(&table, name)
     }
@@ -154,11 +152,7 @@ private struct GatedShard {
   }
 
   private func check<Table: FeatureTable>(_ empty: Table, create: (inout Table, String) -> Bool) throws {
-    for level in [FormatLevel.second, .third] {
-      #expect(try roomAfterFlood(empty, storing: { $0.stored(at: level) }, create: create) == [false, false, true])
-    }
-    let withAddresses = try roomAfterFlood(empty, storing: { $0 }, create: create)
-    #expect(withAddresses == [false, true, true], "the commands of 0.4.0 have the same outcome as then")
+    #expect(try roomAfterFlood(empty, create: create) == [false, false, true])
   }
 
   @Test func consumers() throws {

@@ -5,13 +5,13 @@ import Testing
 
 @Suite("Which readers have lost messages with a deleted topic") struct DeletedTopicsTests {
   /// Topic number N has its last message at offset N + 1, and is deleted at 1,000,000 + N.
-  private func table(_ topics: [String], hasDigests: Bool = true) -> DeletedTopics {
+  private func table(_ topics: [String]) -> DeletedTopics {
     var table = DeletedTopics()
     for (number, topic) in topics.enumerated() {
       let entry = Bytes(topic).withUnsafeBytes {
         DeletedTopics.Entry($0, last: Offset(UInt64(number + 1)), cause: Offset(UInt64(1_000_000 + number)))
       }
-      table.add(hasDigests ? entry : .init(last: entry.last, cause: entry.cause, disguisedName: entry.disguisedName))
+      table.add(entry)
     }
     return table
   }
@@ -27,14 +27,14 @@ import Testing
     return Int(last.value)
   }
 
-  @Test("The answer is that of a comparison with each name, also for entries of 0.4.0", arguments: [true, false])
-  func sameAsComparison(hasDigests: Bool) throws {
+  @Test("The answer is that of a comparison with each name")
+  func sameAsComparison() throws {
     var random = SeededGenerator(seed: 1)
     func name(_ levels: [String]) -> String {
       (0...random.below(6)).map { _ in levels[random.below(levels.count)] }.joined(separator: "/")
     }
     let topics = (0..<300).map { _ in name(["a", "b", "c"]) }
-    var table = table(topics, hasDigests: hasDigests)
+    var table = table(topics)
     for _ in 0..<50 { _ = table.removeOldest(ifBefore: Offset(.max)) }
     for _ in 0..<500 {
       let text = name(["a", "b", "c", "+"]) + (random.below(3) == 0 ? "/#" : "")
@@ -45,6 +45,18 @@ import Testing
       #expect(
         try search(text, in: table, after: cursor, known: 1_000_000 + known) == lost.map { $0 + 1 } ?? 0, "\(text)")
     }
+  }
+
+  @Test("An entry without digests counts for every filter, until it is removed")
+  func withoutDigests() throws {
+    var table = table(["a"])
+    table.add(DeletedTopics.Entry(last: Offset(5), cause: Offset(6), disguisedName: Bytes("x"), digests: []))
+    #expect(try search("b/+", in: table) == 5)
+    #expect(try search("b/+", in: table, after: 5) == 0)
+    #expect(try search("b/+", in: table, known: 6) == 0)
+    table.add(Bytes("c").withUnsafeBytes { DeletedTopics.Entry($0, last: Offset(7), cause: Offset(8)) })
+    while table.removeOldest(ifBefore: Offset(7)) != nil {}
+    #expect(try search("b/+", in: table) == 0)
   }
 
   @Test("A name or a prefix takes one comparison, however many topics were deleted")

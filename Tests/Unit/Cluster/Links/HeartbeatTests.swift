@@ -64,13 +64,4 @@ struct HeartbeatTests {
     try #require(cluster.turn(until: { broker.received.count == sent.count }, within: .milliseconds(50)))
     #expect(try encoded(broker.received.map(\.message)) == encoded(sent))
   }
-
-  @Test("A node of 0.5.0 gets each heartbeat as a request of its own")
-  func olderNode() throws {
-    broker.port.own.levels = FormatLevel.second...FormatLevel.third
-    try link()
-    let before = edge.port.counters.messagesSent
-    for number in 0..<5 { #expect(edge.port.send(heartbeat(number), to: broker.id)) }
-    #expect(edge.port.counters.messagesSent == before + 5)
-  }
 }

@@ -49,11 +49,10 @@ struct AdmissionTests {
     #expect(admission.counters[.version] == 2)
   }
 
-  @Test("A node of the previous release is accepted, and an older one is told which release it needs")
-  mutating func olderReleases() {
-    #expect(admission.decide(Self.hello(levels: .second ... .third)) == .accept(.third))
-    let refusal = NodeDisconnect(.version, "b4 and b1 have no common format level: update b4 to release 0.5.0 or newer")
-    #expect(admission.decide(Self.hello(4, levels: .first ... .second)) == .reject(refusal))
+  @Test("A node of 0.6.0 is refused, and is told which release it needs")
+  mutating func olderRelease() {
+    let refusal = NodeDisconnect(.version, "b4 and b1 have no common format level: update b4 to release 0.7.0 or newer")
+    #expect(admission.decide(Self.hello(4, levels: .oldestReadable ... .oldestReadable)) == .reject(refusal))
   }
 
   @Test("A node of another cluster is refused")

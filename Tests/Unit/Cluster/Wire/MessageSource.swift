@@ -89,7 +89,7 @@ struct MessageSource {
 
   mutating func hello() -> NodeHello {
     NodeHello(
-      levels: FormatLevel.first...FormatLevel(UInt32(1 + random.below(9)), since: "1.0.0"), cluster: cluster(),
+      levels: FormatLevel.baseline...FormatLevel(UInt32(5 + random.below(9)), since: "1.0.0"), cluster: cluster(),
       node: node(), incarnation: random.next(),
       roles: [.broker, .edge], knowsItIsRemoved: random.below(2) == 0,
       shards: random.below(4) == 0 ? nil : ShardMap(1 + random.below(Cursor.maximumPositions)),

@@ -133,7 +133,7 @@ struct NodeMessageTests {
     #expect(messages[0].lane == messages[1].lane)
   }
 
-  @Test("The frames of all releases keep their meaning")
+  @Test("The frames with which two releases refuse each other keep their meaning")
   func formatSamples() throws {
     var source = MessageSource(seed: 1)
     let messages = (0..<8).flatMap { _ in source.allForms() }

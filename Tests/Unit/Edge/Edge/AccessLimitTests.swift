@@ -138,9 +138,6 @@ struct AccessLimitTests {
   @Test("Guest tokens are charged as one owner, and still have idempotency keys of their own")
   func anonymousKeys() throws {
     let fixture = try AccessFixture("anyone publish a")
-    var settings = fixture.harness.edge.clusterSettings
-    settings.level = .third
-    fixture.harness.edge.use(settings)
     var keys: [Bytes] = []
     fixture.harness.afterRequest = { request in
       guard case .publish(let batch) = request.operation else { return }

@@ -28,7 +28,7 @@ private func log(_ shard: Int, _ entries: Bytes = Bytes(), end: Int, hasMore: Bo
 
 private func answer(at time: Int, map: ShardMap = ShardMap(1), _ logs: BackupLogs.Log...) -> BackupLogs {
   BackupLogs(
-    cluster: ClusterID(7), name: "shop", ancestors: [], level: .third, shardMap: map, time: at(time), logs: logs)
+    cluster: ClusterID(7), name: "shop", ancestors: [], level: .baseline, shardMap: map, time: at(time), logs: logs)
 }
 
 /// A follower, and the files that it has stored. All logs are empty at the start.
@@ -160,7 +160,7 @@ private struct Archive {
     }
   }
 
-  @Test("The bytes of a file stay those of release 0.5.0")
+  @Test("The bytes of a file stay those of release 0.6.0")
   func format() throws {
     var file = LogFollower.firstFile(3, of: answer(at: 1), ends: [Offset(4)], writer: at(2))
     file.runs = [LogFile.Run(shard: ShardID(0), entries: message(5))]

@@ -249,7 +249,7 @@ private final class ModelPlace {
   }
 
   @Test(
-    "Only a successor gets in, also if the place is from 0.5.0 and has damaged log files",
+    "Only a successor gets in, also if the place lacks the file `owner` and has damaged log files",
     arguments: [false, true], [false, true])
   func strangers(lacksRecord: Bool, isDamaged: Bool) {
     backUp(original)
@@ -260,8 +260,7 @@ private final class ModelPlace {
     }
     let before = place.files
     let copy = ModelCluster(2, at: place.time)
-    let restoredByOldRelease = ModelCluster(3, replacing: [original.id])
-    for stranger in [ModelCluster(4), copy, copy.successor(5, at: place.time), restoredByOldRelease] {
+    for stranger in [ModelCluster(4), copy, copy.successor(5, at: place.time)] {
       #expect(backUp(stranger).refusal == .notSuccessor(stranger.id, of: original.id))
     }
     #expect(place.files == before)

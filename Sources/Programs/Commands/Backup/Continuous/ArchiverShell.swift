@@ -81,9 +81,6 @@ final class ArchiverShell {
 
   private func ask(_ positions: [String]) throws -> BackupLogs {
     let response = try client.perform(ClientRequest(.get, "/v1/backup/log?after=\(positions.joined(separator: ","))"))
-    guard response.status != 404 else {
-      throw ClientError.malformedResponse("a continuous backup needs \(FormatLevel.third.requirement)")
-    }
     guard response.isSuccess else { throw ClientError.rejected(ResponseProblem(response)) }
     guard let answer = try? BackupLogs(decoding: response.body) else {
       throw ClientError.malformedResponse("it is not a part of a log")

@@ -33,7 +33,7 @@ struct BaseKeeper {
     var outage = OutageLog(of: "writing a base")
     var backoff = Backoff(base: .seconds(1))
     var generator = SystemRandomNumberGenerator()
-    var (due, checked, level) = (ClientClock.now, UInt64?.none, FormatLevel.first)
+    var (due, checked, level) = (ClientClock.now, UInt64?.none, FormatLevel.baseline)
     // By then, a second command in the same place has given up, and has not applied its own `--keep`.
     let firstRemoval = ClientClock.now + .milliseconds(3 * LogArchiver.checkInterval.milliseconds)
     while true {

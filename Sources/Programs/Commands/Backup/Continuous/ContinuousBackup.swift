@@ -82,7 +82,7 @@ final class BackupProgress: Sendable {
     /// When the cluster last answered. Answers from a cluster that this backup does not belong to are not counted.
     var lastAnswer: Moment?
     /// The cluster's format level in that answer.
-    var level = FormatLevel.first
+    var level = FormatLevel.baseline
     /// The store has all entries of the chain from before this moment.
     var completeUpTo: Moment?
     /// `LogChain.start` of the newest base. Without a base, a chain restores nothing.

@@ -9,7 +9,7 @@ public import Core
 //               start, offset - start, and if it needs current values the offset of the last one that was sent
 //   gaps        only in version 2, which is used only if there are gaps: u8 reason, shard, from, to, 0 or 1 + skipped
 // Version 3 is used only while there are doubtful identifiers. It has the gaps, and then that count as a u16. Only a
-// restore begins it, from `FormatLevel.fourth` on.
+// restore begins it.
 
 private let version: UInt8 = 1
 private let versionWithGaps: UInt8 = 2

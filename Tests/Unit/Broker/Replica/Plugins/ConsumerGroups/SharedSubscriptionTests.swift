@@ -83,7 +83,7 @@ extension Harness {
 
   @Test("A group can start in the past, but only when it is created")
   func startsInThePast() throws {
-    let harness = try Harness { $0.cluster.level = .fourth }
+    let harness = try Harness()
     harness.publish([Draft("a/1", "old")])
     harness.settleTurns()
     for start in [Offset.zero, harness.replica.committed] {

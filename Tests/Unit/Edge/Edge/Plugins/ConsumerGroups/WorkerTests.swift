@@ -100,12 +100,6 @@ import Testing
     #expect(reports() == ["release [2]", "finish [2]"])
   }
 
-  private func finishUpgrade() {
-    var settings = harness.edge.clusterSettings
-    settings.level = .fourth
-    harness.edge.use(settings)
-  }
-
   @Test(
     "Each delivery has its number",
     arguments: ["text/event-stream", "application/x-ndjson", "application/json", "websocket"])
@@ -136,27 +130,11 @@ import Testing
 
   @Test("An edge that stops asks the leader to keep the messages of its workers")
   func handsOver() throws {
-    finishUpgrade()
     _ = try connect("application/x-ndjson")
     _ = try assign("job1")
     harness.edge.drain(over: .zero)
     harness.settle()
     #expect(reports() == ["extend 1, attempt 1, by 3", "release [1]"])
-  }
-
-  @Test("Until the upgrade is finished, no broker gets a request that it may not know")
-  func beforeUpgrade() throws {
-    let job = #"{"position":"\#(Position(shard.id, Offset(1)))","attempt":1}"#
-    let requests = [
-      request(Self.path + "&since=earliest", bearer), post("/v1/groups/g/retry?topic=orders/1", job, bearer),
-      post("/v1/groups/g/leave?topic=orders/1", #"{"worker":"w"}"#, bearer),
-    ]
-    for text in requests {
-      #expect(String(decoding: try harness.connect(sending: text).received, as: UTF8.self).contains("release 0.6.0"))
-    }
-    #expect(shard.drainGroupRequests().isEmpty)
-    finishUpgrade()
-    #expect(try requests.dropFirst().map(fixture.status) == [204, 204])
   }
 
   @Test("A WebSocket that loses the permission for its group continues with its other subscriptions")

@@ -188,7 +188,6 @@ struct RequestTests {
       (.journalFailed("a write"), 503, nil, "unknown"),
       (.diskFull, 507, "10", "refused"),
       (.memoryFull, 507, "10", "refused"),
-      (.ownerFull, 507, "10", "refused"),
       (limit(wait: 90), 507, "90", "refused"),
       (limit(wait: 0), 507, nil, "refused"),
     ]
