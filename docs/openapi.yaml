@@ -3035,7 +3035,7 @@ components:
         limit: {type: integer, minimum: 1, description: "Only with 413 for a body that is too large: the most bytes that it may have."}
     Topic: {type: string, minLength: 1, maxLength: 1024, pattern: '^[^+#\x00-\x1f\x7f-\x9f]+$', description: At most 1024 bytes.}
     Filter: {type: string, minLength: 1, maxLength: 1024, pattern: '^(\+|[^+#/\x00-\x1f\x7f-\x9f]*)(/(\+|[^+#/\x00-\x1f\x7f-\x9f]*))*(/#)?$|^#$', description: "A topic with optional wildcards: `+` matches one level, `#` at the end matches all remaining levels."}
-    Cursor: {type: string, pattern: '^v1~[0-9a-f]{12}(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*(~db(-[0-9]+)+)?(~(known|due)(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*)*$', description: Send it back unchanged.}
+    Cursor: {type: string, pattern: '^v1~[0-9a-f]{12}(~[0-9]{1,4}-[1-9][A-Za-z0-9_-]+)?(~[0-9]{1,4}\.[0-9]{1,19})*(~db(-[0-9]+)+)?(~[a-z]+:[A-Za-z0-9._:-]*)*$', description: Send it back unchanged.}
     CursorOrNone: {anyOf: [{$ref: "#/components/schemas/Cursor"}, {const: "", description: No cursor yet.}]}
     StreamOffset: {type: string, pattern: '^[0-9a-f]{16}_[0-9a-f]{16}$'}
     RefusalReason: {type: string, enum: [tls, credentials, forbidden, invalid, too-large, limit, conflict, storage, unavailable]}

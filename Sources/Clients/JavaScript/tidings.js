@@ -210,7 +210,7 @@ function notesOf(cursor) {
 }
 
 function isAmongCurrentValues(cursor) {
-  return cursor.includes("~values~");
+  return cursor.includes("~values:");
 }
 
 function parsePosition(text) {

@@ -22,9 +22,6 @@ public struct ReadQuery {
     /// The current values after a position, in the order of shards and offsets. Then all messages after the cursor.
     case remainingValues(Cursor, after: Position)
 
-    /// A poll that ends among the current values appends this and the position of the last one to its cursor.
-    public static let valuesMark = "~values~"
-
     public var cursor: Cursor? {
       switch self {
       case .cursor(let cursor), .remainingValues(let cursor, _): cursor
@@ -36,13 +33,8 @@ public struct ReadQuery {
 
     /// Parses a cursor as a client has received it.
     public init(cursor text: String) throws(CursorError) {
-      let parts = text.split(separator: "~", omittingEmptySubsequences: false)
-      guard parts.count >= 4, "~\(parts[parts.count - 2])~" == Self.valuesMark else {
-        self = .cursor(try Cursor(parsing: text).startOfAnyFilters)
-        return
-      }
-      let last = try Position(parsing: parts[parts.count - 1])
-      self = .remainingValues(try Cursor(parsing: parts.dropLast(2).joined(separator: "~")), after: last)
+      let (cursor, lastValue) = try Cursor.parse(text)
+      self = lastValue.map { .remainingValues(cursor, after: $0) } ?? .cursor(cursor.startOfAnyFilters)
     }
   }
 

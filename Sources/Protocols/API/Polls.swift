@@ -225,7 +225,7 @@ final class Polls {
   ) {
     var cursor = renderer.text(of: result.positions, namingAll: !result.isLive)
     if let position = result.valuesPosition {
-      cursor = Bytes(cursor.text + ReadQuery.Start.valuesMark + position.description)
+      cursor = Bytes(cursor.text + Cursor.valuesNote + position.description)
     } else {
       var notes = Cursor(cluster: .blank)
       notes.setKnown(result.known, for: poll.cursor == nil ? result.filters : nil)

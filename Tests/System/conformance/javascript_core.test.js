@@ -94,11 +94,11 @@ test("each reader starts again with its own cursor when another cluster answers"
 test("the node gets its notes back, unless a reader or a filter has come since", () => {
   const dispatcher = new Dispatcher();
   const readers = [start(dispatcher, ["a"], at(0))];
-  const cursor = `${at(1)}~known~0.7~due~0-80000000c~0.0~anything`;
+  const cursor = `${at(1)}~known:0.7~filters:c~any:thing`;
   receivePoll(dispatcher, readers, { cursor });
   assert.equal(dispatcher.requestFor(readers).cursor, cursor);
   assert.equal(dispatcher.requestFor([...readers, start(dispatcher, ["a"], at(4))]).cursor, at(1));
-  assert.equal(String(new Cursor(`${at(1)}~db-1-2-3~known~0.7`)), at(1));
+  assert.equal(String(new Cursor(`${at(1)}~db-1-2-3~known:0.7`)), at(1));
 });
 
 test("what does not fit into the buffer of a joining reader is left to its polls", () => {
@@ -158,7 +158,7 @@ class Log {
     for (const { shard, offset } of events) end.advance(shard, BigInt(offset));
     const named = filters.filter((filter) => unreported.some(({ topic }) => matches(filter, topic)));
     const gap = { from: String(start), to: String(gapComesLate ? end : start), topics: named };
-    return { gap: named.length > 0 ? gap : undefined, events, cursor: `${end}~known~${this.losses}` };
+    return { gap: named.length > 0 ? gap : undefined, events, cursor: `${end}~known:${this.losses}` };
   }
 }
 

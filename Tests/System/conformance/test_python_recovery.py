@@ -160,7 +160,7 @@ class RecoveryTests(NodeTest):
 
     def test_notes(self):
         """Python: the node's notes in a cursor go back to it unchanged, and a gap that does not move the cursor is told"""
-        start, notes = "v1~abcdef012345~0.5", "~other-9f~known~0.9"
+        start, notes = "v1~abcdef012345~0.5", "~other:9f~known:0.9"
         event = {"topic": "a", "position": "0.6", "time": "2030-01-01T00:00:00Z", "data": "kept"}
         gap = {"reason": "expired", "from": start, "to": start, "topics": ["b"]}
         sent = []

@@ -99,7 +99,7 @@ class YjsTests(unittest.TestCase):
         """Returns the topics of the document that have a current value."""
         page = self.node.json("/v1/events?topic=doc/updates/%23&retained=true")
         events = page["events"]
-        while "~values~" in page["cursor"]:
+        while "~values:" in page["cursor"]:
             page = self.node.json(f"/v1/events?topic=doc/updates/%23&cursor={page['cursor']}")
             events += page["events"]
         return {event["topic"] for event in events if event.get("retained")}

@@ -15,7 +15,9 @@ def offsets_of(cursor):
     """Returns the offset of each shard that the cursor lists."""
     digits = string.ascii_uppercase + string.ascii_lowercase + string.digits + "-_"
     offsets = {}
-    for part in cursor.partition("~known")[0].split("~")[2:]:
+    for part in cursor.split("~")[2:]:
+        if not part[0].isdigit():
+            continue
         if "." in part:
             offsets.update([map(int, part.split("."))])
             continue

@@ -77,7 +77,7 @@ def texts(events):
 
 @pytest.mark.parametrize("loss", ["expired", "deleted"])
 def test_a_tab_that_polls_gets_the_lines_before_a_loss(node, loss):
-    """The tidings.js of 0.3.0 first moves to the end of an answer's gap, and then skips the events before its cursor."""
+    """A client may first move to the end of an answer's gap, and then skip the events before its cursor."""
     filters = ["chat/0", "typing/0" if loss == "expired" else "drafts/0"]
     cursor = poll(node, filters)["cursor"]
     publish(node, ["chat/0"] * 10 + [filters[1]])
@@ -259,8 +259,8 @@ def test_notes_for_other_filters_hide_no_gap(node):
     end = offsets_of(poll(node, "#")["cursor"])[0]
     beginnings = ({"cursor": start}, {"since": "earliest"}, {"since": "earliest", "consumer": "reader"})
     cursors = [poll(node, ["chat/0", "typing/0"], limit=1, **beginning)["cursor"] for beginning in beginnings]
-    # The notes of 0.3.0 do not say for which filters they are.
-    for cursor in [*cursors, f"{start}~known~0.{end}"]:
+    # The notes of a consumer do not say for which filters they are.
+    for cursor in [*cursors, f"{start}~known:0.{end}"]:
         for filters in (["chat/0", "typing/0", "typing/1"], ["chat/0", "typing/1"]):
             assert "typing/1" in poll(node, filters, cursor=cursor).get("gap", {}).get("topics", []), (cursor, filters)
 
@@ -270,8 +270,8 @@ def test_notes_from_the_future_hide_no_gap(node):
     publish(node, ["chat/0", "chat/0", "typing/0"])
     wait_for_expiry(node)
     cursor = poll(node, "#", since="earliest", limit=1)["cursor"]
-    assert "~known~0." in cursor
-    assert "gap" in poll(node, "#", cursor=cursor.replace("~known~0.", "~known~0.999"))
+    assert "~known:0." in cursor
+    assert "gap" in poll(node, "#", cursor=cursor.replace("~known:0.", "~known:0.999"))
 
 
 def test_a_bad_cursor_gets_an_error_or_a_gap_and_never_a_silent_replay(node):

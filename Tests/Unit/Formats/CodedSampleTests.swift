@@ -40,6 +40,9 @@ import Testing
       Bytes("a/b").withUnsafeBytes { CountQuestions.append($0, withPatterns: true, to: &buffer) }
     })
     try generator.provide([true, false].map { CountQuestions(packed: packed, awaitsCommit: $0) })
+    var cursor = Cursor(cluster: ClusterID(1), positions: [Position(ShardID(2), Offset(3))])
+    cursor.known = [Position(ShardID(4), Offset(5))]
+    try generator.provide([cursor])
     return generator
   }
 }

@@ -119,8 +119,7 @@ import Testing
   func formatSamplesOfCursors() throws {
     let many = (2..<12).map { "~\($0).\(1000 * $0)" }.joined()
     let texts = [
-      "plain": "~0.7~3.9", "packed": many, "notes": "~0.7~known~0.9~due~0.8", "database": "~0.7~db-1-2-9-4",
-      "checksum": "~0.7~known~0.9~due~0-800003039~0.0",
+      "plain": "~0.7~3.9", "packed": many, "database": "~0.7~db-1-2-9-4", "checksum": "~0.7~known:0.9~filters:3039",
     ]
     var samples = try FormatSamples("cursors")
     for (name, text) in texts.sorted(by: <) {

@@ -84,7 +84,8 @@ extension Cursor: Coded {
   public func coded(by c: Coder) -> Cursor {
     var cursor = Cursor(cluster: c.value(cluster), positions: c.positions(positions))
     cursor.known = c.positions(storedKnown)
-    cursor.due = c.positions(due)
+    // The stored format has a third list, which has no meaning any more.
+    _ = c.positions([])
     return cursor
   }
 }

@@ -172,7 +172,7 @@ class AsyncSubscription:
         inbox.last_split = max(page.origins, default=0)
         inbox.is_closed = page.is_closed
         # A busy topic never has an empty response. Two short ones in a row show as well that the end of the log is near.
-        is_short = len(page.messages) < FULL_EVENTS and page.size < LARGE_PAGE and "~values~" not in page.cursor
+        is_short = len(page.messages) < FULL_EVENTS and page.size < LARGE_PAGE and "~values:" not in page.cursor
         if is_short and (self._was_short or not page.messages):
             inbox.caught_up_at = time.monotonic()
         self._was_short = is_short

@@ -19,7 +19,7 @@ let examples = [
   h2 0 GET /v1/events?topic=<2,0:l/>%2B&retained=true|Accept: application/x-ndjson
   h2 0 POST /v1/publish|Content-Type: application/json||[<2,0:{"topic":"t/@","data":1,"retain":true,"ttl":5},>{"topic":"a","key":"k","data":"x"}]
   h2 0 GET /v1/events?topic=%23&last=2
-  http 0 GET /v1/events?topic=%23&cursor=v1~$C~0.5~1.5~values~0.1
+  http 0 GET /v1/events?topic=%23&cursor=v1~$C~0.5~1.5~values:0.1
   """#,
   #"""
   http 0 POST /v1/events|Content-Type: application/json||{"consumer":"c","since":"earliest","topics":[<2,0:"t/@",>"a"]}

@@ -21,7 +21,7 @@ struct AncestorTests {
 
   @Test func offsetsStayButNeverPassTheGap() throws {
     #expect(try translate("0.7~1.5000", for: "#") == "0.7~1.999")
-    #expect(try translate("0.7~known~0.5000", for: "a") == "0.7")
+    #expect(try translate("0.7~known:0.5000", for: "a") == "0.7")
   }
 
   @Test func aChildThatTheBackupLacksStandsForItsParent() throws {

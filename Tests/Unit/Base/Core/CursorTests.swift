@@ -25,41 +25,47 @@ struct CursorTests {
     #expect(read.known(for: [b, a, a]) == original.known)
     for others in [[a], [a, b, try Filter("c")]] { #expect(read.known(for: others).isEmpty) }
     #expect(read.startOfAnyFilters == read)
-    #expect(try Cursor(parsing: "v1~5f0c9a1be27d~0.7~known~0.9").startOfAnyFilters == cursor((0, 7)))
+    #expect(try Cursor(parsing: "v1~5f0c9a1be27d~0.7~known:0.9").startOfAnyFilters == cursor((0, 7)))
     #expect(try Cursor(decoding: read.encoded()).known.isEmpty)
   }
 
-  /// That release reads each note like the positions of a cursor, and a consumer accepts only shards that exist.
-  @Test("A node of 0.3.0 accepts the notes, and finds no gap due", arguments: [1, 7, Cursor.maximumPositions])
-  func notesForFirstRelease(shards: Int) throws {
-    let known = (0..<shards).map { Position(ShardID($0), Offset(9)) }
-    var noted = cursor((0, 7))
-    noted.setKnown(known, for: [try Filter("a")])
-    let notes = noted.description.split(separator: "~").split { $0 == "known" || $0 == "due" }.dropFirst()
-    let read = try notes.map { try Cursor(parsing: "v1~5f0c9a1be27d~" + $0.joined(separator: "~")).positions }
-    #expect(read == [known, [Position(ShardID(0), .zero)]])
-    #expect(try Cursor(parsing: noted.description) == noted)
+  @Test("Notes have names, and a list of positions in a note is packed like that of the cursor")
+  func notes() throws {
+    for text in ["~0.7~1.2~db-1-2-9~known:0.9:1.5~filters:1a2b3c4d", "~0.7~known:0-1KKKKK"] {
+      #expect(try Cursor(parsing: "v1~5f0c9a1be27d" + text).description == "v1~5f0c9a1be27d" + text)
+    }
+  }
+
+  @Test("A note with an unknown name is skipped", arguments: ["~later:1.5:x", "~later:", "~a:b~later:0-1B"])
+  func unknownNote(text: String) throws {
+    #expect(try Cursor(parsing: "v1~5f0c9a1be27d~0.7" + text) == cursor((0, 7)))
   }
 
   @Test(
     "A position that a client appends moves the cursor, whatever notes are before it",
     arguments: [
-      "~1.2~known~1.50~due~0-800000001~0.0~0.7", "~0.3~1.2~known~0.50~1.50~due~0-800000001~0.0~0.7",
-      "~1.2~known~1.50~0.7",
-      "~0.3~1.2~known~0.50~1.50~0.7", "~1.2~known~1.50~due~1.9~0.7",
-      "~0-1ED~known~0-1zz~0.7",
+      "~1.2~known:1.50~filters:1~0.7", "~0.3~1.2~known:0.50:1.50~0.7", "~0-1ED~known:0-1zz~0.7", "~1.2~db-1-2-9~0.7",
     ])
   func appended(text: String) throws {
     #expect(try Cursor(parsing: "v1~5f0c9a1be27d" + text).withoutNotes == cursor((0, 7), (1, 2)))
   }
 
   @Test(
-    "A note about a shard that the cursor does not list never becomes a position",
-    arguments: ["~0.7~known~96-140", "~0.7~known~0-1zz", "~0.7~known~0.9~due~3-1z"])
-  func noteAboutUnlistedShard(text: String) throws {
-    let read = try Cursor(parsing: "v1~5f0c9a1be27d" + text)
-    #expect(try Cursor(parsing: read.description) == read)
-    #expect(read.withoutNotes == cursor((0, 7)))
+    "A cursor of 0.6.0 keeps its positions, and loses the notes that only suppress a gap",
+    arguments: [
+      "~0.7~1.2~known~0.50~1.50", "~0.7~1.2~known~0-1zz", "~0.7~1.2~known~1.50~due~0-800000001~0.0",
+      "~1.2~known~1.50~due~0-800000001~0.7", "~0.3~1.2~known~0.50~1.50~due~0-800000001~0.0~0.7",
+    ])
+  func oldNotes(text: String) throws {
+    #expect(try Cursor(parsing: "v1~5f0c9a1be27d" + text) == cursor((0, 7), (1, 2)))
+  }
+
+  @Test("Only a caller that asks for it gets a cursor among the current values", arguments: [":", "~"])
+  func amongValues(separator: String) throws {
+    let text = "v1~5f0c9a1be27d~0.7~values\(separator)0.3"
+    let read = try Cursor.parse(text)
+    #expect(read.cursor == cursor((0, 7)) && read.lastValue == Position(ShardID(0), Offset(3)))
+    #expect(throws: CursorError.self) { try Cursor(parsing: text) }
   }
 
   @Test("The recipe of the manual leaves the notes bound to their filters", arguments: [0, 1])
@@ -71,7 +77,7 @@ struct CursorTests {
     let read = try Cursor(parsing: kept.joined(separator: "~") + "~\(shard).7")
     let untouched = 1 - shard
     #expect(read.withoutNotes == cursor((shard, 7), (untouched, 3)))
-    #expect(read.startOfAnyFilters.known(for: [own]) == cursor((untouched, 50)).positions)
+    #expect(read.startOfAnyFilters.known(for: [own]) == noted.known)
     #expect(read.known(for: [other]).isEmpty)
   }
 
@@ -126,6 +132,7 @@ struct CursorTests {
       "v1~5f0c9a1be27d~0.1~1-1B", "v1~5f0c9a1be27d~~3.1", "v1~5f0c9a1be27d~3.1~", "v2~5f0c9a1be27d~3.1",
       "V1~5f0c9a1be27d", " v1~5f0c9a1be27d", "v1~5f0c9a1be27d ", "v1~5f0c9a1be27d~3.1 ", "v1~5f0c9a1be27d~٣.1",
       "v1~5f0c9a1be27d~0x3.1", "42", "5f0c9a1be27d~3.1", "v1-5f0c9a1be27d-3.1", "v1~+f0c9a1be27d~3.1",
+      "v1~5f0c9a1be27d~3.1~word", "v1~5f0c9a1be27d~3.1~:x", "v1~5f0c9a1be27d~3.1~known:x", "v1~5f0c9a1be27d~filters:x",
     ])
   func malformed(text: String) {
     let error = #expect(throws: CursorError.self) { try Cursor(parsing: text) }

@@ -48,7 +48,7 @@ export function notesOf(cursor) {
 
 /** Returns whether a page with this cursor has ended before the last current value. */
 export function isAmongCurrentValues(cursor) {
-  return cursor.includes("~values~");
+  return cursor.includes("~values:");
 }
 
 /**
