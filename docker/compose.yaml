@@ -23,11 +23,11 @@ x-guard: &guard |
     echo "To let everyone read and change everything, run: docker compose run --rm setup touch open-to-everyone"
     exit 2
   fi >&2
-  # The data directory of a broker remembers it too. If this fails, the node refuses to start, or is of 0.3.0 and needs nothing.
+  # The data directory of a broker remembers it too. If this fails, the node refuses to start.
   if [ "$$TIDINGS_AUTH $$TIDINGS_ROLE $$2" = "none broker serve" ] && [ -e /secrets/open-to-everyone ]; then
     tidings access open --data /var/lib/tidings
   fi
-  # `setup` names a new cluster. One that was created before 0.5.0 keeps running without a name.
+  # `setup` names a new cluster. A cluster without that file keeps running without a name.
   if [ -z "$$TIDINGS_CLUSTER_NAME" ] && [ -e /secrets/cluster-name ]; then
     export TIDINGS_CLUSTER_NAME="$$(cat /secrets/cluster-name)"
   fi

@@ -1532,7 +1532,7 @@ paths:
       operationId: readBackupLog
       tags: [operate]
       summary: Read the new log entries of some shards
-      description: "Only for `tidings backup --continuous`: the answer is no public interface.  It is 409 while the format level of the cluster is too low for it."
+      description: "Only for `tidings backup --continuous`: the answer is no public interface."
       parameters:
         - {name: after, in: query, required: true, description: "Up to 64 shards, separated by commas. `0:17` reads shard 0 after offset 17, and `0:end` only finds its end.", schema: {type: string}, example: "0:end"}
         - {name: failing, in: query, description: "The backup has stopped or is far behind. The status then has a notice for 10 minutes.", schema: {type: boolean}}
@@ -1546,7 +1546,6 @@ paths:
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
         "408": {$ref: "#/components/responses/TooSlow"}
-        "409": {$ref: "#/components/responses/Conflict"}
         "414": {$ref: "#/components/responses/TargetTooLong"}
         "417": {$ref: "#/components/responses/NoSuchExpectation"}
         "429": {$ref: "#/components/responses/TooMany"}

@@ -45,8 +45,6 @@ MISTAKES = {
     "ingress.tlsSecret": {"ingress": {"host": "events.example.com"}},
     "backup.to": {"backup": {"schedule": "@daily"}},
     "takes no backup": {"backup": {"secret": "s3"}},
-    "no longer exist": {"restore": {"from": "s3://backups/live"}},
-    "Remove existingCluster": {"existingCluster": True},
     "the same cluster-name": {"edges": {"options": {"cluster-name": "production"}}},
     "a place of its own": {"backup": EVERYTHING["backup"] | {"to": "s3://backups/live/"}},
     "serviceMonitor.enabled": {"prometheusRule": {"enabled": True}},

@@ -3,7 +3,8 @@ public import Core
 /// A part of one shard's state or messages, as `GET /v1/backup` returns it.
 public struct BackupPage: Coded {
   public static let blanks = [
-    Self(cluster: .blank, shardMap: .blank, level: .baseline, start: .zero, end: .zero, hasMore: false, content: Bytes())
+    Self(
+      cluster: .blank, shardMap: .blank, level: .baseline, start: .zero, end: .zero, hasMore: false, content: Bytes())
   ]
 
   /// The approximate size of a page's content. Only a single larger record exceeds it. A broker needs about 1 ms to

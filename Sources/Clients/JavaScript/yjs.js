@@ -322,7 +322,7 @@ export class TidingsProvider {
   #shrinkPieces(refusedSize, { limit }) {
     const envelope = ENVELOPE_SIZE + bytesOf(JSON.stringify(this.#topic)).length;
     const fitting = Math.floor(((limit - envelope) * 3) / 4); // The data travels in base64.
-    // Neither a proxy nor a node of 0.3.0 tells its limit.
+    // A proxy does not tell its limit.
     const size = fitting < refusedSize ? fitting : Math.floor(refusedSize / 2);
     if (size < SMALLEST_PIECE) return false;
     this.#pieceSize = Math.min(this.#pieceSize, size);
@@ -360,7 +360,6 @@ export class TidingsProvider {
     const ifMatch = this.#claim.position;
     // The winner's claim replaces this. None arrives if somebody had cleared it, and the next has no condition.
     this.#claim = { time: [...this.#values.values()].reduce((newest, { time }) => Math.max(newest, time), 0) };
-    // To a provider of 0.3.0, it looks like an update that was never finished.
     return this.#put(CLAIM, UNFINISHED, { type: MANIFEST, ifMatch });
   }
 

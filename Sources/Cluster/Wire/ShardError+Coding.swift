@@ -4,7 +4,8 @@ public import ShardAPI
 extension ShardError: Coded {
   public static let blanks: [Self] = [
     .headMoved(.zero), .topicClosed(.zero), .incomplete, .diskFull, .memoryFull, .journalFailed(""), .damaged(""),
-    .invalid(""), .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0), .quotaExceeded,
+    .invalid(""), .overloaded, .notLeader(nil), .electing, .noQuorum, .unknownOutcome, .feature(.blank, code: 0),
+    .quotaExceeded,
     .retryTooLate, .tooManyReads, .split, .userLimitReached(UserLimitRefusal(ownBytes: 0, size: 0, waitSeconds: 0)),
   ]
 

@@ -23,6 +23,9 @@ BEGIN
     RAISE 'The installed schema has version %, and this release of Tidings has version 2. Nothing was changed. Use the newer release.',
       (SELECT version FROM tidings.source);
   END IF;
+  IF (SELECT version FROM tidings.source) < 2 THEN
+    RAISE 'The installed schema is too old for this release of Tidings. Nothing was changed. Upgrade it with release 0.6.0 first.';
+  END IF;
   INSERT INTO tidings.source SELECT 1 + floor(random() * 1e12), 2, 1048576 WHERE NOT EXISTS (SELECT FROM tidings.source);
 
   -- The messages that the cluster has refused.
@@ -67,7 +70,7 @@ BEGIN
     CREATE TABLE tidings.outbox (
       id bigint GENERATED ALWAYS AS IDENTITY PRIMARY KEY,
       xid xid8 NOT NULL DEFAULT pg_current_xact_id(),
-      -- The negative epoch. It is random in an announcement, and in a row of version 1.
+      -- The negative epoch. It is random in an announcement.
       nonce integer NOT NULL DEFAULT floor(random() * 2e9),
       created timestamptz NOT NULL DEFAULT clock_timestamp(),
       topic text NOT NULL,
@@ -82,7 +85,7 @@ BEGIN
   END IF;
   IF to_regclass('tidings.outbox_xid_idx') IS NULL THEN CREATE INDEX outbox_xid_idx ON tidings.outbox (xid); END IF;
 
-  -- A new position, and one of version 1, can have a lower `first`.
+  -- A new position can have a lower `first`.
   WITH seen AS (
     SELECT min(id) AS id FROM tidings.outbox, tidings.position WHERE id >= first AND pg_visible_in_snapshot(xid, since))
   UPDATE tidings.position SET first = seen.id FROM seen WHERE first < seen.id;
@@ -452,7 +455,7 @@ DECLARE
 BEGIN
   SELECT * INTO source FROM tidings.source;
   IF NOT FOUND THEN RAISE undefined_table USING MESSAGE = 'the table tidings.source is empty'; END IF;
-  IF source.version > 2 OR needed <> 2 THEN
+  IF source.version <> needed THEN
     RAISE USING MESSAGE = 'the schema has version ' || source.version || ', and this node needs ' || needed
       || '. Use one release for all nodes, and run ''tidings postgres schema | psql --single-transaction'' with it';
   END IF;
@@ -473,6 +476,3 @@ INSERT INTO tidings.server SELECT * FROM tidings.present_server() WHERE NOT EXIS
 
 -- Other roles need USAGE on the schema, and EXECUTE on `publish` and `cursor`, or on `relay`.
 REVOKE ALL ON ALL FUNCTIONS IN SCHEMA tidings FROM PUBLIC;
-
--- This comes last, because the `relay` of version 1 refuses to work from here on.
-UPDATE tidings.source SET version = 2 WHERE version < 2;

@@ -77,9 +77,6 @@ def follow(heading, part=slice(None)):
     output = ""
     for block in sections()[heading][part]:
         text = "\n".join(block.lines)
-        # The chart of 0.5.0 creates its cluster itself, and is installed for the step `releases`.
-        if (FOLDER / "cluster/chart/templates/creation.yaml").exists():
-            text = re.sub(r".* tidings init\n", "", text)
         if block.kind == "sh":
             output += shell(text)
         elif block.kind == "yaml":

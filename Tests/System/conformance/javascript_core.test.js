@@ -128,7 +128,7 @@ function randomSource(seed) {
   return { below, oneOf: (values) => values[below(values.length)] };
 }
 
-/** A log that loses messages. Like a node of 0.3.0, it trusts the notes in a cursor, whatever the filters. */
+/** A log that loses messages. It trusts the notes in a cursor, whatever the filters. */
 class Log {
   records = [];
   ends = shards.map(() => 0);
@@ -146,7 +146,7 @@ class Log {
     record.loss ||= this.losses;
   }
 
-  /** With `gapComesLate`, the gap's `to` is after the events, as in a poll of 0.3.0. */
+  /** With `gapComesLate`, the gap's `to` is after the events. */
   read({ filters, cursor }, limit, gapComesLate) {
     const start = new Cursor(cursor);
     const known = Number(notesOf(cursor).split("~")[2] ?? 0);

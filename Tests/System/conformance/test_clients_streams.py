@@ -185,7 +185,7 @@ class StreamTests(clients_cluster.AdaptersTestCase):
         self.each(check)
 
     def test_node_without_compression(self):
-        """A client catches up with a node that ignores its request for a compressed stream, as 0.5.0 does"""
+        """A client catches up with a node that ignores its request for a compressed stream"""
 
         def check(library):
             library.balancer.edit_request = lambda data: re.sub(rb"; *catch-up=gzip", b"", data)

@@ -133,7 +133,7 @@ def test_forgetting(project):
         return [done.stderr for done in results if done.returncode]
 
     assert refusals(forgetful) == []
-    (project.secrets / "balancer.pem").touch()  # As the secured variant has left it, since 0.3.0.
+    (project.secrets / "balancer.pem").touch()  # As the secured variant has left it.
     assert refusals(secured) == []
     assert len(messages := refusals(forgetful)) == 1 + len(NODES)
     for message in messages:
@@ -156,7 +156,7 @@ def test_only_the_first_setup_creates_and_names_a_cluster(project):
     creates, name = set_up_with_empty_volume()
     assert creates and name.startswith("shop-")
     assert set_up_with_empty_volume() == (False, name)
-    # An installation of 0.4.0 has the secrets, but no name.
+    # A cluster cannot gain a name later.
     (project.secrets / "cluster-name").unlink()
     assert set_up_with_empty_volume() == (False, "")
 
@@ -176,7 +176,7 @@ def test_a_failed_restore_leads_to_no_empty_cluster(project, tmp_path, options, 
 
 
 def test_an_opened_cluster_can_change_its_image(project):
-    """`upgrade` runs check-config beside a broker that has locked its directory, and 0.3.0 has no `access open`"""
+    """`upgrade` runs check-config beside a broker that has locked its directory"""
     (project.secrets / "open-to-everyone").touch()
     broker = project.services()["broker-1"]
     for command, calls in ("check-config", ["check-config"]), ("serve", ["access", "serve"]):

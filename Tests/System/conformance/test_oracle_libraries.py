@@ -3,13 +3,12 @@
 import contextlib
 
 from harness import adapters
-from harness.node import ROOT
 from harness.oracle.story import Story
 
 
 def test_the_libraries_keep_the_promise_across_splits_and_restores():
     with contextlib.ExitStack() as stack:
-        story = Story(1, stack, ROOT, checks_gaps=True)
+        story = Story(1, stack)
         story.add_other_libraries()
         if not story.journals:
             raise adapters.nothing_to_run("the other stories judge these libraries.")

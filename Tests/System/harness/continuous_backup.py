@@ -23,12 +23,6 @@ def newest_moment(report):
     return max(re.findall(r"a restore is possible .* (\d{4}-\S+Z)", report), default="")
 
 
-def restore_as_copy(program):
-    """Returns the words that begin a restore beside a running cluster. Release 0.5.0 has no --copy."""
-    has_choice = "--copy" in subprocess.check_output([program, "restore", "--help"], text=True)
-    return [program, "restore", *(["--copy", "trial"] if has_choice else [])]
-
-
 class Backup(contextlib.AbstractContextManager):
     """A running command. At the end of the `with` block, it must stop with success unless it has ended before."""
 
@@ -104,7 +98,7 @@ class Moments:
         assert done.returncode == 0, done.stdout + done.stderr
         for name, moment, acknowledged in self.noted:
             with tempfile.TemporaryDirectory(prefix="tidings-moment-") as data:
-                done = self.run(*restore_as_copy(program), "--data", data, "--at", moment, self.place)
+                done = self.run(program, "restore", "--copy", "trial", "--data", data, "--at", moment, self.place)
                 assert done.returncode == 0, f"{name}: {done.stdout}{done.stderr}"
                 lines = subprocess.check_output([program, "export", "--data", data, self.workload.filter], text=True)
             topics = {each.topic for each in self.workload.publishers}

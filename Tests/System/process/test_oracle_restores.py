@@ -2,13 +2,12 @@
 
 import contextlib
 
-from harness.node import ROOT
 from harness.oracle.story import INTERPRETED, Story
 
 
 def test_the_clients_keep_the_promise_across_restores():
     with contextlib.ExitStack() as stack:
-        story = Story(1, stack, ROOT, checks_gaps=True)
+        story = Story(1, stack)
         for add in INTERPRETED:
             add(story)
         story.play_restores()

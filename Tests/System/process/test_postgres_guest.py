@@ -38,11 +38,6 @@ def after(node, cursor):
     return [event["data"] for event in node.json(f"/v1/events?topic=a&cursor={cursor}")["events"]]
 
 
-def relay_of_0_3_0(postgres, **request):
-    request = {"version": 1, "maxMessage": 1048576, "count": True} | request
-    return json.loads(postgres.query("SELECT tidings.relay(%s)", (json.dumps(request),))[0][0])
-
-
 @pytest.mark.parametrize("is_pooled", [False, True], ids=["direct", "pgbouncer"])
 def test_the_defaults_of_the_database_do_not_apply_to_a_node(postgres, is_pooled):
     """At SERIALIZABLE, a node's reads would conflict with each call of tidings.publish"""
@@ -161,9 +156,9 @@ def test_a_database_belongs_to_one_cluster(postgres):
         postgres.query("SELECT tidings.take_over('staging')")
 
 
-def test_a_node_of_0_3_0_is_refused(postgres):
-    with pytest.raises(psycopg.Error, match="the schema has version 2, and this node needs 1"):
-        relay_of_0_3_0(postgres)
+def test_a_node_that_needs_another_schema_is_refused(postgres):
+    with pytest.raises(psycopg.Error, match="the schema has version 2, and this node needs 3"):
+        postgres.query("SELECT tidings.relay(%s)", (json.dumps({"version": 3}),))
 
 
 def test_a_restored_cluster_takes_the_database_over(postgres, tmp_path):
@@ -205,28 +200,15 @@ def test_installing_mends_a_partial_schema(postgres, damage):
         assert (data(node, "a"), postgres.query(objects)) == ([1], whole)
 
 
-def test_the_schema_of_0_3_0_is_upgraded_while_the_application_writes():
-    with Postgres() as postgres, Node(*postgres.options()) as node:
-        postgres.query((ROOT / "Tests/System/releases/0.3.0.schema.sql").read_text())
-        until(lambda: "the schema has version 1, and this node needs 2" in notice(node), 30, "the advice")
-        node.kill()
-        node.options, options = (), node.options
-        node.start()
-        # A node of 0.3.0 stores its cursor while a row waits, and a page loads.
-        postgres.publish("a", "loaded")
-        start = node.json("/v1/events?topic=%23")["cursor"]
-        relay_of_0_3_0(postgres, round=0, cursor=start, stored=[], refused=[])
-        old_cursor = cursor(postgres)
+def test_the_schema_is_installed_again_while_the_application_writes(postgres):
+    with Node(*postgres.options()) as node:
+        postgres.wait_for_nodes()
+        before = cursor(postgres)
         with postgres.connect() as application:
             application.execute("""SELECT tidings.cursor(), tidings.publish('a', '"new"')""")
             postgres.install()  # It would wait for ever if it needed a lock that the application has.
-            new_cursor = cursor(postgres)
-        node.kill()
-        node.options = options
-        node.start()
         postgres.wait_for_nodes()
-        assert after(node, old_cursor) == ["new"]
-        assert node.json(f"/v1/events?topic=a&cursor={new_cursor}")["gap"]["reason"] == "foreign"
+        assert after(node, before) == ["new"]
 
 
 def test_a_large_open_transaction_does_not_slow_down_a_load(postgres):

@@ -46,7 +46,8 @@ public struct FormatSamples {
   }
 
   /// For generated values, which may change: the kept bytes must still mean the same. New samples come from the examples.
-  public mutating func check(_ name: String, examples: @autoclosure () throws -> [Bytes], _ roundTrip: RoundTrip) throws {
+  public mutating func check(_ name: String, examples: @autoclosure () throws -> [Bytes], _ roundTrip: RoundTrip) throws
+  {
     let kept = unchecked.removeValue(forKey: name) ?? []
     for sample in kept {
       do {

@@ -1,4 +1,3 @@
-{{- /* After 'helm upgrade --reuse-values' from the chart of 0.4.0, these values lack their defaults. */}}
 {{- with .Values.backup.continuous }}
 {{- if .to }}
 {{- $name := include "tidings.name" $ }}

@@ -13,20 +13,6 @@
 {{- if lt (int .Values.brokers.replicas) $perShard }}
 {{- fail (printf "brokers.replicas is %d, but each shard has %d replicas. Use more brokers, or lower settings.replicas." (int .Values.brokers.replicas) $perShard) }}
 {{- end }}
-{{- /* Values and records of the charts up to 0.5.0. This can go when no release upgrades from them any more. */}}
-{{- if dig "from" "" (.Values.restore | default dict) }}
-{{- fail "The values 'restore' no longer exist. Remove them, and see 'Restore the backup' in docs/install/kubernetes.md." }}
-{{- end }}
-{{- if .Values.existingCluster }}
-{{- fail "Remove existingCluster: the chart no longer creates a cluster. Set options.cluster-name to the name that 'tidings status' shows, or to \"\" if it shows none." }}
-{{- end }}
-{{- $version := $brokers | dig "metadata" "labels" "app.kubernetes.io/version" .Chart.AppVersion }}
-{{- if and (semverCompare "<0.6.0-0" $version) (not (hasKey .Values.options "cluster-name")) }}
-{{- $earlier := lookup "v1" "ConfigMap" .Release.Namespace (printf "%s-name" $name) | dig "data" "name" "" }}
-{{- if ne $earlier (include "tidings.clusterName" .) }}
-{{- fail (printf "A cluster keeps its name, or its lack of one. Add --set options.cluster-name=%s to this upgrade." $earlier) }}
-{{- end }}
-{{- end }}
 {{- if or (hasKey .Values.brokers.options "cluster-name") (hasKey .Values.edges.options "cluster-name") }}
 {{- fail "All nodes need the same cluster-name. Set it in options." }}
 {{- end }}

@@ -18,7 +18,7 @@ from ._polling import Inbox, Poller
 RECENT = (
     1  # seconds after catching up in which a subscription can join a shared poll, which has to go back to its cursor
 )
-FULL_EVENTS = 1_000  # a node of 0.5.0 ends a response after this many events
+FULL_EVENTS = 1_000  # a node ends a response after this many events, unless the poll has a higher limit
 LARGE_PAGE = 262_144  # bytes. A node also ends a response before the event that would exceed 1 MiB, so this one or the next is large
 
 OnRefused = Callable[[str, ForbiddenError], object]

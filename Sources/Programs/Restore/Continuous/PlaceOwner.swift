@@ -50,7 +50,8 @@ extension PlaceOwner {
   /// The first owner of an empty place.
   init(first cluster: BackupLogs) {
     self.init(
-      cluster: cluster.cluster, since: cluster.restoredAt ?? WallTime(milliseconds: 0), predecessors: Set(cluster.ancestors))
+      cluster: cluster.cluster, since: cluster.restoredAt ?? WallTime(milliseconds: 0),
+      predecessors: Set(cluster.ancestors))
   }
 
   /// The owner of a place whose file `owner` was deleted: the cluster that has written last. The names of

@@ -17,6 +17,7 @@ from paho.mqtt.properties import Properties
 
 from .. import javascript, mercure
 from ..clients import DRIVERS, PATIENCE, Balancer, Library
+from ..node import ROOT
 
 
 class Link(Balancer):
@@ -80,8 +81,8 @@ class Subscriber:
 class Tab:
     """A page with the JavaScript of a source tree."""
 
-    def __init__(self, browser, url, root, folder):
-        (folder / "tidings").symlink_to(root / "Sources/Clients/JavaScript")
+    def __init__(self, browser, url, folder):
+        (folder / "tidings").symlink_to(ROOT / "Sources/Clients/JavaScript")
         script = javascript.run(
             *("env", f"NODE_PATH={folder}:{javascript.DEBIAN_MODULES}", "esbuild", DRIVERS / "oracle.js", "--bundle"),
             '--define:process.env.NODE_ENV="development"',
@@ -138,16 +139,16 @@ class MercurePage(InTab):
 # -- Python and Swift
 
 
-def python_driver(root):
-    driver = root / "Tests/System/harness/adapters/python/adapter.py"
-    return Library("Python", ["env", f"PYTHONPATH={root}/Sources/Clients/Python", sys.executable, "-B", driver])
+def python_driver():
+    driver = ROOT / "Tests/System/harness/adapters/python/adapter.py"
+    return Library("Python", ["env", f"PYTHONPATH={ROOT}/Sources/Clients/Python", sys.executable, "-B", driver])
 
 
-def swift_driver(root, folder):
+def swift_driver(folder):
     """Compiles the library and its driver as one module, which takes half the time of a package."""
     sources = [
-        *(root / "Sources/Clients/Swift/Sources").rglob("*.swift"),
-        *(root / "Tests/System/harness/adapters/swift").glob("*.swift"),
+        *(ROOT / "Sources/Clients/Swift/Sources").rglob("*.swift"),
+        *(ROOT / "Tests/System/harness/adapters/swift").glob("*.swift"),
     ]
     options = ("-module-name", "Tidings", "-swift-version", "6", "-parse-as-library", "-whole-module-optimization")
     javascript.run("swiftc", *options, *sources, "-o", folder / "driver")

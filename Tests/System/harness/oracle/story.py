@@ -21,12 +21,11 @@ from .. import adapters, javascript, mercure, stored
 from ..browser import Browser
 from ..clients import PATIENCE, running
 from ..cluster import Cluster
-from ..node import BINARY, ROOT, until
+from ..node import BINARY, until
 from ..splitting import applications, set_rules, split
 from . import devices
 from .judge import NEVER, Message, Received, Started, Told, judge, judge_page, matches
 
-# More rooms than a gap of 0.3.0 could name.
 ROOMS = [f"chat/{number}" for number in range(17)]
 TYPING = [f"typing/{number}" for number in range(3)]
 HUB = devices.MercurePage.PREFIX
@@ -74,24 +73,24 @@ class Backup:
     shards: int
 
 
-def play(seed, clients, acts=1, root=ROOT, checks_gaps=True, restores=True):
-    """Plays a story for these clients, whose libraries are in the tree `root`. In each act, every kind of event happens."""
+def play(seed, clients, acts=1):
+    """Plays a story for these clients. In each act, every kind of event happens."""
     print(f"the oracle's seed is {seed}", flush=True)
     with contextlib.ExitStack() as stack:
-        story = Story(seed, stack, root, checks_gaps)
+        story = Story(seed, stack)
         for add in clients:
             add(story)
         for act in range(acts):
             # A pause takes long, so a story of one act has none.
             story.play_act(story.pause_edge if act > 0 else story.publish)
-            if restores and act > 0:
+            if act > 0:
                 story.play_restores()
         return story.finish()
 
 
 class Story:
-    def __init__(self, seed, stack, root, checks_gaps, program=BINARY):
-        self.random, self.stack, self.root, self.checks_gaps = random.Random(seed), stack, root, checks_gaps
+    def __init__(self, seed, stack, program=BINARY):
+        self.random, self.stack = random.Random(seed), stack
         self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory()))
         self.cluster = Cluster(shards=1, options=applications(self.folder))
         self.mqtt_ports = self.cluster.serve_mqtt()
@@ -132,7 +131,7 @@ class Story:
             lambda name: devices.ReactHook(name, self.tab, "React"), f"useSubscription over {transport}"
         )
         # What a page shows after a gap is a matter of gaps.
-        for hook, topics in [("useHistory", ROOMS), ("useLoaded", BUSY)] * self.checks_gaps:
+        for hook, topics in [("useHistory", ROOMS), ("useLoaded", BUSY)]:
             for topic in topics:
                 self.tab.call(hook, "React", topic, PAGE_SIZE)
                 self.pages[f"{hook} {topic}"] = topic
@@ -144,10 +143,10 @@ class Story:
             self.add(page, self.draw_filters(page), first_id)
 
     def add_python(self):
-        self.add_driver(devices.python_driver(self.root))
+        self.add_driver(devices.python_driver())
 
     def add_swift(self):
-        self.add_driver(devices.swift_driver(self.root, self.folder))
+        self.add_driver(devices.swift_driver(self.folder))
 
     def add_other_libraries(self):
         """Adds every further library that has an adapter, always in its present version."""
@@ -166,7 +165,7 @@ class Story:
 
     def open_tab(self):
         self.tab = self.tab or devices.Tab(
-            self.stack.enter_context(Browser()), f"{self.node.url}/healthz", self.root, self.folder
+            self.stack.enter_context(Browser()), f"{self.node.url}/healthz", self.folder
         )
         return self.tab
 
@@ -462,7 +461,7 @@ class Story:
         report = Report(self.faults_of_pages(), 0, 0, 0)
         for subscriber, journal in self.journals.items():
             verdict = judge(
-                self.messages.values(), journal, subscriber.has_gaps and self.checks_gaps, subscriber.may_repeat
+                self.messages.values(), journal, subscriber.has_gaps, subscriber.may_repeat
             )
             if self.openings[subscriber] > MOST_CONNECTIONS:
                 verdict.faults.insert(0, "reconnects again and again, although nothing happens")

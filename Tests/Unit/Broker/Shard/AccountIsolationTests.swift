@@ -134,7 +134,9 @@ private struct GatedShard {
 
   /// Returns whether the attacker, the office and a user can add a row after the attacker has added all that it can,
   /// each with a new guest token. `create` returns whether the table has accepted a name.
-  private func roomAfterFlood<Table: FeatureTable>(_ empty: Table, create: (inout Table, String) -> Bool) throws -> [Bool] {
+  private func roomAfterFlood<Table: FeatureTable>(_ empty: Table, create: (inout Table, String) -> Bool) throws
+    -> [Bool]
+  {
     var table = empty
     func add(_ name: String, from account: AccountID?) -> Bool {
       var memory = ShardMemory(bytes: 32 << 20)

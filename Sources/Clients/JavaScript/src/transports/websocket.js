@@ -7,7 +7,7 @@ import { onAbort } from "../time.js";
 import { Watchdog } from "./watchdog.js";
 
 const openState = 1; // of `readyState`
-// With the first, missed events arrive in compressed pages. A node of 0.4.0 knows only the second.
+// With the first, missed events arrive in compressed pages. The second has no pages.
 const subprotocols = ["tidings.v1.pages", "tidings.v1"];
 
 export function webSocketClass(options) {
