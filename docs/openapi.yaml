@@ -1952,7 +1952,7 @@ paths:
                 reason: {type: string, description: Why it has failed. The first 512 characters are kept.}
             example: {topic: pages, position: "0.1", reason: out of paper}
       responses:
-        "204": {description: "The message is among the failures, and no worker gets it again."}
+        "204": {description: "The message is in the dead-letter queue, and no worker gets it again."}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1966,11 +1966,11 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
 
-  /v1/failures/{position}:
+  /v1/dead-letters/{position}:
     parameters:
       - {name: position, in: path, required: true, description: The position in the topic `$tidings/failures`., schema: {type: string, pattern: '^[0-9]+\.[0-9]+$'}, example: "0.1"}
     post:
-      operationId: resendFailure
+      operationId: resendDeadLetter
       tags: [webhooks]
       summary: Resend a message from the dead-letter queue
       requestBody:
@@ -1979,7 +1979,7 @@ paths:
           application/octet-stream:
             schema: {type: string}
       responses:
-        "204": {description: "The webhook's receiver has accepted it, or the group has it again. It is no longer among the failures."}
+        "204": {description: "The webhook's receiver has accepted it, or the group has it again. It is no longer in the dead-letter queue."}
         "400": {$ref: "#/components/responses/Malformed"}
         "401": {$ref: "#/components/responses/Unauthorized"}
         "403": {$ref: "#/components/responses/Forbidden"}
@@ -1995,7 +1995,7 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
         "507": {$ref: "#/components/responses/DiskFull"}
     delete:
-      operationId: discardFailure
+      operationId: discardDeadLetter
       tags: [webhooks]
       summary: Remove a message from the dead-letter queue
       responses:

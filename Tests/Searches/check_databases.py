@@ -123,7 +123,9 @@ def check(database):
 
         [failure] = failures
         assert failure["data"] == database.reading(BAD, START, "warm"), failure
-        status, _, body = node.request("POST", f"/v1/failures/{failure['position']}", database.reading(BAD, START, 30))
+        status, _, body = node.request(
+            "POST", f"/v1/dead-letters/{failure['position']}", database.reading(BAD, START, 30)
+        )
         assert status == 204 and database.count(port) == 1 + rounds * DEVICES, body
         requests = node.metric('tidings_webhook_attempts_total{result="accepted"}')
         print(

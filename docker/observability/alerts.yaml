@@ -236,7 +236,7 @@ groups:
         expr: sum by (job) (increase(tidings_messages_given_up_total[1h])) > 0
         labels: {severity: warning}
         annotations:
-          summary: "A webhook or a consumer group has moved messages to the dead-letter queue: see why with `tidings failures`, and resend or discard them"
+          summary: "A webhook or a consumer group has moved messages to the dead-letter queue: see why with `tidings dead-letters`, and resend or discard them"
           description: These messages were not processed. They stay in the dead-letter queue until they expire.
 
       - alert: TidingsDatabaseRowsWait

@@ -95,6 +95,6 @@ public final class FailureService {
       stored.count)
     guard let time = stored.at, edge.now - time < PluginReport.noticeTime else { return }
     report.notices.append(
-      "a webhook or a consumer group has moved messages to the dead-letter queue; see 'tidings failures'")
+      "a webhook or a consumer group has moved messages to the dead-letter queue; see 'tidings dead-letters'")
   }
 }

@@ -58,7 +58,7 @@ extension NodeConfiguration {
       WebhookPlugin(),
       PusherPlugin(),
       WebhookAPIPlugin(storesClientEvents: clientAdmin.storesEvents),
-      FailureAPIPlugin(),
+      DeadLetterAPIPlugin(),
       PostgresPlugin(pluginValues),
       AdminPlugin(),
     ]

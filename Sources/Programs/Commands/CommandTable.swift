@@ -20,7 +20,7 @@ package struct CommandTable {
       Command(PubCommand.description, "TOPIC [MESSAGE | -]", "publish messages", alias: "publish", PubCommand.run),
       Command(SubCommand.description, "FILTER…", "subscribe and print messages", alias: "subscribe", SubCommand.run),
       TopicsCommand.command, ConsumersCommand.consumers, ConsumersCommand.groups, WebhooksCommand.command,
-      FailuresCommand.command,
+      DeadLettersCommand.command,
     ]
     let clients = [
       DevicesCommand.command, ClientsCommand.clients, ClientsCommand.disconnect, RefusalsCommand.refusals,

@@ -95,7 +95,7 @@ HTTP = {
     "POST /v1/revocations": ({"json": {"user": "ann", "topic": TOPIC}}, {}),
     "DELETE /v1/clients": ({"user": "ann"}, {}),
     "POST /v1/webhooks/": ({"path": "{new}", "json": {"url": "http://localhost", "topics": [FILTER]}}, {}),
-    "POST /v1/failures/": ({"path": "0.7", "body": "x"}, {}),
+    "POST /v1/dead-letters/": ({"path": "0.7", "body": "x"}, {}),
 }
 WEBSOCKET = {
     "subscribe": ({"id": "s{i}", "topics": [FILTER, FILTER]}, START),
@@ -207,7 +207,7 @@ class HTTP1(Protocol):
         "AdminPlugin",
         "ClientAdminPlugin",
         "WebhookAPIPlugin",
-        "FailureAPIPlugin",
+        "DeadLetterAPIPlugin",
     )
     has_handshake = False
 

@@ -65,7 +65,7 @@ class FailureTests(BrowserTestCase, TestWithUsers):
 
             self.open_overview()
             self.assertIn(f"{DEVICE}\nat {position}", dashboard.wait_for(ANSWER, "#highlights tr"))
-            dashboard.click("All failures")
+            dashboard.click("All dead letters")
             dashboard.wait_for(GARBAGE, "#page pre")
             self.assertEqual(self.page.run(CONTRAST % "healthy"), [])
             dashboard.click("Send again", row=DEVICE)
@@ -74,7 +74,7 @@ class FailureTests(BrowserTestCase, TestWithUsers):
             self.assertIn(ANSWER, dashboard.wait_for("The message stays in the dead-letter queue.", "dialog"))
             self.assertEqual(self.page.evaluate("document.querySelectorAll('img').length"), 0)
             self.submit("Send again", data="21")
-            dashboard.wait_for("There are no failures.")
+            dashboard.wait_for("There are no dead letters.")
             self.assertEqual(
                 [(event["topic"], event["position"], event["data"]) for _, event in accepted[199:]],
                 [(DEVICE, position, "21")],
@@ -95,11 +95,11 @@ class FailureTests(BrowserTestCase, TestWithUsers):
             self.submit("Skip")
             until(lambda: accepted and self.webhook()["givenUp"] == 1, 30, "the next reading")
 
-            dashboard.click("Failures")
+            dashboard.click("Dead letters")
             dashboard.wait_for("2 bytes: ff 00", "#page pre")
             dashboard.click("Discard", row="devices/7")
             self.submit("Discard")
-            dashboard.wait_for("There are no failures.")
+            dashboard.wait_for("There are no dead letters.")
 
         dashboard.click("Webhooks")
         dashboard.click("Change", row="fleet")

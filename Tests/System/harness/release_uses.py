@@ -453,7 +453,7 @@ class Groups(Use):
             [each for each in read(self.node, "$tidings/failures") if each["position"] == failure["position"]],
             [failure],
         )
-        self.node.call("POST", f"/v1/failures/{failure['position']}")
+        self.node.call("POST", f"/v1/dead-letters/{failure['position']}")
         assert_equal(list(self.work(1)), ["bad"])
 
 

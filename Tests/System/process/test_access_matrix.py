@@ -301,8 +301,8 @@ TABLE = [
     ("delete a webhook", REQUESTS, "admin", request("DELETE", "/v1/webhooks/{name}", allowed=404)),
     ("skip a webhook's message", REQUESTS, "admin", request("POST", "/v1/webhooks/{name}/skip", allowed=404)),
     ("list failures", REQUESTS, "admin", request("GET", "/v1/history?topic=$tidings/failures")),
-    ("send a failure again", REQUESTS, "admin", request("POST", "/v1/failures/0.1", allowed=404)),
-    ("discard a failure", REQUESTS, "admin", request("DELETE", "/v1/failures/0.1", allowed=404)),
+    ("send a dead letter again", REQUESTS, "admin", request("POST", "/v1/dead-letters/0.1", allowed=404)),
+    ("discard a dead letter", REQUESTS, "admin", request("DELETE", "/v1/dead-letters/0.1", allowed=404)),
     *(
         (operation, (*EVENTS, WEBSOCKET, *MQTT), None, ONLY_HTTP)
         for operation in (
@@ -313,8 +313,8 @@ TABLE = [
             "delete a webhook",
             "skip a webhook's message",
             "list failures",
-            "send a failure again",
-            "discard a failure",
+            "send a dead letter again",
+            "discard a dead letter",
         )
     ),
     ("show the upgrade", REQUESTS, "admin", request("GET", "/v1/cluster/upgrade")),

@@ -70,7 +70,7 @@ def test_one_bad_device_among_200(status):
             for event in found
         ] == [("garbage", "devices/7", "fleet")] * 3
         assert found[0]["properties"]["failed-reason"] == f"The receiver answered with status {status}. not a number"
-        advised = until(lambda: advice(run(node, "status"), "failures"), 20, "the note in the status")
+        advised = until(lambda: advice(run(node, "status"), "dead-letters"), 20, "the note in the status")
         assert "not a number" in run(node, *advised)
         until(
             lambda: (shown := call(node, "GET", "/v1/webhooks/fleet", 200))["givenUp"] == 3 and shown["state"] == "ok",
@@ -78,8 +78,8 @@ def test_one_bad_device_among_200(status):
             "the webhook's state",
         )
 
-        assert "not a number" in call(node, "POST", f"/v1/failures/{found[0]['position']}", 409)["detail"]
-        run(node, "failures", "resend", found[0]["position"], "--data", "21 degrees")
+        assert "not a number" in call(node, "POST", f"/v1/dead-letters/{found[0]['position']}", 409)["detail"]
+        run(node, "dead-letters", "resend", found[0]["position"], "--data", "21 degrees")
         repaired = accepted[-1][1]
         assert (repaired["topic"], repaired["data"], repaired["position"]) == (
             "devices/7",
@@ -87,9 +87,9 @@ def test_one_bad_device_among_200(status):
             found[0]["properties"]["failed-position"],
         )
         assert "properties" not in repaired
-        run(node, "failures", "discard", found[1]["position"])
+        run(node, "dead-letters", "discard", found[1]["position"])
         assert failures(node) == found[2:]
-        call(node, "POST", f"/v1/failures/{found[0]['position']}", 404)
+        call(node, "POST", f"/v1/dead-letters/{found[0]['position']}", 404)
 
 
 @pytest.mark.parametrize("status, others", [(400, "device-{}"), (500, "device-{}"), (400, "eve")])
@@ -313,7 +313,7 @@ def test_a_job_that_kills_its_workers():
         )
         assert poll(node, "printers", 2) == []
         is_repaired = True
-        call(cluster.edges[1], "POST", f"/v1/failures/{failure['position']}", 204)
+        call(cluster.edges[1], "POST", f"/v1/dead-letters/{failure['position']}", 204)
         assert work("printers", 1) == ["poison"]
         assert poll(node, "printers", 1) == poll(node, "audit", 1) == failures(node) == []
 
@@ -367,8 +367,8 @@ class WorkerWithAccessRulesTests(TestWithUsers):
             "user:bob",
         )
         assert node.get("/v1/history?topic=$tidings/failures", bob)[0] == 403
-        call(node, "POST", f"/v1/failures/{failure['position']}", 403, bob)
-        call(node, "POST", f"/v1/failures/{failure['position']}", 204, ann)
+        call(node, "POST", f"/v1/dead-letters/{failure['position']}", 403, bob)
+        call(node, "POST", f"/v1/dead-letters/{failure['position']}", 204, ann)
         assert node.json(poll + "30", bob)["events"] == [job]
 
         def give_up_another():

@@ -56,7 +56,7 @@ def test_held_webhooks_post_nothing_until_they_are_released(tmp_path):
             until(lambda: both_wait(node), 30, "the lag")
             until(lambda: "the webhook 'mail' is held" in run("status", "--url", node.url).stdout, 30, "the notice")
             [letter] = [event for event in read(node, "$tidings/failures") if event.get("data") == "bad"]
-            assert "is held" in run("failures", "resend", letter["position"], "--url", node.url).stderr
+            assert "is held" in run("dead-letters", "resend", letter["position"], "--url", node.url).stderr
             succeed("backup", tmp_path / "copy", "--url", node.url)
         assert "2 webhooks will post nothing until" in restore(tmp_path, source="copy", target="second")
 

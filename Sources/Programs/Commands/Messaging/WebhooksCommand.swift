@@ -56,7 +56,7 @@ enum WebhooksCommand {
       ],
       notes: [
         "'add' prints the secret with which the posts are signed. You cannot see it again. After 'change', also without options, a failing webhook "
-          + "tries again at once. 'tidings failures' lists the dead-letter queue.",
+          + "tries again at once. 'tidings dead-letters' lists the dead-letter queue.",
         "A webhook that was restored with --hold-webhooks posts nothing until you release it.",
       ],
       examples: [

@@ -773,7 +773,7 @@ const WEBHOOKS = {
       "short",
     ],
     ["Delivered", ({ delivered }) => count(delivered), "number"],
-    ["Given up", ({ givenUp }) => (givenUp > 0 ? link(count(givenUp), "failures") : 0), "number"],
+    ["Given up", ({ givenUp }) => (givenUp > 0 ? link(count(givenUp), "dead-letters") : 0), "number"],
     ["Lag", ({ lagSeconds }) => delay(lagSeconds), "number"],
     [
       "Last error",
@@ -812,15 +812,15 @@ const webhooks = (parameters) => [
   list(WEBHOOKS, parameters, { hint: "Search by name" }),
 ];
 
-// -- Failures
+// -- Dead letters
 
 const LONGEST_REPAIR = 100_000; // characters of data that the form offers to change
 
-/** A failure is a copy of the message, whose properties say where it came from. */
+/** A dead letter is a copy of the message, whose properties say where it came from. */
 const failed = ({ properties }, name) => properties[`failed-${name}`];
 
-function resend(failure) {
-  const [webhook, { data, position }] = [failed(failure, "webhook"), failure];
+function resend(letter) {
+  const [webhook, { data, position }] = [failed(letter, "webhook"), letter];
   const text = typeof data === "string" ? data : JSON.stringify(data); // undefined for bytes
   // Workers get a message as it is stored.
   const editor =
@@ -830,77 +830,73 @@ function resend(failure) {
   // The field changes line ends. If the user changes nothing, the node sends the bytes that it has.
   const unchanged = editor ? editor.control.value : undefined;
   ask(
-    `Send the message of ${failed(failure, "topic")} again?`,
-    `Only the ${webhook ? `webhook ${webhook}` : `group ${failed(failure, "group")}`} gets it, after newer messages of its topic.`,
+    `Send the message of ${failed(letter, "topic")} again?`,
+    `Only the ${webhook ? `webhook ${webhook}` : `group ${failed(letter, "group")}`} gets it, after newer messages of its topic.`,
     {
-      fields: editor || payloadOf(failure),
+      fields: editor || payloadOf(letter),
       verb: "Send again",
       done: "Sent the message again.",
       run: ({ data }) =>
-        request("POST", `/v1/failures/${position}`, {}, { body: data === unchanged ? undefined : data }),
+        request("POST", `/v1/dead-letters/${position}`, {}, { body: data === unchanged ? undefined : data }),
     },
   );
 }
 
-const discard = (failure) =>
+const discard = (letter) =>
   ask(
-    `Discard the message of ${failed(failure, "topic")}?`,
+    `Discard the message of ${failed(letter, "topic")}?`,
     "You will not be able to resend it. The original stays in its topic.",
     {
       verb: "Discard",
       isDangerous: true,
-      run: () => request("DELETE", `/v1/failures/${failure.position}`),
+      run: () => request("DELETE", `/v1/dead-letters/${letter.position}`),
       done: "Discarded the message.",
     },
   );
 
-const FAILURES = {
+const DEAD_LETTERS = {
   load: (parameters, signal) => readMessages("$tidings/failures", parameters, signal),
   key: ({ position }) => position,
-  empty: "There are no failures.",
+  empty: "There are no dead letters.",
   columns: [
     [
       "Message",
-      (failure) => [
-        link(failed(failure, "topic"), "topic", { name: failed(failure, "topic") }),
-        small("at ", failed(failure, "position")),
+      (letter) => [
+        link(failed(letter, "topic"), "topic", { name: failed(letter, "topic") }),
+        small("at ", failed(letter, "position")),
       ],
     ],
     [
       "Receiver",
-      (failure) =>
+      (letter) =>
         ["webhook", "group"].map(
           (kind) =>
-            failed(failure, kind) && [
-              link(failed(failure, kind), `${kind}s`, { search: failed(failure, kind) }),
+            failed(letter, kind) && [
+              link(failed(letter, kind), `${kind}s`, { search: failed(letter, kind) }),
               small(kind),
             ],
         ),
     ],
-    [
-      "Given up",
-      (failure) => [when(failure.time), small(many(Number(failed(failure, "attempts")), "attempt"))],
-      "short",
-    ],
-    ["Reason", (failure) => failed(failure, "reason"), "long"],
+    ["Given up", (letter) => [when(letter.time), small(many(Number(failed(letter, "attempts")), "attempt"))], "short"],
+    ["Reason", (letter) => failed(letter, "reason"), "long"],
     ["Data", payloadOf, "long"],
     [
       "",
-      (failure) =>
+      (letter) =>
         actions(
-          button("Send again", () => resend(failure)),
-          button("Discard", () => discard(failure)),
+          button("Send again", () => resend(letter)),
+          button("Discard", () => discard(letter)),
         ),
     ],
   ],
 };
 
-const failures = () => [
+const deadLetters = () => [
   title(
-    "Failures",
+    "Dead letters",
     "The dead-letter queue: messages that webhooks and consumer groups could not process, newest first.",
   ),
-  list(FAILURES, {}, { rows: 20 }),
+  list(DEAD_LETTERS, {}, { rows: 20 }),
 ];
 
 // -- Devices and revocations
@@ -1373,9 +1369,9 @@ const highlight = (kind, parameters, options) => list(kind, parameters, { ...opt
 const highlights = () => [
   highlight(STRUGGLING, {}, { heading: "Webhooks in trouble", more: link("All webhooks", "webhooks") }),
   highlight(
-    only(FAILURES, "Message", "Given up", "Reason"),
+    only(DEAD_LETTERS, "Message", "Given up", "Reason"),
     {},
-    { heading: "Messages given up", more: link("All failures", "failures") },
+    { heading: "Newest dead letters", more: link("All dead letters", "dead-letters") },
   ),
   highlight(
     only(CLIENTS, "Client", "Behind"),
@@ -1410,7 +1406,7 @@ const highlights = () => [
 const TABS = [
   { topics, tree, presence },
   { clients, devices, traces },
-  { consumers, groups, webhooks, failures },
+  { consumers, groups, webhooks, "dead-letters": deadLetters },
   { refusals, revocations },
   { settings, shards },
 ];
@@ -1451,7 +1447,9 @@ async function navigate() {
   }
   if (signal.aborted) return;
   const links = siblings.map((each) =>
-    Object.assign(link(each[0].toUpperCase() + each.slice(1), each), { ariaCurrent: isCurrent(each) ? "page" : null }),
+    Object.assign(link(each[0].toUpperCase() + each.slice(1).replace("-", " "), each), {
+      ariaCurrent: isCurrent(each) ? "page" : null,
+    }),
   );
   byId("page").replaceChildren(
     Object.assign(element("nav", "", links), { ariaLabel: "Pages of this tab", hidden: links.length === 0 }),

@@ -68,7 +68,7 @@ struct SimulatedWorker {
   private func resendFailure(_ cluster: SimulatedCluster) {
     guard let node = cluster.randomEdge, let failure = cluster.ledger.givenUpByGroup.popLast() else { return }
     let position = cluster.ledger.map.position(ShardID(0), failure.copy)
-    cluster.request("POST", "/v1/failures/\(position)", to: node) { response throws(CheckError) in
+    cluster.request("POST", "/v1/dead-letters/\(position)", to: node) { response throws(CheckError) in
       cluster.log("sending message \(failure.message) again gets \(response.map { "\($0.status)" } ?? "no response")")
       switch response?.status {
       case 204: cluster.report.resentFailures += 1

@@ -5,11 +5,11 @@ import HTTP
 import JSON
 import Terminal
 
-/// `tidings failures`: the dead-letter queue of webhooks and consumer groups.
-enum FailuresCommand {
+/// `tidings dead-letters`: the dead-letter queue of webhooks and consumer groups.
+enum DeadLettersCommand {
   static var command: Command {
     Command(
-      "failures", "list, resend and discard messages in the dead-letter queue",
+      "dead-letters", "list, resend and discard messages in the dead-letter queue",
       about:
         "Manage the dead-letter queue: messages that a webhook or a consumer group could not process, newest first.",
       actions: [
@@ -18,7 +18,7 @@ enum FailuresCommand {
             PagedListing.Column("properties", as: name) { ValueText.plain($0?["failed-" + name]) }
           }
           let columns = [.init("position"), .init("time", as: "given up", PagedListing.relativeTime)] + details
-          return try PagedListing(path: "/v1/history", noun: "failures", columns: columns, shape: .history)
+          return try PagedListing(path: "/v1/history", noun: "dead letters", columns: columns, shape: .history)
             .print(arguments, [("topic", "$tidings/failures")])
         },
         Action(
@@ -29,7 +29,7 @@ enum FailuresCommand {
       notes: [
         "'resend' and 'discard' stop at the first message that fails. With --json, the list includes each message's data."
       ],
-      examples: ["tidings failures", "tidings failures resend 0.1042 --data '{\"celsius\":21}'"])
+      examples: ["tidings dead-letters", "tidings dead-letters resend 0.1042 --data '{\"celsius\":21}'"])
   }
 
   private static func send(_ method: HTTPMethod, _ positions: [String], _ result: String, _ arguments: Arguments) throws
@@ -38,7 +38,7 @@ enum FailuresCommand {
     let client = try NodeConnection.client(arguments)
     for position in positions {
       let data = method == .post ? arguments.text("data").map { Bytes($0) } : nil
-      try client.send(method, RequestTarget.path("/v1/failures", position), json: data)
+      try client.send(method, RequestTarget.path("/v1/dead-letters", position), json: data)
       _ = Output.done("\(position) was \(result)", arguments) { $0.member("position", position) }
     }
     return ExitCode.ok

@@ -9,19 +9,20 @@ internal import ShardAPI
 internal import ConsumerGroups
 internal import Webhooks
 
-/// `/v1/failures/{position}`: resends or discards a message in the dead-letter topic. Both remove it from that topic.
-public struct FailureAPIPlugin: Plugin {
+/// `/v1/dead-letters/{position}`: resends or discards a message in the dead-letter topic. Both remove it from that topic.
+public struct DeadLetterAPIPlugin: Plugin {
   public init() {}
 
   public func install(in registry: Registry) {
     let http: HTTPService = registry.service()
-    let routes = FailureRoutes(failures: registry.service(), webhooks: registry.service(), groups: registry.service())
-    http.add([.post], "/v1/failures/*", for: .admin, routes.sendAgain)
-    http.add([.delete], "/v1/failures/*", for: .admin, routes.discard)
+    let routes = DeadLetterRoutes(
+      failures: registry.service(), webhooks: registry.service(), groups: registry.service())
+    http.add([.post], "/v1/dead-letters/*", for: .admin, routes.sendAgain)
+    http.add([.delete], "/v1/dead-letters/*", for: .admin, routes.discard)
   }
 }
 
-private struct FailureRoutes {
+private struct DeadLetterRoutes {
   let failures: FailureService
   let webhooks: WebhookService
   let groups: GroupService
@@ -47,7 +48,7 @@ private struct FailureRoutes {
         guard data == nil else {
           throw Problem(
             .conflict,
-            "A message cannot be changed when it is resent to a consumer group. Publish the corrected message, and discard this failure."
+            "A message cannot be changed when it is resent to a consumer group. Publish the corrected message, and discard this dead letter."
           )
         }
         guard let filter = try? Filter(filter) else { throw Self.notFound }
@@ -61,7 +62,7 @@ private struct FailureRoutes {
     _ failure: Failure, in group: GroupName, _ request: Request, then: @escaping (Result<Void, Problem>) -> Void
   ) {
     let gone = Problem(
-      .gone, "The original message no longer exists. Publish its data again, and discard this failure.")
+      .gone, "The original message no longer exists. Publish its data again, and discard this dead letter.")
     failures.read(failure.position, of: failure.topic, for: request.client) { result in
       switch result {
       // After a restore, another message can have this position.
@@ -74,7 +75,8 @@ private struct FailureRoutes {
   }
 
   private static var notFound: Problem {
-    Problem(.notFound, "There is no failure at this position. It may have been sent again, discarded, or have expired.")
+    Problem(
+      .notFound, "There is no dead letter at this position. It may have been sent again, discarded, or have expired.")
   }
 
   private func find(_ request: Request, then: @escaping (_ copy: Bytes, Failure) throws(Problem) -> Void)
@@ -82,7 +84,7 @@ private struct FailureRoutes {
   {
     try request.requireNoParameters()
     guard let position = try? Position(parsing: request.nameAsText()[...]) else {
-      throw Problem(.badRequest, "Name a failure by its position in \(Failure.topic), such as 0.17.")
+      throw Problem(.badRequest, "Name a dead letter by its position in \(Failure.topic), such as 0.17.")
     }
     let found = request.onSuccess { (copy: Bytes) throws(Problem) in
       guard let failure = copy.withRecord(Failure.init(in:)) else { throw Self.notFound }
@@ -95,7 +97,7 @@ private struct FailureRoutes {
 
   private func remove(_ copy: Bytes, _ verb: String, _ request: Request) {
     copy.withRecord { record in
-      if request.isWaiting { request.client.recordCommand("\(verb) failure at offset \(record.offset)") }
+      if request.isWaiting { request.client.recordCommand("\(verb) dead letter at offset \(record.offset)") }
       failures.remove(record, then: request.onSuccess { _ in request.respond(.noContent) })
     }
   }
