@@ -326,7 +326,7 @@ extension HTTPSession {
 
   func publishEndOfBody(_ client: Client) {
     guard let publisher = bodyPublisher ?? beginPublishingBody(client) else { return }
-    state = .storingBody(publisher)
+    state.publishingEnded()
     publisher.finish(client)
     finishPublishingBody(client)
   }
@@ -351,7 +351,7 @@ extension HTTPSession {
       }
       try decodeTopic()
       let publisher = try makePublisher(kind, to: topic, options, client)
-      state = .publishingBody(publisher)
+      state.publishingStarted(by: publisher)
       publisher.renewLease(client)
       return publisher
     } catch {
@@ -385,9 +385,12 @@ extension HTTPSession {
         "Tidings-Split closes the topic, which needs the permission 'manage'. To leave it open, send Tidings-Close: false.",
         topic: topic)
     }
+    // This response closes the connection. `reserveResponse` would stop the input now, before the body has been read.
+    let response = edge.requestNumbers.next()
+    responses.reserve(response, options, topic: 0..<0)
     return BodyPublisher(
       http, kind, to: topic, facts, properties, closes: closes, isManager: isManager, span,
-      response: reserveResponse(options))
+      response: response)
   }
 
   /// Handles the result of a message. Returns false if it belongs to another request.
@@ -412,11 +415,11 @@ extension HTTPSession {
   func finishPublishingBody(_ client: Client) {
     guard let publisher = bodyPublisher else { return }
     if let problem = publisher.problem {
-      state = .closing
+      state.close()
       return respondWithProblem(client, publisher.response, problem)
     }
     guard publisher.isComplete else { return client.resumeInput() }
-    state = .closing
+    state.close()
     let body = Bytes.object { json in
       json.member("messages", publisher.messages)
       guard let newest = publisher.newest else { return }

@@ -25,7 +25,7 @@ extension HTTPSession {
         return
       }
       guard let result = edge.signIns.signIn(client, with: found) else {
-        state = .signingIn
+        state.signInStarted()
         return
       }
       use(result, client)
@@ -60,8 +60,8 @@ extension HTTPSession {
 
   /// The password was checked. The request continues where it was interrupted.
   func signedIn(_ result: SignInResult, _ client: Client) {
-    guard case .signingIn = state else { return }
-    state = .collectingBody
+    guard case .signingIn = state.phase else { return }
+    state.signedIn()
     use(result, client)
     // The request can be complete already, so there may be no further input.
     client.resumeInput(evenIfEmpty: true)

@@ -14,8 +14,10 @@ extension HTTPSession: ClientProtocol {
     // A load balancer keeps its connections open, for the requests of any user or for health checks.
     let isChecking = route.traits.isSuperset(of: [.isPublic, .isHealthCheck]) && !isInsideRequest
     status.needsNoPermission = proxy != nil || isChecking || !responses.isEmpty
-    if case .inRoute = state {
+    switch state.phase {
+    case .inRoute, .inLastRoute:
       status.awaitsRead = head.method == .get || head.method == .head || head.method == .query
+    default: break
     }
     return status
   }
@@ -70,17 +72,17 @@ extension HTTPSession: ClientProtocol {
   }
 
   func isInputPaused(_ client: Client) -> Bool {
-    switch state {
+    switch state.phase {
     case .betweenRequests, .collectingBody, .discardingBody: break
     case .publishingBody(let publisher): if publisher.isFull { return true }
-    case .signingIn, .storingBody, .pipelineFull, .deferred, .inRoute, .closing: return true
+    case .signingIn, .storingBody, .pipelineFull, .deferred, .inRoute, .inLastRoute, .closing: return true
     }
     return client.output.pendingBytes + responses.renderedBytes > RequestLimits.queuedResponseBytes
   }
 
   /// The fields of an HTTP/2 request can be much larger than their compressed form.
   func reserveMemory(_ client: Client) {
-    let deferredBytes = if case .deferred(_, let body) = state { body.count } else { 0 }
+    let deferredBytes = if case .deferred(_, let body) = state.phase { body.count } else { 0 }
     client.reserve(headBytes.count + responses.renderedBytes + deferredBytes, in: &memory)
   }
 
@@ -98,11 +100,11 @@ extension HTTPSession: ClientProtocol {
   }
 
   func inputEnded(_ client: Client) {
-    if case .publishingBody = state { return client.close() }
+    if case .publishingBody = state.phase { return client.close() }
     if isRequestTruncated(client) { return rejectMalformedRequest(.truncated, client) }
     // A client that only closed its sending side may still wait for responses.
     if responses.isEmpty, client.output.isEmpty { return client.close() }
-    state = .closing
+    state.close()
     client.closesWhenSent = responses.isEmpty
   }
 
@@ -118,7 +120,9 @@ extension HTTPSession: ClientProtocol {
   /// Discards the pending requests of a connection that closes.
   func connectionEnded(_ client: Client) {
     awaitedPublishes = []
-    if case .publishingBody(let publisher) = exchange(&state, with: .closing) { publisher.interrupt(client) }
+    let phase = state.phase
+    state.close()
+    if case .publishingBody(let publisher) = phase { publisher.interrupt(client) }
     responses.removeAll()
   }
 
@@ -141,7 +145,7 @@ extension HTTPSession: ClientProtocol {
   }
 
   private func signInExpired(_ client: Client) {
-    let isSigningIn = if case .signingIn = state { true } else { false }
+    let isSigningIn = if case .signingIn = state.phase { true } else { false }
     guard isSigningIn || decoder.isInsideMessage(pending: client.undecodedBytes) else { return client.closeWhenSent() }
     guard isSigningIn || signInProblem?.kind == .unavailable else { return timeOut(client) }
     // The client has sent credentials, so it is the node that is late.

@@ -42,7 +42,7 @@ extension HTTPSession {
 
   /// Whether no request waits for the earlier responses, so that sending one of them changes no state.
   @inline(__always) private var acceptsRequests: Bool {
-    switch state {
+    switch state.phase {
     case .betweenRequests, .collectingBody: true
     default: false
     }

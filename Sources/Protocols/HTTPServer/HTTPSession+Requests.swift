@@ -11,10 +11,10 @@ extension HTTPSession {
     var wholeBody: Range<Int>?
     defer { client.releaseInput(upTo: offset - (bodyPublisher?.unpublishedBytes ?? body.count)) }
     // Credentials can expire within a body. The edge would then close the connection without an answer.
-    if isTooLargeBeforeSignIn(body.count, client), case .collectingBody = state { checkLargeBody(client) }
+    if isTooLargeBeforeSignIn(body.count, client), case .collectingBody = state.phase { checkLargeBody(client) }
     while !isInputPaused(client) {
       let rest = input.extracting(offset..<input.byteCount)
-      if rest.byteCount > 0, case .betweenRequests = state, case let consumed = publishRepeated(rest, client),
+      if rest.byteCount > 0, case .betweenRequests = state.phase, case let consumed = publishRepeated(rest, client),
         consumed > 0
       {
         unfinishedSince = nil
@@ -27,7 +27,7 @@ extension HTTPSession {
         isAtEmptyLine = rest.byteCount > 0 && rest.byte(at: 0) == UInt8(ascii: "\r")
         // Start before the first piece of the body, which can take long. The producer needs its lease or its refusal
         // now.
-        if case .collectingBody = state, head.isBodyDivided { beginPublishingBody(client) }
+        if case .collectingBody = state.phase, head.isBodyDivided { beginPublishingBody(client) }
         return offset
       case .head(let consumed):
         headArrived(rest.extracting(0..<consumed), client)
@@ -52,7 +52,7 @@ extension HTTPSession {
         }
         discardBody()
         guard !client.isClosed, client.session === self else { return offset }
-        if offset < input.byteCount, case .betweenRequests = state, client.yieldTurn() { return offset }
+        if offset < input.byteCount, case .betweenRequests = state.phase, client.yieldTurn() { return offset }
       case .failure(.bodyTooLarge) where bodyPublisher == nil:
         // A head whose Content-Length is too large has been decoded, but is still in the input.
         if isInsideRequest { rejectLargeBody(head: headSpan, client) } else { rejectLargeBody(head: rest, client) }
@@ -66,7 +66,7 @@ extension HTTPSession {
   }
 
   private func headArrived(_ bytes: RawSpan, _ client: Client) {
-    state = .collectingBody
+    state.headArrived()
     unfinishedSince = nil
     lastPublish = nil
     headBytes.removeAll()
@@ -87,15 +87,17 @@ extension HTTPSession {
     unfinishedSince = nil
     responses.owesContinue = false
     guard !head.isBodyDivided else { return publishEndOfBody(client) }
-    if case .discardingBody(let options, let problem) = exchange(&state, with: .betweenRequests) {
+    if case .discardingBody(let options, let problem) = state.phase {
+      state.requestEnded()
       respondWithProblem(client, reserveResponse(options), problem)
     } else {
+      state.requestEnded()
       requestArrived(client, body: body)
     }
     if responses.isFull { pauseForFullPipeline() }
   }
 
-  func pauseForFullPipeline() { if case .betweenRequests = state { state = .pipelineFull } }
+  func pauseForFullPipeline() { if case .betweenRequests = state.phase { state.pipelineFilled() } }
 
   /// The body size that is buffered without checking permissions: the edge's limit before sign-in, minus two chunk
   /// headers.
@@ -106,10 +108,10 @@ extension HTTPSession {
   }
 
   private func keepBody(_ piece: RawSpan, _ client: Client) {
-    guard case .collectingBody = state else { return }
+    guard case .collectingBody = state.phase else { return }
     let limit = Self.uncheckedBodyBytes
     if wasAccessEnforced, body.count <= limit, body.count + piece.byteCount > limit { checkLargeBody(client) }
-    if case .collectingBody = state { body.append(piece) }
+    if case .collectingBody = state.phase { body.append(piece) }
   }
 
   /// Keeps a large body only if the client may make the request. The response follows the body in any case, because
@@ -121,7 +123,8 @@ extension HTTPSession {
       if route.handler == nil { try requireAccessToRequestedTopic(client) }
       if client.mustSignIn { throw client.accessProblem("You may not send a body of this size.") }
     } catch {
-      state = .discardingBody(options, record(error, topic: requestedTopic, client))
+      let problem = record(error, topic: requestedTopic, client)
+      state.discardBody(respondingWith: problem, options)
       discardBody()
     }
   }
@@ -147,7 +150,7 @@ extension HTTPSession {
       Problem(Problem.Kind(rawValue: failure.status.rawValue) ?? .badRequest, "\(failure.explanation)"),
       topic: isInsideRequest ? requestedTopic : Bytes())
     problem.sizeLimit = sizeLimit
-    if case .publishingBody(let publisher) = state {
+    if case .publishingBody(let publisher) = state.phase {
       publisher.fail(problem)
       return finishPublishingBody(client)
     }
@@ -221,16 +224,18 @@ extension HTTPSession {
     }
     guard route.handler != nil else { return publish(client, options, body: body) }
     let body = Bytes(copying: body)
-    guard !route.traits.contains(.isPipelined), !responses.isEmpty else {
-      return dispatch(options, body: body, client)
+    if !route.traits.contains(.isPipelined) {
+      guard responses.isEmpty else {
+        state.deferRequest(options, body: body)
+        return reserveMemory(client)
+      }
+      state.routeStarted(closes: options.closes)
     }
-    state = .deferred(options, body: body)
-    reserveMemory(client)
+    dispatch(options, body: body, client)
   }
 
   private func dispatch(_ options: ResponseOptions, body: Bytes, _ client: Client) {
     let request = Request(self, route, options, body: body, client)
-    if !route.traits.contains(.isPipelined) { state = .inRoute }
     do throws(Problem) { try route.handler?(request) } catch {
       request.respond(record(error, topic: requestedTopic, client))
     }
@@ -238,8 +243,8 @@ extension HTTPSession {
   }
 
   func dispatchDeferred(_ client: Client) {
-    guard responses.isEmpty, case .deferred(let options, let body) = state else { return }
-    state = .inRoute
+    guard responses.isEmpty, case .deferred(let options, let body) = state.phase else { return }
+    state.routeStarted(closes: options.closes)
     reserveMemory(client)
     dispatch(options, body: body, client)
   }

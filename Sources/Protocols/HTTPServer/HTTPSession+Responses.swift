@@ -11,7 +11,7 @@ extension HTTPSession {
 
   @inline(__always) func reserveResponse(_ sequence: UInt32, _ options: ResponseOptions, topic: Range<Int>) -> UInt32 {
     responses.reserve(sequence, options, topic: topic)
-    if options.closes { state = .closing }
+    if options.closes { state.lastResponseReserved() }
     return sequence
   }
 
@@ -81,12 +81,12 @@ extension HTTPSession {
 
   /// Leaves the states that wait for responses. Buffered input is decoded after the responses have been written.
   private func resumeRequests(_ client: Client) {
-    switch state {
-    case .pipelineFull: if responses.isHalfEmpty { state = .betweenRequests }
+    switch state.phase {
+    case .pipelineFull: if responses.isHalfEmpty { state.resume() }
     // The results of one batch can end the wait of thousands of requests.
     case .deferred: if responses.isEmpty { client.runInTurn { self.dispatchDeferred(client) } }
-    case .inRoute: state = .betweenRequests
-    case .closing: if responses.isEmpty { client.closesWhenSent = true }
+    case .inRoute: state.resume()
+    case .inLastRoute, .closing: if responses.isEmpty { client.closesWhenSent = true }
     case .betweenRequests, .signingIn, .collectingBody, .discardingBody, .publishingBody, .storingBody: break
     }
   }

@@ -13,48 +13,7 @@ public import HTTP
 /// The session holds only one head, and the next head overwrites it. So a route without the trait `isPipelined` starts
 /// only when all earlier requests are answered, and pauses decoding until its own response.
 final class HTTPSession {
-  /// What the session does with its input.
-  ///
-  /// | state             | reads | is left at           | for                                                      |
-  /// | ----------------- | ----- | -------------------- | -------------------------------------------------------- |
-  /// | `betweenRequests` | yes   | a complete head      | `signingIn`, `collectingBody`                            |
-  /// | `signingIn`       |       | `.signedIn`          | `collectingBody`                                         |
-  /// | `collectingBody`  | yes   | a large body         | `discardingBody`, if the client may not send it          |
-  /// |                   |       | `Tidings-Split`      | `publishingBody`                                         |
-  /// |                   |       | the end of the body  | `betweenRequests`, `pipelineFull`, `deferred`, `inRoute` |
-  /// | `discardingBody`  | yes   | the end of the body  | `betweenRequests`, `pipelineFull`                        |
-  /// | `publishingBody`  | yes   | the end of the body  | `storingBody`                                            |
-  /// | `storingBody`     |       | the last result      | `closing`                                                |
-  /// | `pipelineFull`    |       | enough responses     | `betweenRequests`                                        |
-  /// | `deferred`        |       | the last response    | `inRoute`                                                |
-  /// | `inRoute`         |       | the route's response | `betweenRequests`                                        |
-  ///
-  /// Input and `.inputEnded` arrive only in the states that read. Timers and the results of earlier publishes arrive in
-  /// every state, and every state can lead to `closing`.
-  enum State {
-    /// The next input is a head, or the rest of one.
-    case betweenRequests
-    /// The head is complete, and waits until its sender's password has been checked.
-    case signingIn
-    /// The head is complete. The body, which can be empty, is kept until its end.
-    case collectingBody
-    /// The request is refused whatever its body is. The response follows the body.
-    indirect case discardingBody(ResponseOptions, Problem)
-    /// The body is published while it arrives. The input pauses while the publisher `isFull`.
-    case publishingBody(BodyPublisher)
-    /// The body has ended, and its last messages are not stored yet. No further request follows.
-    case storingBody(BodyPublisher)
-    /// Too many requests wait for their responses.
-    case pipelineFull
-    /// The request in `head` starts when all earlier ones have their responses.
-    indirect case deferred(ResponseOptions, body: Bytes)
-    /// The route of the request in `head` has not responded yet. No other response is pending.
-    case inRoute
-    /// No further request is read. The connection closes after the pending responses.
-    case closing
-  }
-
-  var state = State.betweenRequests
+  var state = HTTPSessionState()
   var responses = ResponseQueue()
   var decoder: HTTPRequestDecoder
   /// Whether the undecoded input begins with a carriage return. An empty line after the last request is not a truncated
@@ -116,16 +75,16 @@ final class HTTPSession {
 
   /// Whether `head` belongs to a request whose end has not been decoded.
   var isInsideRequest: Bool {
-    switch state {
+    switch state.phase {
     case .signingIn, .collectingBody, .discardingBody, .publishingBody: true
-    case .betweenRequests, .storingBody, .pipelineFull, .deferred, .inRoute, .closing: false
+    case .betweenRequests, .storingBody, .pipelineFull, .deferred, .inRoute, .inLastRoute, .closing: false
     }
   }
 
-  var isDeferring: Bool { if case .deferred = state { true } else { false } }
+  var isDeferring: Bool { if case .deferred = state.phase { true } else { false } }
 
   var bodyPublisher: BodyPublisher? {
-    switch state {
+    switch state.phase {
     case .publishingBody(let publisher), .storingBody(let publisher): publisher
     default: nil
     }
