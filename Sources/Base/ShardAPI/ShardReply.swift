@@ -295,6 +295,8 @@ public struct FeedPush: Sendable {
   /// Some messages up to this offset have expired. Only the shard can tell a reader which.
   public var expiredUpTo: Offset
 
+  public var recordCount: Int { pieces.reduce(0) { $0 + $1.recordCount } }
+
   public init(shard: ShardID, pieces: [Bytes], upTo: Offset, expiredUpTo: Offset = .zero) {
     self.expiredUpTo = expiredUpTo
     self.shard = shard

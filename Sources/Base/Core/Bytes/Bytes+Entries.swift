@@ -1,4 +1,7 @@
 extension Bytes {
+  /// For bytes that consist of whole records.
+  public var recordCount: Int { withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } } }
+
   /// Returns the entries from `offset` on. An `erased` entry that begins before `offset` is shortened to begin there.
   public func entries(from offset: Offset) -> Bytes {
     withUnsafeBytes { memory in

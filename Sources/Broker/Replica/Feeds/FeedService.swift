@@ -121,7 +121,7 @@ final class FeedService {
   }
 
   func discard(unstored records: Bytes) {
-    let count = records.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
+    let count = records.recordCount
     store.counters.unstoredDiscarded += UInt64(count)
   }
 }

@@ -11,17 +11,11 @@ struct StallGuard {
   /// A loop is stalled if it has not taken its messages for this time.
   static let patience = TimeSpan.seconds(1)
 
-  private struct Feed: Hashable {
-    let shard: ShardID
-    /// The subscribers' event loop, for a push to another node.
-    var edge: EdgeLoopID?
-    /// The sender, for a push from another node.
-    var broker: NodeID?
-  }
+  private typealias Feed = EndedFeeds.Feed
 
   /// The first post since the other loop last took its messages, with `Mailbox.receiptCount` before it.
   private var firstPost: (receipts: Int, at: RunningInstant)?
-  private var endedFeeds: Set<Feed> = []
+  private var endedFeeds = EndedFeeds()
   private(set) var unstoredDropped = 0
   /// Whether the stalled loop's own subscribers have lost unstored messages, and it will learn of that.
   private var hasReportedLoss = false
@@ -34,7 +28,7 @@ struct StallGuard {
   mutating func prepare(_ messages: inout [LoopMessage], receipts: Int, at now: RunningInstant) {
     if firstPost?.receipts != receipts {
       firstPost = (receipts, now)
-      if !endedFeeds.isEmpty { endedFeeds = [] }
+      endedFeeds = EndedFeeds()
       hasReportedLoss = false
     } else if isStalled(receipts: receipts, at: now) {
       let isFirstLoss = !hasReportedLoss && messages.contains(where: \.hasUnstoredForOwnClients)
@@ -66,15 +60,13 @@ struct StallGuard {
 
   private mutating func replace(_ reply: ShardReply, of feed: Feed) -> ShardReply? {
     switch reply {
-    case .push: return endedFeeds.insert(feed).inserted ? .feedEnded(feed.shard, .overloaded) : nil
+    case .push: return endedFeeds.end(feed)
     case .unstored(let push):
       unstoredDropped += push.recordCount
       return nil
-    case .interest:
-      // This can open the feed again, which then needs another end.
-      endedFeeds.remove(feed)
+    default:
+      endedFeeds.notePassing(reply, of: feed)
       return reply
-    default: return reply
     }
   }
 }

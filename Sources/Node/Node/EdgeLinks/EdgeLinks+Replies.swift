@@ -32,8 +32,9 @@ extension EdgeLinks {
 
   private func send(_ reply: ShardReply, to edge: EdgeLoopID) {
     guard let entry = byNumber[edge.linkNumber] else { return }
-    if case .interest = reply { entry.endedFeeds[edge.remoteLoop]?.remove(reply.shard) }
-    links.answer(.reply(edge: EdgeLoopID(UInt32(edge.remoteLoop)), reply), on: entry.connection)
+    let loop = EdgeLoopID(UInt32(edge.remoteLoop))
+    entry.endedFeeds.notePassing(reply, of: EndedFeeds.Feed(shard: reply.shard, edge: loop))
+    links.answer(.reply(edge: loop, reply), on: entry.connection)
   }
 
   private func divideByLink(_ step: ArraySlice<AddressedReply>) -> [LinkPushes] {
@@ -50,8 +51,9 @@ extension EdgeLinks {
         if index == divided.count { divided.append(LinkPushes(entry: entry)) }
       }
       guard let push = addressed.reply.push else { continue }
-      if divided[index].entry.endedFeeds[addressed.edge.remoteLoop]?.contains(push.shard) != true {
-        divided[index].pushes.append((EdgeLoopID(UInt32(addressed.edge.remoteLoop)), push))
+      let loop = EdgeLoopID(UInt32(addressed.edge.remoteLoop))
+      if !divided[index].entry.endedFeeds.contains(EndedFeeds.Feed(shard: push.shard, edge: loop)) {
+        divided[index].pushes.append((loop, push))
       } else if case .unstored = addressed.reply {
         unstoredDropped += push.recordCount
       }
@@ -75,8 +77,8 @@ extension EdgeLinks {
 
   private func drop(_ push: FeedPush, for loop: EdgeLoopID, on entry: Entry, isUnstored: Bool) {
     if isUnstored { return unstoredDropped += push.recordCount }
-    entry.endedFeeds[Int(loop.value)]?.insert(push.shard)
-    links.answer(.reply(edge: loop, .feedEnded(push.shard, .overloaded)), on: entry.connection)
+    guard let notice = entry.endedFeeds.end(EndedFeeds.Feed(shard: push.shard, edge: loop)) else { return }
+    links.answer(.reply(edge: loop, notice), on: entry.connection)
   }
 }
 
@@ -95,15 +97,6 @@ extension [AddressedReply] {
     for reply in self { parts[reply.edge.loopOfLink].append(reply) }
     for (loop, part) in parts.enumerated() where !part.isEmpty { body(loop, part) }
   }
-}
-
-extension Bytes {
-  /// For bytes that consist of whole records.
-  var recordCount: Int { withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } } }
-}
-
-extension FeedPush {
-  var recordCount: Int { pieces.reduce(0) { $0 + $1.recordCount } }
 }
 
 extension ArraySlice<AddressedReply> {

@@ -15,9 +15,9 @@ final class EdgeLinks {
     let link: AcceptedLink
     /// The link in this loop's port.
     let connection: ConnectionID
-    /// For each event loop of the other node, the shards whose feeds have ended for lack of room. They still push until
-    /// that loop opens its feed again. Nil for a loop that has sent no request.
-    var endedFeeds: [Set<ShardID>?] = []
+    var endedFeeds = EndedFeeds()
+    /// For each event loop of the other node, whether it has sent a request.
+    fileprivate var isLoopKnown: [Bool] = []
 
     init(_ link: AcceptedLink, _ connection: ConnectionID) {
       self.link = link
@@ -25,7 +25,7 @@ final class EdgeLinks {
     }
 
     fileprivate var addresses: [EdgeLoopID] {
-      endedFeeds.indices.filter { endedFeeds[$0] != nil }.compactMap(link.address)
+      isLoopKnown.indices.filter { isLoopKnown[$0] }.compactMap(link.address)
     }
   }
 
@@ -69,8 +69,8 @@ final class EdgeLinks {
       links.answer(.reply(edge: request.edge, request.refused(.notLeader(nil), by: shard)), on: connection)
       return
     }
-    while entry.endedFeeds.count <= remoteLoop { entry.endedFeeds.append(nil) }
-    if entry.endedFeeds[remoteLoop] == nil { entry.endedFeeds[remoteLoop] = [] }
+    while entry.isLoopKnown.count <= remoteLoop { entry.isLoopKnown.append(false) }
+    entry.isLoopKnown[remoteLoop] = true
     request.edge = address
     nodeLoop.post(.remoteRequest(shard, request, entry.link), to: nodeLoop.plan.owner(of: shard, in: nodeLoop.shardMap))
   }

@@ -197,10 +197,7 @@ final class PushService: EdgeService {
       case .interest(let reply): shards.insert(reply.shard)
       case .page(let reply): shards.insert(reply.shard)
       case .ended: break
-      case .unstored(let push):
-        for piece in push.pieces {
-          counters.unstoredDropped += piece.withUnsafeBytes { RecordSequence(trusting: $0).count { _ in true } }
-        }
+      case .unstored(let push): counters.unstoredDropped += push.recordCount
       }
     }
     fanout.pause(endsBurst: true)
