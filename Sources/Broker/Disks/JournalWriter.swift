@@ -48,7 +48,7 @@ final class JournalWriter {
     commits = RoundCommitter(
       files: directory.map { WALDirectory(root: $0.root) }, settings: settings,
       epoch: WALSettings.firstEpoch(at: machine.systemTime()))
-    hasRoomForLog = { directory?.reserve.space.freeBytes ?? 0 > 4 * settings.length }
+    hasRoomForLog = { (directory?.reserve.space.freeBytes ?? 0) > 4 * settings.length }
     self.pace = pace
     self.queue = queue
     self.machine = machine

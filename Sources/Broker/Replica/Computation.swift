@@ -37,7 +37,7 @@ extension ReplicaStore {
   /// state other than the replica's own.
   func compute<Value>(bytes: Int? = nil, _ work: @escaping () -> Value) -> Computation<Value> {
     let computation = Computation(work)
-    if bytes ?? stateBytes > largestStateInTurn {
+    if (bytes ?? stateBytes) > largestStateInTurn {
       backgroundWork.append(computation)
     } else {
       computation.run()

@@ -158,7 +158,7 @@ final class ReplicaStore {
           first: item.first, last: Offset(cut.value - 1), bytes: kept, cost: item.cost, pendingReplies: .noReply))
       break
     }
-    assert(queue.last?.last ?? .zero < cut, "a truncated entry would be applied")
+    assert((queue.last?.last ?? .zero) < cut, "a truncated entry would be applied")
     return waiting
   }
 

@@ -40,7 +40,7 @@ extension ShardState {
 
   /// Whether the messages that went to the other shard of the last split must stay on disk, because no `eraseDeleted`
   /// has reached the split yet. An earlier command, which a replica repeats after a restart, must not erase them.
-  public var keepsOtherHalf: Bool { deletions.erasable?.upperBound ?? .zero < visibility.sharedUpTo }
+  public var keepsOtherHalf: Bool { (deletions.erasable?.upperBound ?? .zero) < visibility.sharedUpTo }
 
   /// The state of the child after the next entry, which contains a split. `apply` results in that of the parent.
   public func child(applying entry: RecordView) throws(ShardStateError) -> ShardState {

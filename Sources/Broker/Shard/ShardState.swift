@@ -253,7 +253,7 @@ public struct ShardState {
   }
 
   mutating func use(_ new: ClusterSettings) {
-    if new.version >= settings?.version ?? 0 { settings = new }
+    if new.version >= (settings?.version ?? 0) { settings = new }
   }
 
   mutating func limit(to memory: ShardMemory) {

@@ -25,7 +25,7 @@ struct WALContents {
     epoch = head.epoch
     if head.length != log.count { recordDamage(.wrongLength(log.count, expected: head.length), of: .all) }
     // The files have all writes of an earlier epoch. Repeating them would overwrite newer ones.
-    if epoch >= mark?.epoch ?? 0 { readRounds(log) }
+    if epoch >= (mark?.epoch ?? 0) { readRounds(log) }
     if let mark, (mark.epoch, mark.round) > (epoch, lastRound) { recordDamage(.endsEarly, of: .all) }
   }
 

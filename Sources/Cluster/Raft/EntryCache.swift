@@ -29,7 +29,7 @@ struct EntryCache {
 
   /// Removes the oldest durable chunks while the cache exceeds its limit.
   mutating func evict(durable: Offset, downTo bytes: Int? = nil) {
-    while byteCount > bytes ?? limit, !chunks.isEmpty, chunks[0].last <= durable {
+    while byteCount > (bytes ?? limit), !chunks.isEmpty, chunks[0].last <= durable {
       byteCount -= chunks.removeFirst().bytes.count
     }
   }

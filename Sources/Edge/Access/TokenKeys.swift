@@ -48,7 +48,7 @@ public struct TokenKeys: Sendable {
     }
     guard entries.count <= maximumKeys else { throw TokenError("it has more than \(maximumKeys) keys") }
     return entries.compactMap { entry in
-      guard entry["use"]?.string ?? "sig" == "sig" else { return nil }
+      guard (entry["use"]?.string ?? "sig") == "sig" else { return nil }
       func bytes(_ name: String) -> [UInt8]? { entry[name]?.string.flatMap(TokenText.decode) }
       let identifier = entry["kid"]?.string
       let algorithm: TokenKey.Algorithm
@@ -73,7 +73,7 @@ public struct TokenKeys: Sendable {
         return nil
       }
       let found = TokenKey(owning: key, identifier: identifier)
-      return entry["alg"]?.string ?? algorithm.rawValue == algorithm.rawValue ? found : nil
+      return (entry["alg"]?.string ?? algorithm.rawValue) == algorithm.rawValue ? found : nil
     }
   }
 

@@ -72,7 +72,7 @@ final class InspectionFeature: ShardFeature {
       round = nil
       nextRoundAt = .zero
     case .maintenance:
-      if shard.now >= round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt { beginRound(shard) }
+      if shard.now >= (round.map({ $0.continued + InspectionLimits.roundTimeout }) ?? nextRoundAt) { beginRound(shard) }
     case .leads, .applied, .turnEnded, .tick: break
     }
   }

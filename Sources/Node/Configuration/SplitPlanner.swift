@@ -35,12 +35,12 @@ package struct SplitPlanner {
     }
     // Repeating a request is fine. But different prefixes would be silently ignored, because no split is left to use
     // them.
-    if count == shares.count, let wanted, splits.last?.test ?? .hash(together: []) != .hash(together: wanted) {
+    if count == shares.count, let wanted, (splits.last?.test ?? .hash(together: [])) != .hash(together: wanted) {
       throw TopicError(
         "the cluster has \(count) shards already, and the prefixes that stay together can change only in a split")
     }
     var candidates: [Int] = []
-    for index in shares.indices where only?.index ?? index == index {
+    for index in shares.indices where (only?.index ?? index) == index {
       let halves = try ShardMap(2, together: wanted ?? shares[index].prefixes)
       if shares[index].filters.allSatisfy({ halves.shards(of: $0).count == 2 }) { candidates.append(index) }
     }

@@ -22,7 +22,7 @@ public enum NearestName {
     var best: (name: String, distance: Int)?
     for candidate in candidates {
       let distance = editDistance(wanted, Array(candidate.lowercased().utf8.prefix(maximumLength)))
-      if distance <= allowed, distance < best?.distance ?? Int.max { best = (candidate, distance) }
+      if distance <= allowed, distance < (best?.distance ?? Int.max) { best = (candidate, distance) }
     }
     return best?.name
   }

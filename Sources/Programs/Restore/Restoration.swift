@@ -243,7 +243,7 @@ public final class Restoration {
   /// that messages have expired.
   private func previous(of old: RecordView, from source: ShardBackup, in target: Int) -> Offset {
     let head = targets[target].state.topics.head(old.topic)
-    guard head?.count ?? 0 == 0, old.previous > .zero, old.previous <= source.start(of: old.topic) else {
+    guard (head?.count ?? 0) == 0, old.previous > .zero, old.previous <= source.start(of: old.topic) else {
       return head?.newest ?? .zero
     }
     return keepsPositions ? old.previous : starts[target]

@@ -30,7 +30,7 @@ enum Backup {
     let position = numbers["state"]
     // The read fails if its shard splits first, so the page is of this map.
     let map = edge.shardMap
-    guard numbers["shards"] ?? 0 <= UInt64(map.count) else {
+    guard (numbers["shards"] ?? 0) <= UInt64(map.count) else {
       throw Problem(.unavailable, "This node has not learned of the newest split yet. Try again.")
     }
     guard shard < UInt64(map.count) else { throw Problem(.badRequest, "'shard' must be 0 to \(map.count - 1).") }

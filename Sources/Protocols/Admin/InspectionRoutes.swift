@@ -38,7 +38,7 @@ struct InspectionRoutes {
     let list = try ListQuery(request) { name, value throws(Problem) in
       guard name == "prefix" else { throw Problem(unknownParameter: name) }
       prefix = Bytes(value)
-      guard prefix.count > Topic.maximumLength || value.utf8.last ?? UInt8(ascii: "/") != UInt8(ascii: "/") else {
+      guard prefix.count > Topic.maximumLength || (value.utf8.last ?? UInt8(ascii: "/")) != UInt8(ascii: "/") else {
         return
       }
       throw Problem(.badRequest, "'prefix' must be empty, or the beginning of a topic that ends with '/'.")

@@ -90,7 +90,7 @@ private struct RefusalQuestion: ClusterQuestion {
     let items = edge.refusals.entries.compactMap { entry -> RefusalItem? in
       let key = EventKey(time: entry.time, loop: edge.loopID, number: entry.number)
       let refusal = entry.refusal
-      guard reason ?? refusal.reason == refusal.reason, before.map({ key < $0 }) ?? true,
+      guard (reason ?? refusal.reason) == refusal.reason, before.map({ key < $0 }) ?? true,
         search.occurs(in: refusal.client, [refusal.topic, edge.settings.nodeName])
           || search.isPhrase(in: refusal.detail)
       else { return nil }

@@ -59,7 +59,7 @@ struct Subscribing {
     request.client.findStart(of: query) {
       guard request.isWaiting else { return }
       switch $0 {
-      case .success(let start) where self.offset(in: start.cursor) < offset ?? .zero:
+      case .success(let start) where self.offset(in: start.cursor) < (offset ?? .zero):
         // The ID is beyond the end of the log, so every update in the log may be new to the subscriber.
         enter(subscriptions, at: .earliest, isComplete: false)
       case .success(let start):

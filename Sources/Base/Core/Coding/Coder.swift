@@ -245,7 +245,7 @@ extension Coder {
   /// it while another has nil. If that could change the outcome of a command, a quota or a permission, the field must
   /// stay nil until the cluster has a new format level.
   public func added<T>(_ tag: UInt8, _ value: T?, blank: T, _ code: (T) -> T) -> T? {
-    require(tag > additions?.lastTag ?? 0, .invalid("additions out of order"))
+    require(tag > (additions?.lastTag ?? 0), .invalid("additions out of order"))
     let start = leaveAdditions()
     defer { additions = (tag, start..<place) }
     guard input != nil else {

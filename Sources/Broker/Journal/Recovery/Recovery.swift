@@ -54,7 +54,7 @@ struct Recovery {
     snapshots.sort { $0.offset < $1.offset }
     if let bytes = try readFile(.hardState, &disk), let found = bytes.withUnsafeBytes({ HardStateFile.decode($0) }) {
       // An older copy of the file has a correct checksum, and would let the replica vote twice in one term.
-      if found.state.promise >= mark?.promise ?? 0 { hardState = .found(found.state) }
+      if found.state.promise >= (mark?.promise ?? 0) { hardState = .found(found.state) }
       committed = found.committed
     }
     provenDurable = max(committed, mark?.durable ?? .zero)

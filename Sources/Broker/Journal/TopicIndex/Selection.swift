@@ -48,7 +48,7 @@ extension JournalLog {
   /// Whether the index by topic covers this entry.
   public func isIndexed(_ offset: Offset) -> Bool {
     let number = segments.lowerBound { $0.first <= offset } - 1
-    return number >= 0 && segments[number].topics.parts.last?.last ?? .zero >= offset
+    return number >= 0 && (segments[number].topics.parts.last?.last ?? .zero) >= offset
   }
 
   private func narrow(

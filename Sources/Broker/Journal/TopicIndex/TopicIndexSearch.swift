@@ -153,7 +153,7 @@ struct TopicIndexSearch {
   }
 
   private mutating func add(_ row: IndexRow) {
-    guard row.offset >= from, row.offset < omitted?.offset ?? Offset(.max) else { return }
+    guard row.offset >= from, row.offset < (omitted?.offset ?? Offset(.max)) else { return }
     rows.append(row)
     bytes += row.length
     if rows.count > 2 * selection.maximumRows || bytes > 2 * selection.maximumBytes { trim() }

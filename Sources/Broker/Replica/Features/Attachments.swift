@@ -107,7 +107,7 @@ extension ReplicaFeatureHost {
     known?.missedAt = listeningTime + Attachment.heartbeatInterval
     // One that does not decode is refused like a request to an unknown feature.
     let signal = request.feature == .attachment ? try? request.message.decode(as: Attachment.Signal.self) : nil
-    if signal == .attach, stamp.generation >= known?.nextRequest.generation ?? 0 {
+    if signal == .attach, stamp.generation >= (known?.nextRequest.generation ?? 0) {
       attach(stamp, at: address)
       return false
     }

@@ -111,7 +111,7 @@ final class CommitProof {
     guard role.isServing, term == role.group.term else { return }
     guard round?.number == number, round?.proven.contains(node) == false else { return }
     let stored = node == role.node ? role.group.durable : role.group.status.members.first { $0.node == node }?.match
-    guard stored ?? .zero >= role.group.committed else { return }
+    guard (stored ?? .zero) >= role.group.committed else { return }
     round?.proven.append(node)
     let proven = round?.proven ?? []
     if role.group.membership.isQuorum(proven.contains) { noteCommit(last?.committed ?? .zero) }

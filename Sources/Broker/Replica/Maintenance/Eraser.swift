@@ -139,7 +139,7 @@ final class Eraser {
       if range != nil, !mustRest(isSpaceNeeded: isSpaceNeeded, at: now) { beginErasing() }
       if range == nil, isCleaning { beginCleaning(isSpaceNeeded: isSpaceNeeded) }
     }
-    guard let next = pass?.next, next <= pass?.last ?? .zero else { return }
+    guard let next = pass?.next, next <= (pass?.last ?? .zero) else { return }
     guard var plan = store.log.plan(from: next, maximumBytes: settings.examinedBytesPerErasure) else {
       return abandonPass() // Retention has deleted the segment.
     }
@@ -308,7 +308,7 @@ final class Eraser {
   /// would not know that the erased messages are gone, and would let readers pass them without a gap. So that offset is
   /// saved first. A full disk cannot wait for its last entries, because they need the space that erasing frees.
   private func replaceSegments(of pass: Pass, into output: inout JournalOutput) {
-    let freesSpace = replacement?.savedBytes ?? 0 > 0
+    let freesSpace = (replacement?.savedBytes ?? 0) > 0
     let committed = store.log.isFull ? min(pass.decidedAt, store.log.durable) : pass.decidedAt
     guard !freesSpace || store.log.save(committed: committed, into: &output) else { return }
     self.pass = nil

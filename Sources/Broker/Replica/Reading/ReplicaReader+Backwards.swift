@@ -64,7 +64,7 @@ extension ReplicaReader {
 
   /// Begins a further page. The earlier ones can be from a replica that has more entries.
   private func resume(_ chain: TopicChainRead, _ context: ReadContext, into output: inout ReplicaOutput) {
-    guard chain.steps.first?.offset ?? .zero <= store.committed else {
+    guard (chain.steps.first?.offset ?? .zero) <= store.committed else {
       return refuse(.chain(chain), context.refusal, into: &output)
     }
     continueRead(.chain(chain), context, into: &output)

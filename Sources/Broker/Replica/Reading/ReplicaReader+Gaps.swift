@@ -20,7 +20,9 @@ extension ReplicaReader {
       return page
     }
     var page = ReadReply.Page(pieces: scan.pieces, upTo: scan.position, committed: store.committed, gap: gap)
-    page.known = gap?.to ?? start < store.state.newestLoss ? store.committed : .zero
+    // Only a reader that has not passed the newest loss could get the same gap notice again.
+    let passed = gap?.to ?? start
+    page.known = passed < store.state.newestLoss ? store.committed : .zero
     page.hidesChange = scan.cursor != nil && store.state.hidesChange(matching: scan.filters.filters, after: start)
     return page
   }

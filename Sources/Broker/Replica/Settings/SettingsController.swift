@@ -30,7 +30,9 @@ final class SettingsController {
   }
 
   func learnSettingsOfLog(into output: inout ReplicaOutput) {
-    guard store.state.settings?.version ?? 0 > store.cluster.version, let stored = store.state.settings else { return }
+    guard (store.state.settings?.version ?? 0) > store.cluster.version, let stored = store.state.settings else {
+      return
+    }
     learn(stored)
     output.facts.append(.settingsLearned(stored))
   }

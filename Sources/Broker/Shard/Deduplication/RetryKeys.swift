@@ -126,7 +126,7 @@ struct RetryKeys {
 
   mutating func note(_ forgotten: Forgotten) {
     let index = findOrAddSource(forgotten.edge)
-    guard forgotten.number >= sources[index].forgotten?.number ?? 0 else { return }
+    guard forgotten.number >= (sources[index].forgotten?.number ?? 0) else { return }
     sources[index].forgotten = forgotten
     sources[index].highest = max(sources[index].highest, forgotten.number)
   }

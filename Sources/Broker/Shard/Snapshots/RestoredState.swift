@@ -124,7 +124,7 @@ extension ShardState {
   /// The state of a replica that has missed splits, as if it had applied them. Only a restore may use the result.
   package func narrowed(to wanted: ShardHalf) -> ShardState {
     let lastSplit = wanted.map.lastSharedOffset(of: wanted.shard)
-    guard lastSplit > .zero, wanted.map.count >= half?.map.count ?? 0 else { return self }
+    guard lastSplit > .zero, wanted.map.count >= (half?.map.count ?? 0) else { return self }
     var state = self
     state.applied = max(applied, lastSplit)
     state.keep(wanted, upTo: state.applied)

@@ -33,7 +33,7 @@ public struct ApplicationFields {
   public mutating func texts(_ name: String) throws(AccessFileError) -> [String] {
     guard let value = read(name) else { return [] }
     let texts = TokenClaims.texts(value)
-    guard texts.count == value.array?.count ?? 1 else { throw error("'\(name)' must be an array of strings") }
+    guard texts.count == (value.array?.count ?? 1) else { throw error("'\(name)' must be an array of strings") }
     return texts
   }
 

@@ -130,7 +130,7 @@ final class MemoryPressure: EdgeService {
       guard remaining > 0, !connection.isClosed, !isSigningIn(connection) else { continue }
       remaining -= candidate.bytes
       closedCount += 1
-      if candidate.weight > largestClosed?.weight ?? 0 {
+      if candidate.weight > (largestClosed?.weight ?? 0) {
         let name = connection.access.countsAsUser ? "\(connection.access.owner)" : connection.address.networkText
         largestClosed = (name, candidate.weight)
       }
@@ -186,7 +186,7 @@ final class MemoryPressure: EdgeService {
     // pending connections would keep others out.
     return found.sorted { a, b in
       guard a.rank == b.rank else { return a.rank > b.rank }
-      return a.connection.signInDeadline?.at ?? .zero < b.connection.signInDeadline?.at ?? .zero
+      return (a.connection.signInDeadline?.at ?? .zero) < (b.connection.signInDeadline?.at ?? .zero)
     }
   }
 

@@ -27,7 +27,7 @@ final class SocketMemory: EdgeService {
     let buffered = connection.isClosed ? 0 : sockets.bufferedBytes(of: connection.socket)
     let bytes = buffered > Reservation.freeBytes ? buffered : 0
     let before = held.isEmpty ? nil : held[connection.key]
-    guard bytes != before ?? 0 else { return }
+    guard bytes != (before ?? 0) else { return }
     if before == nil { order.append((connection.key, now)) }
     held[connection.key] = bytes
     _ = host.changeClientCount(.socketBytes, by: bytes - (before ?? 0))

@@ -89,7 +89,7 @@ public struct RosterTable: FeatureTable {
     lastRound = []
     for wanted in command.rows {
       let old = rows[wanted]
-      guard wanted.count != old?.count ?? 0 else { continue }
+      guard wanted.count != (old?.count ?? 0) else { continue }
       let row = (old ?? wanted).counting(wanted.count)
       rows.set(row)
       // The ID is an idempotency key. It includes the time, because a restore changes offsets but keeps the old keys.

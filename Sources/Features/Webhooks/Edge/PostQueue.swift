@@ -196,7 +196,7 @@ struct PostQueue {
     }
     for entry in removed { leftOut.add(entry) }
     if removed.contains(where: { $0.post.id == largestFailed?.id }) { largestFailed = nil }
-    for first in failing where contains(first.lane) && first.size > largestFailed?.size ?? 0 {
+    for first in failing where contains(first.lane) && first.size > (largestFailed?.size ?? 0) {
       largestFailed = (first.id, first.size)
     }
     let gone = failing.map(\.lane).filter { !contains($0) }
@@ -278,7 +278,7 @@ struct LeftOutPosts {
   mutating func add(_ entry: QueuedPost) {
     bytes += entry.post.size
     if lanes.count < Self.mostLanes { lanes.insert(entry.post.lane) } else { knowsAllLanes = false }
-    guard entry.number < first?.number ?? .max else { return }
+    guard entry.number < (first?.number ?? .max) else { return }
     first = entry
     first?.post.body = Bytes()
   }

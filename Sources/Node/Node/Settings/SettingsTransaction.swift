@@ -52,7 +52,7 @@ final class SettingsTransaction {
     ask(.read, of: SettingsRequest.shard) { [self] _ throws(Problem) in
       old = plan.settings.current
       map = plan.shardMap
-      guard expectedVersion ?? old.version == old.version else { throw Self.overtaken }
+      guard (expectedVersion ?? old.version) == old.version else { throw Self.overtaken }
       guard old.version > ClusterSettings.unknown.version || replacesAll else {
         throw Problem(
           .conflict, "Nothing was changed: the settings are lost. Give all of them with 'tidings settings apply FILE'.")

@@ -16,7 +16,7 @@ extension StatusPage {
     if let next = plan.settings.current.plannedMap.splits.dropFirst(map.count - 1).first {
       return "\(progress); shard \(next.parent) is next\(need)"
     }
-    let isKnownToAll = reports.allSatisfy { $0.mapVersion ?? .max >= map.version }
+    let isKnownToAll = reports.allSatisfy { ($0.mapVersion ?? .max) >= map.version }
     return isKnownToAll ? nil : "\(progress); some nodes have not reported the last one yet"
   }
 

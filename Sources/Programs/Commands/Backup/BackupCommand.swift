@@ -145,7 +145,7 @@ final class BackupWriter {
     var manifest = BackupManifest(level: level, time: WallTime(milliseconds: Int64(Glibc.time(nil)) * 1000).timestamp)
     var ends: [Offset] = []
     // All states come first, so that they are close in time. Each decides where the messages of its shard end.
-    while manifest.shards.count < cluster?.shardMap.count ?? 1 {
+    while manifest.shards.count < (cluster?.shardMap.count ?? 1) {
       let (shard, end) = try retrying(for: timeout) { try copyState(of: manifest.shards.count) }
       manifest.shards.append(shard)
       ends.append(end)
@@ -214,7 +214,7 @@ final class BackupWriter {
     level = max(level, page.level)
     if cluster == nil { cluster = (page.cluster, page.shardMap) }
     guard cluster?.id == page.cluster else { throw BackupError("nodes of two clusters answer at \(client.server)") }
-    guard page.shardMap.count > cluster?.shardMap.count ?? 1 else { return page }
+    guard page.shardMap.count > (cluster?.shardMap.count ?? 1) else { return page }
     cluster?.shardMap = page.shardMap
     throw ShardHasSplit()
   }

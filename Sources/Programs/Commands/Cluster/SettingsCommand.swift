@@ -105,7 +105,7 @@ enum SettingsCommand {
     for _ in 0..<poll.count {
       do throws(ClientError) {
         let nodes = try client.send(.get, "/v1/cluster").document()["nodes"]?.array ?? []
-        late = nodes.filter { $0["settings"]?.integer ?? .max <= version }.map { ValueText.plain($0["name"]) }
+        late = nodes.filter { ($0["settings"]?.integer ?? .max) <= version }.map { ValueText.plain($0["name"]) }
       } catch {
         return Console.show(warning: "cannot see whether all nodes have the change: \(error)", hint: "")
       }

@@ -155,7 +155,7 @@ enum ShardsCommand {
         if let progress = document["progress"] {
           if document["count"]?.integer != shownCount { Console.printNotice(ValueText.plain(progress)) }
           shownCount = document["count"]?.integer
-        } else if document["version"]?.integer ?? .max >= version {
+        } else if (document["version"]?.integer ?? .max) >= version {
           // With a lower version, a load balancer has chosen a node that does not know the plan yet.
           return document["count"]?.integer ?? 0
         }

@@ -68,7 +68,7 @@ public final class BackupReplay {
     guard file.cluster == cluster else {
       throw RestoreError("the file '\(name)' belongs to the cluster \(file.cluster), not to \(cluster)")
     }
-    guard file.previous == previous ?? file.previous else {
+    guard file.previous == (previous ?? file.previous) else {
       throw RestoreError("the file '\(name)' does not continue the one before, so one of them is from another backup")
     }
     for run in file.runs {

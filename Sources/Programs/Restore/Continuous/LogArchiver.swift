@@ -249,9 +249,9 @@ public struct LogArchiver {
     _ cluster: BackupLogs?, _ place: Survey, next: UInt64, having files: [LogFile] = [], damage: String? = nil
   ) throws(PlaceRefusal) -> Action {
     let stored = try place.owner.map(PlaceOwner.init(decoding:))
-    let appeared = files.filter { $0.number >= unseenFrom ?? .max && $0.writer != writer }
+    let appeared = files.filter { $0.number >= (unseenFrom ?? .max) && $0.writer != writer }
     if unseenFrom == nil, damage == nil {
-      notices.append(.opened(chain, hasBase: place.bases.last?.first ?? 0 > chain?.start ?? .max))
+      notices.append(.opened(chain, hasBase: (place.bases.last?.first ?? 0) > (chain?.start ?? .max)))
     }
     unseenFrom = next
     guard let cluster else { return fail(round.failure ?? "") }

@@ -12,7 +12,7 @@ public enum MediaPreference {
     var hasElement = false
     for (index, offer) in offers.enumerated() {
       let quality = quality(of: offer, for: fields, in: input, &hasElement)
-      if quality > best?.quality ?? 0 { best = (index, quality) }
+      if quality > (best?.quality ?? 0) { best = (index, quality) }
     }
     // An Accept header without elements accepts everything.
     return hasElement ? best?.index : (offers.isEmpty ? nil : 0)
@@ -27,7 +27,7 @@ public enum MediaPreference {
       while let element = list.next(in: input) {
         let essence = MediaType.essence(element, in: input)
         if input.equalsIgnoringCase(essence, type) {
-          return QualityValue.read(element, from: parametersStart(element, in: input), in: input) ?? 0 > 0
+          return (QualityValue.read(element, from: parametersStart(element, in: input), in: input) ?? 0) > 0
         }
       }
     }

@@ -45,7 +45,7 @@ extension MQTTSessionService {
   func handleCurrentValue(_ reply: ReadReply) {
     // The message that has caused a conflict can be the new value, so the page must include it.
     guard case .will(let will)? = registry.complete(reply.ticket), let late = will.late,
-      case .success(let page) = reply.result, page.upTo >= will.head ?? .zero
+      case .success(let page) = reply.result, page.upTo >= (will.head ?? .zero)
     else { return }
     let value = page.pieces.first { !$0.isEmpty }
     let isSuperseded = will.record.withRecord { own in value?.withRecord { late.isSuperseded(own, by: $0) } }

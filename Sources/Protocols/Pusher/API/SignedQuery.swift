@@ -34,7 +34,9 @@ struct SignedQuery {
     guard let application = edge.application(withKey: query["auth_key"] ?? "") else { throw .unknownKey }
     try query.checkTime(at: edge.wallTime)
     // Values are signed without escaping, so a crafted `auth_version` could swallow the parameters that follow it.
-    guard query["auth_version"] ?? "1.0" == "1.0" else { throw Problem(.unauthorized, "The auth_version must be 1.0.") }
+    guard (query["auth_version"] ?? "1.0") == "1.0" else {
+      throw Problem(.unauthorized, "The auth_version must be 1.0.")
+    }
     let text = query.signedText(method: request.head.method == .post ? "POST" : "GET", path: request.path)
     return application.serverCredentials(try application.verify(signature: query["auth_signature"] ?? "", of: text))
   }

@@ -44,7 +44,7 @@ final class Poll {
     if collected?.isBehind == false { collected = nil } else { collected?.hasCaughtUp = false }
   }
 
-  var hasMessages: Bool { excerpt != nil || collected?.count ?? 0 > 0 }
+  var hasMessages: Bool { excerpt != nil || (collected?.count ?? 0) > 0 }
 
   /// The gaps of several shards or pages become one.
   func add(_ gap: SubscriptionGap) {

@@ -43,7 +43,7 @@ struct BackupHistory {
 
   /// The state at a moment, or the newest one. `folder` is on the disk that has room for the log's messages.
   func source(at moment: WallTime?, spoolingIn folder: String) throws -> RestoreSource {
-    guard let index = bases.lastIndex(where: { $0.time <= moment ?? $0.time }) else {
+    guard let index = bases.lastIndex(where: { $0.time <= (moment ?? $0.time) }) else {
       throw BackupError(
         "the backup begins at \(bases[0].time.timestamp), after \(moment?.timestamp ?? ""); choose a later time for --at"
       )
