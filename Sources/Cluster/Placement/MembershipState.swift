@@ -6,6 +6,12 @@ public import Core
 /// It is stored as the current value of a topic of shard 0 and changed by conditional publishes: read it, apply a
 /// command, and publish the result on condition that nobody else has changed it since.
 public struct MembershipState: Sendable, Hashable {
+  /// The limit of `draining`, and again of `leaving`. The whole state is one message, and with full lists it has 24 KiB.
+  public static let maximumDrainingOrLeaving = 1024
+  /// The limit of `removed`. A cluster replaces brokers for years, so a full list forgets its oldest entry. The data
+  /// directory of that broker would then be accepted again.
+  public static let maximumRemoved = 1024
+
   /// Nodes that lead no shard and move their clients to other nodes, sorted by identity.
   public private(set) var draining: [NodeID] = []
   /// Nodes that give up all their replicas, sorted by identity.
@@ -21,7 +27,7 @@ public struct MembershipState: Sendable, Hashable {
     case .drain(let node):
       try checkCanDrain(node)
       guard !draining.contains(node) else { return }
-      guard draining.count < PlacementLimits.drainingOrLeaving else { throw .tooMany }
+      guard draining.count < Self.maximumDrainingOrLeaving else { throw .tooMany }
       draining = (draining + [node]).sorted()
     case .resume(let node):
       try checkCanDrain(node)
@@ -30,14 +36,14 @@ public struct MembershipState: Sendable, Hashable {
       guard !removed.contains(node) else { throw .wasRemoved(node) }
       guard !leaving.contains(node) else { return }
       if let successors { try checkCanLeave(node, successors: successors, replicas: replicas) }
-      guard leaving.count < PlacementLimits.drainingOrLeaving else { throw .tooMany }
+      guard leaving.count < Self.maximumDrainingOrLeaving else { throw .tooMany }
       draining.removeAll { $0 == node }
       leaving = (leaving + [node]).sorted()
     case .remove(let node):
       guard !removed.contains(node) else { return }
       guard leaving.contains(node) else { throw .isNotLeaving(node) }
       leaving.removeAll { $0 == node }
-      if removed.count == PlacementLimits.removed { removed.removeFirst() }
+      if removed.count == Self.maximumRemoved { removed.removeFirst() }
       removed.append(node)
     }
   }
@@ -96,7 +102,7 @@ public enum MembershipError: Error, Sendable, Hashable, CustomStringConvertible 
       "\(name(id)) is the only remaining broker, so no other can store its messages; add another broker first"
     case .costsReplicas(let id, let brokers, let replicas):
       "without \(name(id)), \(Self.cost(brokers: brokers, replicas: replicas))"
-    case .tooMany: "more than \(PlacementLimits.drainingOrLeaving) nodes are draining or leaving"
+    case .tooMany: "more than \(MembershipState.maximumDrainingOrLeaving) nodes are draining or leaving"
     }
   }
 
@@ -119,9 +125,9 @@ extension MembershipState: Coded {
   public func coded(by c: Coder) -> Self {
     c.version(3)
     var state = self
-    state.draining = c.ascending(draining, atMost: PlacementLimits.drainingOrLeaving)
-    state.leaving = c.ascending(leaving, atMost: PlacementLimits.drainingOrLeaving)
-    state.removed = c.list(removed, atMost: PlacementLimits.removed)
+    state.draining = c.ascending(draining, atMost: Self.maximumDrainingOrLeaving)
+    state.leaving = c.ascending(leaving, atMost: Self.maximumDrainingOrLeaving)
+    state.removed = c.list(removed, atMost: Self.maximumRemoved)
     let all = state.draining + state.leaving + state.removed
     c.require(Set(all).count == all.count, .invalid("a node is listed twice"))
     return state

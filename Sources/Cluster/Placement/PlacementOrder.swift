@@ -30,12 +30,11 @@ extension PlacementStep: Coded {
   ]
 
   public func coded(by c: Coder) -> Self {
-    func codedShard() -> ShardID { ShardID(c.number(shard.index, atMost: PlacementLimits.shards - 1)) }
-    return switch self {
-    case .addLearner(_, let node): c.kind(0, .addLearner(codedShard(), c.value(node)))
-    case .promote(_, let node): c.kind(1, .promote(codedShard(), c.value(node)))
-    case .transferLeadership(_, let node): c.kind(2, .transferLeadership(codedShard(), to: c.value(node)))
-    case .remove(_, let node): c.kind(3, .remove(codedShard(), c.value(node)))
+    switch self {
+    case .addLearner(_, let node): c.kind(0, .addLearner(c.value(shard), c.value(node)))
+    case .promote(_, let node): c.kind(1, .promote(c.value(shard), c.value(node)))
+    case .transferLeadership(_, let node): c.kind(2, .transferLeadership(c.value(shard), to: c.value(node)))
+    case .remove(_, let node): c.kind(3, .remove(c.value(shard), c.value(node)))
     }
   }
 }

@@ -16,7 +16,7 @@ public enum WireLimits {
   public static let elements = frame
 
   /// Shards in a cluster.
-  public static let shards = PlacementLimits.shards
+  public static let shards = ShardMap.maximumCount
   /// Heartbeats and heartbeat replies of all shards between two nodes.
   public static let heartbeats = 2 * shards
   /// The size of one heartbeat.
@@ -32,7 +32,7 @@ public enum WireLimits {
   /// Texts for people: why a shard refuses a request, or why a link ends.
   public static let reason = 1024
   /// The name of a node.
-  public static let nodeName = PlacementLimits.nodeName
+  public static let nodeName = MemberProfile.maximumName
   /// A gossip message that is too large for a datagram.
   public static let gossip = GossipLimits.state
   /// A request for the state of the cluster, or one page of the reply. A page has whole reports, and the report of one
@@ -41,5 +41,5 @@ public enum WireLimits {
   /// Nodes whose incarnations are remembered.
   public static let nodes = GossipLimits.members
   /// Permanently removed nodes that are remembered.
-  public static let removed = PlacementLimits.removed
+  public static let removed = MembershipState.maximumRemoved
 }

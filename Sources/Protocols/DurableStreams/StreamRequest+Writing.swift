@@ -4,8 +4,18 @@ internal import HTTP
 internal import ShardAPI
 internal import Streams
 
-/// Creating, extending and closing durable streams.
+/// Creates, extends and closes durable streams.
+///
+/// The edge checks only the form of a request. Whether the stream exists, is closed, or has seen this request before is
+/// decided by the shard, in the order of its log. So each function writes first, and then turns the shard's outcome into
+/// the response that the Durable Streams protocol prescribes.
+///
+/// A *producer* is a writer that numbers its requests, so that a retry is not appended twice. It raises its *epoch* when
+/// it restarts, which locks out its earlier instance.
+///
+/// The closures use `unowned self`, because the pending call to the shard keeps the request alive.
 extension StreamRequest {
+  /// The messages of a request are stored all or none, so they must fit into one write to the shard.
   private func checkSize(of write: StreamWrite) throws(Problem) {
     guard write.fits(in: topic, sender: client.access.sender(on: topic), owner: client.owner) else {
       throw StreamWrite.tooLarge
@@ -26,28 +36,34 @@ extension StreamRequest {
     request.contentType = headers.contentType
     request.closes = headers.closes
     if let producer = headers.producer {
+      // Producer names are chosen by clients. With the owner, one user cannot take over the producer of another.
       request.change.owner = client.account.messageOwner.bytes
       request.change.producer?.name = client.account.storedName(producer.name)
     }
     do { try request.add(body: body) } catch { return respond(error) }
     let isClosingOnly = request.messages.isEmpty
+    // A JSON array is stored as one message for each element, so the body `[]` has none.
     if isClosingOnly, !body.isEmpty {
       return respond(Problem(.badRequest, "The array is empty. Send at least one message."))
     }
     do { try checkSize(of: request) } catch { return respond(error) }
     write(request, to: topic) { [unowned self] outcome in
-      // Only the stream's shard knows how the stream began, which is a part of its offsets.
+      // The response needs the stream's next offset. In a fork, that offset also says how many forks deep the stream
+      // is, which only the status knows. A writer may lack the permission to read, so the node asks in its own name.
       findStatusAsNode(of: topic) { [unowned self] status in finishAppend(headers, isClosingOnly, outcome, status) }
     }
   }
 
+  /// `status` is from after the write, so it can include the appends of others. It is nil if the stream has gone since.
   private func finishAppend(
     _ headers: StreamHeaders, _ isClosingOnly: Bool, _ outcome: PublishResult.Outcome, _ status: StreamStatus?
   ) {
     let end = status?.end ?? .start
     switch outcome {
     case .accepted(let offset, _), .duplicate(let offset, _):
+      // The record that only closes a stream is no message, so the stream ends before it.
       let position = isClosingOnly ? end : StreamPosition(part: status?.ownPart ?? 0, offset: offset)
+      // A producer gets 200 for new data and 204 for a retry, so that it can tell them apart.
       respond(headers.producer == nil || isClosingOnly ? .noContent : .ok, type: nil) { buffer in
         buffer.append(nextOffset: position)
         if headers.closes { buffer.appendStreamClosed() }
@@ -56,9 +72,10 @@ extension StreamRequest {
     case .refused(let error):
       switch StreamRefusal(error) {
       case .alreadyAppended(let last):
+        // A retry of a producer succeeds without appending again.
         respond(.noContent) { buffer in
           buffer.append(nextOffset: end)
-          // The stream may have expired since the shard has answered. The earlier attempt has closed it all the same.
+          // Without a status, the stream has just expired. If this request closes it, its first attempt did so too.
           if status?.isClosed ?? headers.closes { buffer.appendStreamClosed() }
           if let producer = headers.producer { buffer.append(producer, lastSequence: last) }
         }
@@ -67,6 +84,7 @@ extension StreamRequest {
           buffer.append(nextOffset: end)
           buffer.appendStreamClosed()
         }
+        // Closing twice is no error. A producer's retry would have been `alreadyAppended`, so its request is a new one.
         if isClosingOnly, headers.producer == nil {
           respond(.noContent, fields)
         } else {
@@ -99,7 +117,8 @@ extension StreamRequest {
     create(properties, beginningWith: [], headers, body) { [unowned self] status in respond(created: status, url: url) }
   }
 
-  /// Creates the stream with the `first` messages and those of the body. If it does not create it, the request ends.
+  /// Creates the stream with the `first` messages, which a fork has, and those of the body. `then` runs only if the
+  /// stream is new. In every other case, this function responds itself.
   func create(
     _ properties: StreamProperties, beginningWith first: [StreamMessage], _ headers: StreamHeaders, _ body: Bytes,
     then: @escaping (StreamStatus) -> Void
@@ -108,6 +127,7 @@ extension StreamRequest {
     request.contentType = properties.contentType
     request.closes = headers.closes
     request.messages = first
+    // The stream counts against its creator's quota. A backend has none.
     request.change.owner = client.isServer ? Bytes() : client.account.messageOwner.bytes
     do {
       try request.add(body: body)
@@ -115,6 +135,7 @@ extension StreamRequest {
     } catch { return respond(error) }
     let count = UInt64(request.messages.count)
     writeCreation(request) { last in
+      // The messages of one request have consecutive offsets that end at `last`, so the status needs no second call.
       let start = Offset(last.value - min(count, last.value))
       then(
         StreamStatus(properties: properties, isClosed: headers.closes, start: start, newest: count > 0 ? last : .zero))
@@ -130,6 +151,8 @@ extension StreamRequest {
       case .refused(StreamRefusal.alreadyExists(isSame: true).error): confirm()
       case .refused(StreamRefusal.expired.error): purge(before: request, then: then)
       case .refused(StreamRefusal.deletedWithForks.error):
+        // A deleted stream keeps its name while a fork exists. Forks can be in other shards, so its own shard cannot
+        // know whether they have gone too, and the edge must look.
         findStatusAsNode(of: topic) { [unowned self] status in
           findFork(of: topic, status) { [unowned self] exists in
             guard exists else { return purge(before: request, then: then) }
@@ -141,6 +164,7 @@ extension StreamRequest {
     }
   }
 
+  /// Removes what is left of the earlier stream, and tries the creation again.
   private func purge(before request: StreamWrite, then: @escaping (Offset) -> Void) {
     write(.purge, to: topic) { [unowned self] outcome in
       // Another request may have removed it first.
@@ -159,7 +183,7 @@ extension StreamRequest {
     }
   }
 
-  /// The stream exists already, as the request describes it.
+  /// Responds to a `PUT` for a stream that exists with the same properties. That is no error, so a client can retry.
   private func confirm() {
     findStatusAsNode(of: topic) { [unowned self] status in
       guard let status, !status.isDeleted else {

@@ -61,15 +61,17 @@ import Testing
   @Test("The numbers of draining, leaving and remembered removed nodes are limited")
   func bounds() {
     var state = MembershipState()
-    for number in 0..<PlacementLimits.drainingOrLeaving {
+    for number in 0..<MembershipState.maximumDrainingOrLeaving {
       #expect(refusal(of: .leave(NodeID(UInt64(number))), by: &state) == nil)
     }
     #expect(refusal(of: .leave(NodeID(1 << 40)), by: &state) == .tooMany)
-    for number in 0..<PlacementLimits.drainingOrLeaving { _ = refusal(of: .remove(NodeID(UInt64(number))), by: &state) }
+    for number in 0..<MembershipState.maximumDrainingOrLeaving {
+      _ = refusal(of: .remove(NodeID(UInt64(number))), by: &state)
+    }
     _ = refusal(of: .leave(NodeID(1 << 40)), by: &state)
     _ = refusal(of: .remove(NodeID(1 << 40)), by: &state)
     #expect(
-      state.removed.count == PlacementLimits.removed && state.removed.last == NodeID(1 << 40)
+      state.removed.count == MembershipState.maximumRemoved && state.removed.last == NodeID(1 << 40)
         && !state.removed.contains(NodeID(0)))
     #expect(bytes(state).count <= MembershipState.maximumLength)
   }
