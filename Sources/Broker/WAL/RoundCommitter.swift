@@ -161,6 +161,7 @@ package struct RoundCommitter<Files: WALFiles> {
       // them to its new content.
       if shard.isLogged(operation.file) { checkpoint(isEarly: true) }
       if let failure = shard.failure { throw failure }
+      assert(!shard.isLogged(operation.file), "a replay would write old data into the new content of the file")
       // A later release would cut what is written after this operation.
       shard.waitingReleases.removeAll { $0.file == operation.file }
       try shard.perform(operation)

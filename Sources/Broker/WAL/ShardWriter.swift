@@ -55,6 +55,7 @@ package final class ShardWriter {
   }
 
   func enqueue(_ write: FileWrite) {
+    assert(failure == nil, "after a failure, a write could be confirmed although earlier ones are lost")
     pending.append(write)
     resultsBefore.append(results.count)
   }
@@ -71,6 +72,7 @@ package final class ShardWriter {
 
   /// Carries out the pending writes in order. They reach the page cache only.
   func writePending() {
+    assert(!pending.contains { isLogged($0.file) }, "a replay would overwrite this write with an older one")
     for write in pending where !dirtyFiles.contains(write.file) { dirtyFiles.append(write.file) }
     performPending(areLogged: false)
   }
@@ -206,7 +208,7 @@ package final class ShardWriter {
 
   /// Moves the results of the round to the end of `all`. They must be confirmed or failed.
   func finishRound(into all: inout [DiskBatchResult]) {
-    assert(confirmedCount == results.count)
+    assert(confirmedCount == results.count, "a write would be confirmed before it is durable")
     for result in results { all.append(result) }
     results.clear()
     confirmedCount = 0

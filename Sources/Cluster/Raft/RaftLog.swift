@@ -103,6 +103,7 @@ struct RaftLog: ~Copyable {
   /// Marks everything up to `offset` as committed. It must be after `committed`.
   mutating func commit(upTo offset: Offset, into output: inout RaftOutput) {
     assert(offset > committed, "the committed offset must grow")
+    assert(offset <= last, "an entry that the log lacks would be applied")
     let before = committed
     committed = offset
     provenCommitted = max(provenCommitted, offset)

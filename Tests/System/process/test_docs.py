@@ -29,6 +29,20 @@ def test_commands(path):
     assert document.groups or not any(block.kind == "console" for block in document.blocks)
 
 
+@pytest.mark.parametrize("module", ["Raft", "Journal", "WAL", "Shard", "Replica"])
+def test_invariants(module):
+    """Each invariant of a module that protects data names an assertion or a test that exists"""
+    [readme] = ROOT.glob(f"Sources/*/{module}/README.md")
+    invariants = re.search(r"Invariants\**\n\n- (.*?)(?:\n\n|\Z)", readme.read_text(), re.DOTALL)[1].split("\n- ")
+    sources = [path.read_text() for folder in ("Sources", "Tests/Unit") for path in (ROOT / folder).rglob("*.swift")]
+    for invariant in invariants:
+        checks = re.split(r"(?:Asserted\s+in|Tested\s+by)", invariant, maxsplit=1)[1:]
+        assert checks, f"say where this is checked: {invariant}"
+        for owner, function in re.findall(r"`(\w+)\.(\w+)`", checks[0]):
+            declared = re.compile(rf"(?:struct|class|extension) {owner}\b")
+            assert any(f"func {function}(" in text and declared.search(text) for text in sources), f"{owner}.{function}"
+
+
 def test_the_commands_are_found():
     assert len(DOCUMENTS) > 16
     assert (

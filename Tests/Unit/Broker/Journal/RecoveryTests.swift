@@ -19,6 +19,15 @@ import Testing
     return (bench.disk, bench.appended)
   }
 
+  @Test("Opening a damaged log changes no file")
+  func damageChangesNothing() throws {
+    var (disk, _) = try shortLog(marked: true)
+    disk.cut(Self.log, to: 100, padded: true)
+    let bench = try JournalHarness(disk: disk)
+    #expect({ if case .corrupt = bench.verdict { true } else { false } }())
+    #expect(bench.disk.files.mapValues { $0.bytes } == disk.files.mapValues { $0.bytes })
+  }
+
   func end(of entries: [UInt64: [UInt8]], through last: UInt64) -> Int {
     entries.filter { $0.key <= last }.values.reduce(0) { $0 + $1.count }
   }

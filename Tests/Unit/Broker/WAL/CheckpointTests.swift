@@ -28,4 +28,35 @@ struct CheckpointTests {
     disk.discardUnsynced()
     for shard in shards { #expect(disk.contents(.journal(shard, file)) == [UInt8(ascii: "x")]) }
   }
+
+  @Test("A message leaves a log that is never idle and never full within 40 s")
+  func messagesLeave() throws {
+    let disk = PowerLossDisk(seed: 1)
+    let shards = [ShardID(0), ShardID(1)]
+    let file = JournalFileName.segment(Offset(1))
+    var settings = WALSettings()
+    settings.length = 1 << 20
+    var commits = RoundCommitter(files: disk, settings: settings)
+    for shard in shards {
+      try disk.perform(.create(file, reserve: 4096), of: shard)
+      let key = JournalKey(set: 0, journal: shard.index)
+      commits.attach(
+        ShardWriter(disk: PowerLossDisk.ShardDisk(virtualDisk: disk, shard: shard), shard: shard, key: key))
+    }
+    func write(_ text: String, second: Int) {
+      for shard in shards {
+        let batch = DiskBatch(ticket: JournalTicket(1), .append(file, at: 10 * second, Bytes(text)))
+        commits.execute(batch, for: JournalKey(set: 0, journal: shard.index))
+      }
+      commits.finishRound(at: .zero + .seconds(second))
+    }
+    func logHasSecret() -> Bool {
+      String(decoding: disk.contents(.log(.log(0))) ?? [], as: UTF8.self).contains("secret")
+    }
+    for second in 0..<10 { write("other", second: second) }
+    write("secret", second: 10)
+    #expect(logHasSecret())
+    for second in 11...50 { write("other", second: second) }
+    #expect(!logHasSecret())
+  }
 }
