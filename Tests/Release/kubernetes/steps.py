@@ -8,7 +8,6 @@ import collections
 import http.client
 import json
 import os
-import re
 import select
 import socket
 import ssl

@@ -8,7 +8,7 @@ import subprocess
 import psycopg
 import pytest
 
-from harness.node import BINARY, ROOT, Node, until
+from harness.node import BINARY, Node, until
 from harness.postgres import PASSWORD, Postgres, Writers, notice, pooled
 from harness.stored import read, succeed
 

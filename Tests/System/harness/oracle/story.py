@@ -164,9 +164,7 @@ class Story:
             self.add_subscribers(lambda each: kind(each, self.add_link(self.mqtt_ports)), name)
 
     def open_tab(self):
-        self.tab = self.tab or devices.Tab(
-            self.stack.enter_context(Browser()), f"{self.node.url}/healthz", self.folder
-        )
+        self.tab = self.tab or devices.Tab(self.stack.enter_context(Browser()), f"{self.node.url}/healthz", self.folder)
         return self.tab
 
     def add_link(self, ports):
@@ -460,9 +458,7 @@ class Story:
     def report(self):
         report = Report(self.faults_of_pages(), 0, 0, 0)
         for subscriber, journal in self.journals.items():
-            verdict = judge(
-                self.messages.values(), journal, subscriber.has_gaps, subscriber.may_repeat
-            )
+            verdict = judge(self.messages.values(), journal, subscriber.has_gaps, subscriber.may_repeat)
             if self.openings[subscriber] > MOST_CONNECTIONS:
                 verdict.faults.insert(0, "reconnects again and again, although nothing happens")
             if verdict.faults:
