@@ -265,6 +265,14 @@ def test_notes_for_other_filters_hide_no_gap(node):
             assert "typing/1" in poll(node, filters, cursor=cursor).get("gap", {}).get("topics", []), (cursor, filters)
 
 
+@pytest.mark.parametrize("notes", ["~known~0.1", "~known~0.1~due~0-81a2b3c4d~0.0", "~later:0.9"])
+def test_notes_of_0_6_0_and_unknown_notes_are_skipped(node, notes):
+    publish(node, ["chat/0"])
+    cursor = poll(node, "chat/#")["cursor"]
+    publish(node, ["chat/1"])
+    assert [event["topic"] for event in poll(node, "chat/#", cursor=cursor + notes)["events"]] == ["chat/1"]
+
+
 def test_notes_from_the_future_hide_no_gap(node):
     """A node with --durability memory can lose the end of its log."""
     publish(node, ["chat/0", "chat/0", "typing/0"])

@@ -119,8 +119,9 @@ import Testing
     var state = NodeState(node: NodeID(1), cluster: nil, shardMap: ShardMap(1))
     state.settings = settings
     state.settings?.level = level
-    let version = StateCopies.Version(number: 1, state: state)
-    let file = ChecksummedFile.encode("TIDENODE", Bytes(joining: [try level.encoded(), try version.encoded()]))
+    let number: [UInt8] = [1, 0, 0, 0, 0, 0, 0, 0]
+    let content = try level.encoded().array + number + state.encoded().array + [0]
+    let file = ChecksummedFile.encode("TIDENODE", Bytes(content))
     for name in DataDirectory.stateNames { write(file, to: "\(path)/\(name)") }
     return file
   }

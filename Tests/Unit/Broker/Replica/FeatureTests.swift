@@ -60,10 +60,10 @@ import Testing
       return increment(harness, name)
     }
     let next = GrownTable.next
-    #expect(try send("old", cluster: .first, saved: .first) == .success(1))
+    #expect(try send("old", cluster: .baseline, saved: .baseline) == .success(1))
     let tooEarly = ShardError.invalid("this feature needs \(next.requirement)")
-    #expect(try send("new", cluster: .first, saved: .first) == .failure(tooEarly))
-    #expect(try send("new", cluster: next, saved: .first) == .failure(.electing))
+    #expect(try send("new", cluster: .baseline, saved: .baseline) == .failure(tooEarly))
+    #expect(try send("new", cluster: next, saved: .baseline) == .failure(.electing))
     #expect(try send("new", cluster: next, saved: next) == .success(1))
   }
 
