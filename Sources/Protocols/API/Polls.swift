@@ -100,7 +100,7 @@ final class Polls {
     presence.clientEnded(request.client)
     var cursor = join
     cursor.seen = poll.seen
-    let rest = start?.valuesPosition.map { ReadQuery.Start.valuesMark + $0.description }
+    let rest = start?.valuesPosition.map { Cursor.valuesNote + $0.description }
     let gap =
       start?.gap ?? (rest == nil ? start.flatMap { filters.gap(from: $0.positions, to: join, request.edge) } : nil)
     let none = ByteBuffer()
